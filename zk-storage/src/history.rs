@@ -8,7 +8,7 @@ use zk_proto::Zxid;
 
 use crate::directories::Directories;
 use crate::log::mark;
-use crate::log::walk::{Contiguity, LogWalk, Place, Step};
+use crate::log::walk::{Contiguity, LogWalk, Place, Step, oldest_needed};
 use crate::names::DataFile;
 use crate::snapshot::looks_finished;
 use crate::{HistoryError, RecoverError, names};
@@ -214,13 +214,11 @@ impl History {
         })
     }
 
-    /// The logs that start at or before `flushed`. The first one is the last log that starts at or
-    /// before the successor of `from`.
+    /// The logs with the transactions after `from`, up to `flushed`.
     fn logs_after(&self, from: Zxid, flushed: Zxid) -> Result<Vec<DataFile>, HistoryError> {
         let mut logs = names::list_logs(&*self.dirs.fs, &self.dirs.log_dir)?;
         logs.retain(|log| log.zxid <= flushed);
-        let first = logs.iter().rposition(|log| log.zxid <= from.next());
-        logs.drain(..first.unwrap_or(0));
+        logs.drain(..oldest_needed(&*self.dirs.fs, &logs, from.next()));
         Ok(logs)
     }
 }

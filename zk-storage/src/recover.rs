@@ -49,7 +49,7 @@ use crate::directories::Directories;
 use crate::error::Context;
 use crate::log::mark::{Mark, MarkFile, Marked};
 use crate::log::scan::{Entry, Found, LogScanner, Unreadable};
-use crate::log::walk::{Contiguity, Place};
+use crate::log::walk::{Contiguity, Place, has_entry, oldest_needed};
 use crate::log::{BATCH_BYTES_MAX, decode_record, follows};
 use crate::names::DataFile;
 use crate::settle::{End, settle};
@@ -215,10 +215,7 @@ pub(crate) fn recover(
         log_bytes: 0,
         last_entry: 0,
     };
-    // The last log that starts at or before the next transaction holds it. Older logs are not
-    // needed. If every log starts later, recovery reads all of them.
-    let oldest_needed = logs.iter().rposition(|log| log.zxid <= base.next());
-    logs.drain(..oldest_needed.unwrap_or(0));
+    logs.drain(..oldest_needed(fs, &logs, base.next()));
     let unfinished = take_unfinished(dirs, &mut logs, mark)?;
     let mut end = None;
     for (index, log) in logs.iter().enumerate() {
@@ -614,8 +611,7 @@ pub(crate) fn older_end<'a>(
             return Err(damaged(log, unreadable.offset, what));
         }
         continued = Some(next);
-        let first = LogScanner::open(fs, &next.path, Some(next.zxid))?.first()?;
-        if matches!(first, Some(Found::Entry(_))) {
+        if has_entry(fs, next)? {
             break;
         }
     }

@@ -4,7 +4,7 @@ use zk_proto::Zxid;
 
 use crate::directories::Directories;
 use crate::intent::{self, Change, Intent, LastLog};
-use crate::log::walk::{Contiguity, LogWalk, Place};
+use crate::log::walk::{Contiguity, LogWalk, Place, oldest_needed};
 use crate::names::DataFile;
 use crate::snapshot::looks_finished;
 use crate::{RecoverError, TruncateError, names, read_snapshot};
@@ -78,8 +78,7 @@ fn last_log(
     base: Zxid,
     target: Zxid,
 ) -> Result<Option<LastLog>, TruncateError> {
-    let first = logs.iter().rposition(|log| log.zxid <= base.next());
-    let first = first.unwrap_or(0);
+    let first = oldest_needed(&*dirs.fs, logs, base.next());
     let reached = snapshots.iter().map(|snapshot| snapshot.zxid);
     let reached = reached.filter(|&zxid| zxid <= target).collect();
     let mut history = Contiguity::new(base, reached);

@@ -6,7 +6,24 @@ use super::follows;
 use super::scan::{Entry, Found, LogScanner};
 use crate::names::DataFile;
 use crate::recover::{damaged, older_end, taken, zxid_in};
-use crate::{FileSystem, RecoverError};
+use crate::{FileSystem, IoError, RecoverError};
+
+/// The index of the oldest log that a reader of `zxid` and all later transactions needs. `logs` are
+/// ordered by name. If every log starts after `zxid`, the reader needs all of them.
+///
+/// The name of a log does not prove that the log contains this transaction. A power cut can leave
+/// Apache's server with a log that has no entry, and the transaction can be in the log before it.
+/// A log that cannot be read proves nothing either. The reader gets that error when it reaches it.
+pub(crate) fn oldest_needed(fs: &dyn FileSystem, logs: &[DataFile], zxid: Zxid) -> usize {
+    let is_start = |log: &DataFile| log.zxid <= zxid && matches!(has_entry(fs, log), Ok(true));
+    logs.iter().rposition(is_start).unwrap_or(0)
+}
+
+/// Whether the first entry of a log is complete.
+pub(crate) fn has_entry(fs: &dyn FileSystem, log: &DataFile) -> Result<bool, IoError> {
+    let first = LogScanner::open(fs, &log.path, Some(log.zxid))?.first()?;
+    Ok(matches!(first, Some(Found::Entry(_))))
+}
 
 /// Reads the entries of consecutive logs. An older log may end with a torn tail if the next log
 /// continues from there. Apache's server leaves such tails.

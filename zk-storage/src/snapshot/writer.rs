@@ -12,6 +12,7 @@ use zk_proto::{
 use super::{END_PATH, SnapshotReadError, SnapshotTrailer, body, looks_finished};
 use crate::directories::Directories;
 use crate::error::Context;
+use crate::log::walk::oldest_needed;
 use crate::names::DataFile;
 use crate::recover::{RecoveredFrom, RecoveryReport};
 use crate::stream::{SUM_OF_NOTHING, extend_sum};
@@ -147,8 +148,8 @@ impl Snapshots {
     /// removed files. [`Space`](crate::Space) frees their disk space later.
     ///
     /// This keeps the newest `retain` valid snapshots, and the newest snapshot that was read
-    /// completely. It also keeps the last log that starts at or before the oldest kept snapshot,
-    /// and all logs after it.
+    /// completely. It also keeps the log with the last transaction of the oldest kept snapshot, and
+    /// all logs after it.
     ///
     /// The server can append to the log in the meantime, because a log that begins now is newer
     /// than all of these.
@@ -161,26 +162,21 @@ impl Snapshots {
         let Some(oldest) = self.oldest_to_keep(&snapshots, retain)? else {
             return Ok(Vec::new());
         };
-        let logs = names::list_logs(fs, &self.dirs.log_dir)?;
-        let oldest_log = logs
-            .iter()
-            .map(|log| log.zxid)
-            .rfind(|&first| first <= oldest)
-            .unwrap_or(oldest);
+        let mut old_logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        old_logs.truncate(oldest_needed(fs, &old_logs, oldest));
 
         // Remove snapshots before the logs that they need. After a crash at any point, every
         // remaining snapshot then has its logs. Remove the logs one by one, oldest first, so that
         // the remaining logs have no gap. Zxids would not show a gap before a newer epoch.
-        let before = |files: Vec<DataFile>, zxid| files.into_iter().filter(move |f| f.zxid < zxid);
         let mut removed = Vec::new();
-        for snapshot in before(snapshots, oldest) {
+        for snapshot in snapshots.into_iter().filter(|file| file.zxid < oldest) {
             self.dirs.discard(&snapshot.path)?;
             removed.push(snapshot.path);
         }
         if !removed.is_empty() {
             self.dirs.sync_dir(&self.dirs.snap_dir)?;
         }
-        for log in before(logs, oldest_log) {
+        for log in old_logs {
             self.dirs.discard(&log.path)?;
             self.dirs.sync_log_dir()?;
             removed.push(log.path);

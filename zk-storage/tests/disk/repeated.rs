@@ -2,6 +2,8 @@
 //! synchronizes again from a transaction older than the newest one in its log
 //! (`Learner.syncWithLeader`, 3.8.0 and 3.9.5). Recovery accepts such a log if nothing is missing.
 
+use std::num::NonZeroUsize;
+
 use zk_proto::{LogHeader, Record, Zxid, encode_entry};
 use zk_storage::RecoverError;
 use zk_storage::memory::MemoryFileSystem;
@@ -144,4 +146,48 @@ fn two_different_transactions_with_the_same_zxid_are_rejected() {
         Err(NoStart::Recover(RecoverError::Taken { zxid, .. })) => assert_eq!(zxid, Zxid(2)),
         other => panic!("{:?}", other.map(|server| server.state)),
     }
+}
+
+/// Apache's server began `log.3` and lost power. Later it wrote transaction 3 to an older log.
+fn disk_with_empty_log(base: usize, logs: &[&[i64]]) -> MemoryFileSystem {
+    let disk = disk_with(base, logs);
+    disk.place(&path("log.3"), &LogHeader::default().to_bytes());
+    disk
+}
+
+#[test]
+fn recovery_reads_the_log_before_an_empty_one() {
+    let disk = disk_with_empty_log(2, &[&[2, 3]]);
+    assert_eq!(Server::start(&disk).state.history(), [1, 2, 3]);
+    let disk = disk_with_empty_log(2, &[&[2, 3], &[E1 + 1]]);
+    assert_eq!(Server::start(&disk).state.history(), [1, 2, 3, E1 + 1]);
+}
+
+#[test]
+fn a_learner_receives_the_log_before_an_empty_one() {
+    let disk = disk_with_empty_log(1, &[&[2, 3], &[E1 + 1]]);
+    let history = Server::start(&disk).recovered.history;
+    let txns = history.read_after(Zxid(2), Zxid(E1 + 1), usize::MAX);
+    let txns = txns.unwrap().unwrap();
+    let sent: Vec<_> = txns.iter().map(|(zxid, _)| zxid.0).collect();
+    assert_eq!(sent, [2, 3, E1 + 1]);
+}
+
+#[test]
+fn a_truncation_keeps_the_log_before_an_empty_one() {
+    let disk = disk_with_empty_log(2, &[&[2, 3, 4], &[E1 + 1]]);
+    let truncated = Server::start(&disk).into_storage().truncate(Zxid(3));
+    truncated.unwrap();
+    disk.kill();
+    assert_eq!(Server::start(&disk).state.history(), [1, 2, 3]);
+}
+
+#[test]
+fn a_purge_keeps_the_log_before_an_empty_one() {
+    let disk = disk_with_empty_log(3, &[&[2, 3, 4], &[E1 + 1]]);
+    let mut server = Server::start(&disk);
+    server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+    drop(server);
+    disk.kill();
+    assert_eq!(Server::start(&disk).state.history(), [1, 2, 3, 4, E1 + 1]);
 }
