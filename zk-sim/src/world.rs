@@ -597,16 +597,15 @@ impl World {
         }
     }
 
-    /// Whether all other servers have every committed transaction that this server may have.
+    /// Whether the data of a server can be deleted: all others serve the same history in the same
+    /// epoch. A server without data has also forgotten which epochs it accepted. Together with a
+    /// server that missed the newest epoch, it could begin that epoch a second time.
     fn can_spare(&self, no: ServerNo) -> bool {
         let counts = |server: &&Server| server.no != no && !server.has_lost_data;
         let others = self.servers.iter().filter(counts);
         let end = |server: &Server| {
-            if server.serves(&self.ctx.plan) {
-                server.certain_end()
-            } else {
-                None
-            }
+            let (_, epoch) = server.process.as_ref()?.disk.epochs();
+            (server.serves(&self.ctx.plan)).then_some((epoch, server.certain_end()?))
         };
         let ends: BTreeSet<_> = others.map(end).collect();
         ends.len() == 1 && !ends.contains(&None)

@@ -3,7 +3,7 @@
 //! If a server reads other data than it wrote, or cannot read it, it must either start with
 //! everything that it had flushed, or refuse to start. The operator of a server that refuses
 //! deletes its data and starts it again. The operator does so only when no data can be lost: all
-//! other servers must serve, and have the same history.
+//! other servers must serve the same history in the same epoch.
 
 use std::path::Path;
 use std::time::Duration;
