@@ -6,20 +6,19 @@
     reason = "a test opens sockets"
 )]
 
-mod fake;
-
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use fake::{Fake, SESSION};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use zk_client::{Builder, Client, Connect, HostPort, Kind, OpCode, Resolve, Stat, Transport};
 use zk_proto::{EventType, Request, Response};
+
+use crate::fake::{Fake, SESSION};
 
 /// Answers of a name service, in order. The last one is repeated. Also records the requested names.
 #[derive(Debug, Clone, Default)]

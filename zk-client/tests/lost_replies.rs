@@ -2,18 +2,17 @@
 //! these tests causes them.
 #![expect(clippy::disallowed_methods, reason = "the fake server opens sockets")]
 
-mod fake;
-
 use std::time::Duration;
 
 use bytes::Bytes;
-use fake::{Fake, SESSION, completed, created_path};
 use tokio::time::timeout;
 use zk_client::{
     Create, ErrorCode, GapCause, Handle, Kind, OpCode, Outcome, Parents, SessionEnd, SessionId,
     Stat, State, WatchEvent, Zxid,
 };
 use zk_proto::{EventType, Request, Response};
+
+use crate::fake::{Fake, SESSION, completed, created_path};
 
 const SOON: Duration = Duration::from_secs(20);
 

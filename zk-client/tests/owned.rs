@@ -6,11 +6,10 @@
     reason = "a test opens sockets"
 )]
 
-mod fake;
-
-use fake::{Fake, Link, SESSION, owned_by};
 use zk_client::{Client, CreateOwned, ErrorCode, Kind, OpCode, Outcome, OwnedNode};
 use zk_proto::{MultiOp, MultiResult, Request, Response};
+
+use crate::fake::{Fake, Link, SESSION, owned_by};
 
 fn master(zk: &Client) -> CreateOwned {
     zk.create("/master", "").ephemeral().owned()
@@ -231,7 +230,7 @@ async fn a_stamp_shows_that_a_transaction_without_a_reply_was_applied() {
     let (zk, mut link) = fake.client().await;
     let server = async {
         let (xid, request) = link.expect(OpCode::CREATE2).await;
-        link.reply_created(xid, &fake::created_path(&request), SESSION)
+        link.reply_created(xid, &crate::fake::created_path(&request), SESSION)
             .await;
     };
     let (stamp, ()) = tokio::join!(zk.stamp("/stamps"), server);

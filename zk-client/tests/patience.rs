@@ -5,14 +5,13 @@
     reason = "a test opens sockets and measures waits"
 )]
 
-mod fake;
-
 use std::time::Duration;
 
-use fake::{Fake, Link, SESSION};
 use tokio::time::Instant;
 use zk_client::{Client, ErrorCode, Kind, OpCode, Outcome, SessionEnd, Stat};
 use zk_proto::{Request, Response};
+
+use crate::fake::{Fake, Link, SESSION};
 
 const THROTTLED: ErrorCode = ErrorCode::THROTTLED_OP;
 

@@ -1,5 +1,9 @@
 //! A fake server. Each test determines its replies and which of them are lost.
-#![expect(clippy::unwrap_used, reason = "a helper of tests")]
+#![expect(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a helper of tests"
+)]
 #![allow(dead_code, reason = "not every test file uses all of it")]
 
 use std::net::SocketAddr;
