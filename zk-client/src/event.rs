@@ -62,6 +62,9 @@ pub enum GapCause {
     HistoryLost,
     /// The reader was too slow. The client dropped all unread events.
     Overflow,
+    /// The server has no recursive watches, and znodes were deleted before the client could watch
+    /// them one by one.
+    Unwatched,
 }
 
 impl fmt::Display for GapCause {
@@ -71,6 +74,7 @@ impl fmt::Display for GapCause {
             Self::SessionReplaced => "the session ended and was replaced",
             Self::HistoryLost => "the ensemble has lost data that the client had seen",
             Self::Overflow => "events were read too slowly",
+            Self::Unwatched => "znodes were deleted before they were watched",
         })
     }
 }

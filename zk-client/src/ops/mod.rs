@@ -3,6 +3,7 @@
 
 mod admin;
 mod create;
+mod one_shot_tree;
 mod one_shots;
 mod protect;
 mod read;

@@ -116,7 +116,7 @@ impl Watched {
 }
 
 /// Why there will be no more events. `None` if a later read can succeed.
-fn end_of(error: &Error) -> Option<WatchEnd> {
+pub(super) fn end_of(error: &Error) -> Option<WatchEnd> {
     Some(WatchEnd(match error.kind() {
         Kind::SessionEnded(end) => *end,
         Kind::AuthFailed => SessionEnd::AuthFailed,
@@ -125,7 +125,7 @@ fn end_of(error: &Error) -> Option<WatchEnd> {
     }))
 }
 
-fn changes(path: &str, before: Option<Stat>, after: Option<Stat>) -> Vec<WatchEvent> {
+pub(super) fn changes(path: &str, before: Option<Stat>, after: Option<Stat>) -> Vec<WatchEvent> {
     let path = || path.to_owned();
     let deleted = || WatchEvent::Deleted {
         path: path(),

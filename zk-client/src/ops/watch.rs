@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use zk_proto::{AddWatchMode, OpCode, Request, Response};
 
-use super::{one_shots, operation};
+use super::{one_shot_tree, one_shots, operation};
 use crate::driver::Sink;
 use crate::error::{Error, Kind};
 use crate::handle::Handle;
@@ -75,11 +75,15 @@ impl Watch {
                 Ok(((), zxid)) => return Ok((stream, zxid)),
                 Err(error) => error,
             };
-            if error.kind() != Kind::Unimplemented || is_recursive {
+            if error.kind() != Kind::Unimplemented {
                 return Err(error);
             }
             let (handle, path, queue) = one_shots;
-            let feeder = one_shots::start(&handle, path, queue).await?;
+            let feeder = if is_recursive {
+                one_shot_tree::start(&handle, path, queue).await?
+            } else {
+                one_shots::start(&handle, path, queue).await?
+            };
             Ok((stream.fed_by(feeder), error.zxid()))
         })
     }
@@ -96,8 +100,8 @@ impl Handle {
     /// safe.
     ///
     /// If the server has no persistent watches, as Apache's before 3.6, the client uses one-shot
-    /// watches instead. The stream then reports changes in quick succession as one, and a recursive
-    /// watch fails with [`Kind::Unimplemented`].
+    /// watches instead. The stream then reports changes in quick succession as one, and not in the
+    /// order of their transactions. A recursive watch then costs two watches for each znode.
     ///
     /// ```no_run
     /// # async fn doc(zk: zk_client::Client) -> Result<(), Box<dyn std::error::Error>> {
