@@ -5,6 +5,8 @@
 //! - [`TestServer`] is a standalone server in the test process, with data in a temporary folder. It
 //!   can expire sessions, and it can list the znodes, watches and sessions that a test leaves
 //!   behind.
+//! - [`Ensemble`] runs several servers in the test process. It can kill, pause, disconnect, delay
+//!   and restart each of them.
 //! - [`FaultProxy`] is a proxy between a client and a server. It can drop replies, replace them by
 //!   errors, cut or refuse connections, and hold or delay frames. A fault occurs at a chosen
 //!   operation, not at a chosen time. The proxy also records the frames.
@@ -21,6 +23,7 @@
 
 #[cfg(feature = "container")]
 pub mod container;
+mod ensemble;
 mod four_letter;
 mod leaks;
 mod proxy;
@@ -28,6 +31,7 @@ mod raw;
 mod run;
 mod server;
 
+pub use ensemble::{Ensemble, EnsembleBuilder, Member};
 pub use proxy::{Content, Direction, Fault, FaultProxy, Frame, Hold, Refusal, Silence};
 pub use raw::RawSession;
 pub use run::run;

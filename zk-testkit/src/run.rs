@@ -1,14 +1,12 @@
 //! Runs a test with its own client, and checks that it leaves nothing behind.
 
-use std::num::NonZeroU32;
 use std::process::{ExitCode, Termination};
-use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use zk_client::Client;
 
 use crate::leaks::PATIENCE;
-use crate::server::{Error, TestServer};
+use crate::server::{Error, TestServer, remove_containers_at_once};
 
 /// Runs a test as [`#[zk_testkit::test]`](macro@crate::test) does. `name` is the name of its root
 /// path.
@@ -26,13 +24,7 @@ async fn try_run<T: Termination>(
     root: &str,
     test: impl AsyncFnOnce(Client, &TestServer) -> T,
 ) -> Result<(), Error> {
-    let server = TestServer::start_with(|config| {
-        let reaper = &mut config.tree.reaper;
-        reaper.check_interval = TestServer::TICK;
-        reaper.removals_per_minute_max = NonZeroU32::MAX;
-        reaper.never_used_interval = Some(Duration::from_secs(1));
-    });
-    let server = server.await?;
+    let server = TestServer::start_with(remove_containers_at_once).await?;
     let zk = server.client().await?;
     zk.create(root, "").await?;
     let own = zk.chroot(root).expect("this znode exists");

@@ -2,6 +2,8 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
+use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -28,6 +30,9 @@ pub enum Error {
     /// The session to expire has already ended.
     #[error("session {0} is over already")]
     SessionOver(SessionId),
+    /// The members of an ensemble have not agreed on a leader in time.
+    #[error("the ensemble has no leader: most members must run and be connected")]
+    NoLeader,
     /// The test left znodes, watches or sessions behind.
     #[error("left behind: {0}")]
     Leak(String),
@@ -74,11 +79,7 @@ impl TestServer {
     /// The same errors as [`start`](Self::start).
     pub async fn start_with(change: impl FnOnce(&mut Config)) -> Result<Self, Error> {
         let dir = tempfile::tempdir()?;
-        let mut config = Config::dev(dir.path(), 0);
-        config.tick_time = Self::TICK;
-        config.sessions.min_timeout = Self::TICK * 2;
-        config.sessions.max_timeout = Duration::from_secs(60);
-        config.storage.force_sync = false;
+        let mut config = test_config(dir.path());
         change(&mut config);
         let running = Server::builder().config(config.clone()).start().await?;
         let address = running.local_addr();
@@ -143,25 +144,7 @@ impl TestServer {
     /// # Errors
     /// [`Error::SessionOver`], [`Error::Io`].
     pub async fn expire(&self, session: SessionId) -> Result<(), Error> {
-        let mut taken = false;
-        loop {
-            let raw = match RawSession::resume(self.address, session).await {
-                Ok(Some(raw)) => raw,
-                // An earlier attempt closed the session, but its reply was lost.
-                Ok(None) if taken => return Ok(()),
-                Ok(None) => return Err(Error::SessionOver(session)),
-                Err(error) if is_cut(&error) => continue,
-                Err(error) => return Err(error.into()),
-            };
-            taken = true;
-            match raw.close().await {
-                Ok(()) => return Ok(()),
-                // The client has resumed its session in the meantime, so the server has closed this
-                // connection.
-                Err(error) if is_cut(&error) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
+        expire(self.address, session).await
     }
 
     /// Sends a four-letter word and returns the answer.
@@ -170,6 +153,46 @@ impl TestServer {
     /// [`Error::Io`].
     pub async fn ask(&self, word: &str) -> Result<String, Error> {
         Ok(ask(self.address, word).await?)
+    }
+}
+
+/// Settings with a short tick and without syncs.
+pub(crate) fn test_config(dir: &Path) -> Config {
+    let mut config = Config::dev(dir, 0);
+    config.tick_time = TestServer::TICK;
+    config.sessions.min_timeout = TestServer::TICK * 2;
+    config.sessions.max_timeout = Duration::from_secs(60);
+    config.storage.force_sync = false;
+    config
+}
+
+pub(crate) fn remove_containers_at_once(config: &mut Config) {
+    let reaper = &mut config.tree.reaper;
+    reaper.check_interval = TestServer::TICK;
+    reaper.removals_per_minute_max = NonZeroU32::MAX;
+    reaper.never_used_interval = Some(Duration::from_secs(1));
+}
+
+/// Takes a session over and closes it.
+pub(crate) async fn expire(server: SocketAddr, session: SessionId) -> Result<(), Error> {
+    let mut taken = false;
+    loop {
+        let raw = match RawSession::resume(server, session).await {
+            Ok(Some(raw)) => raw,
+            // An earlier attempt closed the session, but its reply was lost.
+            Ok(None) if taken => return Ok(()),
+            Ok(None) => return Err(Error::SessionOver(session)),
+            Err(error) if is_cut(&error) => continue,
+            Err(error) => return Err(error.into()),
+        };
+        taken = true;
+        match raw.close().await {
+            Ok(()) => return Ok(()),
+            // The client has resumed its session in the meantime, so the server has closed this
+            // connection.
+            Err(error) if is_cut(&error) => {}
+            Err(error) => return Err(error.into()),
+        }
     }
 }
 

@@ -1,0 +1,7 @@
+//! Tests of the public interface. They are one program, so shared code is compiled only once.
+
+mod attribute;
+mod client;
+mod ensemble;
+mod proxy;
+mod server;
