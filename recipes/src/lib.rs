@@ -101,3 +101,8 @@ pub use value::{
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 struct Readme;
+
+/// Checks that the examples in the guide compile.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/recipes.md")]
+struct Guide;

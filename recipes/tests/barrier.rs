@@ -1,13 +1,12 @@
 //! Barriers make clients wait exactly as long as they should.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
 use std::time::Duration;
 
-use common::{DIR, Faulty, poll_then_drop, server, within};
 use zk_recipes::{Barrier, DoubleBarrier};
-use zk_testkit::OpCode;
+use zk_testkit::{Direction, OpCode};
+
+use crate::common::{DIR, Faulty, poll_then_drop, server, within};
 
 const SOON: Duration = Duration::from_millis(20);
 
@@ -136,4 +135,48 @@ async fn a_member_that_gives_up_leaves_no_znode() {
         );
     }
     server.expect_left(&[DIR]).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_next_round_begins_after_all_members_have_failed() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let member = within(DoubleBarrier::new(&zk, DIR, 1).enter()).await;
+    let next = Faulty::lasting(&server).await;
+    let waits = next.proxy.wait_for(OpCode::GET_DATA);
+    let barrier = DoubleBarrier::new(&next.zk, DIR, 1);
+    let entering = tokio::spawn(async move { barrier.enter().await });
+    within(waits).await;
+    drop(member.unwrap());
+    assert!(within(entering).await.unwrap().unwrap().is_held());
+}
+
+#[tokio::test]
+async fn a_slow_member_does_not_wait_for_members_of_the_next_round() {
+    let server = server().await;
+    let (fast, slow) = tokio::join!(Faulty::lasting(&server), Faulty::lasting(&server));
+    slow.proxy.delay(Direction::ToClient, SOON);
+    let rounds = async |client: &Faulty| {
+        let barrier = DoubleBarrier::new(&client.zk, DIR, 2);
+        // The names of the members are random, and decide which member leaves first.
+        for _ in 0..10 {
+            barrier.enter().await.unwrap().leave().await.unwrap();
+        }
+    };
+    within(futures::future::join(rounds(&fast), rounds(&slow))).await;
+    server.expect_left(&[DIR]).await.unwrap();
+}
+
+/// kazoo deletes "ready" as soon as one member begins to leave.
+#[tokio::test]
+async fn a_member_enters_even_if_ready_is_deleted_at_once() {
+    let server = server().await;
+    let client = Faulty::lasting(&server).await;
+    let counts = client.proxy.wait_for(OpCode::GET_CHILDREN2);
+    let barrier = barrier(&client);
+    let entering = tokio::spawn(async move { barrier.enter().await });
+    within(counts).await;
+    let txn = client.zk.txn().create("/lock/ready", "");
+    txn.delete("/lock/ready").await.unwrap();
+    assert!(within(entering).await.unwrap().unwrap().is_held());
 }

@@ -1,18 +1,17 @@
 //! Caches: their contents after changes, lost connections, lost replies and expired sessions.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
 use std::collections::BTreeMap;
 
-use common::{Faulty, next_session, server, within};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use zk_client::Client;
 use zk_recipes::{
     CacheOptions, Change, Changes, ChildrenCache, Error, NodeCache, Snapshot, TreeCache,
 };
-use zk_testkit::{OpCode, TestServer};
+use zk_testkit::{ErrorCode, OpCode, TestServer};
+
+use crate::common::{Faulty, next_session, server, within};
 
 /// Formats a change as text: `+` for created, `~` for changed, `-` for deleted, `=` for complete.
 async fn next(changes: &mut Changes) -> String {
@@ -305,4 +304,38 @@ async fn a_cache_equals_the_tree_after_random_changes_and_cuts() {
     for seed in 0..20 {
         change_at_random(&server, &zk, seed).await;
     }
+}
+
+#[tokio::test]
+async fn a_tree_cache_works_without_persistent_watches() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let zk = server.client().await.unwrap();
+    zk.ensure("/t/a/old").await.unwrap();
+    let refusal = (faulty.proxy).answer(OpCode::ADD_WATCH, ErrorCode::UNIMPLEMENTED);
+    let mut cache = TreeCache::new(&faulty.zk, "/t");
+    within(cache.synced()).await.unwrap();
+    within(refusal.struck()).await;
+    let mut shows = async |expected: &[(&str, &str)]| loop {
+        let snapshot = cache.borrow();
+        let nodes = snapshot.iter().map(|node| (node.path(), &node.data()[..]));
+        if nodes.eq(expected.iter().map(|(path, data)| (*path, data.as_bytes()))) {
+            return;
+        }
+        within(cache.changed()).await.unwrap();
+    };
+    zk.set("/t/a/old", "1").await.unwrap();
+    shows(&[("/t", ""), ("/t/a", ""), ("/t/a/old", "1")]).await;
+    for _ in 0..20 {
+        zk.delete_all("/t").await.unwrap();
+        zk.ensure("/t/b/new").await.unwrap();
+    }
+    faulty.reconnect().await;
+    zk.set("/t/b/new", "2").await.unwrap();
+    shows(&[("/t", ""), ("/t/b", ""), ("/t/b/new", "2")]).await;
+    drop(cache);
+    server
+        .expect_left(&["/t", "/t/b", "/t/b/new"])
+        .await
+        .unwrap();
 }

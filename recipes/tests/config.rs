@@ -3,15 +3,14 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 #![expect(clippy::disallowed_methods, reason = "looks at the local file")]
 
-mod common;
-
 use std::time::Duration;
 
-use common::{Faulty, next_session, server, within};
 use serde::{Deserialize, Serialize};
 use zk_client::{Client, Kind};
 use zk_recipes::{Config, ConfigOptions, ConfigStore, Error};
 use zk_testkit::OpCode;
+
+use crate::common::{Faulty, next_session, server, within};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Limits {
@@ -173,4 +172,19 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
     wait_for(&mut config, 2).await;
     let file = std::fs::read(folder.path().join("limits.json")).unwrap();
     assert_eq!(file, br#"{"connections":2}"#);
+}
+
+#[tokio::test]
+async fn a_value_whose_reply_is_lost_does_not_replace_a_later_one() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let zk = server.client().await.unwrap();
+    let (own, other) = (
+        ConfigStore::new(&faulty.zk, "/c"),
+        ConfigStore::new(&zk, "/c"),
+    );
+    other.publish(&1).await.unwrap();
+    let later = async { other.publish(&3).await.unwrap() };
+    faulty.lose_reply_to(own.publish(&2), later).await;
+    assert_eq!(other.current().await.unwrap(), Some(3));
 }

@@ -1,15 +1,14 @@
 //! Service discovery: registrations, the choice of an instance, and failed instances.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
-use common::{Faulty, next_session, server, within};
 use serde_json::{Value, json};
 use zk_recipes::{
     Ddns, DdnsOptions, Provider, ProviderOptions, Record, RecordType, Registry, RoundRobin,
     ServiceInstance,
 };
 use zk_testkit::Direction;
+
+use crate::common::{Faulty, next_session, server, within};
 
 fn instance(id: &str) -> ServiceInstance {
     ServiceInstance::new("web", id)

@@ -3,16 +3,15 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 #![expect(clippy::print_stdout, reason = "prints the seed")]
 
-mod common;
-
 use std::time::Duration;
 
-use common::{DIR, Faulty, server, within};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use zk_client::{Client, Kind, Outcome};
 use zk_recipes::FencingToken;
 use zk_testkit::{OpCode, TestServer};
+
+use crate::common::{DIR, Faulty, server, within};
 
 const CONTENDERS: usize = 5;
 const TERMS_EACH: usize = 6;

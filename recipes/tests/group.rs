@@ -2,17 +2,16 @@
 //! connections and lost replies.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
 use std::time::Duration;
 
-use common::{Faulty, next_session, poll_then_drop, server, within};
 use zk_client::{Client, Kind};
 use zk_recipes::{
     Error, Fleet, FleetEvent, FleetEvents, FleetOptions, Group, PersistentNode,
     PersistentNodeOptions, TtlNode,
 };
 use zk_testkit::{OpCode, TestServer};
+
+use crate::common::{Faulty, next_session, poll_then_drop, server, within};
 
 async fn wait_for_node(zk: &Client, path: &str, data: &str) {
     let mut cache = zk_recipes::NodeCache::new(zk, path);
@@ -258,4 +257,28 @@ async fn an_agent_that_returns_in_time_is_not_reported_offline() {
     assert_eq!(next(&mut events).await, r#"~a b"1""#);
     within(agent.leave()).await.unwrap();
     assert_eq!(next(&mut events).await, r#"left a b"1""#);
+}
+
+#[tokio::test]
+async fn a_ttl_node_replaces_the_data_of_an_earlier_owner() {
+    let server = TestServer::start_with(|config| config.tree.extended_types_enabled = true);
+    let server = server.await.unwrap();
+    let zk = server.client().await.unwrap();
+    for data in ["1", "2"] {
+        let node = TtlNode::create(&zk, "/a", data, Duration::from_secs(60)).await;
+        assert_eq!(zk.get(node.unwrap().path()).await.unwrap().data, data);
+    }
+}
+
+#[tokio::test]
+async fn a_ttl_node_is_renewed_after_many_lost_connections() {
+    let server = TestServer::start_with(|config| config.tree.extended_types_enabled = true);
+    let server = server.await.unwrap();
+    let faulty = Faulty::lasting(&server).await;
+    let node = TtlNode::create(&faulty.zk, "/a", "1", Duration::from_millis(100));
+    let _node = node.await.unwrap();
+    // Each fault needs one more attempt to renew the znode.
+    for fault in [(); 10].map(|()| faulty.proxy.drop_request(OpCode::SET_DATA)) {
+        within(fault.struck()).await;
+    }
 }

@@ -3,12 +3,9 @@
 //! a test guards against.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
-mod common;
-
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use common::{DIR, Faulty, children, next_session, server, within};
 use futures::FutureExt;
 use tokio::time::Instant;
 use zk_client::SessionEnd;
@@ -18,6 +15,8 @@ use zk_recipes::{
     Participant, Role, Roles, Term,
 };
 use zk_testkit::OpCode;
+
+use crate::common::{DIR, Faulty, children, next_session, server, within};
 
 fn latch(client: &Faulty, id: &'static str) -> LeaderLatch {
     LeaderLatch::new(&client.zk, DIR, id)

@@ -3,11 +3,8 @@
 //! the special properties of each.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
 use std::time::Duration;
 
-use common::{DIR, Faulty, next_session, poll_then_drop, server, within};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
@@ -15,7 +12,9 @@ use zk_client::Client;
 use zk_recipes::{
     Error, LeaderLatch, Limit, LossReason, MultiLock, Mutex, Result, RwLock, Semaphore, Term,
 };
-use zk_testkit::{ErrorCode, OpCode, TestServer};
+use zk_testkit::{ErrorCode, FaultProxy, OpCode, TestServer};
+
+use crate::common::{DIR, Faulty, next_session, poll_then_drop, server, within};
 
 /// All recipes that have one holder at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -430,4 +429,66 @@ async fn multi_locks_on_the_same_paths_do_not_deadlock() {
     let nothing = MultiLock::new(&clients.0.zk, [""; 0]).lock().await;
     assert_eq!(nothing.unwrap_err(), Error::Nothing);
     Recipe::Multi.expect_nothing_left(&server).await;
+}
+
+#[tokio::test]
+async fn the_next_writer_has_a_higher_token_than_an_upgraded_reader() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let lock = RwLock::new(&zk, DIR);
+    let reader = within(lock.upgradable()).await.unwrap();
+    let other = Faulty::lasting(&server).await;
+    let next = other.begin_to_wait().await;
+    let writer = within(reader.upgrade()).await.unwrap();
+    let token = writer.token();
+    writer.release().await.unwrap();
+    assert!(within(next).await.unwrap().unwrap().token() > token);
+}
+
+#[tokio::test]
+async fn each_lock_of_a_multi_lock_has_a_token_below_that_of_its_next_holder() {
+    let server = server().await;
+    let (own, other) = tokio::join!(Faulty::lasting(&server), Faulty::lasting(&server));
+    let lock = MultiLock::new(&own.zk, [DIR, "/second"]);
+    let guard = within(lock.lock()).await.unwrap();
+    let next = other.begin_to_wait().await;
+    let participants = lock.participants().await.unwrap();
+    let tokens: Vec<_> = participants.iter().map(|it| Some(it.token)).collect();
+    assert_eq!(
+        [guard.token(DIR), guard.token("/second")],
+        [tokens[0], tokens[2]]
+    );
+    assert_eq!(guard.token("/third"), None);
+    drop(guard);
+    assert!(Some(within(next).await.unwrap().unwrap().token()) > tokens[0]);
+}
+
+#[tokio::test]
+async fn permits_and_multi_locks_can_be_revoked() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let (semaphore, multi) = (
+        Semaphore::new(&zk, "/s", 1),
+        MultiLock::new(&zk, ["/a", "/b"]),
+    );
+    let (permit, guard) = tokio::try_join!(semaphore.acquire(), multi.lock()).unwrap();
+    tokio::try_join!(semaphore.revoke(), multi.revoke()).unwrap();
+    within(futures::future::join(permit.revoked(), guard.revoked())).await;
+    assert!(permit.is_held() && guard.is_held());
+}
+
+#[tokio::test]
+async fn a_permit_is_taken_once_although_its_transaction_is_lost() {
+    let server = server().await;
+    let client = Faulty::lasting(&server).await;
+    let semaphore = Semaphore::new(&client.zk, DIR, 2);
+    for lose in [FaultProxy::drop_request, FaultProxy::drop_reply] {
+        for count in [1, 2] {
+            let fault = lose(&client.proxy, OpCode::MULTI);
+            let permit = within(semaphore.acquire_many(count)).await.unwrap();
+            within(fault.struck()).await;
+            permit.release().await.unwrap();
+            Recipe::Semaphore.expect_nothing_left(&server).await;
+        }
+    }
 }

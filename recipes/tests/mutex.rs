@@ -2,12 +2,9 @@
 //! no znodes behind. The tickets name failures of other libraries that a test guards against.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
-mod common;
-
 use std::pin::pin;
 use std::time::Duration;
 
-use common::{DIR, Faulty, children, next_session, poll_then_drop, server, within};
 use futures::FutureExt;
 use tokio::time::Instant;
 use zk_client::{Client, Kind, OwnedNode, Parents, SessionEnd};
@@ -16,6 +13,8 @@ use zk_recipes::{
     Error, LeaderGuard, LockGuard, LockOptions, LossPolicy, LossReason, Lost, Mutex, Term,
 };
 use zk_testkit::{Content, Direction, ErrorCode, OpCode};
+
+use crate::common::{DIR, Faulty, children, next_session, poll_then_drop, server, within};
 
 const SHORT: Duration = Duration::from_millis(1500);
 

@@ -2,12 +2,9 @@
 //! other libraries.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::{Faulty, next_session, poll_then_drop, server, within};
 use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 use zk_client::{Client, Json};
@@ -15,7 +12,9 @@ use zk_recipes::{
     DelayQueue, Deliveries, Delivery, Error, Items, PriorityQueue, Queue, QueueFormat,
     QueueOptions, TypedQueue,
 };
-use zk_testkit::OpCode;
+use zk_testkit::{ErrorCode, OpCode};
+
+use crate::common::{Faulty, next_session, poll_then_drop, server, within};
 
 async fn take(items: &mut Items) -> String {
     let item = within(items.next()).await.unwrap().unwrap();
@@ -405,4 +404,49 @@ async fn each_item_is_acknowledged_once_although_consumers_fail() {
     // the item was removed.
     assert!(done.len() >= ITEMS - ITEMS / 10, "{done:?}");
     assert!(done.values().all(|count| *count == 1), "{done:?}");
+}
+
+/// The names of the items repeat after the directory of the queue was deleted.
+#[tokio::test]
+async fn two_dead_items_with_the_same_name_are_both_kept() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    for _ in 0..2 {
+        Queue::new(&zk, "/q").put("not a number").await.unwrap();
+        let numbers = TypedQueue::<u32>::new(&zk, "/q");
+        numbers.put(&1).await.unwrap();
+        assert_eq!(within(numbers.items().next()).await, Some(Ok(1)));
+        zk.delete("/q").await.unwrap();
+    }
+    assert_eq!(names(&zk, "/q-dead").await.len(), 2);
+}
+
+/// Without the sync, a server that is behind would still show the removed item.
+#[tokio::test]
+async fn a_consumer_syncs_before_it_checks_an_acknowledgement() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let queue = Queue::new(&faulty.zk, "/q");
+    queue.put("a").await.unwrap();
+    let delivery = next(&mut queue.deliveries()).await;
+    let syncs = faulty.proxy.wait_for_frame(|frame| {
+        frame.is_request(OpCode::SYNC) && format!("{frame:?}").contains("/q/queue-")
+    });
+    faulty.lose_reply_to(delivery.ack(), async {}).await;
+    within(syncs).await;
+}
+
+#[tokio::test]
+async fn a_consumer_that_has_lost_races_still_takes_the_most_urgent_item() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let queue = PriorityQueue::new(&faulty.zk, "/q");
+    for priority in 0..20 {
+        queue.put(priority, priority.to_string()).await.unwrap();
+    }
+    let _races = [(); 4].map(|()| faulty.proxy.answer(OpCode::GET_DATA, ErrorCode::NO_NODE));
+    let mut items = queue.items();
+    for priority in 4..20 {
+        assert_eq!(take(&mut items).await, priority.to_string());
+    }
 }

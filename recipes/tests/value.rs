@@ -1,18 +1,17 @@
 //! Shared values: no change is lost or applied twice, even if replies and connections are lost.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
 use std::collections::BTreeSet;
 
-use common::{Faulty, next_session, poll_then_drop, server, within};
 use futures::FutureExt;
 use futures::future::join_all;
 use zk_client::{Codec, Raw};
 use zk_recipes::{
     AtomicLong, AtomicValue, Error, IdAllocator, IdOptions, SharedCount, SharedValue, WorkerIds,
 };
-use zk_testkit::OpCode;
+use zk_testkit::{ErrorCode, OpCode};
+
+use crate::common::{Faulty, next_session, poll_then_drop, server, within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_change_counts_once_although_replies_are_lost() {
@@ -179,4 +178,30 @@ async fn no_znode_is_left_when_a_future_is_dropped() {
         }
         server.expect_left(&left).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_set_whose_reply_is_lost_does_not_undo_a_later_change() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let zk = server.client().await.unwrap();
+    let (own, other) = (
+        AtomicLong::new(&faulty.zk, "/n"),
+        AtomicLong::new(&zk, "/n"),
+    );
+    other.set(&7).await.unwrap();
+    let add = async { assert_eq!(other.add(1).await.unwrap(), 1) };
+    faulty.lose_reply_to(own.set(&0), add).await;
+    assert_eq!(other.get().await.unwrap(), Some(1));
+}
+
+#[tokio::test]
+async fn an_outdated_read_does_not_fail_a_comparison() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let value = AtomicLong::new(&faulty.zk, "/n");
+    value.set(&1).await.unwrap();
+    // A follower that is behind the leader answers like this.
+    let _outdated = faulty.proxy.answer(OpCode::GET_DATA, ErrorCode::NO_NODE);
+    assert!(value.compare_and_set(Some(&1), &2).await.unwrap());
 }

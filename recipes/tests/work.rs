@@ -2,13 +2,10 @@
 //! stops.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-mod common;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::{Faulty, poll_then_drop, server, within};
 use futures::FutureExt;
 use futures::future::join_all;
 use tokio_util::task::AbortOnDropHandle;
@@ -19,6 +16,8 @@ use zk_recipes::{
     Share, Shares, Standby, Task, TaskGuard, TaskPool, Tasks, TimeLease, TimeLeaseOptions,
     TwoPhaseCommit, WorkOptions,
 };
+
+use crate::common::{Faulty, poll_then_drop, server, within};
 
 const ITEMS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
@@ -565,7 +564,7 @@ async fn a_time_lease_outlasts_the_session_of_its_holder() {
     let held = held.unwrap();
     let session = faulty.zk.session();
     server.expire(session.id()).await.unwrap();
-    common::next_session(&faulty.zk, &session).await;
+    crate::common::next_session(&faulty.zk, &session).await;
     assert!(held.is_held());
     let zk = server.client().await.unwrap();
     assert!(lease(&zk, "host-2").obtain(HOUR).await.unwrap().is_none());

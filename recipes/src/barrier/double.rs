@@ -10,10 +10,13 @@
 //! first member waits until all others are gone, and deletes "ready" last. This is Curator's
 //! protocol. If all members stop before that, "ready" stays. The next member then finds no other
 //! members and deletes it.
+//!
+//! A round consists of the members whose znodes are older than "ready". A member that leaves waits
+//! only for these, because newer members wait for the next round.
 
 use std::time::Duration;
 
-use zk_client::{Handle, Kind};
+use zk_client::{Handle, Kind, WatchEvent, Zxid};
 
 use crate::core::contest::{Contest, list, wait_for_removal, within};
 use crate::core::guard::guard;
@@ -75,16 +78,18 @@ impl DoubleBarrier {
     /// If you drop the future, the client is not a member.
     pub async fn enter(&self) -> Result<Entered> {
         loop {
-            self.wait_for_last_round().await?;
+            wait_for_last_round(&self.contest).await?;
             let session = self.contest.zk.live_session().await?;
             let zk = session.patient();
             let create = self.contest.create(&zk, "member").protected().owned();
             let entering = async {
                 let node = create.await?;
                 let own = Holding::new(node, session.lease(), self.contest.options.loss);
-                match own.term().run(self.wait_for_all(&zk)).await {
-                    Ok(entered) => entered.map(|()| Some(own)),
-                    Err(_lost) => Ok(None),
+                let arrived = own.node().stat().czxid;
+                match own.term().run(self.wait_for_all(&zk, arrived)).await {
+                    Ok(Ok(true)) => Ok(Some(own)),
+                    Ok(Ok(false)) | Err(_) => own.release().await.map(|()| None),
+                    Ok(Err(error)) => Err(error),
                 }
             };
             match entering.await {
@@ -108,28 +113,14 @@ impl DoubleBarrier {
         within(timeout, self.enter()).await
     }
 
-    /// Waits until the previous round is over. Otherwise its members would wait for this client's
-    /// znode when they leave.
-    async fn wait_for_last_round(&self) -> Result<()> {
-        let (zk, directory) = (self.contest.zk.patient(), &self.contest.directory);
-        let ready = child(directory, READY);
-        while zk.exists(&*ready).await?.is_some() {
-            if members(&zk, directory).await?.is_empty() {
-                zk.delete(&*ready).optional().await?;
-            } else {
-                wait_for_removal(&zk, &ready).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn wait_for_all(&self, zk: &Handle) -> Result<()> {
+    /// Waits until the round begins. Returns `false` if it began before this member `arrived`.
+    async fn wait_for_all(&self, zk: &Handle, arrived: Zxid) -> Result<bool> {
         let directory = &self.contest.directory;
         let ready = child(directory, READY);
         loop {
             let (stat, created) = zk.exists(&*ready).watched().await?;
-            if stat.is_some() {
-                return Ok(());
+            if let Some(stat) = stat {
+                return Ok(arrived < stat.czxid);
             }
             if members(zk, directory).await?.len() >= self.members {
                 match zk.create(&*ready, "").await {
@@ -137,10 +128,12 @@ impl DoubleBarrier {
                     Err(error) if error.is_transient() => continue,
                     created => drop(created?),
                 }
-                return Ok(());
+                return Ok(true);
             }
-            // The watch can end for several reasons. The next look shows which one.
-            let _event = created.await;
+            // Another read could miss "ready", because kazoo deletes it when it begins to leave.
+            if let Ok(WatchEvent::Created { .. }) = created.await {
+                return Ok(true);
+            }
         }
     }
 }
@@ -162,31 +155,69 @@ impl Entered {
     pub async fn leave(self) -> Result<()> {
         let Self(own, contest) = self;
         let (zk, directory) = (contest.zk.patient(), &contest.directory);
-        let mut own = Some(own);
-        loop {
-            let members = members(&zk, directory).await?;
-            let name = own.as_ref().map(|own| own.node().created().name());
-            let path = |name: &String| child(directory, name);
-            match (members.as_slice(), name) {
-                ([], _) => break,
-                ([only], Some(name)) if only == name => break,
-                ([first, .., last], Some(name)) if first == name => {
-                    wait_for_removal(&zk, &path(last)).await?;
-                }
-                ([first, ..], _) => {
-                    if let Some(own) = own.take() {
-                        own.release().await?;
-                    }
-                    wait_for_removal(&zk, &path(first)).await?;
-                }
-            }
-        }
-        if let Some(own) = own {
+        let ready = child(directory, READY);
+        let (stat, now) = zk.exists(&*ready).with_zxid().await?;
+        // kazoo may have deleted "ready" already.
+        let began = stat.map_or(now, |stat| stat.czxid);
+        let mut others = members(&zk, directory).await?;
+        let name = own.node().created().name();
+        let Some(place) = others.iter().position(|other| other == name) else {
+            // This member was lost, so its round may be over.
+            return wait_for_last_round(&contest).await;
+        };
+        others.remove(place);
+        if place == 0 {
+            wait_until_left(&contest, others, began).await?;
             own.release().await?;
+        } else {
+            own.release().await?;
+            others.reverse();
+            wait_until_left(&contest, others, began).await?;
         }
-        zk.delete(child(directory, READY)).optional().await?;
+        let stat = zk.exists(&*ready).await?;
+        if stat.is_some_and(|stat| stat.czxid <= began) {
+            zk.delete(ready).optional().await?;
+        }
         Ok(())
     }
+}
+
+/// Waits until these members have left, beginning with the last name. Ignores members that arrived
+/// after the round `began`.
+async fn wait_until_left(contest: &Contest, mut names: Vec<String>, began: Zxid) -> Result<()> {
+    let (zk, directory) = (contest.zk.patient(), &contest.directory);
+    while let Some(name) = names.last() {
+        match zk.get(child(directory, name)).watched().optional().await {
+            Ok(Some((node, changed))) if node.stat.czxid <= began => {
+                // The watch can end for several reasons. The next list shows which one.
+                let _event = changed.await;
+            }
+            Ok(_) => drop(names.pop()),
+            Err(error) if error.is_transient() => {}
+            Err(error) => return Err(error.into()),
+        }
+        let present = members(&zk, directory).await?;
+        names.retain(|name| present.binary_search(name).is_ok());
+    }
+    Ok(())
+}
+
+/// Waits until no round is under way. Ends a round whose members have all failed.
+async fn wait_for_last_round(contest: &Contest) -> Result<()> {
+    let (zk, directory) = (contest.zk.patient(), &contest.directory);
+    let ready = child(directory, READY);
+    while zk.exists(&*ready).await?.is_some() {
+        let names = members(&zk, directory).await?;
+        match names.first().map(|name| child(directory, name)) {
+            None => drop(zk.delete(&*ready).optional().await?),
+            Some(first) => tokio::select! {
+                biased;
+                removed = wait_for_removal(&zk, &ready) => removed?,
+                removed = wait_for_removal(&zk, &first) => removed?,
+            },
+        }
+    }
+    Ok(())
 }
 
 /// The names of the members in order.

@@ -5,10 +5,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use zk_client::{Handle, Kind, Outcome};
+use zk_client::{Handle, Kind};
 
 use super::{HISTORY, REVISION, STAGED, Staged};
 use crate::core::cell::Cell;
+use crate::core::stamps::Stamps;
 use crate::error::Result;
 use crate::layout::child;
 
@@ -33,6 +34,7 @@ const HISTORY_MAX: usize = 100;
 pub struct ConfigStore<T> {
     zk: Handle,
     path: String,
+    stamps: Stamps,
     value: PhantomData<fn() -> T>,
 }
 
@@ -51,15 +53,13 @@ impl<T> ConfigStore<T> {
     /// Returns the configuration at `path`. This sends no request.
     #[must_use]
     pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+        let path = path.into();
         Self {
             zk: zk.patient(),
-            path: path.into(),
+            stamps: Stamps::beside(zk, &path),
+            path,
             value: PhantomData,
         }
-    }
-
-    fn cell(&self) -> Cell {
-        Cell::new(&self.zk, &*self.path)
     }
 
     fn history_path(&self) -> String {
@@ -81,18 +81,12 @@ impl<T> ConfigStore<T> {
                 Some(_) => txn.delete(self.staged_path()),
                 None => txn,
             };
-            let Err(error) = txn.await else {
+            let Err(error) = self.stamps.commit(txn).await else {
                 return self.forget_old().await;
             };
             match error.kind() {
                 // Another client has ended a rollout, or no value has been published yet.
                 Kind::NoNode => self.zk.ensure(self.history_path()).await?,
-                _ if error.outcome() == Outcome::Unknown && error.is_transient() => {
-                    let current = self.cell().read().await?;
-                    if current.is_some_and(|node| node.data == json) {
-                        return Ok(());
-                    }
-                }
                 _ => return Err(error.into()),
             }
         }
@@ -140,8 +134,7 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
     pub async fn current(&self) -> Result<Option<T>> {
         // If the client created this znode only as the parent of the others, it has no data yet.
-        let node = self
-            .cell()
+        let node = Cell::new(&self.zk, &*self.path)
             .read()
             .await?
             .filter(|node| !node.data.is_empty());

@@ -32,7 +32,8 @@ impl Cell {
         Ok(self.zk.get(&*self.path).optional().await?)
     }
 
-    /// Replaces the value without checking the old value.
+    /// Replaces the value without checking the old value. After a lost reply this writes again, and
+    /// so replaces a value that another client wrote in between.
     pub(crate) async fn set(&self, data: impl Into<Bytes>) -> Result<()> {
         let data = data.into();
         loop {
@@ -57,10 +58,16 @@ impl Cell {
         mut change: impl FnMut(Option<&Node>) -> Result<(Option<Bytes>, T)>,
     ) -> Result<T> {
         let mut node = self.zk.get(&*self.path).optional().await?;
+        let mut is_synced = false;
         loop {
             let (data, result) = change(node.as_ref())?;
             let Some(data) = data else {
-                return Ok(result);
+                if is_synced {
+                    return Ok(result);
+                }
+                // No write checks the version, and the server may be behind the leader.
+                (node, is_synced) = (self.read().await?, true);
+                continue;
             };
             let txn = match &node {
                 Some(node) => {

@@ -36,7 +36,8 @@ pub struct Participant {
     pub path: String,
     /// The data of its znode. In an election, this is the id of the candidate.
     pub id: Bytes,
-    /// Its fencing token.
+    /// Its fencing token. After an upgrade or a downgrade, the holder of an
+    /// [`RwLock`](crate::RwLock) keeps its first token, which is lower than this one.
     pub token: FencingToken,
     /// Whether this client holds the lock or leads.
     pub is_holder: bool,
@@ -141,7 +142,12 @@ impl Contest {
 
     /// Requests from all holders that they release the lock.
     pub(crate) async fn revoke(&self) -> Result<()> {
-        for holder in self.participants().await? {
+        self.revoke_from(self.participants().await?).await
+    }
+
+    /// Requests a release from those participants that hold the lock.
+    pub(crate) async fn revoke_from(&self, participants: Vec<Participant>) -> Result<()> {
+        for holder in participants {
             if holder.is_holder {
                 match self.zk.patient().set(holder.path, REVOKE).await {
                     Err(error) if *error.kind() != Kind::NoNode => return Err(error.into()),
@@ -204,7 +210,14 @@ impl Contest {
             .protected()
             .owned()
             .await?;
-        Ok(Some(Holding::new(node, session.lease(), self.options.loss)))
+        // The znode is newer than those of the waiting clients, whose tokens must be higher.
+        let (loss, token) = (self.options.loss, held.term().token());
+        Ok(Some(Holding::with_token(
+            node,
+            session.lease(),
+            loss,
+            token,
+        )))
     }
 }
 

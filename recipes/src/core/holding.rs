@@ -9,7 +9,7 @@ use tracing::{Instrument, debug_span};
 use zk_client::{Lease, OwnedNode, SessionRef, State, WatchEvent};
 
 use crate::core::meter::Held;
-use crate::core::term::{LossPolicy, LossReason, Part, Term};
+use crate::core::term::{FencingToken, LossPolicy, LossReason, Part, Term};
 use crate::error::Result;
 use crate::layout::Contender;
 
@@ -49,8 +49,17 @@ impl Drop for Tenure {
 
 impl Holding {
     pub(crate) fn new(node: OwnedNode, lease: Lease, policy: LossPolicy) -> Self {
-        let session = node.session().clone();
         let token = node.stat().czxid.into();
+        Self::with_token(node, lease, policy, token)
+    }
+
+    pub(crate) fn with_token(
+        node: OwnedNode,
+        lease: Lease,
+        policy: LossPolicy,
+        token: FencingToken,
+    ) -> Self {
+        let session = node.session().clone();
         let part = Part::new(node.path().to_owned(), token, policy, session.clone());
         let part = Arc::new(part);
         let span = debug_span!(
@@ -89,6 +98,11 @@ impl Holding {
     pub(crate) fn node(&self) -> &OwnedNode {
         let first = self.stakes.first();
         &first.expect("a holding has a znode from the start").node
+    }
+
+    /// Ends the term and returns the first znode, so that a transaction can delete it.
+    pub(crate) fn into_node(mut self) -> OwnedNode {
+        self.stakes.swap_remove(0).node
     }
 
     pub(crate) fn session(&self) -> &SessionRef {

@@ -1,4 +1,4 @@
-//! The building blocks of the recipes. The recipes wait and retry only through these modules.
+//! The building blocks of the recipes.
 
 pub(crate) mod cell;
 pub(crate) mod contest;

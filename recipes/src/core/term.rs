@@ -17,6 +17,7 @@ use tracing::info;
 use zk_client::{SessionEnd, SessionRef, Txn, TxnOp, Zxid};
 
 use crate::core::meter;
+use crate::core::nodes::parent_of;
 use crate::error::{Lost, Result};
 
 /// Another client writes this data to the holder's znode to request a release. Curator's `Revoker`
@@ -109,6 +110,16 @@ pub enum LossReason {
 ///
 /// `Term` is not `Clone`, because cloning a guard by accident would return a term that does not
 /// keep the lock. Use [`observe`](Self::observe) to get another value.
+///
+/// ```no_run
+/// # async fn doc(zk: zk_client::Client) -> zk_recipes::Result<()> {
+/// let guard = zk_recipes::Mutex::new(&zk, "/locks/report").lock().await?;
+/// let term = guard.observe();
+/// tokio::spawn(async move { println!("{}", term.ended().await) });
+/// guard.run(async { println!("writing with token {}", guard.token()) }).await?;
+/// guard.release().await
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Term {
     first: Arc<Part>,
@@ -183,6 +194,13 @@ impl Term {
     pub fn token(&self) -> FencingToken {
         let tokens = self.others.iter().map(|part| part.token);
         tokens.fold(self.first.token, Ord::max)
+    }
+
+    /// The token of the part whose znode is in this directory.
+    pub(crate) fn token_in(&self, directory: &str) -> Option<FencingToken> {
+        let mut parts = self.parts();
+        let part = parts.find(|part| parent_of(&part.path) == directory)?;
+        Some(part.token)
     }
 
     /// Whether the client still holds the lock. If this returns `true`, no other client can get the

@@ -58,7 +58,7 @@ impl TtlNode {
             data: data.into(),
             ttl,
         };
-        node.renew().await?;
+        node.create().await?;
         Ok(Self {
             path: node.path.clone(),
             _renewal: AbortOnDropHandle::new(tokio::spawn(node.keep())),
@@ -83,19 +83,25 @@ impl Renewed {
     async fn keep(self) {
         loop {
             tokio::time::sleep(self.ttl / 2).await;
-            if let Err(error) = self.renew().await {
-                warn!(path = self.path, %error, "the znode is no longer renewed");
-                return;
+            while let Err(error) = self.renew().await {
+                if !error.is_transient() {
+                    warn!(path = self.path, %error, "the znode is no longer renewed");
+                    return;
+                }
+                tokio::time::sleep(self.ttl / 20).await;
             }
         }
     }
 
     async fn renew(&self) -> zk_client::Result<()> {
-        let touched = child(&self.path, TOUCHED);
-        match self.zk.set(&*touched, "").await {
-            Err(error) if *error.kind() == Kind::NoNode => {}
-            set => return set.map(drop),
+        match self.zk.set(child(&self.path, TOUCHED), "").await {
+            Err(error) if *error.kind() == Kind::NoNode => self.create().await,
+            set => set.map(drop),
         }
+    }
+
+    async fn create(&self) -> zk_client::Result<()> {
+        let touched = child(&self.path, TOUCHED);
         let create = self.zk.create(&*self.path, self.data.clone());
         match create.ttl(self.ttl).parents(Parents::Container).await {
             Err(error) if *error.kind() == Kind::NodeExists => {
@@ -104,7 +110,9 @@ impl Renewed {
             created => drop(created?),
         }
         match self.zk.create(&*touched, "").ttl(self.ttl).await {
-            Err(error) if *error.kind() == Kind::NodeExists => Ok(()),
+            Err(error) if *error.kind() == Kind::NodeExists => {
+                self.zk.set(touched, "").await.map(drop)
+            }
             created => created.map(drop),
         }
     }

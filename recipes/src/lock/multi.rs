@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use zk_client::Handle;
 
-use crate::core::contest::{Contest, within};
+use crate::core::contest::{Contest, Participant, within};
 use crate::core::guard::guard;
 use crate::core::holding::Holding;
 use crate::core::lock_options::LockOptions;
 use crate::core::meter::timed;
+use crate::core::term::FencingToken;
 use crate::error::{Error, Result};
 use crate::layout::Role;
 
@@ -104,6 +106,24 @@ impl MultiLock {
     pub async fn lock_timeout(&self, timeout: Duration) -> Result<Option<MultiGuard>> {
         within(timeout, self.lock()).await
     }
+
+    /// Returns the holder and the waiting clients of each lock, in the order of the paths.
+    ///
+    /// # Errors
+    /// As [`Mutex::lock`](crate::Mutex::lock).
+    pub async fn participants(&self) -> Result<Vec<Participant>> {
+        let locks = try_join_all(self.0.iter().map(Contest::participants)).await?;
+        Ok(locks.concat())
+    }
+
+    /// Requests that the holders release the locks. See [`Mutex::revoke`](crate::Mutex::revoke).
+    ///
+    /// # Errors
+    /// As [`Mutex::lock`](crate::Mutex::lock).
+    pub async fn revoke(&self) -> Result<()> {
+        try_join_all(self.0.iter().map(Contest::revoke)).await?;
+        Ok(())
+    }
 }
 
 /// Takes the other locks. Returns `None` if the client loses one of the locks before it holds all
@@ -121,4 +141,16 @@ async fn win_others(mut held: Holding, others: &[Contest]) -> Result<Option<Hold
 guard! {
     /// A held [`MultiLock`]. Its [`Term`](crate::Term) ends when the client loses one of the locks.
     MultiGuard()
+}
+
+impl MultiGuard {
+    /// The fencing token of the lock at `path`. `None` if the guard does not hold that lock.
+    ///
+    /// Each lock has its own token. A common token could be higher than the token of the next
+    /// holder of one lock. The token of the guard's [`Term`](crate::Term) is valid only for the
+    /// path that sorts last.
+    #[must_use]
+    pub fn token(&self, path: &str) -> Option<FencingToken> {
+        self.token_in(path)
+    }
 }

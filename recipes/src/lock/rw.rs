@@ -12,7 +12,8 @@ use crate::error::Result;
 use crate::layout::Role;
 
 /// A fair lock that either many readers or one writer can hold. Readers that arrive after a waiting
-/// writer wait behind it.
+/// writer wait behind it. Fencing tokens grow from writer to writer. Do not compare them with the
+/// tokens of readers.
 ///
 /// It is compatible with Curator's `InterProcessReadWriteLock`. With
 /// [`Layout::Kazoo`](crate::layout::Layout::Kazoo), it is compatible with kazoo's `ReadLock` and
@@ -193,7 +194,7 @@ guard! {
 
 impl WriteGuard {
     /// Continues as a reader. Other readers can get the lock, but no writer gets it in between. The
-    /// token changes.
+    /// token stays the same.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if the session has ended, or if a server refuses a
@@ -218,7 +219,7 @@ impl WriteGuard {
 
 impl UpgradableGuard {
     /// Waits until the other readers have released the lock. Later readers wait behind this client,
-    /// and no other writer gets the lock in between. The token changes.
+    /// and no other writer gets the lock in between. The token stays the same.
     ///
     /// # Errors
     /// [`Error::Lost`](crate::Error::Lost) if the client loses the lock while it waits.

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::select_all;
+use futures::future::{select_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use zk_client::{Handle, Kind, OneShot};
 
@@ -176,34 +176,53 @@ impl Semaphore {
         Ok(participants)
     }
 
+    /// Requests that all holders release their permits. See
+    /// [`Mutex::revoke`](crate::Mutex::revoke).
+    ///
+    /// # Errors
+    /// As [`Mutex::lock`](crate::Mutex::lock).
+    pub async fn revoke(&self) -> Result<()> {
+        self.leases.revoke_from(self.participants().await?).await
+    }
+
     /// Waits for free permits and takes them. Returns `None` if this client loses its turn
-    /// meanwhile. Another client may then take permits at the same time.
+    /// meanwhile.
     async fn take(&self, turn: Holding, count: u32) -> Result<Option<Holding>> {
-        let session = turn.session().patient();
-        let taking = async {
-            self.wait_for(|free| free >= count).await?;
-            let create = || self.leases.create(&session, LEASE).sequential().owned();
-            // The client sends all creates at once.
-            let creates = (0..count)
-                .map(|_| create().into_future())
-                .collect::<Vec<_>>();
-            let mut taken: Option<Holding> = None;
-            for create in creates {
-                let node = create.await?;
-                let lease = node.session().lease();
-                let next = Holding::new(node, lease, self.leases.options.loss);
-                taken = Some(match taken {
-                    Some(taken) => taken.and(next),
-                    None => next,
-                });
-            }
-            taken.ok_or(Error::Nothing)
-        };
-        match turn.term().run(taking).await {
-            Err(_lost) => Ok(None),
-            Ok(Err(_)) if turn.session().end().is_some() => Ok(None),
-            Ok(taken) => taken.map(Some),
+        if count == 0 {
+            return Err(Error::Nothing);
         }
+        let session = turn.session().clone();
+        let taken = match turn.term().run(self.wait_for(|free| free >= count)).await {
+            Ok(Ok(())) => self.exchange(turn, count).await,
+            Ok(Err(error)) => Err(error),
+            Err(_lost) => Ok(None),
+        };
+        match taken {
+            Err(_) if session.end().is_some() => Ok(None),
+            taken => taken,
+        }
+    }
+
+    /// Exchanges the turn for permits. One transaction ends the turn and creates the last permit.
+    /// So the next client waits for only one write, and a lost turn gives no permits.
+    async fn exchange(&self, turn: Holding, count: u32) -> Result<Option<Holding>> {
+        let (zk, _lease) = (turn.session().patient(), turn.session().lease());
+        let create = || self.leases.create(&zk, LEASE).sequential().owned();
+        let others = try_join_all((1..count).map(|_| create().into_future())).await?;
+        let turn = turn.into_node();
+        let last = match zk.txn().release(&turn).own(create()).await {
+            Ok((last, _)) => last,
+            Err(error) => {
+                let is_turn_lost = error.txn_index() == Some(0) && error.kind() == Kind::NoNode;
+                if is_turn_lost || error.is_transient() {
+                    return Ok(None);
+                }
+                return Err(error.into());
+            }
+        };
+        let hold = |node| Holding::new(node, turn.session().lease(), self.leases.options.loss);
+        let permits = others.into_iter().map(hold).fold(hold(last), Holding::and);
+        Ok(permits.term().is_held().then_some(permits))
     }
 
     /// Waits until `is_wanted` accepts the number of free permits.

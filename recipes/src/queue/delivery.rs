@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::{Handle, Kind, OwnedNode, Parents, SessionRef};
+use zk_client::{Handle, Kind, Node, OwnedNode, Parents, SessionRef};
 
 use super::Store;
 use super::shards::Shards;
@@ -131,7 +131,7 @@ impl Store {
         }
         let items = self.decode(name, &node.data, decode);
         let Some(items) = items.filter(|_| !is_worn) else {
-            self.bury(zk, name, node.data).await?;
+            self.bury(zk, name, node).await?;
             return Ok(None);
         };
         if deliveries_max.is_some() {
@@ -144,11 +144,20 @@ impl Store {
     }
 
     /// Moves an item to the path of dead items.
-    pub(super) async fn bury(&self, zk: &Handle, name: &str, data: Bytes) -> zk_client::Result<()> {
+    pub(super) async fn bury(&self, zk: &Handle, name: &str, item: Node) -> zk_client::Result<()> {
         let path = self.item(name);
         warn!(path, "moving the item to {}", self.dead);
-        let grave = zk.create(child(&self.dead, name), data);
-        match grave.parents(Parents::Persistent).await {
+        let mut copy = child(&self.dead, name);
+        // Names repeat after the directory of the queue was deleted.
+        let existing = zk.exists(&*copy).await?;
+        if existing.is_some_and(|existing| existing.czxid < item.stat.czxid) {
+            copy = format!("{copy}-{}", item.stat.czxid);
+        }
+        match zk
+            .create(copy, item.data)
+            .parents(Parents::Persistent)
+            .await
+        {
             // An earlier attempt has already copied the item.
             Err(error) if *error.kind() == Kind::NodeExists => {}
             created => drop(created?),
@@ -260,7 +269,8 @@ impl<T> Delivery<T> {
                 return Err(error.into());
             }
             // While the claim is valid, no other client removes the item. So if the item is gone,
-            // the transaction was applied.
+            // the transaction was applied. The server may be behind the one that received it.
+            zk.sync(&*path).await?;
             if zk.exists(&*path).await?.is_none() {
                 return Ok(());
             }

@@ -76,7 +76,7 @@ impl Store {
             let removed = self.stamps.commit(self.zk.txn().op(delete)).await;
             removed.map(drop)
         } else {
-            self.bury(&zk, name, node.data).await
+            self.bury(&zk, name, node).await
         };
         match removed {
             Ok(()) => Ok(Some(items.unwrap_or_default())),

@@ -72,7 +72,8 @@ options! {
     }
 }
 
-/// A queue. Each item goes to one of many consumers, and the oldest item goes first.
+/// A queue. Each item goes to one of many consumers, and the oldest item goes first. Consumers
+/// that compete for the same item choose among the 16 oldest items instead.
 ///
 /// A queue can be consumed in two ways. All consumers of a queue must use the same way:
 ///

@@ -115,7 +115,13 @@ impl Shelf {
         let now = now_ms();
         let free = items.iter().filter(|item| !claimed.contains(item));
         let due = free.take_while(|(key, _)| wait_of(*key, now).is_zero());
-        let chosen = due.take(self.spread).choose(&mut rand::rng());
+        let mut due = due.peekable();
+        let first = due.peek().map(|(key, _)| key.rank);
+        let urgent = due.take_while(|(key, _)| match key.rank {
+            Rank::Priority(_) => Some(key.rank) == first,
+            Rank::Arrival | Rank::At(_) => true,
+        });
+        let chosen = urgent.take(self.spread).choose(&mut rand::rng());
         Ok(chosen.map(|(_, name)| name.clone()))
     }
 

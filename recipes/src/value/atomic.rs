@@ -81,9 +81,10 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the value cannot be encoded.
-    /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
+    /// [`Error::Client`](crate::Error::Client) as for [`update`](Self::update).
     pub async fn set(&self, value: &T) -> Result<()> {
-        self.cell.set(self.codec.encode(value)?).await
+        let data = self.codec.encode(value)?;
+        self.cell.update(|_| Ok((Some(data.clone()), ()))).await
     }
 
     /// Replaces the value if it equals `expected`. Returns whether it did.

@@ -1,4 +1,5 @@
 //! A server, clients behind proxies, and a time limit for all waits.
+#![expect(clippy::unwrap_used, reason = "a helper of tests")]
 #![allow(dead_code, reason = "not every test file uses all of it")]
 
 use std::pin::pin;
@@ -90,6 +91,25 @@ impl Faulty {
         within(connected).await;
         // A reply on the new connection proves that the client uses it.
         within(self.zk.exists("/")).await.unwrap();
+    }
+
+    /// Runs `write` and loses its reply. `meanwhile` runs before the client can reconnect.
+    pub(crate) async fn lose_reply_to(
+        &self,
+        write: impl Future<Output = Result<()>>,
+        meanwhile: impl Future<Output = ()>,
+    ) {
+        let [set, multi] = [OpCode::SET_DATA, OpCode::MULTI].map(|op| self.proxy.drop_reply(op));
+        let interfere = async {
+            tokio::select! {
+                () = set.struck() => {}
+                () = multi.struck() => {}
+            }
+            let _isolated = self.isolate();
+            meanwhile.await;
+        };
+        let (written, ()) = within(futures::future::join(write, interfere)).await;
+        written.unwrap();
     }
 
     /// Stops all traffic, so that the session times out on both sides.

@@ -1,0 +1,16 @@
+//! Tests of the public interface. They are one program, so shared code is compiled only once.
+
+mod barrier;
+mod cache;
+mod common;
+mod config;
+mod discovery;
+mod ensemble;
+mod faults;
+mod group;
+mod latch;
+mod locks;
+mod mutex;
+mod queue;
+mod value;
+mod work;
