@@ -7,6 +7,8 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.recipes.atomic.DistributedAtomicInteger;
+import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
 import org.apache.curator.framework.recipes.barriers.DistributedBarrier;
 import org.apache.curator.framework.recipes.barriers.DistributedDoubleBarrier;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
@@ -16,16 +18,22 @@ import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessReadWriteLock;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
 import org.apache.curator.framework.recipes.locks.Lease;
+import org.apache.curator.framework.recipes.nodes.GroupMember;
+import org.apache.curator.framework.recipes.queue.QueueBuilder;
+import org.apache.curator.framework.recipes.queue.QueueConsumer;
+import org.apache.curator.framework.recipes.queue.QueueSerializer;
+import org.apache.curator.framework.recipes.queue.SimpleDistributedQueue;
+import org.apache.curator.framework.state.ConnectionState;
+import org.apache.curator.framework.state.SessionConnectionStateErrorPolicy;
 import org.apache.curator.retry.RetryNTimes;
+import org.apache.curator.x.discovery.ServiceDiscovery;
+import org.apache.curator.x.discovery.ServiceDiscoveryBuilder;
+import org.apache.curator.x.discovery.ServiceInstance;
 
 /**
  * Uses Curator's recipes on request.
  *
- * <p>Arguments: server, session timeout in milliseconds. Each line of the input is {@code NUMBER VERB RECIPE PATH}, and
- * each line of the output {@code NUMBER ANSWER}. Requests for different recipes or paths run at the same time.
- *
- * <p>{@code take} waits for something and holds it, {@code give} releases it. To add a recipe, add a case to
- * {@link #take}.
+ * <p>{@code tests/src/agent.rs} describes the arguments and the requests.
  */
 public final class CuratorAgent {
     private interface Release {
@@ -33,14 +41,25 @@ public final class CuratorAgent {
     }
 
     private static final Map<String, Release> HELD = new ConcurrentHashMap<>();
+    private static final Map<String, GroupMember> GROUPS = new ConcurrentHashMap<>();
+    private static final Release NOTHING = () -> { };
+    private static final RetryNTimes RETRY = new RetryNTimes(100, 100);
+    private static final String ITEM = "job";
     private static CuratorFramework client;
+    private static String id;
+    private static int libraries;
 
     private CuratorAgent() {
     }
 
     public static void main(String[] args) throws Exception {
         int timeout = Integer.parseInt(args[1]);
-        client = CuratorFrameworkFactory.newClient(args[0], timeout, timeout, new RetryNTimes(100, 100));
+        libraries = args[2].equals("all") ? 3 : 2;
+        id = args[3];
+        client = CuratorFrameworkFactory.builder().connectString(args[0]).sessionTimeoutMs(timeout)
+                .connectionTimeoutMs(timeout).retryPolicy(RETRY)
+                // By default, a leader resigns as soon as its connection is lost.
+                .connectionStateErrorPolicy(new SessionConnectionStateErrorPolicy()).build();
         client.start();
         client.blockUntilConnected();
         // Curator's locks belong to the thread that takes them.
@@ -54,6 +73,8 @@ public final class CuratorAgent {
                 try {
                     if (words[1].equals("take")) {
                         HELD.put(key, take(words[2], words[3]));
+                    } else if (words[1].equals("count")) {
+                        answer = Long.toString(count(words[2], words[3]));
                     } else {
                         HELD.remove(key).run();
                     }
@@ -79,7 +100,7 @@ public final class CuratorAgent {
                 Lease lease = semaphore.acquire();
                 return () -> semaphore.returnLease(lease);
             case "latch":
-                LeaderLatch latch = new LeaderLatch(client, path, "java");
+                LeaderLatch latch = new LeaderLatch(client, path, id);
                 latch.start();
                 latch.await();
                 return latch::close;
@@ -87,14 +108,112 @@ public final class CuratorAgent {
                 return lead(path);
             case "barrier":
                 new DistributedBarrier(client, path).waitOnBarrier();
-                return () -> { };
+                return NOTHING;
             case "double":
-                DistributedDoubleBarrier barrier = new DistributedDoubleBarrier(client, path, 2);
+                DistributedDoubleBarrier barrier = new DistributedDoubleBarrier(client, path, libraries);
                 barrier.enter();
                 return barrier::leave;
+            case "member":
+                GroupMember member = new GroupMember(client, path, id, ITEM.getBytes());
+                GROUPS.put(path, member);
+                member.start();
+                return member::close;
+            case "instance":
+                ServiceDiscovery<Void> discovery = discovery(path);
+                discovery.start();
+                discovery.registerService(
+                        ServiceInstance.<Void>builder().name("web").id(id).address("10.0.0.1").port(80).build());
+                return discovery::close;
+            case "counter":
+                require(new DistributedAtomicInteger(client, path, RETRY).increment().succeeded());
+                return NOTHING;
+            case "long":
+                require(new DistributedAtomicLong(client, path, RETRY).increment().succeeded());
+                return NOTHING;
+            case "put-simple":
+                new SimpleDistributedQueue(client, path).offer(ITEM.getBytes());
+                return NOTHING;
+            case "simple":
+                require(ITEM.equals(new String(new SimpleDistributedQueue(client, path).take())));
+                return NOTHING;
+            case "put":
+                var queue = queue(path, null).buildQueue();
+                queue.start();
+                queue.put(ITEM);
+                return queue::close;
+            case "put-priority":
+                var ranked = queue(path, null).buildPriorityQueue(0);
+                ranked.start();
+                ranked.put(ITEM, 5);
+                return ranked::close;
+            case "put-delayed":
+                var delayed = queue(path, null).buildDelayQueue();
+                delayed.start();
+                delayed.put(ITEM, 2_000_000_000_000L);
+                return delayed::close;
+            case "claim":
+                return claim(path);
             default:
                 throw new IllegalArgumentException(recipe);
         }
+    }
+
+    private static long count(String recipe, String path) throws Exception {
+        switch (recipe) {
+            case "member":
+                return GROUPS.get(path).getCurrentMembers().size();
+            case "instance":
+                return discovery(path).queryForInstances("web").stream().filter(it -> it.getPort() == 80).count();
+            case "counter":
+                return new DistributedAtomicInteger(client, path, RETRY).get().postValue();
+            default:
+                throw new IllegalArgumentException(recipe);
+        }
+    }
+
+    private static void require(boolean condition) {
+        if (!condition) {
+            throw new IllegalStateException("the recipe returned an unexpected result");
+        }
+    }
+
+    private static ServiceDiscovery<Void> discovery(String path) {
+        return ServiceDiscoveryBuilder.builder(Void.class).client(client).basePath(path).build();
+    }
+
+    private static QueueBuilder<String> queue(String path, QueueConsumer<String> consumer) {
+        QueueSerializer<String> text = new QueueSerializer<>() {
+            @Override
+            public byte[] serialize(String item) {
+                return item.getBytes();
+            }
+
+            @Override
+            public String deserialize(byte[] bytes) {
+                return new String(bytes);
+            }
+        };
+        return QueueBuilder.builder(client, consumer, text, path).putInBackground(false);
+    }
+
+    private static Release claim(String path) throws Exception {
+        CountDownLatch claimed = new CountDownLatch(1);
+        CountDownLatch done = new CountDownLatch(1);
+        QueueConsumer<String> consumer = new QueueConsumer<>() {
+            @Override
+            public void consumeMessage(String item) throws Exception {
+                require(ITEM.equals(item));
+                claimed.countDown();
+                done.await();
+            }
+
+            @Override
+            public void stateChanged(CuratorFramework ignored, ConnectionState state) {
+            }
+        };
+        queue(path, consumer).lockPath(path + "-claims").buildQueue().start();
+        claimed.await();
+        return done::countDown;
     }
 
     private static Release held(InterProcessMutex mutex) throws Exception {

@@ -1,31 +1,43 @@
-"""Uses kazoo's recipes on request.
-
-Arguments: server, session timeout in seconds, and the names of the locks' znodes: "kazoo" or "curator". Each
-line of the input is "NUMBER VERB RECIPE PATH", and each line of the output "NUMBER ANSWER". Several requests
-run at the same time.
-
-"take" waits for something and holds it, "give" releases it. To add a recipe, add it to take().
-"""
+"""Uses kazoo's recipes on request. tests/src/agent.rs describes the arguments and the requests."""
 
 import functools
+import json
 import sys
 import threading
 
 from kazoo.client import KazooClient
-from kazoo.recipe import lock
+from kazoo.exceptions import NoNodeError
+from kazoo.recipe.lock import Lock
 
+SERVER, TIMEOUT_MS, LAYOUT, ID = sys.argv[1:]
+WITH_CURATOR = LAYOUT == "all"
+ITEM = b"job"
 
-class CuratorLock(lock.Lock):
-    """A lock that Curator and other libraries recognise."""
-
-    _NODE_NAME = "lock-"
-    _EXCLUDE_NAMES = ["lock-"]
-
-
+retry = {"max_tries": -1, "max_delay": 1}
+zk = KazooClient(SERVER, timeout=int(TIMEOUT_MS) / 1000, connection_retry=retry, command_retry=retry)
 held = {}
 
 
-def lead(zk, path):
+def curator_lock(name, *excluded):
+    """Returns a function that creates locks whose znodes Curator recognises."""
+    names = {"_NODE_NAME": name, "_EXCLUDE_NAMES": list(excluded)}
+    return functools.partial(type("CuratorLock", (Lock,), names), zk)
+
+
+def hold(lock):
+    assert lock.acquire()
+    return lock.release
+
+
+def semaphore(path):
+    if not WITH_CURATOR:
+        return hold(zk.Semaphore(path))
+    permits = zk.Semaphore(f"{path}/leases")
+    permits.lock_path = f"{path}/locks"
+    return hold(permits)
+
+
+def lead(path):
     leads, released = threading.Event(), threading.Event()
 
     def work():
@@ -37,28 +49,87 @@ def lead(zk, path):
     return released.set
 
 
-def take(zk, recipe, path):
-    """Waits until it holds something. Returns a function that releases it."""
-    if recipe in ("selector", "latch"):
-        return lead(zk, path)
-    if recipe == "barrier":
-        zk.Barrier(path).wait()
-        return lambda: None
-    if recipe == "double":
-        barrier = zk.DoubleBarrier(path, 2)
-        barrier.enter()
-        return barrier.leave
-    locks = {"mutex": zk.Lock, "read": zk.ReadLock, "write": zk.WriteLock, "semaphore": zk.Semaphore}
-    taken = locks[recipe](path)
-    taken.acquire()
-    return taken.release
+def latch(path):
+    return hold(curator_lock("latch-", "latch-")(path)) if WITH_CURATOR else lead(path)
 
 
-def act(zk, number, verb, recipe, path):
+def enter(path):
+    barrier = zk.DoubleBarrier(path, 3 if WITH_CURATOR else 2)
+    barrier.enter()
+    return barrier.leave
+
+
+def join(path):
+    party = zk.ShallowParty(path, ID)
+    party.join()
+    return party.leave
+
+
+def register(path):
+    """kazoo has no service discovery, so Python programs write Curator's JSON themselves."""
+    instance = {"name": "web", "id": ID, "address": "10.0.0.1", "port": 80, "serviceType": "DYNAMIC"}
+    node = zk.create(f"{path}/web/{ID}", json.dumps(instance).encode(), ephemeral=True, makepath=True)
+    return lambda: zk.delete(node)
+
+
+def count_instances(path):
+    try:
+        nodes = [zk.get(f"{path}/web/{name}") for name in zk.get_children(f"{path}/web")]
+    except NoNodeError:
+        return count_instances(path)
+    return sum(json.loads(data)["port"] == 80 for data, _ in nodes)
+
+
+def put_simple(path):
+    if WITH_CURATOR:
+        zk.create(f"{path}/qn-", ITEM, sequence=True, makepath=True)
+    else:
+        zk.Queue(path).put(ITEM)
+
+
+def get_simple(path):
+    assert zk.Queue(path).get() == ITEM
+
+
+def claim(path):
+    queue = zk.LockingQueue(path)
+    assert queue.get() == ITEM
+    return queue.consume
+
+
+# A function that holds something returns the function that releases it.
+TAKE = {
+    "mutex": lambda path: hold(zk.Lock(path)),
+    "read": lambda path: hold(zk.ReadLock(path)),
+    "write": lambda path: hold(zk.WriteLock(path)),
+    "semaphore": semaphore,
+    "latch": latch,
+    "selector": lead,
+    "barrier": lambda path: zk.Barrier(path).wait(),
+    "double": enter,
+    "member": join,
+    "instance": register,
+    "counter": lambda path: zk.Counter(path, support_curator=True) + 1,
+    "put-simple": put_simple,
+    "simple": get_simple,
+    "put": lambda path: zk.LockingQueue(path).put(ITEM),
+    "put-priority": lambda path: zk.LockingQueue(path).put(ITEM, 5),
+    "claim": claim,
+}
+COUNT = {
+    "member": lambda path: len(zk.ShallowParty(path)),
+    "instance": count_instances,
+    "counter": lambda path: zk.Counter(path, support_curator=True).value,
+}
+
+
+def act(number, verb, recipe, path):
     answer = "done"
     try:
         if verb == "take":
-            held[recipe, path] = take(zk, recipe, path)
+            held[recipe, path] = TAKE[recipe](path)
+        elif verb == "count":
+            answer = zk.retry(COUNT[recipe], path)
         else:
             held.pop((recipe, path))()
     except Exception as error:
@@ -68,14 +139,14 @@ def act(zk, number, verb, recipe, path):
 
 
 def main():
-    server, timeout, names = sys.argv[1:]
-    zk = KazooClient(server, timeout=float(timeout), connection_retry={"max_tries": -1}, command_retry={"max_tries": -1})
     zk.start()
-    if names == "curator":
-        # Elections and semaphores also create their locks through these attributes.
-        zk.Lock = functools.partial(CuratorLock, zk)
+    if WITH_CURATOR:
+        # Elections and semaphores also create their locks through zk.Lock.
+        zk.Lock = curator_lock("lock-", "lock-")
+        zk.ReadLock = curator_lock("__READ__", "__WRIT__")
+        zk.WriteLock = curator_lock("__WRIT__", "__WRIT__", "__READ__")
     for line in sys.stdin:
-        threading.Thread(target=act, args=(zk, *line.split()), daemon=True).start()
+        threading.Thread(target=act, args=line.split(), daemon=True).start()
 
 
 main()

@@ -1,11 +1,24 @@
-//! Programs that use the recipes of other libraries: `scripts/CuratorAgent.java` and
-//! `scripts/kazoo_agent.py`.
+//! Programs that use the recipes of one library on request: `scripts/CuratorAgent.java`,
+//! `scripts/kazoo_agent.py` and `scripts/rust_agent.rs`.
+//!
+//! Their arguments are the server, the session timeout in ms, the layout, and an id. The layout is
+//! `curator` or `kazoo` for two libraries, and `all` for three.
+//!
+//! Each line of the input is `NUMBER VERB RECIPE PATH`, and each line of the output is
+//! `NUMBER ANSWER`. Requests for different recipes or paths run at the same time.
+//!
+//! | Verb | Effect | Answer |
+//! |---|---|---|
+//! | `take` | waits for something and holds it, puts an item, or increments a counter | `done` |
+//! | `give` | releases what `take` holds | `done` |
+//! | `count` | reads a counter, or counts members or instances | the number |
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::oneshot;
@@ -70,12 +83,16 @@ impl Agent {
         answer
     }
 
-    /// Kills the program, so that it cannot clean up.
+    /// Sends a signal to the program.
     ///
     /// # Panics
-    /// If it cannot be killed.
-    pub async fn kill(mut self) {
-        self.child.kill().await.expect("a child can be killed");
+    /// If the program has ended.
+    pub fn signal(&self, signal: Signal) {
+        let pid = self
+            .child
+            .id()
+            .and_then(|id| Pid::from_raw(id.cast_signed()));
+        kill_process(pid.expect("the program runs"), signal).expect("a child accepts signals");
     }
 }
 

@@ -1,287 +1,483 @@
-//! Our recipes share locks, elections and barriers with those of Curator and kazoo. There is only
-//! one holder at a time, even after cut connections, a restart of the server, and killed holders.
-#![expect(clippy::unwrap_used, reason = "a test")]
+//! Processes with our recipes, with Curator's and with kazoo's share locks, elections, barriers,
+//! queues, counters, groups and services. Each library in turn holds everything while a fault
+//! occurs. There are never two holders, nothing is lost, and nothing hangs.
+#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::select_all;
+use rustix::process::Signal;
 use tokio::sync::oneshot::Receiver;
-use tokio::task::JoinHandle;
-use zk_client::{Client, Parents};
-use zk_recipes::layout::Layout;
-use zk_recipes::{
-    Barrier, DoubleBarrier, LeaderLatch, LeaderSelector, LockOptions, Mutex, Result, RwLock,
-    Semaphore,
-};
-use zk_testkit::{FaultProxy, TestServer};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::time::sleep;
+use zk_client::Client;
+use zk_recipes::Barrier;
+use zk_testkit::{Content, FaultProxy, TestServer};
 use zk_tests::{Agent, Needs, script};
 
 use crate::curator::Curator;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The session timeout of the other library. It is short, because the tests wait for the end of a
-/// session.
-const SESSION_TIMEOUT_MS: u32 = 4000;
+/// The session timeouts of processes that survive the test, and of those that do not.
+const LONG_SESSION_MS: &str = "60000";
+const SHORT_SESSION_MS: &str = "4000";
 /// Within this time, a faulty recipe would take something that is not free.
 const A_WHILE: Duration = Duration::from_millis(150);
+const CHECK_EVERY: Duration = Duration::from_millis(10);
 
-/// The recipes that allow only one holder.
-const EXCLUSIVE: [&str; 5] = ["mutex", "write", "semaphore", "latch", "selector"];
-
-async fn within<T>(future: impl IntoFuture<Output = T>) -> T {
-    let limited = tokio::time::timeout(PATIENCE, future.into_future()).await;
-    limited.expect("this takes far less than 30 s")
-}
-
-async fn done(answer: Receiver<String>) {
-    assert_eq!(within(answer).await.unwrap(), "done");
-}
-
-/// Releases what a recipe holds. Dropping this has the same effect.
-type Release = BoxFuture<'static, Result<()>>;
-
-/// Takes something with our recipe of this kind.
-async fn take(zk: Client, layout: Layout, recipe: &str, path: String) -> Result<Release> {
-    let options = LockOptions::default()
-        .layout(layout)
-        .parents(Parents::Persistent);
-    Ok(match recipe {
-        "mutex" => Mutex::with(&zk, path, options)
-            .lock()
-            .await?
-            .release()
-            .boxed(),
-        "read" => RwLock::with(&zk, path, options)
-            .read()
-            .await?
-            .release()
-            .boxed(),
-        "write" => RwLock::with(&zk, path, options)
-            .write()
-            .await?
-            .release()
-            .boxed(),
-        "semaphore" => {
-            let semaphore = Semaphore::with(&zk, path, 1, options);
-            semaphore.acquire().await?.release().boxed()
-        }
-        "latch" => {
-            let leader = LeaderLatch::with(&zk, path, options).campaign().await?;
-            leader.release().boxed()
-        }
-        "selector" => lead(LeaderSelector::with(&zk, path, options)).await,
-        other => panic!("no recipe {other}"),
-    })
-}
-
-async fn lead(selector: LeaderSelector) -> Release {
-    let (leads, leading) = tokio::sync::oneshot::channel();
-    let (release, released) = tokio::sync::oneshot::channel::<()>();
-    let running = tokio::spawn(async move {
-        let mut once = Some((leads, released));
-        let lead = |_term| {
-            let (leads, released) = once.take().unwrap();
-            async move {
-                leads.send(()).unwrap();
-                std::ops::ControlFlow::Break(released.await)
-            }
-        };
-        selector.run(lead).await.map(|released| released.unwrap())
-    });
-    leading.await.unwrap();
-    async move {
-        release.send(()).unwrap();
-        running.await.unwrap()
-    }
-    .boxed()
-}
-
-/// Waits until a program has connected.
-async fn ready(mut agent: Agent) -> Agent {
-    for verb in ["take", "give"] {
-        done(agent.ask(verb, "mutex", "/ready").await).await;
-    }
-    agent
-}
-
-struct Shared {
-    server: TestServer,
-    proxy: FaultProxy,
-    zk: Client,
-    layout: Layout,
-    agent: Agent,
-}
-
-impl Shared {
-    async fn start(layout: Layout, command: impl FnOnce(&FaultProxy) -> Command) -> Self {
-        let server = TestServer::start().await.unwrap();
-        let proxy = server.proxy().await.unwrap();
-        let zk = server.client().await.unwrap();
-        let agent = ready(Agent::start(command(&proxy))).await;
-        Self {
-            server,
-            proxy,
-            zk,
-            layout,
-            agent,
-        }
-    }
-
-    /// Waits until this many clients hold the mutex or wait for it.
-    async fn wait_for_contenders(&self, count: usize) {
-        let mutex = Mutex::new(&self.zk, "/mutex");
-        while within(mutex.participants()).await.unwrap().len() != count {}
-    }
-
-    /// Begins to take something with our recipe.
-    fn take(&self, recipe: &'static str, path: &str) -> JoinHandle<Result<Release>> {
-        tokio::spawn(take(self.zk.clone(), self.layout, recipe, path.to_owned()))
-    }
-
-    /// Passes something from one library to the other, and back.
-    async fn pass(&mut self, recipe: &'static str) {
-        let path = format!("/{recipe}");
-        let ours = within(self.take(recipe, &path)).await.unwrap().unwrap();
-        let mut theirs = self.agent.ask("take", recipe, &path).await;
-        assert!(
-            tokio::time::timeout(A_WHILE, &mut theirs).await.is_err(),
-            "{recipe}"
-        );
-        within(ours).await.unwrap();
-        done(theirs).await;
-        let mut waiting = self.take(recipe, &path);
-        self.proxy.cut();
-        assert!(
-            tokio::time::timeout(A_WHILE, &mut waiting).await.is_err(),
-            "{recipe}"
-        );
-        done(self.agent.ask("give", recipe, &path).await).await;
-        let ours = within(waiting).await.unwrap().unwrap();
-        within(ours).await.unwrap();
-    }
-
-    async fn test(mut self) {
-        for recipe in EXCLUSIVE {
-            self.pass(recipe).await;
-        }
-        self.share_a_read_lock().await;
-        self.meet_at_barriers().await;
-        // The other program holds everything when the server restarts, and also when the program is
-        // killed.
-        let path = |recipe: &str| format!("/killed-{recipe}");
-        for recipe in EXCLUSIVE {
-            done(self.agent.ask("take", recipe, &path(recipe)).await).await;
-        }
-        self.server.stop().await.unwrap();
-        self.server.resume().await.unwrap();
-        let waiting = EXCLUSIVE.map(|recipe| self.take(recipe, &path(recipe)));
-        tokio::time::sleep(A_WHILE).await;
-        assert!(waiting.iter().all(|waiting| !waiting.is_finished()));
-        self.agent.kill().await;
-        for taken in within(join_all(waiting)).await {
-            within(taken.unwrap().unwrap()).await.unwrap();
-        }
-    }
-
-    async fn share_a_read_lock(&mut self) {
-        let ours = within(self.take("read", "/read")).await.unwrap().unwrap();
-        done(self.agent.ask("take", "read", "/read").await).await;
-        let mut writer = self.take("write", "/read");
-        within(ours).await.unwrap();
-        assert!(tokio::time::timeout(A_WHILE, &mut writer).await.is_err());
-        done(self.agent.ask("give", "read", "/read").await).await;
-        let writer = within(writer).await.unwrap().unwrap();
-        let mut reader = self.agent.ask("take", "read", "/read").await;
-        assert!(tokio::time::timeout(A_WHILE, &mut reader).await.is_err());
-        within(writer).await.unwrap();
-        done(reader).await;
-        done(self.agent.ask("give", "read", "/read").await).await;
-    }
-
-    async fn meet_at_barriers(&mut self) {
-        let barrier = Barrier::new(&self.zk, "/barrier");
-        within(barrier.set()).await.unwrap();
-        let mut waiting = self.agent.ask("take", "barrier", "/barrier").await;
-        assert!(tokio::time::timeout(A_WHILE, &mut waiting).await.is_err());
-        within(barrier.remove()).await.unwrap();
-        done(waiting).await;
-        for round in 0..2 {
-            let both = DoubleBarrier::new(&self.zk, "/double", 2);
-            let mut theirs = self.agent.ask("take", "double", "/double").await;
-            assert!(
-                tokio::time::timeout(A_WHILE, &mut theirs).await.is_err(),
-                "{round}"
-            );
-            let ours = within(both.enter()).await.unwrap();
-            done(theirs).await;
-            let mut theirs = self.agent.ask("give", "double", "/double").await;
-            assert!(
-                tokio::time::timeout(A_WHILE, &mut theirs).await.is_err(),
-                "{round}"
-            );
-            within(ours.leave()).await.unwrap();
-            done(theirs).await;
-        }
-    }
-}
+/// A recipe that the holder takes, and a recipe with which the others then have to wait.
+const CONFLICTS: [(&str, &str); 6] = [
+    ("mutex", "mutex"),
+    ("write", "write"),
+    ("read", "write"),
+    ("semaphore", "semaphore"),
+    ("latch", "latch"),
+    ("selector", "selector"),
+];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn our_recipes_work_together_with_curators() {
-    let test = "our_recipes_work_together_with_curators";
-    let Some(curator) = Curator::new(test, "CuratorAgent") else {
-        return;
-    };
-    let timeout = SESSION_TIMEOUT_MS.to_string();
-    let command = |proxy: &FaultProxy| curator.command(proxy.address(), &[&timeout]);
-    Shared::start(Layout::Curator, command).await.test().await;
+    if let Some(java) = Library::java("our_recipes_work_together_with_curators") {
+        let libraries = [java, Library::Rust];
+        check_znodes(
+            "curator",
+            &libraries,
+            include_str!("../golden/recipes/curator.txt"),
+        )
+        .await;
+        share("curator", &libraries).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn our_recipes_work_together_with_kazoos() {
-    let Some(python) = Needs::kazoo("our_recipes_work_together_with_kazoos") else {
-        return;
-    };
-    let command = |proxy: &FaultProxy| kazoo(&python, proxy, "kazoo");
-    Shared::start(Layout::Kazoo, command).await.test().await;
-}
-
-fn kazoo(python: &std::path::Path, proxy: &FaultProxy, names: &str) -> Command {
-    let mut command = Command::new(python);
-    command.arg(script("kazoo_agent.py"));
-    command.arg(proxy.connect_string());
-    command.args([&(SESSION_TIMEOUT_MS / 1000).to_string(), names]);
-    command
-}
-
-/// All three libraries share a lock if kazoo uses the names of Curator.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_passes_between_three_libraries() {
-    let test = "a_lock_passes_between_three_libraries";
-    let (curator, python) = (Curator::new(test, "CuratorAgent"), Needs::kazoo(test));
-    let (Some(curator), Some(python)) = (curator, python) else {
-        return;
-    };
-    let timeout = SESSION_TIMEOUT_MS.to_string();
-    let command = |proxy: &FaultProxy| curator.command(proxy.address(), &[&timeout]);
-    let mut shared = Shared::start(Layout::Curator, command).await;
-    let mut python = ready(Agent::start(kazoo(&python, &shared.proxy, "curator"))).await;
-    for _ in 0..3 {
-        let ours = within(shared.take("mutex", "/mutex")).await;
-        let java = shared.agent.ask("take", "mutex", "/mutex").await;
-        shared.wait_for_contenders(2).await;
-        let mut kazoo = python.ask("take", "mutex", "/mutex").await;
-        shared.wait_for_contenders(3).await;
-        within(ours.unwrap().unwrap()).await.unwrap();
-        done(java).await;
-        let mut ours = shared.take("mutex", "/mutex");
-        shared.wait_for_contenders(3).await;
-        assert!(tokio::time::timeout(A_WHILE, &mut kazoo).await.is_err());
-        done(shared.agent.ask("give", "mutex", "/mutex").await).await;
-        done(kazoo).await;
-        assert!(tokio::time::timeout(A_WHILE, &mut ours).await.is_err());
-        done(python.ask("give", "mutex", "/mutex").await).await;
-        within(within(ours).await.unwrap().unwrap()).await.unwrap();
+    if let Some(python) = Needs::kazoo("our_recipes_work_together_with_kazoos") {
+        let libraries = [Library::Python(python), Library::Rust];
+        check_znodes(
+            "kazoo",
+            &libraries,
+            include_str!("../golden/recipes/kazoo.txt"),
+        )
+        .await;
+        share("kazoo", &libraries).await;
     }
+}
+
+/// kazoo uses the names of Curator here.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn three_libraries_work_together() {
+    let test = "three_libraries_work_together";
+    if let (Some(java), Some(python)) = (Library::java(test), Needs::kazoo(test)) {
+        share("all", &[java, Library::Python(python), Library::Rust]).await;
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    None,
+    ConnectionCut,
+    ServerRestarted,
+    HolderKilled,
+    HolderStopped,
+}
+
+impl Fault {
+    const ALL: [Self; 5] = [
+        Self::None,
+        Self::ConnectionCut,
+        Self::ServerRestarted,
+        Self::HolderKilled,
+        Self::HolderStopped,
+    ];
+
+    const fn ends_holder(self) -> bool {
+        matches!(self, Self::HolderKilled | Self::HolderStopped)
+    }
+}
+
+/// Runs one round for each library and each fault.
+async fn share(layout: &str, libraries: &[Library]) {
+    let mut server = start_server().await;
+    let mut processes = Vec::new();
+    for library in libraries {
+        processes.push(
+            library
+                .start(&server, LONG_SESSION_MS, layout, library.name())
+                .await,
+        );
+    }
+    for library in libraries {
+        for fault in Fault::ALL {
+            let mut mortal;
+            let mut all: Vec<_> = processes.iter_mut().collect();
+            if fault.ends_holder() {
+                mortal = library
+                    .start(&server, SHORT_SESSION_MS, layout, library.name())
+                    .await;
+                all[0] = &mut mortal;
+            }
+            let root = format!("/{}-{fault:?}", library.name());
+            all.iter_mut().for_each(|it| it.root.clone_from(&root));
+            let zk = server.client().await.unwrap();
+            let round = Round {
+                server: &mut server,
+                zk,
+                all,
+                root,
+                layout,
+                fault,
+            };
+            round.run().await;
+        }
+        processes.rotate_left(1);
+    }
+}
+
+struct Round<'a> {
+    server: &'a mut TestServer,
+    zk: Client,
+    /// One process of each library. The first one is the holder.
+    all: Vec<&'a mut Process>,
+    root: String,
+    layout: &'a str,
+    fault: Fault,
+}
+
+/// Requests that are not answered yet, each with the index of its process.
+type Waiting = Vec<(usize, Request)>;
+
+impl Round<'_> {
+    async fn run(mut self) {
+        let barrier = Barrier::new(&self.zk, format!("{}/barrier", self.root));
+        barrier.set().await.unwrap();
+        self.begin_together().await;
+        let mut queues = Vec::new();
+        for (held, wanted) in CONFLICTS {
+            self.all[0].call("take", held, held).await;
+            queues.push(self.ask_from(1, "take", wanted, held).await);
+        }
+        self.all[0].call("take", "write", "unread").await;
+        let mut readers = self.ask_from(1, "take", "read", "unread").await;
+        assert_waiting(queues.iter_mut().flatten().chain(&mut readers)).await;
+
+        self.strike().await;
+
+        // kazoo's barriers wait for ever if their connection is lost, so these waits begin now.
+        let mut blocked = self.ask_from(1, "take", "barrier", "barrier").await;
+        let mut leaving = self.ask_from(1, "give", "double", "double").await;
+        if !self.fault.ends_holder() {
+            self.expect_present(self.all.len()).await;
+            assert_waiting(
+                queues
+                    .iter_mut()
+                    .flatten()
+                    .chain(&mut readers)
+                    .chain(&mut leaving),
+            )
+            .await;
+            self.release_everything().await;
+        }
+        self.expect_present(self.all.len() - 1).await;
+        assert_waiting(&mut blocked).await;
+        barrier.remove().await.unwrap();
+        for waiting in [blocked, leaving, readers] {
+            all_done(waiting).await;
+        }
+        for (waiting, (name, recipe)) in queues.into_iter().zip(CONFLICTS) {
+            self.hold_in_turn(waiting, recipe, name).await;
+        }
+        self.expect_nothing_lost().await;
+    }
+
+    /// Curator and kazoo have no common format for queues with claims.
+    fn has_claims(&self) -> bool {
+        self.layout != "all"
+    }
+
+    async fn begin_together(&mut self) {
+        let mut entering = self.ask_from(1, "take", "double", "double").await;
+        assert_waiting(&mut entering).await;
+        self.all[0].call("take", "double", "double").await;
+        all_done(entering).await;
+        // kazoo creates a counter without data, which Curator cannot read.
+        self.all[0].call("take", "counter", "counter").await;
+        for recipe in ["member", "instance", "counter"] {
+            all_done(self.ask_from(0, "take", recipe, recipe).await).await;
+        }
+        all_done(self.ask_from(0, "take", "read", "shared").await).await;
+        self.expect_present(self.all.len()).await;
+        for _ in 1..self.all.len() {
+            self.all[0].call("take", "put-simple", "simple").await;
+        }
+        if self.has_claims() {
+            self.all[1].call("take", "put", "claim").await;
+            self.all[0].call("take", "claim", "claim").await;
+        }
+    }
+
+    async fn strike(&mut self) {
+        match self.fault {
+            Fault::None => {}
+            Fault::HolderKilled => self.all[0].agent.signal(Signal::KILL),
+            Fault::HolderStopped => self.all[0].agent.signal(Signal::STOP),
+            Fault::ConnectionCut | Fault::ServerRestarted => {
+                let reconnects: Vec<_> = self.all.iter().map(|it| it.reconnected()).collect();
+                if self.fault == Fault::ConnectionCut {
+                    self.all.iter().for_each(|it| it.proxy.cut());
+                } else {
+                    self.server.stop().await.unwrap();
+                    self.server.resume().await.unwrap();
+                }
+                within(&self.root, futures::future::join_all(reconnects)).await;
+                // An answer proves that the process uses its new connection.
+                for process in &mut self.all {
+                    process
+                        .ask("count", "counter", "counter")
+                        .await
+                        .answer()
+                        .await;
+                }
+            }
+        }
+    }
+
+    async fn release_everything(&mut self) {
+        let claim = self.has_claims().then_some("claim");
+        let locks = CONFLICTS.into_iter().map(|(held, _)| held);
+        for recipe in locks.chain(["double", "member", "instance"]).chain(claim) {
+            self.all[0].call("give", recipe, recipe).await;
+        }
+        self.all[0].call("give", "write", "unread").await;
+    }
+
+    /// Checks that the waiting processes get a lock one after the other.
+    async fn hold_in_turn(&mut self, mut waiting: Waiting, recipe: &str, name: &str) {
+        while !waiting.is_empty() {
+            let answers = waiting
+                .iter_mut()
+                .map(|(_, request)| Box::pin(request.done()));
+            let place = select_all(answers).await.1;
+            let (holder, _) = waiting.remove(place);
+            if !waiting.is_empty() {
+                assert_waiting(&mut waiting).await;
+            }
+            self.all[holder].call("give", recipe, name).await;
+        }
+    }
+
+    async fn expect_nothing_lost(&mut self) {
+        all_done(self.ask_from(1, "take", "counter", "counter").await).await;
+        self.expect_count("counter", 2 * self.all.len()).await;
+        all_done(self.ask_from(1, "take", "simple", "simple").await).await;
+        if self.has_claims() && self.fault.ends_holder() {
+            for verb in ["take", "give"] {
+                self.all[1].call(verb, "claim", "claim").await;
+            }
+        }
+        let items = if self.layout == "kazoo" {
+            "claim/entries"
+        } else {
+            "claim"
+        };
+        for queue in ["simple", items].map(|name| format!("{}/{name}", self.root)) {
+            let emptied = async {
+                while self
+                    .zk
+                    .exists(&queue)
+                    .await
+                    .unwrap()
+                    .is_some_and(|it| it.num_children > 0)
+                {
+                    sleep(CHECK_EVERY).await;
+                }
+            };
+            within(&queue, emptied).await;
+        }
+    }
+
+    async fn expect_present(&mut self, count: usize) {
+        self.expect_count("member", count).await;
+        self.expect_count("instance", count).await;
+    }
+
+    /// Waits until all processes except the holder see this number.
+    async fn expect_count(&mut self, recipe: &str, count: usize) {
+        for process in &mut self.all[1..] {
+            let what = format!("{} counts {count} at {}/{recipe}", process.name, self.root);
+            let counted = async {
+                while process.ask("count", recipe, recipe).await.answer().await != count.to_string()
+                {
+                    sleep(CHECK_EVERY).await;
+                }
+            };
+            within(&what, counted).await;
+        }
+    }
+
+    /// Sends a request to the process with the index `first`, and to all later ones.
+    async fn ask_from(&mut self, first: usize, verb: &str, recipe: &str, name: &str) -> Waiting {
+        let mut waiting = Vec::new();
+        for (index, process) in self.all.iter_mut().enumerate().skip(first) {
+            waiting.push((index, process.ask(verb, recipe, name).await));
+        }
+        waiting
+    }
+}
+
+async fn assert_waiting(waiting: impl IntoIterator<Item = &mut (usize, Request)>) {
+    sleep(A_WHILE).await;
+    for (_, Request { what, answer }) in waiting {
+        assert_eq!(answer.try_recv(), Err(TryRecvError::Empty), "{what}");
+    }
+}
+
+async fn all_done(waiting: Waiting) {
+    for (_, mut request) in waiting {
+        request.done().await;
+    }
+}
+
+/// Checks that each library creates the znodes of a golden file. Each line has a recipe, the path
+/// of its znode, and the data if other clients read it. `*` stands for a random id or a time.
+async fn check_znodes(layout: &str, libraries: &[Library], golden: &str) {
+    for library in libraries {
+        let server = start_server().await;
+        let zk = server.client().await.unwrap();
+        let mut process = library.start(&server, LONG_SESSION_MS, layout, "id").await;
+        for line in golden.lines() {
+            let words: Vec<_> = line.split(' ').collect();
+            process.call("take", words[0], words[0]).await;
+            let created = async {
+                loop {
+                    let nodes = server.nodes().await.unwrap();
+                    if let Some(path) = nodes.into_iter().find(|path| fits(path, words[1])) {
+                        return zk.get(path).await.unwrap().data;
+                    }
+                    sleep(CHECK_EVERY).await;
+                }
+            };
+            let what = format!("{} creates {line}", library.name());
+            let data = within(&what, created).await.escape_ascii().to_string();
+            assert!(
+                words.get(2).is_none_or(|it| fits(&data, it)),
+                "{what}: {data}"
+            );
+        }
+    }
+}
+
+fn fits(text: &str, pattern: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((start, end)) => text.starts_with(start) && text.ends_with(end),
+        None => text == pattern,
+    }
+}
+
+enum Library {
+    Rust,
+    Java(Curator),
+    Python(PathBuf),
+}
+
+impl Library {
+    fn java(test: &str) -> Option<Self> {
+        Curator::new(test, "CuratorAgent").map(Self::Java)
+    }
+
+    const fn name(&self) -> &'static str {
+        match self {
+            Self::Rust => "rust",
+            Self::Java(_) => "java",
+            Self::Python(_) => "python",
+        }
+    }
+
+    /// Starts a process and waits until it is connected.
+    async fn start(
+        &self,
+        server: &TestServer,
+        session_ms: &str,
+        layout: &str,
+        id: &str,
+    ) -> Process {
+        let proxy = server.proxy().await.unwrap();
+        let mut command;
+        match self {
+            Self::Java(curator) => command = curator.command(proxy.address(), &[]),
+            Self::Rust => {
+                command = Command::new(env!("CARGO_BIN_EXE_rust_agent"));
+                command.arg(proxy.connect_string());
+            }
+            Self::Python(python) => {
+                command = Command::new(python);
+                command
+                    .arg(script("kazoo_agent.py"))
+                    .arg(proxy.connect_string());
+            }
+        }
+        command.args([session_ms, layout, id]);
+        let mut process = Process {
+            name: self.name(),
+            agent: Agent::start(command),
+            proxy,
+            root: String::new(),
+        };
+        process.call("take", "barrier", "open").await;
+        process
+    }
+}
+
+struct Process {
+    name: &'static str,
+    agent: Agent,
+    proxy: FaultProxy,
+    /// The parent of the paths in the current round.
+    root: String,
+}
+
+impl Process {
+    async fn ask(&mut self, verb: &str, recipe: &str, name: &str) -> Request {
+        let path = format!("{}/{name}", self.root);
+        Request {
+            what: format!("{}: {verb} {recipe} {path}", self.name),
+            answer: self.agent.ask(verb, recipe, &path).await,
+        }
+    }
+
+    async fn call(&mut self, verb: &str, recipe: &str, name: &str) {
+        self.ask(verb, recipe, name).await.done().await;
+    }
+
+    fn reconnected(&self) -> impl Future + use<> {
+        (self.proxy).wait_for_frame(|frame| matches!(frame.content, Content::Connected(_)))
+    }
+}
+
+struct Request {
+    what: String,
+    answer: Receiver<String>,
+}
+
+impl Request {
+    async fn answer(&mut self) -> String {
+        let answer = within(&self.what, &mut self.answer).await.unwrap();
+        assert!(!answer.starts_with("failed"), "{} {answer}", self.what);
+        answer
+    }
+
+    async fn done(&mut self) {
+        assert_eq!(self.answer().await, "done", "{}", self.what);
+    }
+}
+
+/// Starts a server that keeps empty containers. kazoo fails if the directory of a lock disappears.
+async fn start_server() -> TestServer {
+    let server = TestServer::start_with(|config| config.tree.reaper.check_interval *= 60);
+    server.await.unwrap()
+}
+
+async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+    let limited = tokio::time::timeout(Duration::from_secs(30), future).await;
+    limited.unwrap_or_else(|_| panic!("not done after 30 s: {what}"))
 }

@@ -1,0 +1,197 @@
+//! Uses our recipes on request. `tests/src/agent.rs` describes the arguments and the requests.
+#![expect(clippy::print_stdout, reason = "prints the answers")]
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::{Context, Result, bail, ensure};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde_json::Value;
+use tokio::sync::Notify;
+use zk_client::{BigEndian, Client, Parents};
+use zk_recipes::layout::Layout;
+use zk_recipes::{
+    AtomicLong, AtomicValue, Barrier, DelayQueue, DoubleBarrier, Group, LeaderLatch,
+    LeaderSelector, LockOptions, Mutex, PriorityQueue, Queue, QueueFormat, QueueOptions, Registry,
+    RwLock, Semaphore, ServiceInstance,
+};
+
+const ITEM: &str = "job";
+
+/// Releases what a recipe holds.
+type Release = BoxFuture<'static, zk_recipes::Result<()>>;
+type Counter = AtomicValue<i32, BigEndian>;
+
+struct Agent {
+    zk: Client,
+    id: String,
+    libraries: usize,
+    locks: LockOptions,
+    /// The options of queues without and with claims.
+    simple: QueueOptions,
+    claimed: QueueOptions,
+    held: tokio::sync::Mutex<BTreeMap<String, Release>>,
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let arguments: Vec<_> = std::env::args().collect();
+    let [_, server, timeout_ms, layout, id] = &arguments[..] else {
+        bail!("expected four arguments, got {arguments:?}");
+    };
+    let timeout = Duration::from_millis(timeout_ms.parse()?);
+    let zk = Client::builder()
+        .connect(&**server)
+        .session_timeout(timeout);
+    let (locks, simple, claimed) = match &**layout {
+        "kazoo" => (Layout::Kazoo, QueueFormat::Kazoo, QueueFormat::KazooLocking),
+        _ => (Layout::Curator, QueueFormat::Simple, QueueFormat::Curator),
+    };
+    let agent = Arc::new(Agent {
+        zk: zk.build().await?,
+        id: id.clone(),
+        libraries: if layout == "all" { 3 } else { 2 },
+        locks: LockOptions::default()
+            .layout(locks)
+            .parents(Parents::Persistent),
+        simple: QueueOptions::default().format(simple),
+        claimed: QueueOptions::default().format(claimed),
+        held: BTreeMap::new().into(),
+    });
+    for line in std::io::stdin().lines() {
+        let (line, agent) = (line?, Arc::clone(&agent));
+        tokio::spawn(async move {
+            let (number, request) = line.split_once(' ').unwrap_or_default();
+            match agent.answer(request).await {
+                Ok(answer) => println!("{number} {answer}"),
+                Err(error) => println!("{number} failed: {error:#}"),
+            }
+        });
+    }
+    Ok(())
+}
+
+impl Agent {
+    async fn answer(&self, request: &str) -> Result<String> {
+        let (verb, key) = request.split_once(' ').context("no recipe")?;
+        let (recipe, path) = key.split_once(' ').context("no path")?;
+        match verb {
+            "count" => return Ok(self.count(recipe, path).await?.to_string()),
+            "take" => {
+                let release = self.take(recipe, path).await?;
+                self.held.lock().await.insert(key.to_owned(), release);
+            }
+            _ => {
+                let release = self.held.lock().await.remove(key);
+                release.context("it is not held")?.await?;
+            }
+        }
+        Ok("done".to_owned())
+    }
+
+    async fn take(&self, recipe: &str, path: &str) -> Result<Release> {
+        let (zk, locks) = (&self.zk, self.locks.clone());
+        Ok(match recipe {
+            "mutex" => Box::pin(Mutex::with(zk, path, locks).lock().await?.release()),
+            "read" => Box::pin(RwLock::with(zk, path, locks).read().await?.release()),
+            "write" => Box::pin(RwLock::with(zk, path, locks).write().await?.release()),
+            "semaphore" => {
+                let semaphore = Semaphore::with(zk, path, 1, locks);
+                semaphore.acquire().await?.release().boxed()
+            }
+            "latch" => {
+                let latch = LeaderLatch::with(zk, path, locks);
+                latch.campaign().await?.release().boxed()
+            }
+            "selector" => lead(LeaderSelector::with(zk, path, locks)).await,
+            "double" => {
+                let barrier = DoubleBarrier::new(zk, path, self.libraries);
+                barrier.enter().await?.leave().boxed()
+            }
+            "member" => keep(Group::new(zk, path).join(&self.id, ITEM)),
+            "instance" => {
+                let web = ServiceInstance::<Value>::new("web", &self.id);
+                let registration =
+                    Registry::new(zk, path).register(web.address("10.0.0.1").port(80))?;
+                registration.present().await?;
+                keep(registration)
+            }
+            "claim" => {
+                let mut jobs = Queue::with(zk, path, self.claimed.clone()).deliveries();
+                let job = jobs.next().await.context("the queue has ended")??;
+                ensure!(job.data() == ITEM.as_bytes());
+                job.ack().boxed()
+            }
+            _ => self.act(recipe, path).await.map(keep)?,
+        })
+    }
+
+    /// Uses a recipe that holds nothing afterwards.
+    async fn act(&self, recipe: &str, path: &str) -> Result<()> {
+        let (zk, simple, claimed) = (&self.zk, self.simple.clone(), self.claimed.clone());
+        match recipe {
+            "barrier" => Barrier::new(zk, path).wait().await?,
+            "counter" => {
+                _ = Counter::new(zk, path)
+                    .update(|sum| sum.unwrap_or(0) + 1)
+                    .await?
+            }
+            "long" => _ = AtomicLong::new(zk, path).add(1).await?,
+            "put-simple" => Queue::with(zk, path, simple).put(ITEM).await?,
+            "simple" => {
+                let item = Queue::with(zk, path, simple).items().next().await;
+                ensure!(item == Some(Ok(ITEM.into())));
+            }
+            "put" => Queue::with(zk, path, claimed).put(ITEM).await?,
+            "put-priority" => PriorityQueue::with(zk, path, claimed).put(5, ITEM).await?,
+            "put-delayed" => {
+                let due = UNIX_EPOCH + Duration::from_secs(2_000_000_000);
+                DelayQueue::new(zk, path).put_at(due, ITEM).await?;
+            }
+            _ => bail!("no recipe {recipe}"),
+        }
+        Ok(())
+    }
+
+    async fn count(&self, recipe: &str, path: &str) -> Result<usize> {
+        Ok(match recipe {
+            "member" => Group::new(&self.zk, path).members().synced().await?.len(),
+            "instance" => {
+                let provider = Registry::<Value>::new(&self.zk, path).provider("web");
+                provider.synced().await?;
+                let instances = provider.borrow();
+                instances.iter().filter(|it| it.port == Some(80)).count()
+            }
+            "counter" => usize::try_from(Counter::new(&self.zk, path).get().await?.unwrap_or(0))?,
+            _ => bail!("no recipe {recipe}"),
+        })
+    }
+}
+
+/// Keeps a value until the release.
+fn keep(value: impl Send + 'static) -> Release {
+    Box::pin(async move {
+        drop(value);
+        Ok(())
+    })
+}
+
+async fn lead(selector: LeaderSelector) -> Release {
+    let (leads, released) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let (leading, release) = (Arc::clone(&leads), Arc::clone(&released));
+    let running = tokio::spawn(async move {
+        let lead = |_term| {
+            leads.notify_one();
+            released.notified().map(ControlFlow::Break)
+        };
+        selector.run(lead).await
+    });
+    leading.notified().await;
+    Box::pin(async move {
+        release.notify_one();
+        running.await.expect("the selector does not panic")
+    })
+}
