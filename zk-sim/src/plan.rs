@@ -329,6 +329,16 @@ impl Plan {
         Some(part).filter(|&part| part > 0 && self.disconnect_timeouts)
     }
 
+    /// The disconnect timeout that a client with this session timeout requests.
+    pub(crate) fn disconnect_timeout(
+        &self,
+        client: ClientNo,
+        session: Duration,
+    ) -> Option<Duration> {
+        let timeout = session / self.disconnect_part(client)?;
+        (timeout >= self.net.disconnect_timeout_min()).then_some(timeout)
+    }
+
     pub(crate) fn is_alone(&self) -> bool {
         self.servers() == 1
     }

@@ -179,6 +179,14 @@ impl App {
                     .input(conn, Side::Dialler)
                     .map(|input| input.split());
                 let bytes = wire.on_received(bytes.unwrap_or_default().freeze());
+                let timeout = ctx
+                    .plan
+                    .disconnect_timeout(self.no, ctx.plan.apps.session_timeout);
+                if let (Some(session), Some(_)) = (wire.session, timeout) {
+                    // The leader may end this session early. Check R1 fails if the application
+                    // still uses a lock afterwards.
+                    ctx.checks.on_relied(session, Time(0));
+                }
                 running.sockets.change(socket, |socket| {
                     socket.input.extend_from_slice(&bytes);
                 });

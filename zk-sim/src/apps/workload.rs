@@ -61,6 +61,7 @@ pub(super) struct Settings {
     journal: Journal,
     random: Random,
     session_timeout: Duration,
+    disconnect_timeout: Option<Duration>,
     /// The mean time between two uses of a recipe. It also determines how long something is held.
     think: Duration,
 }
@@ -80,6 +81,9 @@ impl Settings {
             journal,
             random: Random::new(ctx.random.next()),
             session_timeout: ctx.plan.apps.session_timeout,
+            disconnect_timeout: ctx
+                .plan
+                .disconnect_timeout(app, ctx.plan.apps.session_timeout),
             think: ctx.plan.apps.think,
         }
     }
@@ -99,15 +103,17 @@ struct Actor {
 pub(super) async fn live(mut settings: Settings) {
     let journal = settings.journal.clone();
     journal.begin();
-    let building = Client::builder()
+    let mut builder = Client::builder()
         .connect(settings.servers)
         .connector(settings.sockets)
         .random_seed(settings.random.next())
         .session_timeout(settings.session_timeout)
         .connect_timeout(Duration::MAX)
-        .backoff(Duration::from_millis(20), settings.session_timeout / 4)
-        .build();
-    let zk = match building.await {
+        .backoff(Duration::from_millis(20), settings.session_timeout / 4);
+    if let Some(timeout) = settings.disconnect_timeout {
+        builder = builder.disconnect_timeout(timeout);
+    }
+    let zk = match builder.build().await {
         Ok(zk) => zk,
         Err(error) => return journal.report(Report::Failed(format!("no client: {error}"))),
     };

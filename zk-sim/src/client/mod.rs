@@ -353,10 +353,7 @@ impl Client {
             None => (SessionId(0), Bytes::from_static(&[0; 16])),
         };
         let whole_ms = |time: Duration| i32::try_from(time.as_millis()).expect("a short timeout");
-        let disconnect_part = ctx.plan.disconnect_part(self.no);
-        let disconnect_timeout = disconnect_part
-            .map(|part| self.timeout / part)
-            .filter(|&timeout| timeout >= ctx.plan.net.disconnect_timeout_min());
+        let disconnect_timeout = ctx.plan.disconnect_timeout(self.no, self.timeout);
         let request = ConnectRequest {
             protocol_version: 0,
             last_zxid_seen: self.last_zxid,
