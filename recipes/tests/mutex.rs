@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::Instant;
 use zk_client::{Client, Kind, OwnedNode, Parents, SessionEnd};
-use zk_recipes::layout::{Contender, Family, Layout, Role};
+use zk_recipes::layout::{Contender, Family, Layout, LockKind};
 use zk_recipes::{
     Error, LeaderGuard, LockGuard, LockOptions, LossPolicy, LossReason, Lost, Mutex, Term,
 };
@@ -56,7 +56,7 @@ async fn a_contender_has_curators_name_and_its_data() {
     let name = guard.path().strip_prefix("/lock/").unwrap();
     let contender = Contender::parse(name).unwrap();
     assert_eq!(contender.family(), Family::Curator);
-    assert!(name.contains(&format!("-{}", Layout::Curator.marker(Role::Lock))));
+    assert!(name.contains(&format!("-{}", Layout::Curator.marker(LockKind::Lock))));
     let node = client.zk.get(guard.path()).await.unwrap();
     assert_eq!(node.data, "host-1");
     assert_eq!(node.stat.czxid.0, guard.token().get());

@@ -27,7 +27,7 @@ pub use agent::{Agent, script};
 pub use check::{check_files, check_members, tree_at};
 pub use disk::{FaultyDisk, SyncFault};
 pub use ensemble::{
-    Ensemble, EnsembleSettings, Figures, Links, Mode, Role, Status, leave_ensemble,
+    Ensemble, EnsembleSettings, Figures, Links, Mode, PeerType, Status, leave_ensemble,
 };
 pub use golden::{GoldenAcl, GoldenNode, GoldenStat, golden_folder, golden_nodes};
 pub use java::java;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ErrorCode, Reconfig, Request, Response, Zxid};
 use zk_tests::{
-    Ensemble, EnsembleSettings, Flavour, Ledger, Load, LoadSettings, Needs, RawClient, Role,
+    Ensemble, EnsembleSettings, Flavour, Ledger, Load, LoadSettings, Needs, PeerType, RawClient,
     become_super_user, check_files, check_members, prepare_load, program,
 };
 
@@ -157,7 +157,7 @@ fn one_server_grows_to_three_and_the_first_leaves_and_returns() {
         ensemble.spawn(sid);
     }
     assert_eq!(ensemble.wait_for_all(SOON), 1);
-    let lines = [2, 3].map(|sid| ensemble.line(sid, Role::Participant));
+    let lines = [2, 3].map(|sid| ensemble.line(sid, PeerType::Participant));
     let three = ask(&ensemble, 3, incremental(&lines, &[])).unwrap();
     assert_eq!(voters(&three), [1, 2, 3]);
     assert_eq!(wait_for(&mut ensemble, &[1, 2, 3], &three), 1);
@@ -176,7 +176,7 @@ fn one_server_grows_to_three_and_the_first_leaves_and_returns() {
     assert!(ensemble.output(1).contains("1 is not a member"));
 
     // The server returns as one that the others do not know.
-    let first = ensemble.line(1, Role::Participant);
+    let first = ensemble.line(1, PeerType::Participant);
     let dynamic = ensemble.data_dir(1).join("zoo.cfg.dynamic");
     let members: String = two
         .to_string()
@@ -227,7 +227,7 @@ fn three_members_grow_to_five_and_then_survive_the_loss_of_two() {
         ensemble.spawn(sid);
     }
     let leader = ensemble.wait_for_all(SOON);
-    let lines = [4, 5].map(|sid| ensemble.line(sid, Role::Participant));
+    let lines = [4, 5].map(|sid| ensemble.line(sid, PeerType::Participant));
     let five = ask(&ensemble, 1, incremental(&lines, &[])).unwrap();
     assert_eq!(voters(&five), [1, 2, 3, 4, 5]);
     assert_eq!(wait_for(&mut ensemble, &[1, 2, 3, 4, 5], &five), leader);
@@ -258,12 +258,12 @@ fn the_leader_becomes_an_observer_and_a_voter_again() {
     let all = [1, 2, 3, 4];
     for _ in 0..2 {
         let leader = ensemble.wait_for_all(SOON);
-        let line = ensemble.line(leader, Role::Observer);
+        let line = ensemble.line(leader, PeerType::Observer);
         let observed = ask(&ensemble, leader, incremental(&[line], &[])).unwrap();
         assert_eq!(observed.observers().count(), 1);
         assert_ne!(wait_for(&mut ensemble, &all, &observed), leader);
         writers.go_on();
-        let line = ensemble.line(leader, Role::Participant);
+        let line = ensemble.line(leader, PeerType::Participant);
         let four = ask(&ensemble, leader, incremental(&[line], &[])).unwrap();
         wait_for(&mut ensemble, &all, &four);
         writers.go_on();
@@ -277,7 +277,7 @@ fn an_acknowledged_reconfig_survives_the_crash_of_all_servers() {
     let settings = EnsembleSettings::new(&[Ours; 4]).reconfigurable();
     let mut ensemble = Ensemble::start(&settings);
     let all = [1, 2, 3, 4];
-    for role in [Role::Observer, Role::Participant]
+    for role in [PeerType::Observer, PeerType::Participant]
         .into_iter()
         .cycle()
         .take(6)
@@ -303,7 +303,7 @@ fn the_leader_moves_to_other_ports_and_is_found_there() {
     let settings = EnsembleSettings::new(&[Ours; 3]).reconfigurable();
     let mut ensemble = Ensemble::start(&settings);
     let moving = ensemble.wait_for_all(SOON);
-    let line = ensemble.line(moving, Role::Participant);
+    let line = ensemble.line(moving, PeerType::Participant);
     let line = line
         .replace(":2888:3888:", ":2889:3889:")
         .replace(":2181", ":2182");
@@ -339,7 +339,7 @@ fn a_server_that_cannot_listen_on_its_new_port_can_return_to_the_old_one() {
     let moving = ensemble.others(leader)[0];
     let host = ensemble.address(moving).ip();
     let _taken = TcpListener::bind((host, 3889)).unwrap();
-    let line = ensemble.line(moving, Role::Participant);
+    let line = ensemble.line(moving, PeerType::Participant);
     for line in [line.replace(":3888:", ":3889:"), line] {
         let moved = ask(&ensemble, leader, incremental(&[line], &[])).unwrap();
         wait_for(&mut ensemble, &[1, 2, 3], &moved);
@@ -365,7 +365,7 @@ fn a_server_that_cannot_save_a_membership_stops_and_the_others_continue() {
     wait_for(&mut ensemble, &[1, 2, 3], &three);
     let obstacle = ensemble.data_dir(broken).join("zoo.cfg.dynamic.next.tmp");
     fs::create_dir(&obstacle).unwrap();
-    let line = ensemble.line(broken, Role::Observer);
+    let line = ensemble.line(broken, PeerType::Observer);
     let two = ask(&ensemble, other, incremental(&[line], &[])).unwrap();
     wait_for(&mut ensemble, &[leader, other], &two);
     assert_eq!(ensemble.wait_until_ended(broken, SOON), Some(1));
@@ -452,7 +452,7 @@ fn kazoo_zk_and_zkcli_change_the_membership_through_any_member() {
     ensemble.spawn(4);
     ensemble.wait_for_all(SOON);
     let all = [1, 2, 3, 4];
-    let joining = ensemble.line(4, Role::Participant);
+    let joining = ensemble.line(4, PeerType::Participant);
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/kazoo_reconfig.py");
     let mut kazoo = Command::new(python);
     kazoo.arg(script).arg(ensemble.address(4).to_string());
@@ -461,7 +461,7 @@ fn kazoo_zk_and_zkcli_change_the_membership_through_any_member() {
     assert_eq!(voters(&config), all.map(i64::from));
     wait_for(&mut ensemble, &all, &config);
 
-    let observing = ensemble.line(4, Role::Observer);
+    let observing = ensemble.line(4, PeerType::Observer);
     let mut zk = Command::new(program("zk"));
     zk.args([
         "--server",
@@ -480,7 +480,7 @@ fn kazoo_zk_and_zkcli_change_the_membership_through_any_member() {
     wait_for(&mut ensemble, &all, &config);
 
     let three: Vec<_> = [1, 2, 3]
-        .map(|sid| ensemble.line(sid, Role::Participant))
+        .map(|sid| ensemble.line(sid, PeerType::Participant))
         .into();
     let mut zkcli = Command::new(ZKCLI);
     zkcli.args(["-server", &ensemble.address(1).to_string()]);
@@ -518,12 +518,12 @@ fn mixed(test: &str, flavours: [Flavour; 3], joiner: Flavour) {
     ensemble.spawn(4);
     ensemble.wait_for_all(SOON);
     let all = [1, 2, 3, 4];
-    let line = ensemble.line(4, Role::Participant);
+    let line = ensemble.line(4, PeerType::Participant);
     let four = ask(&ensemble, 1, incremental(&[line], &[])).unwrap();
     assert_eq!(voters(&four), [1, 2, 3, 4]);
     wait_for(&mut ensemble, &all, &four);
     writers.go_on();
-    let line = ensemble.line(1, Role::Observer);
+    let line = ensemble.line(1, PeerType::Observer);
     let observed = ask(&ensemble, 4, incremental(&[line], &[])).unwrap();
     wait_for(&mut ensemble, &all, &observed);
     writers.go_on();
@@ -542,7 +542,7 @@ fn mixed(test: &str, flavours: [Flavour; 3], joiner: Flavour) {
         ensemble.spawn(sid);
     }
     wait_for(&mut ensemble, &all, &observed);
-    let line = ensemble.line(1, Role::Participant);
+    let line = ensemble.line(1, PeerType::Participant);
     let four = ask(&ensemble, 2, incremental(&[line], &[])).unwrap();
     wait_for(&mut ensemble, &all, &four);
     check_members(&ensemble, &ledgers);

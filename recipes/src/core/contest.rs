@@ -27,7 +27,7 @@ use crate::core::holding::{Holding, delete};
 use crate::core::lock_options::LockOptions;
 use crate::core::term::{FencingToken, REVOKE, now};
 use crate::error::Result;
-use crate::layout::{Contender, Place, Queue, Role, child};
+use crate::layout::{Contender, LockKind, Place, Queue, child};
 
 /// A client that holds a lock, leads an election, or waits.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,10 +61,10 @@ impl Contest {
     }
 
     /// Contends until this client has won. If the client loses its place, it contends again.
-    pub(crate) async fn win(&self, role: Role) -> Result<Holding> {
+    pub(crate) async fn win(&self, kind: LockKind) -> Result<Holding> {
         let winning = async {
             loop {
-                let candidate = self.enter(role).await?;
+                let candidate = self.enter(kind).await?;
                 if let Some(holding) = candidate.win().await? {
                     return Ok(holding);
                 }
@@ -80,9 +80,9 @@ impl Contest {
 
     /// Wins if no other contender excludes this client. Otherwise deletes the client's znode and
     /// returns `None`.
-    pub(crate) async fn try_win(&self, role: Role) -> Result<Option<Holding>> {
+    pub(crate) async fn try_win(&self, kind: LockKind) -> Result<Option<Holding>> {
         loop {
-            let mut candidate = self.enter(role).await?;
+            let mut candidate = self.enter(kind).await?;
             match candidate.standing().await? {
                 Standing::Gone => {}
                 Standing::First => return Ok(Some(candidate.into_holding())),
@@ -93,7 +93,11 @@ impl Contest {
 
     /// Contends with a znode that may still exist. If that znode is gone, this contends as
     /// [`win`](Self::win) does.
-    pub(crate) async fn win_again(&self, role: Role, node: Option<OwnedNode>) -> Result<Holding> {
+    pub(crate) async fn win_again(
+        &self,
+        kind: LockKind,
+        node: Option<OwnedNode>,
+    ) -> Result<Holding> {
         if let Some(node) = node
             && let Some(holding) = Candidate::of(self, node)
                 .win()
@@ -102,7 +106,7 @@ impl Contest {
         {
             return Ok(holding);
         }
-        self.win(role).await
+        self.win(kind).await
     }
 
     /// Returns all contenders in order.
@@ -159,12 +163,12 @@ impl Contest {
     }
 
     /// Takes a place in the queue.
-    pub(crate) async fn enter(&self, role: Role) -> Result<Candidate<'_>> {
+    pub(crate) async fn enter(&self, kind: LockKind) -> Result<Candidate<'_>> {
         loop {
             let session = self.zk.live_session().await?;
             let zk = session.patient();
             let create = self
-                .create(&zk, self.options.layout.marker(role))
+                .create(&zk, self.options.layout.marker(kind))
                 .sequential();
             let created = create.owned().into_future();
             let listed = session.children(&*self.directory).into_future();
@@ -192,10 +196,14 @@ impl Contest {
         }
     }
 
-    /// Creates a second znode with another role at the same place in the queue. Returns `None` if
+    /// Creates a second znode with another kind at the same place in the queue. Returns `None` if
     /// the sequence numbers are close to their limit, because they no longer determine the place
     /// there.
-    pub(crate) async fn enter_beside(&self, held: &Holding, role: Role) -> Result<Option<Holding>> {
+    pub(crate) async fn enter_beside(
+        &self,
+        held: &Holding,
+        kind: LockKind,
+    ) -> Result<Option<Holding>> {
         let Some(seq) = held
             .contender()
             .map(|held| held.seq())
@@ -203,7 +211,7 @@ impl Contest {
         else {
             return Ok(None);
         };
-        let name = format!("{}{seq:010}", self.options.layout.marker(role));
+        let name = format!("{}{seq:010}", self.options.layout.marker(kind));
         let session = held.session();
         let node = self
             .create(&session.patient(), &name)

@@ -3,7 +3,7 @@
 use crate::core::contest::{Contest, list, order, wait_for_removal};
 use crate::core::holding::Holding;
 use crate::error::Result;
-use crate::layout::{Access, Role, child};
+use crate::layout::{Access, LockKind, child};
 
 impl Contest {
     /// Turns a reader into a writer. Returns the writer's znode, or `None` if `reader` already
@@ -24,7 +24,7 @@ impl Contest {
         let session = reader.session();
         loop {
             // Readers that arrive later wait behind the barrier.
-            let barrier = self.enter(Role::Write).await?;
+            let barrier = self.enter(LockKind::Write).await?;
             loop {
                 let names = list(session, &self.directory).await?;
                 let queue = order(session, &self.directory, &names).await?;
@@ -37,7 +37,7 @@ impl Contest {
                     wait_for_removal(session, &child(&self.directory, other.name())).await?;
                     continue;
                 }
-                let writer = self.enter_beside(reader, Role::Write).await?;
+                let writer = self.enter_beside(reader, LockKind::Write).await?;
                 if list(session, &self.directory)
                     .await?
                     .iter()

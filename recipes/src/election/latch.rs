@@ -21,7 +21,7 @@ use crate::core::meter::timed;
 use crate::core::term::Term;
 use crate::election::view::LeaderView;
 use crate::error::{Error, Result};
-use crate::layout::Role as Contending;
+use crate::layout::LockKind;
 
 /// A candidate in a leader election. Each candidate creates an ephemeral sequential znode in a
 /// directory, and the candidate with the oldest znode leads. The data of the znode is the
@@ -73,7 +73,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign(&self) -> Result<LeaderGuard> {
-        let won = timed("leader", self.0.win(Contending::Latch));
+        let won = timed("leader", self.0.win(LockKind::Latch));
         won.await.map(LeaderGuard)
     }
 
@@ -85,7 +85,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn try_campaign(&self) -> Result<Option<LeaderGuard>> {
-        let won = self.0.try_win(Contending::Latch).await?;
+        let won = self.0.try_win(LockKind::Latch).await?;
         Ok(won.map(|won| LeaderGuard(won.timed("leader"))))
     }
 
@@ -174,7 +174,7 @@ async fn take_part(
 ) -> Result<Infallible> {
     let mut node = None;
     loop {
-        let won = contest.win_again(Contending::Latch, node.take());
+        let won = contest.win_again(LockKind::Latch, node.take());
         let leading = timed("leader", won).await?;
         status.send_replace(Status::Leader(leading.term().observe()));
         tokio::select! {

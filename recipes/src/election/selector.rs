@@ -10,7 +10,7 @@ use crate::core::lock_options::LockOptions;
 use crate::core::meter::timed;
 use crate::core::term::Term;
 use crate::error::Result;
-use crate::layout::Role;
+use crate::layout::LockKind;
 
 /// Runs some work each time this client becomes the leader.
 ///
@@ -74,7 +74,7 @@ impl LeaderSelector {
         mut lead: impl FnMut(Term) -> F,
     ) -> Result<T> {
         loop {
-            let leading = timed("leader", self.contest.win(Role::Lock)).await?;
+            let leading = timed("leader", self.contest.win(LockKind::Lock)).await?;
             let term = leading.term();
             let led = term.run(lead(term.observe())).await;
             leading.release().await?;

@@ -38,7 +38,7 @@ pub enum Layout {
 
 /// The kind of lock or election that a contender takes part in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Role {
+pub enum LockKind {
     /// Curator's `InterProcessMutex` and `LeaderSelector`; kazoo's `Lock` and `Election`.
     Lock,
     /// Curator's `LeaderLatch`; kazoo's `Election`.
@@ -52,14 +52,14 @@ pub enum Role {
 impl Layout {
     /// The part of the name between the protection and the sequence number.
     #[must_use]
-    pub const fn marker(self, role: Role) -> &'static str {
-        match (self, role) {
-            (Self::Curator, Role::Lock) => "lock-",
-            (Self::Curator, Role::Latch) => "latch-",
-            (Self::Curator, Role::Write) => "__WRIT__",
-            (Self::Curator, Role::Read) => "__READ__",
-            (Self::Kazoo, Role::Lock | Role::Latch | Role::Write) => "__lock__",
-            (Self::Kazoo, Role::Read) => "__rlock__",
+    pub const fn marker(self, kind: LockKind) -> &'static str {
+        match (self, kind) {
+            (Self::Curator, LockKind::Lock) => "lock-",
+            (Self::Curator, LockKind::Latch) => "latch-",
+            (Self::Curator, LockKind::Write) => "__WRIT__",
+            (Self::Curator, LockKind::Read) => "__READ__",
+            (Self::Kazoo, LockKind::Lock | LockKind::Latch | LockKind::Write) => "__lock__",
+            (Self::Kazoo, LockKind::Read) => "__rlock__",
         }
     }
 }

@@ -6,7 +6,7 @@ mod contender;
 mod instance;
 mod item;
 
-pub use contender::{Access, Contender, Family, Layout, Place, Queue, Role};
+pub use contender::{Access, Contender, Family, Layout, LockKind, Place, Queue};
 pub(crate) use contender::{LEASE_HOLDER, child};
 pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
 pub use item::{ItemKey, QueueFormat, Rank};

@@ -13,7 +13,7 @@ use crate::core::lock_options::LockOptions;
 use crate::core::meter::timed;
 use crate::core::term::FencingToken;
 use crate::error::{Error, Result};
-use crate::layout::Role;
+use crate::layout::LockKind;
 
 /// Several [`Mutex`](crate::Mutex)es that a client holds together. The client takes them in the
 /// order of their paths. So clients that need some of the same locks cannot deadlock.
@@ -62,7 +62,7 @@ impl MultiLock {
         let (first, others) = self.0.split_first().ok_or(Error::Nothing)?;
         let winning = async {
             loop {
-                let held = first.win(Role::Lock).await?;
+                let held = first.win(LockKind::Lock).await?;
                 if let Some(held) = win_others(held, others).await? {
                     return Ok(held);
                 }
@@ -81,7 +81,7 @@ impl MultiLock {
     pub async fn try_lock(&self) -> Result<Option<MultiGuard>> {
         let mut held: Option<Holding> = None;
         for contest in &self.0 {
-            let Some(next) = contest.try_win(Role::Lock).await? else {
+            let Some(next) = contest.try_win(LockKind::Lock).await? else {
                 if let Some(held) = held {
                     held.release().await?;
                 }
@@ -130,7 +130,7 @@ impl MultiLock {
 /// of them.
 async fn win_others(mut held: Holding, others: &[Contest]) -> Result<Option<Holding>> {
     for contest in others {
-        let Ok(next) = held.term().run(contest.win(Role::Lock)).await else {
+        let Ok(next) = held.term().run(contest.win(LockKind::Lock)).await else {
             return Ok(None);
         };
         held = held.and(next?);

@@ -9,7 +9,7 @@ use crate::core::guard::guard;
 use crate::core::lock_options::LockOptions;
 use crate::core::meter::timed;
 use crate::error::Result;
-use crate::layout::Role;
+use crate::layout::LockKind;
 
 /// A fair lock. Each client creates an ephemeral sequential znode in a directory. The oldest znode
 /// holds the lock, and every other client watches the znode before its own.
@@ -60,7 +60,9 @@ impl Mutex {
     /// # Cancel safety
     /// If you drop the future, the client leaves the queue and deletes its znode.
     pub async fn lock(&self) -> Result<LockGuard> {
-        timed("mutex", self.0.win(Role::Lock)).await.map(LockGuard)
+        timed("mutex", self.0.win(LockKind::Lock))
+            .await
+            .map(LockGuard)
     }
 
     /// Takes the lock if it is free and no client waits for it. Otherwise returns `None`.
@@ -71,7 +73,7 @@ impl Mutex {
     /// # Cancel safety
     /// As [`lock`](Self::lock).
     pub async fn try_lock(&self) -> Result<Option<LockGuard>> {
-        let won = self.0.try_win(Role::Lock).await?;
+        let won = self.0.try_win(LockKind::Lock).await?;
         Ok(won.map(|won| LockGuard(won.timed("mutex"))))
     }
 

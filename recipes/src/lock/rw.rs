@@ -9,7 +9,7 @@ use crate::core::guard::guard;
 use crate::core::lock_options::LockOptions;
 use crate::core::meter::timed;
 use crate::error::Result;
-use crate::layout::Role;
+use crate::layout::LockKind;
 
 /// A fair lock that either many readers or one writer can hold. Readers that arrive after a waiting
 /// writer wait behind it. Fencing tokens grow from writer to writer. Do not compare them with the
@@ -60,7 +60,9 @@ impl RwLock {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn read(&self) -> Result<ReadGuard> {
-        timed("read", self.0.win(Role::Read)).await.map(ReadGuard)
+        timed("read", self.0.win(LockKind::Read))
+            .await
+            .map(ReadGuard)
     }
 
     /// Takes the lock for reading if no writer holds it or waits for it. Otherwise returns `None`.
@@ -71,7 +73,7 @@ impl RwLock {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn try_read(&self) -> Result<Option<ReadGuard>> {
-        let won = self.0.try_win(Role::Read).await?;
+        let won = self.0.try_win(LockKind::Read).await?;
         Ok(won.map(|won| ReadGuard(won.timed("read"))))
     }
 
@@ -94,7 +96,7 @@ impl RwLock {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn write(&self) -> Result<WriteGuard> {
-        let won = timed("write", self.0.win(Role::Write)).await?;
+        let won = timed("write", self.0.win(LockKind::Write)).await?;
         Ok(WriteGuard(won, self.0.clone()))
     }
 
@@ -106,7 +108,7 @@ impl RwLock {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn try_write(&self) -> Result<Option<WriteGuard>> {
-        let won = self.0.try_win(Role::Write).await?;
+        let won = self.0.try_win(LockKind::Write).await?;
         Ok(won.map(|won| WriteGuard(won.timed("write"), self.0.clone())))
     }
 
@@ -209,7 +211,7 @@ impl WriteGuard {
     /// Replaces the writer's znode with a reader's znode at the same place in the queue.
     async fn into_upgradable(self) -> Result<UpgradableGuard> {
         let Self(writer, contest) = self;
-        let reader = contest.enter_beside(&writer, Role::Read).await?;
+        let reader = contest.enter_beside(&writer, LockKind::Read).await?;
         let reader = reader.map(|reader| reader.timed("read"));
         // If there is no znode for the reader, the writer's znode stays. It excludes all other
         // clients, which is also safe.

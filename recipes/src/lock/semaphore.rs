@@ -14,7 +14,7 @@ use crate::core::holding::Holding;
 use crate::core::lock_options::LockOptions;
 use crate::core::meter::timed;
 use crate::error::{Error, Result};
-use crate::layout::{Layout, Role};
+use crate::layout::{Layout, LockKind};
 
 /// Where the number of permits of a [`Semaphore`] is defined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +112,7 @@ impl Semaphore {
     pub async fn acquire_many(&self, count: u32) -> Result<Permit> {
         let taking = async {
             loop {
-                let turn = self.queue.win(Role::Lock).await?;
+                let turn = self.queue.win(LockKind::Lock).await?;
                 if let Some(taken) = self.take(turn, count).await? {
                     return Ok(taken);
                 }
@@ -134,7 +134,7 @@ impl Semaphore {
             // waits for one.
             let turn = tokio::select! {
                 biased;
-                turn = self.queue.win(Role::Lock) => turn?,
+                turn = self.queue.win(LockKind::Lock) => turn?,
                 exhausted = self.wait_for(|free| free == 0) => return exhausted.map(|()| None),
             };
             if self.look(false).await?.0 == 0 {

@@ -33,7 +33,7 @@ use crate::core::options::options;
 use crate::core::stream::named_stream;
 use crate::core::term::{Term, now};
 use crate::error::{Error, Result};
-use crate::layout::{Role, child};
+use crate::layout::{LockKind, child};
 
 const YES: &[u8] = b"yes";
 const NO: &[u8] = b"no";
@@ -416,7 +416,7 @@ struct Member {
 impl Member {
     async fn run(self) -> Error {
         loop {
-            let elected = match self.contest.win(Role::Latch).await {
+            let elected = match self.contest.win(LockKind::Latch).await {
                 Ok(elected) => elected,
                 Err(error) => return error,
             };

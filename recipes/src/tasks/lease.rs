@@ -20,7 +20,7 @@ use crate::core::lock_options::LockOptions;
 use crate::core::options::options;
 use crate::core::term::{FixedEnd, LossReason, Part, Term, clock};
 use crate::error::{Error, Result};
-use crate::layout::{LEASE_HOLDER, Layout, Role, child};
+use crate::layout::{LEASE_HOLDER, Layout, LockKind, child};
 
 /// The version of the record's format.
 const VERSION: u32 = 1;
@@ -188,7 +188,7 @@ impl TimeLease {
         let options = LockOptions::default().layout(Layout::Kazoo).data(&*self.id);
         let contest = Contest::new(&self.zk, directory, options.parents(Parents::Persistent));
         loop {
-            let lock = contest.win(Role::Lock).await?;
+            let lock = contest.win(LockKind::Lock).await?;
             let obtained = self.replace(&lock, directory, time).await;
             let is_over = lock.session().end().is_some();
             lock.release().await?;

@@ -27,7 +27,7 @@ use crate::core::guard::guard;
 use crate::core::stream::named_stream;
 use crate::core::term::Recall;
 use crate::error::{Error, Result};
-use crate::layout::{Layout, Role, child};
+use crate::layout::{Layout, LockKind, child};
 
 /// Divides a set of items, such as queues or the partitions of a stream, among all live members.
 /// Each item belongs to one member at a time, and the numbers of items of two members differ by at
@@ -190,7 +190,7 @@ impl Member {
         let (item, offers) = (item.to_owned(), self.offers.clone());
         async move {
             loop {
-                let held = contest.win(Role::Lock).await;
+                let held = contest.win(LockKind::Lock).await;
                 let share = held.map(|held| Share(held, item.clone()));
                 let recall = share.as_ref().ok().map(|share| Recall::new(share));
                 let is_read = offers.send(share).await.is_ok();

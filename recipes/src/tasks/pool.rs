@@ -38,7 +38,7 @@ use crate::core::mirror::{CacheOptions, Mirror, Scope};
 use crate::core::stream::named_stream;
 use crate::core::term::Recall;
 use crate::error::{Error, Result};
-use crate::layout::{Role, child};
+use crate::layout::{LockKind, child};
 
 /// Number of tasks that [`TaskPool::status`] reads at the same time.
 const READS_MAX: usize = 32;
@@ -380,7 +380,7 @@ impl Seat {
     async fn take_part(&mut self) -> Result<Infallible> {
         loop {
             self.stand_behind_worker().await?;
-            let elected = self.contest.win(Role::Latch).await?;
+            let elected = self.contest.win(LockKind::Latch).await?;
             let session = elected.session().clone();
             let guard = match TaskGuard::begin(elected, &self.places).await {
                 Ok(Some(guard)) => guard,

@@ -33,7 +33,7 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 /// Whether a member votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are ZooKeeper's")]
-pub enum Role {
+pub enum PeerType {
     Participant,
     Observer,
 }
@@ -41,7 +41,7 @@ pub enum Role {
 /// The settings of an ensemble.
 #[derive(Debug, Clone)]
 pub struct EnsembleSettings {
-    members: Vec<(Flavour, Role)>,
+    members: Vec<(Flavour, PeerType)>,
     /// At first, the others do not know the members from this number on.
     joiners: Option<u8>,
     lines: Vec<(String, String)>,
@@ -65,7 +65,7 @@ impl EnsembleSettings {
     pub fn new(participants: &[Flavour]) -> Self {
         let members = participants
             .iter()
-            .map(|flavour| (*flavour, Role::Participant));
+            .map(|flavour| (*flavour, PeerType::Participant));
         let settings = Self {
             members: members.collect(),
             joiners: None,
@@ -89,7 +89,7 @@ impl EnsembleSettings {
     /// Adds an observer.
     #[must_use]
     pub fn observer(mut self, flavour: Flavour) -> Self {
-        self.members.push((flavour, Role::Observer));
+        self.members.push((flavour, PeerType::Observer));
         self
     }
 
@@ -105,7 +105,7 @@ impl EnsembleSettings {
     /// Adds a participant that the others do not know. It knows them, and joins with a reconfig.
     #[must_use]
     pub fn joiner(mut self, flavour: Flavour) -> Self {
-        self.members.push((flavour, Role::Participant));
+        self.members.push((flavour, PeerType::Participant));
         let sid = u8::try_from(self.members.len()).expect("members are few");
         self.joiners.get_or_insert(sid);
         self
@@ -145,7 +145,7 @@ impl EnsembleSettings {
 #[derive(Debug)]
 struct Member {
     flavour: Flavour,
-    role: Role,
+    role: PeerType,
     settings: ServerSettings,
     process: Option<ServerProcess>,
     paused: bool,
@@ -381,7 +381,7 @@ impl Ensemble {
 
     /// The line `server.N` of a member in this role, for a reconfig. Afterwards the test expects
     /// the member in that role.
-    pub fn line(&mut self, sid: u8, role: Role) -> String {
+    pub fn line(&mut self, sid: u8, role: PeerType) -> String {
         self.member_mut(sid).role = role;
         let host = self.subnet.member(sid).to_string();
         line_of(&self.subnet, sid, &host, role, true)
@@ -512,7 +512,7 @@ impl Ensemble {
         if self.wait_for_all(within) == sid {
             return;
         }
-        let is_voter = |other: &u8| self.member(*other).role == Role::Participant;
+        let is_voter = |other: &u8| self.member(*other).role == PeerType::Participant;
         let voters: Vec<_> = self.others(sid).into_iter().filter(is_voter).collect();
         let [behind, even] = voters[..] else {
             panic!("three members vote, not {}", voters.len() + 1)
@@ -531,8 +531,8 @@ impl Ensemble {
         let mut leader = None;
         for (sid, status) in seen {
             match ((*status)?.mode, self.member(*sid).role) {
-                (Mode::Leader, Role::Participant) if leader.is_none() => leader = Some(*sid),
-                (Mode::Follower, Role::Participant) | (Mode::Observer, Role::Observer) => {}
+                (Mode::Leader, PeerType::Participant) if leader.is_none() => leader = Some(*sid),
+                (Mode::Follower, PeerType::Participant) | (Mode::Observer, PeerType::Observer) => {}
                 _ => return None,
             }
         }
@@ -611,14 +611,14 @@ impl Drop for Ensemble {
 fn server_settings(
     settings: &EnsembleSettings,
     data_dir: &Path,
-    role: Role,
+    role: PeerType,
     servers: Vec<String>,
 ) -> ServerSettings {
     let mut server = ServerSettings::new(data_dir);
     for (key, value) in &settings.lines {
         server = server.set(key, value);
     }
-    if role == Role::Observer {
+    if role == PeerType::Observer {
         server = server.set("peerType", "observer");
     }
     server.lines.extend(servers);
@@ -643,11 +643,11 @@ fn members_of(settings: &EnsembleSettings, subnet: &Subnet, sids: &[u8], own: u8
 }
 
 /// The line of a member that others find at `host`.
-fn line_of(subnet: &Subnet, sid: u8, host: &str, role: Role, with_client_port: bool) -> String {
+fn line_of(subnet: &Subnet, sid: u8, host: &str, role: PeerType, with_client_port: bool) -> String {
     let [quorum, election] = [Port::Quorum, Port::Election].map(Port::number);
     let role = match role {
-        Role::Participant => "participant",
-        Role::Observer => "observer",
+        PeerType::Participant => "participant",
+        PeerType::Observer => "observer",
     };
     let client = if with_client_port {
         format!(";{}", subnet.client(sid))

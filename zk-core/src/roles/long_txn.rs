@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 
 use zk_proto::Request;
 
-use super::{Core, Role};
+use super::{Core, Mode};
 use crate::{ConnId, Incoming, Input, Now};
 
 impl Core {
@@ -24,9 +24,9 @@ impl Core {
     pub fn has_long_txn(&self) -> bool {
         self.replica.is_applying()
             || self.replica.pauses()
-            || match &self.role {
-                Role::Standalone(role) => role.authority.is_busy(),
-                Role::Member(member) => member.is_busy(),
+            || match &self.mode {
+                Mode::Standalone(role) => role.authority.is_busy(),
+                Mode::Member(member) => member.is_busy(),
             }
     }
 
@@ -36,14 +36,14 @@ impl Core {
         if replica.end_pause() {
             // The pause between many short transactions is over.
         } else if !replica.is_applying() {
-            match &mut self.role {
-                Role::Standalone(role) => role.authority.go_on(replica),
-                Role::Member(member) => member.go_on_preparing(replica),
+            match &mut self.mode {
+                Mode::Standalone(role) => role.authority.go_on(replica),
+                Mode::Member(member) => member.go_on_preparing(replica),
             }
         } else if let Some(completed) = replica.go_on_applying() {
-            match &mut self.role {
-                Role::Standalone(role) => role.authority.on_applied(&completed, now),
-                Role::Member(member) => member.on_applied(replica, &completed, now),
+            match &mut self.mode {
+                Mode::Standalone(role) => role.authority.on_applied(&completed, now),
+                Mode::Member(member) => member.on_applied(replica, &completed, now),
             }
         }
         self.send_made(now);

@@ -41,12 +41,12 @@ use standalone::Standalone;
 #[derive(Debug)]
 pub struct Core {
     replica: Replica,
-    role: Role,
+    mode: Mode,
 }
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "there is one in a process")]
-enum Role {
+enum Mode {
     Standalone(Standalone),
     Member(Member),
 }
@@ -93,7 +93,7 @@ impl Core {
         );
         let mut replica = Replica::new(config, recovered, 0, now);
         Self {
-            role: Role::Standalone(Standalone::new(&mut replica, now)),
+            mode: Mode::Standalone(Standalone::new(&mut replica, now)),
             replica,
         }
     }
@@ -116,7 +116,7 @@ impl Core {
         member.needs_snapshot = needs_snapshot;
         let member = Member::new(member, election, &mut replica, now);
         Self {
-            role: Role::Member(member),
+            mode: Mode::Member(member),
             replica,
         }
     }
@@ -167,9 +167,9 @@ impl Core {
                     self.replica.forget_connection(slot);
                 }
             }
-            Input::Flushed { zxid } => match &mut self.role {
-                Role::Standalone(role) => role.on_flushed(&mut self.replica, zxid, now),
-                Role::Member(member) => member.on_flushed(&mut self.replica, zxid, now),
+            Input::Flushed { zxid } => match &mut self.mode {
+                Mode::Standalone(role) => role.on_flushed(&mut self.replica, zxid, now),
+                Mode::Member(member) => member.on_flushed(&mut self.replica, zxid, now),
             },
             Input::Retire => {
                 self.replica.is_retiring = true;
@@ -181,14 +181,14 @@ impl Core {
             Input::Tick => {
                 self.replica.go_on();
                 self.replica.expire_local(now);
-                match &mut self.role {
-                    Role::Standalone(role) => role.on_tick(&mut self.replica, now),
-                    Role::Member(member) => member.on_tick(&mut self.replica, now),
+                match &mut self.mode {
+                    Mode::Standalone(role) => role.on_tick(&mut self.replica, now),
+                    Mode::Member(member) => member.on_tick(&mut self.replica, now),
                 }
             }
-            Input::Quorum(input) => match &mut self.role {
-                Role::Standalone(_) => panic!("a standalone server has no peers: {input:?}"),
-                Role::Member(member) => member.on_quorum(&mut self.replica, input, now),
+            Input::Quorum(input) => match &mut self.mode {
+                Mode::Standalone(_) => panic!("a standalone server has no peers: {input:?}"),
+                Mode::Member(member) => member.on_quorum(&mut self.replica, input, now),
             },
         }
         self.send_made(now);
@@ -197,9 +197,9 @@ impl Core {
     /// Sends new transactions to the disk and to the followers. Followers that connect later
     /// receive them as part of the history.
     fn send_made(&mut self, now: Now) {
-        match &mut self.role {
-            Role::Standalone(role) => role.send_made(&mut self.replica),
-            Role::Member(member) => member.propose(&mut self.replica, now),
+        match &mut self.mode {
+            Mode::Standalone(role) => role.send_made(&mut self.replica),
+            Mode::Member(member) => member.propose(&mut self.replica, now),
         }
     }
 
@@ -217,9 +217,9 @@ impl Core {
             return Some(Duration::ZERO);
         }
         let is_retiring = self.replica.is_retiring;
-        let role = match &self.role {
-            Role::Standalone(role) => role.next_deadline(is_retiring),
-            Role::Member(member) => member.next_deadline(is_retiring),
+        let role = match &self.mode {
+            Mode::Standalone(role) => role.next_deadline(is_retiring),
+            Mode::Member(member) => member.next_deadline(is_retiring),
         };
         let local = self.replica.local_deadline();
         role.into_iter().chain(local).min()
@@ -254,10 +254,10 @@ impl Core {
 
     /// The part that processes client requests, and the replica.
     fn processor(&mut self) -> (RequestProcessor<'_>, &mut Replica) {
-        let processor = match &mut self.role {
+        let processor = match &mut self.mode {
             _ if self.replica.is_retiring => RequestProcessor::None,
-            Role::Standalone(role) => RequestProcessor::Standalone(&mut role.authority),
-            Role::Member(member) => member.processor(),
+            Mode::Standalone(role) => RequestProcessor::Standalone(&mut role.authority),
+            Mode::Member(member) => member.processor(),
         };
         (processor, &mut self.replica)
     }
@@ -459,9 +459,9 @@ fn expect_txn(
 impl Core {
     /// Whether every transaction is applied and no pending state is left.
     pub(crate) fn is_idle(&self) -> bool {
-        match &self.role {
-            Role::Standalone(role) => role.authority.is_idle(),
-            Role::Member(member) => member.outstanding() == 0,
+        match &self.mode {
+            Mode::Standalone(role) => role.authority.is_idle(),
+            Mode::Member(member) => member.outstanding() == 0,
         }
     }
 }
@@ -486,9 +486,9 @@ impl Core {
     pub fn outstanding(&self) -> usize {
         let waiting = usize::from(self.replica.is_applying()) + self.replica.postponed.len();
         waiting
-            + match &self.role {
-                Role::Standalone(role) => role.authority.outstanding(),
-                Role::Member(member) => member.outstanding(),
+            + match &self.mode {
+                Mode::Standalone(role) => role.authority.outstanding(),
+                Mode::Member(member) => member.outstanding(),
             }
     }
 
@@ -496,11 +496,11 @@ impl Core {
     /// transactions that it makes, or the requests of its own clients if another server makes them.
     #[must_use]
     pub fn unfinished(&self) -> usize {
-        match &self.role {
-            Role::Member(member) if !member.makes_txns() => {
+        match &self.mode {
+            Mode::Member(member) if !member.makes_txns() => {
                 self.replica.sessions.awaited() + self.replica.postponed.len()
             }
-            Role::Standalone(_) | Role::Member(_) => self.outstanding(),
+            Mode::Standalone(_) | Mode::Member(_) => self.outstanding(),
         }
     }
 
@@ -535,9 +535,9 @@ impl Core {
     }
 
     fn tracker(&self) -> Option<&Tracker> {
-        match &self.role {
-            Role::Standalone(role) => Some(&role.authority.tracker),
-            Role::Member(member) => member.tracker(),
+        match &self.mode {
+            Mode::Standalone(role) => Some(&role.authority.tracker),
+            Mode::Member(member) => member.tracker(),
         }
     }
 
@@ -551,9 +551,9 @@ impl Core {
     /// The server's state in its ensemble; `None` if it is standalone.
     #[must_use]
     pub fn state(&self) -> Option<ServerState> {
-        match &self.role {
-            Role::Standalone(_) => None,
-            Role::Member(member) => Some(member.server_state()),
+        match &self.mode {
+            Mode::Standalone(_) => None,
+            Mode::Member(member) => Some(member.server_state()),
         }
     }
 
@@ -567,9 +567,9 @@ impl Core {
     /// and nothing is committed in its epoch, it is the beginning of that epoch.
     #[must_use]
     pub fn shown_zxid(&self) -> Zxid {
-        let epoch = match &self.role {
-            Role::Standalone(_) => Zxid::ZERO,
-            Role::Member(member) => member.begun_epoch(),
+        let epoch = match &self.mode {
+            Mode::Standalone(_) => Zxid::ZERO,
+            Mode::Member(member) => member.begun_epoch(),
         };
         self.last_zxid().max(epoch)
     }
@@ -577,9 +577,9 @@ impl Core {
     /// Whether the server serves clients.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        match &self.role {
-            Role::Standalone(_) => true,
-            Role::Member(member) => member.is_serving(),
+        match &self.mode {
+            Mode::Standalone(_) => true,
+            Mode::Member(member) => member.is_serving(),
         }
     }
 
@@ -587,9 +587,9 @@ impl Core {
     /// leader.
     #[must_use]
     pub fn leader(&self) -> Option<ServerId> {
-        match &self.role {
-            Role::Standalone(_) => None,
-            Role::Member(member) => member.leader(),
+        match &self.mode {
+            Mode::Standalone(_) => None,
+            Mode::Member(member) => member.leader(),
         }
     }
 
@@ -598,9 +598,9 @@ impl Core {
     /// the memory.
     #[must_use]
     pub fn accepts_leader_packets(&self) -> bool {
-        match &self.role {
-            Role::Standalone(_) => true,
-            Role::Member(member) => member.accepts_leader_packets(),
+        match &self.mode {
+            Mode::Standalone(_) => true,
+            Mode::Member(member) => member.accepts_leader_packets(),
         }
     }
 
@@ -608,36 +608,36 @@ impl Core {
     /// `None` if this server is not a learner.
     #[must_use]
     pub fn master(&self) -> Option<ServerId> {
-        match &self.role {
-            Role::Standalone(_) => None,
-            Role::Member(member) => member.master(),
+        match &self.mode {
+            Mode::Standalone(_) => None,
+            Mode::Member(member) => member.master(),
         }
     }
 
     /// The learners that are connected to this server, in the order in which they connected.
     #[must_use]
     pub fn learners(&self) -> Vec<LearnerStatus> {
-        match &self.role {
-            Role::Standalone(_) => Vec::new(),
-            Role::Member(member) => member.learners(),
+        match &self.mode {
+            Mode::Standalone(_) => Vec::new(),
+            Mode::Member(member) => member.learners(),
         }
     }
 
     /// The number of client syncs that wait for a quorum, if this server is the leader.
     #[must_use]
     pub fn pending_syncs(&self) -> usize {
-        match &self.role {
-            Role::Standalone(_) => 0,
-            Role::Member(member) => member.pending_syncs(),
+        match &self.mode {
+            Mode::Standalone(_) => 0,
+            Mode::Member(member) => member.pending_syncs(),
         }
     }
 
     /// The membership in force. `None` if the server is standalone.
     #[must_use]
     pub fn ensemble(&self) -> Option<&EnsembleConfig> {
-        match &self.role {
-            Role::Standalone(_) => None,
-            Role::Member(member) => Some(&member.state.ensemble),
+        match &self.mode {
+            Mode::Standalone(_) => None,
+            Mode::Member(member) => Some(&member.state.ensemble),
         }
     }
 
