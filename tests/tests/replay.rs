@@ -310,7 +310,7 @@ fn replay(flavour: Flavour, differences: &[Difference]) {
             settings = settings.line(setting);
         }
         let server = ServerProcess::start(flavour, &settings);
-        let mut stage = Stage::new(server.address(), differences);
+        let mut stage = Replayer::new(server.address(), differences);
         let mut rest = part[1..].iter().peekable();
         while let Some(line) = rest.next() {
             let Some(recording) = line.strip_prefix("play ") else {
@@ -335,7 +335,7 @@ fn replay(flavour: Flavour, differences: &[Difference]) {
 }
 
 /// One server, and the knowledge about both sides of the comparison.
-struct Stage<'a> {
+struct Replayer<'a> {
     address: SocketAddr,
     differences: &'a [Difference],
     beside: BTreeMap<String, RawClient>,
@@ -352,7 +352,7 @@ struct Connection {
     wire: Wire,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> Replayer<'a> {
     fn new(address: SocketAddr, differences: &'a [Difference]) -> Self {
         let mut stage = Self {
             address,

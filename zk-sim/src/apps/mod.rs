@@ -22,7 +22,7 @@ use crate::trace::About;
 use journal::Journal;
 pub(crate) use journal::{MirrorId, Report};
 use runtime::VirtualRuntime;
-use sockets::{SocketNo, Sockets, Stage};
+use sockets::{SocketNo, SocketState, Sockets};
 use wire::Wire;
 use workload::Settings;
 use zk_proto::SessionId;
@@ -168,10 +168,10 @@ impl App {
             Arrival::Nothing => {}
             Arrival::Accepted => unreachable!("applications listen nowhere"),
             Arrival::Connected => running.sockets.change(socket, |socket| {
-                socket.stage = Stage::Connected;
+                socket.stage = SocketState::Connected;
             }),
             Arrival::Refused | Arrival::Ended => running.sockets.change(socket, |socket| {
-                socket.stage = Stage::Ended;
+                socket.stage = SocketState::Ended;
             }),
             Arrival::Bytes => {
                 let bytes = ctx

@@ -30,7 +30,7 @@ pub(super) struct Table {
 #[derive(Debug)]
 pub(super) struct Socket {
     pub(super) server: SocketAddr,
-    pub(super) stage: Stage,
+    pub(super) stage: SocketState,
     pub(super) input: BytesMut,
     pub(super) output: BytesMut,
     /// The client has closed it.
@@ -39,7 +39,7 @@ pub(super) struct Socket {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum SocketState {
     Dialling,
     Connected,
     /// The server has refused or ended the connection.
@@ -73,7 +73,7 @@ impl Connect for Sockets {
         let no = table.last;
         let socket = Socket {
             server,
-            stage: Stage::Dialling,
+            stage: SocketState::Dialling,
             input: BytesMut::new(),
             output: BytesMut::new(),
             is_closed: false,
@@ -126,9 +126,9 @@ impl SocketEnd {
 
     fn poll_connected(&self, context: &Context<'_>) -> Poll<io::Result<()>> {
         self.poll(context, |socket| match socket.stage {
-            Stage::Dialling => Poll::Pending,
-            Stage::Connected => Poll::Ready(Ok(())),
-            Stage::Ended => Poll::Ready(Err(io::ErrorKind::ConnectionRefused.into())),
+            SocketState::Dialling => Poll::Pending,
+            SocketState::Connected => Poll::Ready(Ok(())),
+            SocketState::Ended => Poll::Ready(Err(io::ErrorKind::ConnectionRefused.into())),
         })
     }
 }
@@ -141,7 +141,7 @@ impl AsyncRead for SocketEnd {
     ) -> Poll<io::Result<()>> {
         self.poll(context, |socket| {
             let length = socket.input.len().min(buffer.remaining());
-            if length == 0 && socket.stage != Stage::Ended {
+            if length == 0 && socket.stage != SocketState::Ended {
                 return Poll::Pending;
             }
             buffer.put_slice(socket.input.get(..length).unwrap_or_default());
@@ -158,8 +158,8 @@ impl AsyncWrite for SocketEnd {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.poll(context, |socket| match socket.stage {
-            Stage::Ended => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
-            Stage::Dialling | Stage::Connected => {
+            SocketState::Ended => Poll::Ready(Err(io::ErrorKind::BrokenPipe.into())),
+            SocketState::Dialling | SocketState::Connected => {
                 socket.output.extend_from_slice(bytes);
                 Poll::Ready(Ok(bytes.len()))
             }

@@ -33,7 +33,7 @@ use workload::{Act, Workload};
 pub(crate) struct Client {
     pub(crate) no: ClientNo,
     place: Place,
-    stage: Stage,
+    stage: ClientState,
     session: Option<Session>,
     /// The session timeout that the client requests, then the one that the server has granted.
     timeout: Duration,
@@ -72,7 +72,7 @@ pub(crate) struct Client {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum ClientState {
     Away { until: Time },
     Dialling { conn: ConnNo },
     Greeting { conn: ConnNo, until: Time },
@@ -104,7 +104,7 @@ impl Client {
         let mut client = Self {
             no,
             place,
-            stage: Stage::Away { until },
+            stage: ClientState::Away { until },
             session: None,
             timeout: ctx.plan.tick * ticks,
             disconnect_timeout: None,
@@ -155,7 +155,7 @@ impl Client {
 
     /// Whether it is connected, or stays disconnected on purpose.
     pub(crate) fn is_linked(&self) -> bool {
-        self.is_hiding || matches!(self.stage, Stage::Linked { .. })
+        self.is_hiding || matches!(self.stage, ClientState::Linked { .. })
     }
 
     /// Whether a server has sent it something since `time`.
@@ -174,10 +174,10 @@ impl Client {
 
     fn conn(&self) -> Option<ConnNo> {
         match self.stage {
-            Stage::Away { .. } => None,
-            Stage::Dialling { conn } | Stage::Greeting { conn, .. } | Stage::Linked { conn } => {
-                Some(conn)
-            }
+            ClientState::Away { .. } => None,
+            ClientState::Dialling { conn }
+            | ClientState::Greeting { conn, .. }
+            | ClientState::Linked { conn } => Some(conn),
         }
     }
 
@@ -191,21 +191,25 @@ impl Client {
             return;
         }
         match self.stage {
-            Stage::Away { until } if until <= ctx.now => self.connect(ctx),
-            Stage::Greeting { until, .. } if until <= ctx.now => self.leave(ctx, Duration::ZERO),
-            Stage::Linked { .. } if self.has_timed_out(ctx.now) => {
+            ClientState::Away { until } if until <= ctx.now => self.connect(ctx),
+            ClientState::Greeting { until, .. } if until <= ctx.now => {
+                self.leave(ctx, Duration::ZERO)
+            }
+            ClientState::Linked { .. } if self.has_timed_out(ctx.now) => {
                 ctx.trace(About::World, || {
                     format!("client {} leaves a silent connection", self.no)
                 });
                 self.leave(ctx, Duration::ZERO);
             }
-            Stage::Linked { .. } => {
+            ClientState::Linked { .. } => {
                 self.act_if_due(ctx);
                 if self.last_sent + self.link_timeout() / 3 <= ctx.now {
                     self.send(ctx, Request::Ping);
                 }
             }
-            Stage::Away { .. } | Stage::Dialling { .. } | Stage::Greeting { .. } => {}
+            ClientState::Away { .. }
+            | ClientState::Dialling { .. }
+            | ClientState::Greeting { .. } => {}
         }
         self.arm(ctx);
     }
@@ -241,10 +245,10 @@ impl Client {
 
     fn arm(&mut self, ctx: &mut Context) {
         let at = match self.stage {
-            Stage::Away { until } | Stage::Greeting { until, .. } => until,
+            ClientState::Away { until } | ClientState::Greeting { until, .. } => until,
             // The network reports when a dial has taken too long.
-            Stage::Dialling { .. } => return,
-            Stage::Linked { .. } => {
+            ClientState::Dialling { .. } => return,
+            ClientState::Linked { .. } => {
                 let times_out = self.last_received + self.link_timeout() * 2 / 3;
                 let ping = self.last_sent + self.link_timeout() / 3;
                 if self.may_act(ctx) {
@@ -277,7 +281,7 @@ impl Client {
         }
         self.dialled = ctx.random.index(ctx.plan.servers());
         let conn = ctx.dial(self.place, self.dialled, Port::Client { client: self.no });
-        self.stage = Stage::Dialling { conn };
+        self.stage = ClientState::Dialling { conn };
     }
 
     /// Leaves the connection, if there is one, and dials another server after a while.
@@ -297,7 +301,7 @@ impl Client {
             self.forget_session();
         }
         let until = ctx.now + wait + ctx.random.wait(ctx.plan.tick / 4);
-        self.stage = Stage::Away { until };
+        self.stage = ClientState::Away { until };
         self.arm(ctx);
     }
 
@@ -309,7 +313,7 @@ impl Client {
     /// Closes the session or abandons it, and begins another.
     pub(crate) fn begin_anew(&mut self, ctx: &mut Context) {
         match self.stage {
-            Stage::Linked { .. } if ctx.random.chance(500) => self.close_session(ctx),
+            ClientState::Linked { .. } if ctx.random.chance(500) => self.close_session(ctx),
             _ => {
                 self.forget_session();
                 self.leave(ctx, Duration::ZERO);
@@ -371,7 +375,7 @@ impl Client {
         write_frame(&mut frame, |out| request.encode(out));
         ctx.send(conn, Side::Dialler, frame.freeze());
         let until = ctx.now + self.timeout / 2;
-        self.stage = Stage::Greeting { conn, until };
+        self.stage = ClientState::Greeting { conn, until };
         self.arm(ctx);
     }
 
@@ -388,9 +392,9 @@ impl Client {
                 split_frame(input, 1 << 20).expect("servers send well-formed frames")
         {
             match self.stage {
-                Stage::Greeting { .. } => self.on_greeted(ctx, conn, &frame),
-                Stage::Linked { .. } => self.on_frame(ctx, &frame),
-                Stage::Away { .. } | Stage::Dialling { .. } => {
+                ClientState::Greeting { .. } => self.on_greeted(ctx, conn, &frame),
+                ClientState::Linked { .. } => self.on_frame(ctx, &frame),
+                ClientState::Away { .. } | ClientState::Dialling { .. } => {
                     unreachable!("there is no connection to read from")
                 }
             }
@@ -441,7 +445,7 @@ impl Client {
         self.rely_on_session(ctx, self.greeted_at);
         self.last_received = ctx.now;
         self.expected = Expected::default();
-        self.stage = Stage::Linked { conn };
+        self.stage = ClientState::Linked { conn };
         self.may_be_over = false;
         self.acts_at = ctx.now + ctx.random.wait(ctx.plan.mix.think);
         if self.is_operator(ctx) {
@@ -606,7 +610,7 @@ impl Client {
     fn act_if_due(&mut self, ctx: &mut Context) {
         while self.acts_at <= ctx.now
             && self.may_act(ctx)
-            && matches!(self.stage, Stage::Linked { .. })
+            && matches!(self.stage, ClientState::Linked { .. })
         {
             self.acts_at = self.acts_at.max(ctx.now) + ctx.random.wait(ctx.plan.mix.think);
             if self.is_operator(ctx) {
@@ -643,7 +647,7 @@ impl Client {
     }
 
     fn send(&mut self, ctx: &mut Context, request: Request) {
-        let Stage::Linked { conn } = self.stage else {
+        let ClientState::Linked { conn } = self.stage else {
             return;
         };
         let session = self.session().expect("a link carries a session");

@@ -18,7 +18,7 @@ use zk_proto::{
 };
 
 use super::reconfig::next_config;
-use super::{Leader, LearnerHandler, LearnerStage, Stage, send};
+use super::{Leader, LeaderStage, LearnerHandler, LearnerStage, send};
 use crate::auth::Identities;
 use crate::authority::{Authority, Made, Write};
 use crate::quorum::Membership;
@@ -125,7 +125,7 @@ impl Leader {
     /// The number of syncs that are not answered yet.
     pub(crate) fn pending_syncs(&self) -> usize {
         match &self.stage {
-            Stage::Broadcast(broadcast) => broadcast.syncs.len(),
+            LeaderStage::Broadcast(broadcast) => broadcast.syncs.len(),
             _ => 0,
         }
     }
@@ -133,7 +133,7 @@ impl Leader {
     /// Sends new transactions to this server's disk and to all followers. All followers share one
     /// buffer.
     pub(crate) fn propose(&mut self, member: &mut MemberState, replica: &mut Replica, now: Now) {
-        let Stage::Broadcast(broadcast) = &mut self.stage else {
+        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             return;
         };
         let made = broadcast.authority.take_made();
@@ -177,7 +177,7 @@ impl Leader {
         now: Now,
     ) -> Step {
         self.answer_syncs(member, replica);
-        while let Stage::Broadcast(broadcast) = &mut self.stage
+        while let LeaderStage::Broadcast(broadcast) = &mut self.stage
             && !broadcast.authority.is_busy()
         {
             let agreed = broadcast.agreed(member);
@@ -208,7 +208,7 @@ impl Leader {
 
     /// Commits the transactions up to `agreed`, or up to the first long one.
     fn commit_to(&mut self, replica: &mut Replica, agreed: Zxid, now: Now) {
-        let Stage::Broadcast(broadcast) = &mut self.stage else {
+        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("only a leader in Broadcast commits");
         };
         let portion = broadcast.authority.next_portion(replica, agreed);
@@ -241,7 +241,7 @@ impl Leader {
         config: EnsembleConfig,
         now: Now,
     ) -> Step {
-        let Stage::Broadcast(broadcast) = &mut self.stage else {
+        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("only a leader in Broadcast commits");
         };
         let leader = broadcast.designated(member, &config);
@@ -294,7 +294,7 @@ impl Leader {
             Ok(Request::Reconfig(request)) => Some(self.next_config(member, replica, request)),
             _ => None,
         };
-        let Stage::Broadcast(broadcast) = &mut self.stage else {
+        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("clients are served only in Broadcast");
         };
         let authority = &mut broadcast.authority;
@@ -320,7 +320,7 @@ impl Leader {
         replica: &Replica,
         request: &Reconfig,
     ) -> Result<EnsembleConfig, ErrorCode> {
-        let Stage::Broadcast(broadcast) = &self.stage else {
+        let LeaderStage::Broadcast(broadcast) = &self.stage else {
             unreachable!("clients are served only in Broadcast");
         };
         if !replica.config.reconfig_enabled {
@@ -364,7 +364,7 @@ impl Leader {
             self.ping(replica);
         }
         let round = self.round;
-        let Stage::Broadcast(broadcast) = &mut self.stage else {
+        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("clients are served only in Broadcast");
         };
         let after = broadcast.authority.last_zxid();
@@ -374,7 +374,7 @@ impl Leader {
 
     /// Answers the syncs for which all conditions are met, in order.
     fn answer_syncs(&mut self, member: &MemberState, replica: &mut Replica) {
-        let Stage::Broadcast(broadcast) = &mut self.stage else {
+        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             return;
         };
         let epoch = self.epoch;
@@ -431,7 +431,7 @@ impl Leader {
         let deadline = now.monotonic + member.settings.sync_timeout();
         let epoch_zxid = self.epoch_zxid();
         let learner = self.learners.get_mut(&link).expect("the link is open");
-        let Stage::Broadcast(broadcast) = &mut self.stage else {
+        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             match packet {
                 FromLearner::Ping { zxid, .. } => learner.on_ping_answered(zxid),
                 // The learner acknowledges a transaction that it received during the
@@ -524,7 +524,7 @@ impl Leader {
         request: Forwarded,
         now: Now,
     ) {
-        let Stage::Broadcast(Broadcast { authority, .. }) = &mut self.stage else {
+        let LeaderStage::Broadcast(Broadcast { authority, .. }) = &mut self.stage else {
             unreachable!("learners are active only in Broadcast");
         };
         let Forwarded {
@@ -574,7 +574,7 @@ impl Leader {
         if !self.is_serving() && now.monotonic >= self.deadline {
             return Err(LeaveReason::NoQuorumInTime);
         }
-        if let Stage::Broadcast(broadcast) = &mut self.stage {
+        if let LeaderStage::Broadcast(broadcast) = &mut self.stage {
             broadcast.authority.on_tick(replica, now);
             if broadcast.authority.last_zxid().counter() >= member.settings.epoch_txns_max {
                 return Err(LeaveReason::ZxidsRunOut);

@@ -57,7 +57,7 @@ const EPOCHS_AHEAD_MAX: u32 = 1 << 16;
 pub(crate) struct Leader {
     /// The epoch that this leader begins. Zero during Discovery.
     epoch: u32,
-    stage: Stage,
+    stage: LeaderStage,
     learners: BTreeMap<QuorumLink, LearnerHandler>,
     /// Learners that wait because another link uses their server id.
     claims: Claims,
@@ -71,7 +71,7 @@ pub(crate) struct Leader {
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "there is one in a process")]
-enum Stage {
+enum LeaderStage {
     /// Collects accepted epochs.
     Discovery,
     /// Writes the new epoch to the disk as accepted.
@@ -98,7 +98,7 @@ impl Leader {
     pub(crate) fn begin(member: &mut MemberState, replica: &mut Replica, now: Now) -> Self {
         let mut leader = Self {
             epoch: 0,
-            stage: Stage::Discovery,
+            stage: LeaderStage::Discovery,
             learners: BTreeMap::new(),
             claims: Claims::default(),
             deadline: now.monotonic + member.settings.init_timeout(),
@@ -118,14 +118,14 @@ impl Leader {
     /// The part of the leader that makes transactions. It exists only during Broadcast.
     pub(crate) fn authority(&self) -> Option<&Authority> {
         match &self.stage {
-            Stage::Broadcast(broadcast) => Some(&broadcast.authority),
+            LeaderStage::Broadcast(broadcast) => Some(&broadcast.authority),
             _ => None,
         }
     }
 
     pub(crate) fn authority_mut(&mut self) -> Option<&mut Authority> {
         match &mut self.stage {
-            Stage::Broadcast(broadcast) => Some(&mut broadcast.authority),
+            LeaderStage::Broadcast(broadcast) => Some(&mut broadcast.authority),
             _ => None,
         }
     }
@@ -137,7 +137,7 @@ impl Leader {
 
     pub(crate) fn next_deadline(&self, is_retiring: bool) -> Duration {
         match &self.stage {
-            Stage::Broadcast(broadcast) => {
+            LeaderStage::Broadcast(broadcast) => {
                 let authority = broadcast.authority.next_deadline(is_retiring);
                 authority.map_or(self.next_beat, |at| at.min(self.next_beat))
             }
@@ -188,10 +188,10 @@ impl Leader {
         else {
             return;
         };
-        if let Stage::Broadcast(broadcast) = &mut self.stage {
+        if let LeaderStage::Broadcast(broadcast) = &mut self.stage {
             broadcast.forget(server);
         }
-        if let Stage::Agreeing(agreeing) = &mut self.stage
+        if let LeaderStage::Agreeing(agreeing) = &mut self.stage
             && server != member.id
         {
             agreeing.acks.remove(&server);
@@ -299,7 +299,7 @@ impl Leader {
         };
         let ours = member.accepted;
         let accepted_max = ours.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX - 1);
-        if matches!(self.stage, Stage::Discovery) && accepted > accepted_max {
+        if matches!(self.stage, LeaderStage::Discovery) && accepted > accepted_max {
             let warning = QuorumWarning::EpochFarAhead {
                 server,
                 accepted,
@@ -377,8 +377,8 @@ impl Leader {
         learner.accepted = accepted;
         learner.stage = LearnerStage::Introduced;
         match self.stage {
-            Stage::Discovery => self.try_begin_epoch(member, replica),
-            Stage::Accepting => {}
+            LeaderStage::Discovery => self.try_begin_epoch(member, replica),
+            LeaderStage::Accepting => {}
             _ => self.send_epoch(replica, link),
         }
     }
@@ -401,7 +401,7 @@ impl Leader {
             let config = member.ensemble.clone().with_version(self.epoch_zxid());
             member.propose_config(replica, config);
         }
-        self.stage = Stage::Accepting;
+        self.stage = LeaderStage::Accepting;
         member.promise(replica, EpochPromise::Accepted(self.epoch));
     }
 
@@ -417,7 +417,7 @@ impl Leader {
     /// Whether a learner counts in quorums. A learner that accepted a newer epoch has promised
     /// another candidate not to acknowledge transactions of this one.
     fn counts(&self, learner: &LearnerHandler) -> bool {
-        matches!(self.stage, Stage::Discovery) || learner.accepted <= self.epoch
+        matches!(self.stage, LeaderStage::Discovery) || learner.accepted <= self.epoch
     }
 
     /// Whether a server acknowledges proposals.
@@ -436,8 +436,8 @@ impl Leader {
         now: Now,
     ) -> Step {
         match self.stage {
-            Stage::Accepting => {
-                self.stage = Stage::Agreeing(Agreeing {
+            LeaderStage::Accepting => {
+                self.stage = LeaderStage::Agreeing(Agreeing {
                     acks: BTreeSet::from([member.id]),
                     ahead: BTreeMap::new(),
                 });
@@ -447,8 +447,8 @@ impl Leader {
                 self.try_adopt(member, replica);
                 Ok(())
             }
-            Stage::Adopting => {
-                self.stage = Stage::Synchronizing;
+            LeaderStage::Adopting => {
+                self.stage = LeaderStage::Synchronizing;
                 for link in self.at(LearnerStage::Agreed) {
                     self.sync(member, replica, link);
                 }
@@ -508,7 +508,7 @@ impl Leader {
         learner.stage = LearnerStage::Agreed;
         let server = learner.server;
         match &mut self.stage {
-            Stage::Agreeing(agreeing) => {
+            LeaderStage::Agreeing(agreeing) => {
                 // Only voters count: a transaction that no voter has was never committed. Apache's
                 // servers send zxid −1 if they may have lost their data (`db.autocreate=false`).
                 // Their history is then unknown.
@@ -526,11 +526,11 @@ impl Leader {
                 self.try_adopt(member, replica);
                 Ok(())
             }
-            Stage::Synchronizing | Stage::Broadcast(_) => {
+            LeaderStage::Synchronizing | LeaderStage::Broadcast(_) => {
                 self.sync(member, replica, link);
                 self.try_broadcast(member, replica, now)
             }
-            Stage::Discovery | Stage::Accepting | Stage::Adopting => Ok(()),
+            LeaderStage::Discovery | LeaderStage::Accepting | LeaderStage::Adopting => Ok(()),
         }
     }
 
@@ -558,7 +558,7 @@ impl Leader {
     /// every committed transaction. That is known when the servers with a longer or unknown history
     /// are not a quorum.
     fn try_adopt(&mut self, member: &mut MemberState, replica: &mut Replica) {
-        let Stage::Agreeing(Agreeing { acks, ahead }) = &self.stage else {
+        let LeaderStage::Agreeing(Agreeing { acks, ahead }) = &self.stage else {
             return;
         };
         let quorums = &member.quorums;
@@ -567,7 +567,7 @@ impl Leader {
         // A quorum of one membership is enough to have committed more. An earlier leader that did
         // not know the reconfig needed only the voters in force.
         if quorums.has_all_by(has_agreed) && !quorums.has_any_by(may_have_more) {
-            self.stage = Stage::Adopting;
+            self.stage = LeaderStage::Adopting;
             member.promise(replica, EpochPromise::Current(self.epoch));
         }
     }
@@ -576,7 +576,7 @@ impl Leader {
     /// answered to prove that the additional transactions were never committed. The leader checks
     /// this only before it sends pings, so that the missing answers can still arrive.
     fn give_way(&self, member: &MemberState) -> Step {
-        let Stage::Agreeing(Agreeing { ahead, .. }) = &self.stage else {
+        let LeaderStage::Agreeing(Agreeing { ahead, .. }) = &self.stage else {
             return Ok(());
         };
         let can_lead = |id| member.quorums.current().weight(id) > 0;
@@ -611,13 +611,13 @@ impl Leader {
     /// Begins Broadcast once a quorum has the leader's history. During Broadcast, allows each
     /// learner with this history to serve clients.
     fn try_broadcast(&mut self, member: &mut MemberState, replica: &mut Replica, now: Now) -> Step {
-        if matches!(self.stage, Stage::Synchronizing) {
+        if matches!(self.stage, LeaderStage::Synchronizing) {
             let has_history = |id| id == member.id || self.has(id, LearnerStage::Acked);
             if !member.quorums.has_all_by(has_history) {
                 return Ok(());
             }
             let broadcast = Broadcast::new(replica, self.epoch_zxid(), now);
-            self.stage = Stage::Broadcast(broadcast);
+            self.stage = LeaderStage::Broadcast(broadcast);
             // A quorum has this server's history now, so this server needs no snapshot from another
             // leader.
             member.needs_snapshot = false;
@@ -630,7 +630,7 @@ impl Leader {
                 return Err(LeaveReason::Reconfigured { leader: None });
             }
         }
-        if matches!(self.stage, Stage::Broadcast(_)) {
+        if matches!(self.stage, LeaderStage::Broadcast(_)) {
             for link in self.at(LearnerStage::Acked) {
                 let learner = self.learners.get_mut(&link).expect("the link is open");
                 learner.stage = LearnerStage::Active;
@@ -643,7 +643,7 @@ impl Leader {
 
     /// Whether clients are served.
     pub(crate) const fn is_serving(&self) -> bool {
-        matches!(self.stage, Stage::Broadcast(_))
+        matches!(self.stage, LeaderStage::Broadcast(_))
     }
 
     /// Closes all links. Returns the authority with the transactions that are not applied yet.
@@ -652,16 +652,16 @@ impl Leader {
             push(replica, QuorumEffect::Close(link));
         }
         match self.stage {
-            Stage::Broadcast(broadcast) => Some(broadcast.authority),
+            LeaderStage::Broadcast(broadcast) => Some(broadcast.authority),
             _ => None,
         }
     }
 }
 
 /// The source from which learners are synchronized.
-fn source(epoch: u32, stage: &Stage) -> Source<'_> {
+fn source(epoch: u32, stage: &LeaderStage) -> Source<'_> {
     let made = match stage {
-        Stage::Broadcast(broadcast) => Some(&broadcast.authority),
+        LeaderStage::Broadcast(broadcast) => Some(&broadcast.authority),
         _ => None,
     };
     Source { epoch, made }

@@ -29,14 +29,14 @@ pub(super) struct Syncing {
     epoch: u32,
     /// Whether the leader accepts reports of sessions whose clients have disconnected.
     accepts_disconnects: bool,
-    stage: Stage,
+    stage: SyncStage,
     proposals: Proposals,
     /// The membership that the leader sent with NEWLEADER. UPTODATE puts it in force.
     config: Option<EnsembleConfig>,
 }
 
 #[derive(Debug)]
-enum Stage {
+enum SyncStage {
     /// Writes the leader's epoch to the disk as accepted. The last zxid follows with ACKEPOCH.
     Accepting,
     /// Waits for the leader's choice between DIFF, TRUNC and SNAP.
@@ -87,7 +87,7 @@ impl Syncing {
             uplink,
             epoch,
             accepts_disconnects,
-            stage: Stage::Accepting,
+            stage: SyncStage::Accepting,
             proposals: Proposals::default(),
             config: None,
         };
@@ -103,7 +103,7 @@ impl Syncing {
                 ctx.replica.tree.last_zxid()
             };
             syncing.acknowledge_epoch(ctx, last_zxid, None);
-            syncing.stage = Stage::Waiting { requests_snapshot };
+            syncing.stage = SyncStage::Waiting { requests_snapshot };
         }
         syncing
     }
@@ -113,12 +113,12 @@ impl Syncing {
     }
 
     pub(super) const fn is_reloading(&self) -> bool {
-        matches!(self.stage, Stage::Reloading { .. })
+        matches!(self.stage, SyncStage::Reloading { .. })
     }
 
     /// Whether this learner has acknowledged NEWLEADER.
     pub(super) const fn is_synced(&self) -> bool {
-        matches!(self.stage, Stage::Synced)
+        matches!(self.stage, SyncStage::Synced)
     }
 
     pub(super) fn outstanding(&self) -> usize {
@@ -131,32 +131,35 @@ impl Syncing {
         packet: FromLeader,
     ) -> Result<Progress, LeaveReason> {
         match (&mut self.stage, packet) {
-            (Stage::Accepting, _) => return Err(LeaveReason::UnexpectedPacket),
+            (SyncStage::Accepting, _) => return Err(LeaveReason::UnexpectedPacket),
             (
-                Stage::Waiting {
+                SyncStage::Waiting {
                     requests_snapshot: false,
                 },
                 FromLeader::Diff { .. } | FromLeader::Trunc { .. },
             ) if ctx.member.needs_snapshot => return Ok(Progress::NeedsSnapshot),
-            (Stage::Waiting { .. }, FromLeader::Diff { common, .. }) => {
+            (SyncStage::Waiting { .. }, FromLeader::Diff { common, .. }) => {
                 return Ok(self.receive_after(ctx, common));
             }
-            (Stage::Waiting { .. }, FromLeader::Trunc { zxid, common }) => {
+            (SyncStage::Waiting { .. }, FromLeader::Trunc { zxid, common }) => {
                 let held = Vec::new();
-                self.stage = Stage::Reloading { common, held };
+                self.stage = SyncStage::Reloading { common, held };
                 ctx.push(QuorumEffect::Truncate(zxid));
             }
-            (Stage::Waiting { .. }, FromLeader::Snap { zxid }) => {
+            (SyncStage::Waiting { .. }, FromLeader::Snap { zxid }) => {
                 let (common, held) = (None, Vec::new());
-                self.stage = Stage::Reloading { common, held };
+                self.stage = SyncStage::Reloading { common, held };
                 self.proposals.snapshot = Some(zxid);
                 let link = self.uplink.link;
                 ctx.push(QuorumEffect::ReceiveSnapshot { link, zxid });
             }
-            (Stage::Waiting { .. }, _) => return Err(LeaveReason::UnexpectedPacket),
-            (Stage::Reloading { held, .. }, packet) => held.push(packet),
+            (SyncStage::Waiting { .. }, _) => return Err(LeaveReason::UnexpectedPacket),
+            (SyncStage::Reloading { held, .. }, packet) => held.push(packet),
             (
-                Stage::Receiving | Stage::Logging { .. } | Stage::Adopting | Stage::Synced,
+                SyncStage::Receiving
+                | SyncStage::Logging { .. }
+                | SyncStage::Adopting
+                | SyncStage::Synced,
                 packet,
             ) => return self.on_history(ctx, packet),
         }
@@ -168,7 +171,7 @@ impl Syncing {
     /// histories differ although the zxids fit: an ensemble that lost most of its disks, or
     /// restored old copies, uses the same zxids again.
     fn receive_after(&mut self, ctx: &mut Context<'_>, common: Option<TxnHeader>) -> Progress {
-        self.stage = Stage::Receiving;
+        self.stage = SyncStage::Receiving;
         if ctx.replica.has_parted_from(common) {
             ctx.member.needs_snapshot = true;
             Progress::NeedsSnapshot
@@ -188,7 +191,8 @@ impl Syncing {
             Received::Nothing => {}
             Received::Committed(committed) => self.on_committed(ctx, &committed)?,
             Received::Other(FromLeader::NewLeader { zxid, config })
-                if matches!(self.stage, Stage::Receiving) && zxid == Zxid::of_epoch(self.epoch) =>
+                if matches!(self.stage, SyncStage::Receiving)
+                    && zxid == Zxid::of_epoch(self.epoch) =>
             {
                 if ctx.replica.config.reconfig_enabled
                     && let Ok(config) = config.parse()
@@ -197,7 +201,7 @@ impl Syncing {
                     self.config = Some(config);
                 }
                 let until = ctx.member.appended;
-                self.stage = Stage::Logging { until };
+                self.stage = SyncStage::Logging { until };
                 self.on_flushed(ctx);
             }
             Received::Other(FromLeader::UpToDate) if self.is_synced() => {
@@ -217,7 +221,7 @@ impl Syncing {
         let zxid = committed.txn.header.zxid;
         // The acknowledgement of NEWLEADER also acknowledges all transactions that are committed
         // before it.
-        if matches!(self.stage, Stage::Receiving) {
+        if matches!(self.stage, SyncStage::Receiving) {
             self.proposals.forget_unacked(zxid);
         }
         let config = committed.config(ctx.replica);
@@ -246,28 +250,28 @@ impl Syncing {
     /// Continues after the leader's epoch was written to the disk.
     pub(super) fn on_promised(&mut self, ctx: &mut Context<'_>) {
         match self.stage {
-            Stage::Accepting => {
+            SyncStage::Accepting => {
                 let (last_zxid, current) = (ctx.replica.tree.last_zxid(), ctx.member.current);
                 self.acknowledge_epoch(ctx, last_zxid, Some(current));
-                self.stage = Stage::Waiting {
+                self.stage = SyncStage::Waiting {
                     requests_snapshot: false,
                 };
             }
-            Stage::Adopting => self.acknowledge_leader(ctx),
+            SyncStage::Adopting => self.acknowledge_leader(ctx),
             _ => unreachable!("a learner writes an epoch only in these two stages"),
         }
     }
 
     /// Continues after more transactions were written to the disk: acknowledges NEWLEADER.
     pub(super) fn on_flushed(&mut self, ctx: &mut Context<'_>) {
-        let Stage::Logging { until } = self.stage else {
+        let SyncStage::Logging { until } = self.stage else {
             return;
         };
         if ctx.member.flushed < until {
             return;
         }
         if self.epoch > ctx.member.current {
-            self.stage = Stage::Adopting;
+            self.stage = SyncStage::Adopting;
             (ctx.member).promise(ctx.replica, EpochPromise::Current(self.epoch));
         } else {
             self.acknowledge_leader(ctx);
@@ -275,14 +279,14 @@ impl Syncing {
     }
 
     fn acknowledge_leader(&mut self, ctx: &mut Context<'_>) {
-        self.stage = Stage::Synced;
+        self.stage = SyncStage::Synced;
         let zxid = Zxid::of_epoch(self.epoch);
         self.uplink.send(ctx.replica, &FromLearner::Ack { zxid });
     }
 
     /// Handles a failed replacement of the state. The old state is unchanged.
     pub(super) fn on_reload_failed(&mut self) {
-        self.stage = Stage::Waiting {
+        self.stage = SyncStage::Waiting {
             requests_snapshot: false,
         };
     }
@@ -290,7 +294,7 @@ impl Syncing {
     /// Handles the end of a replacement of the state. Returns the packets that have arrived since
     /// it began.
     pub(super) fn on_reloaded(&mut self, ctx: &mut Context<'_>) -> (Vec<FromLeader>, Progress) {
-        let Stage::Reloading { common, held } = &mut self.stage else {
+        let SyncStage::Reloading { common, held } = &mut self.stage else {
             panic!("this learner is not replacing its state");
         };
         let (common, held) = (common.take(), core::mem::take(held));
