@@ -203,7 +203,7 @@ pub struct Links<M> {
 #[derive(Debug)]
 struct Peer<M> {
     is_member: bool,
-    link: Option<Link>,
+    link: Option<ElectionLink>,
     dial: Dial,
     /// The number of dials under way.
     dials: u32,
@@ -216,7 +216,7 @@ struct Peer<M> {
 }
 
 #[derive(Debug)]
-struct Link {
+struct ElectionLink {
     id: LinkId,
     since: Duration,
     is_writing: bool,
@@ -474,7 +474,7 @@ impl<M: Clone> Links<M> {
             .is_some_and(|peer| peer.link.is_some())
     }
 
-    fn current_mut(&mut self, peer: ServerId, link: LinkId) -> Option<&mut Link> {
+    fn current_mut(&mut self, peer: ServerId, link: LinkId) -> Option<&mut ElectionLink> {
         let current = self.peers.get_mut(&peer)?.link.as_mut()?;
         (current.id == link).then_some(current)
     }
@@ -504,7 +504,7 @@ impl<M: Clone> Links<M> {
     fn attach(&mut self, now: Duration, id: ServerId, link: LinkId) {
         let retry_min = self.config.retry_min;
         let peer = self.peers.entry(id).or_insert_with(|| Peer::new(retry_min));
-        let fresh = Link {
+        let fresh = ElectionLink {
             id: link,
             since: now,
             is_writing: false,

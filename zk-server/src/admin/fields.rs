@@ -15,7 +15,7 @@ use crate::four_letter::figures::{
 };
 use crate::four_letter::report::{CoreState, Mode};
 use crate::four_letter::{environment, lists};
-use crate::net::Link;
+use crate::net::ClientLink;
 use crate::shared::Shared;
 use crate::stats::whole_ms;
 use crate::version::FULL_VERSION;
@@ -91,7 +91,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn of(link: &Link) -> Self {
+    pub(super) fn of(link: &ClientLink) -> Self {
         Self {
             connection: ConnectionFigures::of(link),
             session: SessionFigures::of(link),
@@ -100,7 +100,7 @@ impl Connection {
 }
 
 impl<T> Connections<T> {
-    pub(super) fn of(server: &Shared, figures: fn(&Link) -> T) -> Self {
+    pub(super) fn of(server: &Shared, figures: fn(&ClientLink) -> T) -> Self {
         let links = server.registry.links();
         Self {
             connections: links.iter().map(|link| figures(link)).collect(),

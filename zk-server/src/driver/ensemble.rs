@@ -12,7 +12,7 @@ use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleConfig, Notification};
 
 use crate::peers::{
-    ElectionEvent, ElectionLinks, Outgoing, Peers, QuorumEvent, StateStream, ToPeer, dial_master,
+    ElectionEvent, ElectionLinks, Peers, QuorumEvent, SendQueue, StateStream, ToPeer, dial_master,
 };
 
 /// Time for the links to send their last packets when the server stops.
@@ -22,13 +22,13 @@ const DRAIN: Duration = Duration::from_millis(500);
 pub(super) struct Ensemble {
     peers: Arc<Peers>,
     election: ElectionLinks,
-    links: HashMap<QuorumLink, Link>,
+    links: HashMap<QuorumLink, PeerLink>,
     /// The links that receive something at the end of this turn.
     touched: Vec<QuorumLink>,
 }
 
-struct Link {
-    outgoing: Arc<Outgoing>,
+struct PeerLink {
+    outgoing: Arc<SendQueue>,
     /// Whether this server is the learner on this link. It then also forwards its clients' writes
     /// on it.
     is_to_master: bool,
@@ -112,11 +112,11 @@ impl Ensemble {
         &mut self,
         link: QuorumLink,
         peer: SocketAddr,
-        outgoing: Arc<Outgoing>,
+        outgoing: Arc<SendQueue>,
         is_to_master: bool,
     ) {
         debug!(?link, %peer, "connected to another server");
-        let fresh = Link {
+        let fresh = PeerLink {
             outgoing,
             is_to_master,
             items: Vec::new(),

@@ -39,7 +39,7 @@ use zk_proto::ConnectRequest;
 use zk_proto::quorum::{FromLeader, FromLearner, ServerState};
 
 use crate::error::ServerError;
-use crate::net::Link;
+use crate::net::ClientLink;
 use crate::peers::{FromPeer, PeerMessages, Peers, QuorumEvent};
 use crate::shared::Shared;
 use crate::stats::whole_ms;
@@ -72,7 +72,7 @@ pub(crate) enum ToCore {
     /// A handshake. This is the first message of a connection.
     Connect {
         /// The connection.
-        link: Arc<Link>,
+        link: Arc<ClientLink>,
         /// The handshake.
         request: ConnectRequest,
     },

@@ -18,7 +18,7 @@ use super::under_way::Batch;
 use crate::audit;
 use crate::error::ServerError;
 use crate::log_limit::{ClientWarnings, LogLimit, warn_limited};
-use crate::net::{Link, Outgoing};
+use crate::net::{ClientLink, ToClient};
 use crate::peers::ToPeer;
 use crate::quota_log::QuotaLog;
 use crate::shared::Shared;
@@ -44,8 +44,8 @@ pub(super) struct Outbound {
 
 /// A client connection and what this turn has for it.
 struct Client {
-    link: Arc<Link>,
-    replies: Vec<Outgoing>,
+    link: Arc<ClientLink>,
+    replies: Vec<ToClient>,
     weight: usize,
     /// Whether the connection is in `touched`.
     is_touched: bool,
@@ -75,7 +75,7 @@ impl Outbound {
         }
     }
 
-    pub(super) fn add_client(&mut self, link: Arc<Link>) {
+    pub(super) fn add_client(&mut self, link: Arc<ClientLink>) {
         let client = Client {
             replies: Vec::new(),
             weight: 0,
@@ -144,13 +144,13 @@ impl Outbound {
         for effect in effects {
             match effect {
                 Effect::Accept { conn, response } => {
-                    self.hand(conn, Outgoing::Accept(response));
+                    self.hand(conn, ToClient::Accept(response));
                 }
                 Effect::Reply {
                     conn,
                     header,
                     response,
-                } => self.hand(conn, Outgoing::Reply(header, response)),
+                } => self.hand(conn, ToClient::Reply(header, response)),
                 Effect::Notify { conns, zxid, event } => {
                     // After setWatches, the server sends the events that the client missed. They
                     // belong to no transaction and are not counted.
@@ -159,7 +159,7 @@ impl Outbound {
                     }
                     let frame = encode_event(zxid, &event);
                     for conn in conns {
-                        self.hand(conn, Outgoing::Event(frame.clone()));
+                        self.hand(conn, ToClient::Event(frame.clone()));
                     }
                 }
                 Effect::Close { conn, reason } => self.close(conn, &reason),
@@ -247,7 +247,7 @@ impl Outbound {
     /// Replies of the current turn do not count for this limit. So one reply always passes,
     /// whatever its size. A client that reads its replies is never aborted because it sent many
     /// requests.
-    fn hand(&mut self, conn: ConnId, item: Outgoing) {
+    fn hand(&mut self, conn: ConnId, item: ToClient) {
         let weight_max = self
             .server
             .config
@@ -352,7 +352,7 @@ fn encode_event(zxid: Zxid, event: &WatcherEvent) -> Bytes {
     frame.freeze()
 }
 
-fn log_close(link: &Link, reason: &CloseReason, warnings: &ClientWarnings) {
+fn log_close(link: &ClientLink, reason: &CloseReason, warnings: &ClientWarnings) {
     let (session, _) = link.session();
     let peer = link.peer;
     match reason {

@@ -70,7 +70,7 @@ async fn the_cost_of_a_long_request_does_not_grow_with_the_number_of_clients() {
     let ids = || (1..=CLIENTS).map(ConnId);
     let all = async {
         for id in ids() {
-            let link = Arc::new(Link::new(id, ([127, 0, 0, 1], 1).into(), 0));
+            let link = Arc::new(ClientLink::new(id, ([127, 0, 0, 1], 1).into(), 0));
             let request = ConnectRequest {
                 protocol_version: 0,
                 last_zxid_seen: Zxid::ZERO,

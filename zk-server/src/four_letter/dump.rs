@@ -13,7 +13,7 @@ use zk_proto::quorum::ServerState;
 use super::report::JavaAddress;
 use super::{NotServing, ask, lists};
 use crate::clock::{Clock, wall_ms};
-use crate::net::Link;
+use crate::net::ClientLink;
 use crate::shared::Shared;
 use crate::stats::whole_ms;
 
@@ -25,7 +25,7 @@ pub(crate) struct Dump {
     role: Option<ServerState>,
     /// Whether sessions start as local sessions.
     has_local_sessions: bool,
-    links: Vec<Arc<Link>>,
+    links: Vec<Arc<ClientLink>>,
     clock: Clock,
     tick: Duration,
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde::Serialize;
 
 use super::report::{CoreState, JavaAddress, Mode};
-use crate::net::Link;
+use crate::net::ClientLink;
 use crate::shared::Shared;
 use crate::stats::{Sizes, op_label, whole_ms};
 
@@ -43,7 +43,7 @@ pub(crate) struct SessionFigures {
 }
 
 impl ConnectionFigures {
-    pub(crate) fn of(link: &Link) -> Self {
+    pub(crate) fn of(link: &ClientLink) -> Self {
         let address = JavaAddress(link.peer).to_string();
         let stats = link.stats();
         Self {
@@ -57,7 +57,7 @@ impl ConnectionFigures {
 }
 
 impl SessionFigures {
-    pub(crate) fn of(link: &Link) -> Self {
+    pub(crate) fn of(link: &ClientLink) -> Self {
         let (session, timeout_ms) = link.session();
         let stats = link.stats();
         Self {

@@ -13,7 +13,7 @@ use super::figures::{
 };
 use super::{NotServing, ask, lists};
 use crate::config::Config;
-use crate::net::Link;
+use crate::net::ClientLink;
 use crate::shared::Shared;
 use crate::version::FULL_VERSION;
 
@@ -150,7 +150,7 @@ pub(super) fn connections(server: &Shared) -> String {
 }
 
 /// One line of `cons` or `stat` (`ServerCnxn.dumpConnectionInfo`).
-fn connection(text: &mut String, link: &Link, is_brief: bool) {
+fn connection(text: &mut String, link: &ClientLink, is_brief: bool) {
     let figures = ConnectionFigures::of(link);
     _ = write!(
         text,

@@ -35,8 +35,8 @@ use zk_proto::{
     split_frame,
 };
 
-use super::Link;
-use super::link::{Order, Outgoing};
+use super::ClientLink;
+use super::link::{Order, ToClient};
 use super::long_work::{LONG_BYTES, encode_long, has_long};
 use super::opening::{self, Opening, OpeningKind};
 use crate::audit::{self, Audited};
@@ -68,7 +68,7 @@ const STALL: Duration = Duration::from_secs(10);
 const FINISH: Duration = Duration::from_secs(5 * 60);
 
 /// Serves a connection until it ends, then removes it from the registry.
-pub(crate) async fn serve(stream: TcpStream, link: Arc<Link>, server: Arc<Shared>) {
+pub(crate) async fn serve(stream: TcpStream, link: Arc<ClientLink>, server: Arc<Shared>) {
     // The opening is boxed because it ends soon. An idle session then keeps no memory for it.
     let opening = Box::pin(opening::read(stream, &link, &server));
     match AssertUnwindSafe(opening).catch_unwind().await {
@@ -82,7 +82,7 @@ pub(crate) async fn serve(stream: TcpStream, link: Arc<Link>, server: Arc<Shared
     server.registry.remove(&link);
 }
 
-fn note_bug(link: &Link, server: &Shared) {
+fn note_bug(link: &ClientLink, server: &Shared) {
     server.stats.bugs.fetch_add(1, Relaxed);
     error!(peer = %link.peer, "bug: the connection's task panicked; closing the connection");
 }
@@ -191,7 +191,7 @@ enum Next {
     /// Decode a long request.
     Decode(Bytes),
     /// Encode replies. At least one of them is long.
-    Encode(Vec<Outgoing>),
+    Encode(Vec<ToClient>),
     /// Let other tasks run, because this task has written a lot.
     Pause,
 }
@@ -210,7 +210,7 @@ struct InFlight {
 
 struct Connection {
     stream: TcpStream,
-    link: Arc<Link>,
+    link: Arc<ClientLink>,
     server: Arc<Shared>,
     /// Received bytes that are not split into frames yet.
     input: BytesMut,
@@ -234,7 +234,12 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(stream: TcpStream, input: BytesMut, link: &Arc<Link>, server: &Arc<Shared>) -> Self {
+    fn new(
+        stream: TcpStream,
+        input: BytesMut,
+        link: &Arc<ClientLink>,
+        server: &Arc<Shared>,
+    ) -> Self {
         Self {
             stream,
             link: Arc::clone(link),
@@ -436,27 +441,27 @@ impl Connection {
     }
 
     /// Takes the posted replies, if all earlier output is written.
-    fn take_replies(&mut self, context: &Context<'_>) -> (Vec<Outgoing>, Order) {
+    fn take_replies(&mut self, context: &Context<'_>) -> (Vec<ToClient>, Order) {
         if !self.output.is_empty() {
             return (Vec::new(), self.link.order(context));
         }
         let (replies, order) = self.link.take(context);
         self.audit(&replies);
-        self.reply_weight += replies.iter().map(Outgoing::weight).sum::<usize>();
+        self.reply_weight += replies.iter().map(ToClient::weight).sum::<usize>();
         (replies, order)
     }
 
     /// Writes the results of requests to the audit log.
-    fn audit(&mut self, replies: &[Outgoing]) {
+    fn audit(&mut self, replies: &[ToClient]) {
         let Some(client) = &mut self.audit else {
             return;
         };
         let session = self.link.session().0;
         let answers = replies
             .iter()
-            .filter(|item| !matches!(item, Outgoing::Event(_)));
+            .filter(|item| !matches!(item, ToClient::Event(_)));
         for (answer, request) in answers.zip(&mut self.requests) {
-            if let (Outgoing::Reply(header, response), Some(audited)) =
+            if let (ToClient::Reply(header, response), Some(audited)) =
                 (answer, request.audited.take())
             {
                 client.on_reply(session, *audited, header.err, response);
@@ -464,14 +469,14 @@ impl Connection {
         }
     }
 
-    fn encode(&mut self, replies: Vec<Outgoing>) {
+    fn encode(&mut self, replies: Vec<ToClient>) {
         let now_ms = whole_ms(self.server.clock.elapsed());
         let server_stats = &self.server.stats;
         let mut reads = server_stats.read_latency.batch();
         let mut updates = server_stats.update_latency.batch();
         let (mut answered, mut event_bytes, mut reply_bytes) = (0, 0, 0);
         let (mut size_min, mut size_max, mut size_last) = (usize::MAX, 0, 0);
-        let weight: usize = replies.iter().map(Outgoing::weight).sum();
+        let weight: usize = replies.iter().map(ToClient::weight).sum();
         self.output.reserve(weight.min(COPIED_BYTES_MAX));
         let count = replies.len();
         {
@@ -481,19 +486,19 @@ impl Connection {
                 let start = self.output.len();
                 let weight = reply.weight();
                 let zxid = match reply {
-                    Outgoing::Event(frame) => {
+                    ToClient::Event(frame) => {
                         self.output.put_shared(&frame);
                         event_bytes += frame.len() - 4;
                         continue;
                     }
-                    Outgoing::Accept(response) => {
+                    ToClient::Accept(response) => {
                         self.is_accepted = true;
                         self.link
                             .set_session(response.session_id, response.timeout_ms);
                         self.output.write_frame(|out| response.encode(out));
                         None
                     }
-                    Outgoing::Reply(header, response) => {
+                    ToClient::Reply(header, response) => {
                         if weight < COPIED_BYTES_MAX {
                             self.output.write_frame(|out| {
                                 header.encode(out);

@@ -14,7 +14,7 @@ use crate::stats::{ConnectionStats, ServerStats};
 
 /// An item for a client.
 #[derive(Debug)]
-pub(crate) enum Outgoing {
+pub(crate) enum ToClient {
     /// The response to the handshake.
     Accept(ConnectResponse),
     /// The response to a request.
@@ -23,7 +23,7 @@ pub(crate) enum Outgoing {
     Event(Bytes),
 }
 
-impl Outgoing {
+impl ToClient {
     /// Approximate size in memory until the item is written.
     pub(crate) fn weight(&self) -> usize {
         size_of::<Self>()
@@ -92,7 +92,7 @@ pub(crate) enum Order {
 
 /// One connection. The loop, the registry and the connection's task share it.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct ClientLink {
     pub(crate) id: ConnId,
     /// The client's address. IPv4 addresses have their IPv4 form even on a socket for both
     /// families.
@@ -121,11 +121,11 @@ const MESSAGE_AWAITED: u8 = 2;
 
 #[derive(Debug)]
 struct Posted {
-    items: Vec<Outgoing>,
+    items: Vec<ToClient>,
     order: Order,
 }
 
-impl Link {
+impl ClientLink {
     pub(crate) fn new(id: ConnId, peer: SocketAddr, established_ms: i64) -> Self {
         Self {
             id,
@@ -146,7 +146,7 @@ impl Link {
     }
 
     /// Posts `items` with a total `weight` and wakes the task.
-    pub(crate) fn post(&self, items: Vec<Outgoing>, weight: usize) {
+    pub(crate) fn post(&self, items: Vec<ToClient>, weight: usize) {
         self.unwritten.fetch_add(weight, Ordering::Relaxed);
         {
             let mut posted = self.posted();
@@ -201,14 +201,14 @@ impl Link {
     }
 
     /// Takes the posted items. Only the connection's task calls this. Later items wake the task.
-    pub(crate) fn take(&self, context: &Context<'_>) -> (Vec<Outgoing>, Order) {
+    pub(crate) fn take(&self, context: &Context<'_>) -> (Vec<ToClient>, Order) {
         self.waker.register(context.waker());
         let mut posted = self.posted();
         (std::mem::take(&mut posted.items), posted.order)
     }
 
     /// Takes the last items of a connection that is closing.
-    pub(crate) fn take_rest(&self) -> Vec<Outgoing> {
+    pub(crate) fn take_rest(&self) -> Vec<ToClient> {
         std::mem::take(&mut self.posted().items)
     }
 
@@ -302,7 +302,7 @@ mod tests {
         ] {
             let mut sent = BytesMut::new();
             response.encode(&mut sent);
-            let weight = Outgoing::Reply(header, response).weight();
+            let weight = ToClient::Reply(header, response).weight();
             assert!(weight >= sent.len(), "{weight} for {} bytes", sent.len());
         }
     }

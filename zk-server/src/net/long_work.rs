@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use zk_proto::{Pieces, Response};
 
-use super::link::{Outgoing, response_weight};
+use super::link::{ToClient, response_weight};
 
 /// Requests and replies of at least this size are long.
 pub(super) const LONG_BYTES: usize = 32 << 10;
@@ -41,8 +41,8 @@ impl LongWork {
 }
 
 /// Whether at least one reply takes long to encode.
-pub(super) fn has_long(replies: &[Outgoing]) -> bool {
-    let is_long = |reply: &_| matches!(reply, Outgoing::Reply(_, response) if is_long(response));
+pub(super) fn has_long(replies: &[ToClient]) -> bool {
+    let is_long = |reply: &_| matches!(reply, ToClient::Reply(_, response) if is_long(response));
     replies.iter().any(is_long)
 }
 
@@ -53,12 +53,12 @@ fn is_long(response: &Response) -> bool {
 }
 
 /// Encodes the content of the long replies and leaves the others unchanged.
-pub(super) fn encode_long(replies: Vec<Outgoing>) -> Vec<Outgoing> {
+pub(super) fn encode_long(replies: Vec<ToClient>) -> Vec<ToClient> {
     let encode = |reply| match reply {
-        Outgoing::Reply(header, response) if is_long(&response) => {
+        ToClient::Reply(header, response) if is_long(&response) => {
             let mut content = Pieces::default();
             response.encode(&mut content);
-            Outgoing::Reply(header, Response::Encoded(content.into_vec()))
+            ToClient::Reply(header, Response::Encoded(content.into_vec()))
         }
         reply => reply,
     };
@@ -72,17 +72,17 @@ mod tests {
 
     use super::*;
 
-    fn reply(response: Response) -> Outgoing {
+    fn reply(response: Response) -> ToClient {
         let header = ReplyHeader {
             xid: Xid(1),
             zxid: Zxid(2),
             err: ErrorCode::OK,
         };
-        Outgoing::Reply(header, response)
+        ToClient::Reply(header, response)
     }
 
-    fn content(reply: &Outgoing) -> BytesMut {
-        let Outgoing::Reply(_, response) = reply else {
+    fn content(reply: &ToClient) -> BytesMut {
+        let ToClient::Reply(_, response) = reply else {
             panic!("not a reply: {reply:?}");
         };
         let mut content = BytesMut::new();
@@ -101,7 +101,7 @@ mod tests {
         let before = || vec![multi(1), multi(1000), reply(Response::Empty)];
         assert!(has_long(&before()) && !has_long(&[multi(1)]));
         let after = encode_long(before());
-        let is_encoded = |reply: &_| matches!(reply, Outgoing::Reply(_, Response::Encoded(_)));
+        let is_encoded = |reply: &_| matches!(reply, ToClient::Reply(_, Response::Encoded(_)));
         let encoded: Vec<_> = after.iter().map(is_encoded).collect();
         assert_eq!(encoded, [false, true, false]);
         for (before, after) in before().iter().zip(&after) {

@@ -11,7 +11,7 @@ mod opening;
 mod registry;
 
 pub(crate) use connection::serve;
-pub(crate) use link::{Link, Outgoing};
+pub(crate) use link::{ClientLink, ToClient};
 pub(crate) use listener::{accept_all, admit, bind, files_max, is_family_missing, listen, resolve};
 pub(crate) use long_work::LongWork;
 pub(crate) use registry::Registry;

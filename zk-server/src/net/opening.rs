@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use zk_proto::{ConnectRequest, Reader, Record, split_frame};
 
-use super::Link;
+use super::ClientLink;
 use super::connection::Ended;
 use crate::four_letter::{self, FourLetterWord};
 use crate::shared::Shared;
@@ -45,7 +45,7 @@ pub(super) enum OpeningKind {
 /// or if the server stops.
 pub(super) async fn read(
     stream: TcpStream,
-    link: &Link,
+    link: &ClientLink,
     server: &Arc<Shared>,
 ) -> Result<Opening, Ended> {
     let deadline = server.config.limits.handshake_deadline;
@@ -58,7 +58,7 @@ pub(super) async fn read(
 
 async fn read_whole(
     mut stream: TcpStream,
-    link: &Link,
+    link: &ClientLink,
     server: &Arc<Shared>,
 ) -> Result<Opening, Ended> {
     let limit = server.config.limits.frame_bytes_before_login_max.get();

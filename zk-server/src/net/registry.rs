@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use zk_core::ConnId;
 
-use super::Link;
+use super::ClientLink;
 
 /// The reason why a connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -34,7 +34,7 @@ pub(crate) struct Registry {
 #[derive(Debug, Default)]
 struct Open {
     last_id: u64,
-    links: BTreeMap<ConnId, Arc<Link>>,
+    links: BTreeMap<ConnId, Arc<ClientLink>>,
     /// Connections that are closing. They count only for the limits.
     retired: BTreeSet<ConnId>,
     per_address: BTreeMap<IpAddr, u32>,
@@ -54,7 +54,7 @@ impl Registry {
         &self,
         peer: SocketAddr,
         established_ms: i64,
-    ) -> Result<Arc<Link>, Refusal> {
+    ) -> Result<Arc<ClientLink>, Refusal> {
         let mut open = self.open();
         if let Some(max) = self.total_max
             && open.links.len() + open.retired.len() >= max.get() as usize
@@ -69,14 +69,14 @@ impl Registry {
         }
         *from_there += 1;
         open.last_id += 1;
-        let link = Arc::new(Link::new(ConnId(open.last_id), peer, established_ms));
+        let link = Arc::new(ClientLink::new(ConnId(open.last_id), peer, established_ms));
         open.links.insert(link.id, Arc::clone(&link));
         Ok(link)
     }
 
     /// Removes a closing connection from the list. It still counts for the limits until
     /// [`remove`](Self::remove).
-    pub(crate) fn retire(&self, link: &Link) {
+    pub(crate) fn retire(&self, link: &ClientLink) {
         let mut open = self.open();
         if open.links.remove(&link.id).is_some() {
             open.retired.insert(link.id);
@@ -84,7 +84,7 @@ impl Registry {
     }
 
     /// Removes a closed connection.
-    pub(crate) fn remove(&self, link: &Link) {
+    pub(crate) fn remove(&self, link: &ClientLink) {
         let mut open = self.open();
         if open.links.remove(&link.id).is_none() && !open.retired.remove(&link.id) {
             return;
@@ -99,7 +99,7 @@ impl Registry {
     }
 
     /// All listed connections, the oldest first.
-    pub(crate) fn links(&self) -> Vec<Arc<Link>> {
+    pub(crate) fn links(&self) -> Vec<Arc<ClientLink>> {
         self.open().links.values().map(Arc::clone).collect()
     }
 

@@ -87,11 +87,11 @@ pub(crate) enum ElectionEvent {
 
 /// Sends messages to a connection's task. When it is dropped, the task writes the remaining
 /// messages and closes the connection.
-type ToTask = mpsc::UnboundedSender<Outgoing>;
+type ToTask = mpsc::UnboundedSender<ToVoter>;
 
 /// A message to write on a connection of the election port.
 #[derive(Debug)]
-pub(crate) enum Outgoing {
+pub(crate) enum ToVoter {
     /// The id and the addresses of this server.
     Initial(Bytes),
     /// A vote. The task reports to the loop when it is written.
@@ -183,10 +183,10 @@ impl ElectionLinks {
                 self.absences.note_call(to, None);
                 match self.links.on_dialled(now, to, link) {
                     Dialled::Keep => {
-                        post(&to_task, Outgoing::Initial(self.initial.clone()));
+                        post(&to_task, ToVoter::Initial(self.initial.clone()));
                         self.keep(link, to, to_task);
                     }
-                    Dialled::Announce => post(&to_task, Outgoing::Initial(self.initial.clone())),
+                    Dialled::Announce => post(&to_task, ToVoter::Initial(self.initial.clone())),
                     Dialled::Drop => {}
                 }
             }
@@ -228,7 +228,7 @@ impl ElectionLinks {
                 } => dial(&self.peers, peer, called_from, timeout),
                 LinkEffect::Write { link, message, .. } => {
                     if let Some(kept) = self.kept.get(&link) {
-                        post(&kept.to_task, Outgoing::Vote(message));
+                        post(&kept.to_task, ToVoter::Vote(message));
                     }
                 }
                 LinkEffect::Close { link } => {
@@ -276,7 +276,7 @@ fn initial_message(peers: &Peers) -> Bytes {
 }
 
 /// Sends a message to a task. If the task has ended, it has already reported that.
-fn post(to_task: &ToTask, message: Outgoing) {
+fn post(to_task: &ToTask, message: ToVoter) {
     _ = to_task.send(message);
 }
 
@@ -316,7 +316,7 @@ async fn introduce(
     peers: &Peers,
     stream: &mut TcpStream,
     peer: SocketAddr,
-) -> Option<(LinkId, BytesMut, mpsc::UnboundedReceiver<Outgoing>)> {
+) -> Option<(LinkId, BytesMut, mpsc::UnboundedReceiver<ToVoter>)> {
     if !peers.admits_address(peer).await {
         return None;
     }
@@ -442,7 +442,7 @@ async fn serve(
     link: LinkId,
     mut stream: TcpStream,
     input: BytesMut,
-    orders: mpsc::UnboundedReceiver<Outgoing>,
+    orders: mpsc::UnboundedReceiver<ToVoter>,
 ) {
     socket::give_up_after(&stream, peers.config.election_connect_timeout);
     let (reader, writer) = stream.split();
@@ -460,13 +460,13 @@ async fn write_all(
     peers: &Peers,
     link: LinkId,
     mut socket: WriteHalf<'_>,
-    mut orders: mpsc::UnboundedReceiver<Outgoing>,
+    mut orders: mpsc::UnboundedReceiver<ToVoter>,
 ) -> Ended {
     let within = peers.config.election_connect_timeout;
     while let Some(order) = orders.recv().await {
         let (bytes, is_vote) = match order {
-            Outgoing::Initial(bytes) => (bytes, false),
-            Outgoing::Vote(bytes) => (bytes, true),
+            ToVoter::Initial(bytes) => (bytes, false),
+            ToVoter::Vote(bytes) => (bytes, true),
         };
         match timeout(within, socket.write_all(&bytes)).await {
             Ok(Ok(())) if is_vote => tell(peers, ElectionEvent::Written { link }).await,

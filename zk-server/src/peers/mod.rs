@@ -41,7 +41,7 @@ use crate::error::ServerError;
 use crate::log_limit::{PeerWarnings, warn_limited};
 pub(crate) use election::{ElectionEvent, ElectionLinks};
 use origins::Origins;
-pub(crate) use outgoing::{Outgoing, ToPeer};
+pub(crate) use outgoing::{SendQueue, ToPeer};
 pub(crate) use quorum::{StateStream, dial_master};
 
 /// Maximum number of messages of one kind that wait for the loop. When it is reached, senders wait.

@@ -24,7 +24,7 @@ pub(crate) enum ToPeer {
 
 /// The queue between the loop and the task of one link. The loop never waits for it.
 #[derive(Debug)]
-pub(crate) struct Outgoing {
+pub(crate) struct SendQueue {
     bytes_max: AtomicUsize,
     /// Bytes of packets that were posted but not written.
     unwritten: AtomicUsize,
@@ -35,7 +35,7 @@ pub(crate) struct Outgoing {
     closed: CancellationToken,
 }
 
-impl Outgoing {
+impl SendQueue {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
             bytes_max: AtomicUsize::new(bytes_max),
@@ -159,7 +159,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_queue_closes_the_link_at_the_next_post() {
-        let outgoing = Outgoing::new(10);
+        let outgoing = SendQueue::new(10);
         assert!(outgoing.post(packets(100)), "an empty queue has room");
         assert!(!outgoing.post(packets(1)));
         outgoing.closed().await;
@@ -167,7 +167,7 @@ mod tests {
 
     #[tokio::test]
     async fn written_packets_free_the_queue() {
-        let outgoing = Outgoing::new(10);
+        let outgoing = SendQueue::new(10);
         assert!(outgoing.post(packets(100)));
         assert!(outgoing.is_half_full());
         assert_eq!(outgoing.take().await.unwrap().len(), 1);
@@ -180,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_written_snapshot_raises_the_limit_by_its_length() {
-        let outgoing = Outgoing::new(10);
+        let outgoing = SendQueue::new(10);
         outgoing.state_written(100);
         assert!(outgoing.post(packets(110)));
         assert!(outgoing.post(packets(1)));
@@ -190,7 +190,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_finishing_link_sends_all_posted_packets() {
-        let outgoing = Outgoing::new(10);
+        let outgoing = SendQueue::new(10);
         assert!(outgoing.post(packets(1)));
         outgoing.finish();
         assert_eq!(outgoing.take().await.unwrap().len(), 1);

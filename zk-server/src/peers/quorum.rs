@@ -34,7 +34,7 @@ use zk_storage::send_snapshot;
 
 use super::callers::{CALLERS_MAX, Callers};
 use super::outgoing::FINISH_WITHIN;
-use super::{FromPeer, Outgoing, Peers, Port, ToPeer, listed, socket};
+use super::{FromPeer, Peers, Port, SendQueue, ToPeer, listed, socket};
 use crate::log_limit::warn_limited;
 use crate::recovery::ViewSource;
 
@@ -64,7 +64,7 @@ pub(crate) enum Event {
         /// The address of the learner.
         peer: SocketAddr,
         /// The queue of packets for the learner.
-        outgoing: Arc<Outgoing>,
+        outgoing: Arc<SendQueue>,
     },
     /// Packets from a learner, at least one.
     FromLearner {
@@ -82,7 +82,7 @@ pub(crate) enum Event {
         /// The address of the leader.
         peer: SocketAddr,
         /// The queue of packets for the leader.
-        outgoing: Arc<Outgoing>,
+        outgoing: Arc<SendQueue>,
     },
     /// This server cannot connect to the leader.
     DialFailed {
@@ -304,8 +304,8 @@ pub(crate) fn dial_master(peers: &Arc<Peers>, to: ServerId, port: LearnerPort, a
 }
 
 impl Peers {
-    fn link(&self) -> (QuorumLink, Arc<Outgoing>) {
-        let outgoing = Arc::new(Outgoing::new(self.queue_bytes_max));
+    fn link(&self) -> (QuorumLink, Arc<SendQueue>) {
+        let outgoing = Arc::new(SendQueue::new(self.queue_bytes_max));
         (QuorumLink(self.next_number()), outgoing)
     }
 }
@@ -345,7 +345,7 @@ async fn serve<P: Incoming>(
     peers: &Peers,
     peer: SocketAddr,
     mut stream: TcpStream,
-    outgoing: &Outgoing,
+    outgoing: &SendQueue,
     begin: impl IntoIterator<Item = Event>,
     reading: Reading<'_, P>,
     read_already: BytesMut,
@@ -549,7 +549,7 @@ async fn read_state(
 
 /// Writes all packets and snapshots that the loop posts.
 async fn write_all(
-    outgoing: &Outgoing,
+    outgoing: &SendQueue,
     mut socket: WriteHalf<'_>,
     to_loop: &mpsc::Sender<FromPeer>,
     link: QuorumLink,
@@ -580,7 +580,7 @@ async fn write_all(
 }
 
 async fn write_packets(
-    outgoing: &Outgoing,
+    outgoing: &SendQueue,
     packets: &mut VecDeque<Bytes>,
     socket: &mut WriteHalf<'_>,
 ) -> io::Result<()> {
@@ -618,7 +618,7 @@ fn advance(packets: &mut VecDeque<Bytes>, mut bytes: usize) {
 
 /// Sends a snapshot. Another thread encodes it at the same time.
 async fn write_state(
-    outgoing: &Outgoing,
+    outgoing: &SendQueue,
     view: SnapshotView,
     socket: &mut WriteHalf<'_>,
     to_loop: &mpsc::Sender<FromPeer>,
