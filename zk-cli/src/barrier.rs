@@ -14,7 +14,7 @@ pub(crate) async fn run(options: &Options, verb: &GateVerb) -> Result<u8> {
     let session = Session::open(options, sender).await?;
     let code = tokio::select! {
         code = act(&session, options, verb) => code,
-        never = session.tell_of_outages() => match never {},
+        never = session.report_outages() => match never {},
     };
     session.close().await;
     code

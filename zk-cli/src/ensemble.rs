@@ -118,8 +118,8 @@ fn as_text<S: serde::Serializer>(
 /// Calculates how many transactions each server lacks. If a leader has not created a transaction
 /// yet, its zxid is only the start of its epoch. No server can lack this zxid.
 fn compare(members: &mut [Member]) {
-    let told = members.iter().filter_map(|member| member.zxid);
-    let newest = told.filter(|zxid| zxid.counter() != 0).max();
+    let reported = members.iter().filter_map(|member| member.zxid);
+    let newest = reported.filter(|zxid| zxid.counter() != 0).max();
     let newest = newest.unwrap_or(Zxid::ZERO);
     let is_one = members.iter().filter(|member| member.is_serving()).count() == 1;
     for member in members {
@@ -164,15 +164,15 @@ async fn word(address: &(String, u16), word: &[u8; 4]) -> io::Result<String> {
 }
 
 fn read(server: String, srvr: &str, mntr: &str) -> Member {
-    let told: BTreeMap<&str, &str> = (srvr.lines())
+    let reported: BTreeMap<&str, &str> = (srvr.lines())
         .filter_map(|line| line.split_once(": "))
         .collect();
     let counted: BTreeMap<&str, &str> = (mntr.lines())
         .filter_map(|line| line.split_once('\t'))
         .collect();
     let count = |key: &str| counted.get(key)?.parse().ok();
-    let zxid = told.get("Zxid").and_then(|text| hex(text)).map(Zxid);
-    let Some(&role) = told.get("Mode") else {
+    let zxid = reported.get("Zxid").and_then(|text| hex(text)).map(Zxid);
+    let Some(&role) = reported.get("Mode") else {
         return Member {
             server,
             role: srvr.trim().to_owned(),
@@ -182,11 +182,13 @@ fn read(server: String, srvr: &str, mntr: &str) -> Member {
     Member {
         server,
         role: role.to_owned(),
-        version: told.get("Zookeeper version").map(ToString::to_string),
+        version: reported.get("Zookeeper version").map(ToString::to_string),
         zxid,
         epoch: zxid.map(Zxid::epoch),
         behind: None,
-        connections: told.get("Connections").and_then(|text| text.parse().ok()),
+        connections: reported
+            .get("Connections")
+            .and_then(|text| text.parse().ok()),
         sessions: count("zk_global_sessions"),
         synced: matches!(role, "follower" | "observer").then_some(true),
         synced_followers: count("zk_synced_followers"),

@@ -114,8 +114,8 @@ pub(crate) async fn run(options: &Options, args: &HoldArgs, recipe: Recipe) -> R
             Ok(TIMED_OUT)
         }
         signal = signals.next() => Ok(code_of(signal.as_raw())),
-        never = session.tell_of_outages() => match never {},
-        never = tell_of_holder(&session, options, args) => match never {},
+        never = session.report_outages() => match never {},
+        never = report_holder(&session, options, args) => match never {},
     };
     // If the servers do not answer, the session expires on its own.
     let impatient = async {
@@ -175,7 +175,7 @@ async fn acquire(session: &Session, args: &HoldArgs, recipe: Recipe) -> zk_recip
 }
 
 /// Prints at a terminal which client holds the lock.
-async fn tell_of_holder(session: &Session, options: &Options, args: &HoldArgs) -> Infallible {
+async fn report_holder(session: &Session, options: &Options, args: &HoldArgs) -> Infallible {
     if io::stderr().is_terminal() {
         tokio::time::sleep(PATIENCE).await;
         // If the path is not valid, the recipe reports it.

@@ -128,7 +128,7 @@ async fn run_verb(options: &Options, verb: Verb) -> Result {
     }
     let (sender, mut events) = mpsc::channel(session::EVENTS_MAX);
     let mut session = interruptible(Session::open(options, sender)).await?;
-    let result = attended(session.tell_of_outages(), async {
+    let result = attended(session.report_outages(), async {
         verbs::run(verb, &mut session, out).await?;
         session.let_events_end();
         while let Some(event) = events.recv().await {

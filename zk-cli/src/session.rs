@@ -83,7 +83,7 @@ impl Session {
     }
 
     /// Prints a message whenever there has been no connection for a while.
-    pub(crate) fn tell_of_outages(&self) -> impl Future<Output = Infallible> + use<> {
+    pub(crate) fn report_outages(&self) -> impl Future<Output = Infallible> + use<> {
         let (zk, json) = (self.root.clone(), self.json);
         async move {
             let mut changes = zk.states();

@@ -532,11 +532,11 @@ impl Driver {
                 Action::Notify {
                     watcher,
                     item,
-                    told,
+                    notified,
                     last,
                 } => match self.sinks.get(&watcher) {
                     Some(Sink::Stream(queue)) => {
-                        queue.push(item, told);
+                        queue.push(item, notified);
                         if last {
                             self.sinks.remove(&watcher);
                         }

@@ -178,7 +178,7 @@ struct QueueInner {
     events: VecDeque<WatchEvent>,
     /// The reader has received every event up to this transaction before the first one in the
     /// queue.
-    told_at_first: Zxid,
+    notified_at_first: Zxid,
     end: Option<WatchEnd>,
     waker: Option<Waker>,
 }
@@ -197,14 +197,14 @@ impl EventQueue {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds an event or the end of the watch. The server has sent every event up to `told`.
-    pub(crate) fn push(&self, item: WatchItem, told: Zxid) {
+    /// Adds an event or the end of the watch. The server has sent every event up to `notified`.
+    pub(crate) fn push(&self, item: WatchItem, notified: Zxid) {
         let mut inner = self.lock();
         match item {
             Err(end) => inner.end = Some(end),
             Ok(event) => {
                 if inner.events.len() >= self.events_max {
-                    let since = inner.told_at_first;
+                    let since = inner.notified_at_first;
                     inner.events.clear();
                     inner.events.push_back(WatchEvent::Gap {
                         since,
@@ -212,7 +212,7 @@ impl EventQueue {
                     });
                 } else {
                     if inner.events.is_empty() {
-                        inner.told_at_first = told;
+                        inner.notified_at_first = notified;
                     }
                     inner.events.push_back(event);
                 }

@@ -198,30 +198,32 @@ struct Shown {
 
 impl Shown {
     fn read(&mut self, srvr: &str, mntr: &str) {
-        let told: BTreeMap<&str, &str> = srvr
+        let reported: BTreeMap<&str, &str> = srvr
             .lines()
             .filter_map(|line| line.split_once(": "))
             .collect();
-        let Some(&role) = told.get("Mode") else {
+        let Some(&role) = reported.get("Mode") else {
             self.problem = Some(srvr.trim().to_owned());
             return;
         };
-        let zxid = told.get("Zxid").and_then(|text| text.strip_prefix("0x"));
+        let zxid = reported
+            .get("Zxid")
+            .and_then(|text| text.strip_prefix("0x"));
         let zxid = zxid.and_then(|digits| i64::from_str_radix(digits, 16).ok());
         self.role = Some(role.to_owned());
-        self.version = told.get("Zookeeper version").map(ToString::to_string);
+        self.version = reported.get("Zookeeper version").map(ToString::to_string);
         self.zxid = zxid.map(Zxid);
         self.zxid_text = zxid.map(|zxid| format!("{zxid:#x}"));
         self.epoch = self.zxid.map(Zxid::epoch);
-        let latency = told
+        let latency = reported
             .get("Latency min/avg/max")
             .and_then(|text| text.split('/').nth(1));
         let of_srvr = [
             ("latency", latency),
-            ("received", told.get("Received").copied()),
-            ("connections", told.get("Connections").copied()),
-            ("outstanding", told.get("Outstanding").copied()),
-            ("znodes", told.get("Node count").copied()),
+            ("received", reported.get("Received").copied()),
+            ("connections", reported.get("Connections").copied()),
+            ("outstanding", reported.get("Outstanding").copied()),
+            ("znodes", reported.get("Node count").copied()),
         ];
         let of_mntr: BTreeMap<&str, &str> = mntr
             .lines()

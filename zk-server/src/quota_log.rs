@@ -33,7 +33,7 @@ pub(crate) struct QuotaLog {
 #[derive(Debug, Default)]
 struct Lines {
     next: Duration,
-    untold: u64,
+    unlogged: u64,
 }
 
 /// Writes that a hard quota refused, by the [namespace] of the quota's path.
@@ -49,7 +49,7 @@ impl QuotaLog {
         } else {
             &mut self.passed
         };
-        let Some(untold) = lines.untold_at(now) else {
+        let Some(unlogged) = lines.unlogged_at(now) else {
             return;
         };
         let QuotaExceeded {
@@ -61,9 +61,9 @@ impl QuotaLog {
             QuotaOf::Bytes => "bytes",
         };
         if exceeded.is_refused {
-            warn!(quota = ?path, of, usage, limit, untold, "quota exceeded; refusing the write");
+            warn!(quota = ?path, of, usage, limit, unlogged, "quota exceeded; refusing the write");
         } else {
-            warn!(quota = ?path, of, usage, limit, untold, "quota exceeded; allowing the write");
+            warn!(quota = ?path, of, usage, limit, unlogged, "quota exceeded; allowing the write");
         }
     }
 }
@@ -71,13 +71,13 @@ impl QuotaLog {
 impl Lines {
     /// Returns the number of writes that were left out before this one. Returns `None` if this
     /// write is also left out.
-    fn untold_at(&mut self, now: Duration) -> Option<u64> {
+    fn unlogged_at(&mut self, now: Duration) -> Option<u64> {
         if now < self.next {
-            self.untold += 1;
+            self.unlogged += 1;
             return None;
         }
         self.next = now + LINE_EVERY;
-        Some(std::mem::take(&mut self.untold))
+        Some(std::mem::take(&mut self.unlogged))
     }
 }
 
@@ -120,8 +120,8 @@ mod tests {
     #[test]
     fn a_flood_of_writes_causes_few_lines_with_the_number_of_writes() {
         let mut log = Lines::default();
-        let told = [50, 51, 59, 60, 65, 100].map(|at| log.untold_at(Duration::from_secs(at)));
-        assert_eq!(told, [Some(0), None, None, Some(2), None, Some(1)]);
+        let counts = [50, 51, 59, 60, 65, 100].map(|at| log.unlogged_at(Duration::from_secs(at)));
+        assert_eq!(counts, [Some(0), None, None, Some(2), None, Some(1)]);
     }
 
     #[test]

@@ -552,7 +552,7 @@ async fn a_write_above_a_quota_is_logged() {
         .filter(|line| line.contains("quota exceeded"))
         .collect();
     assert_eq!(told.len(), 1, "{log}");
-    let line = "allowing the write quota=\"/a\" of=\"count\" usage=2 limit=1 untold=0";
+    let line = "allowing the write quota=\"/a\" of=\"count\" usage=2 limit=1 unlogged=0";
     assert!(told[0].contains("WARN") && told[0].contains(line), "{log}");
 }
 

@@ -74,7 +74,7 @@ struct RealClient {
 #[derive(Debug)]
 enum Seen {
     Session(SessionId),
-    Asked(Xid, Request),
+    Sent(Xid, Request),
     Event(Zxid, WatcherEvent),
     Answered(Zxid, Result<Response, ErrorCode>),
 }
@@ -167,7 +167,7 @@ impl RealClients {
             }
         };
         it.unanswered.push_back(request.clone());
-        self.seen.push((client, Seen::Asked(xid, request.clone())));
+        self.seen.push((client, Seen::Sent(xid, request.clone())));
     }
 
     /// Notes an event that a client has received, with the zxid in its header.
@@ -251,7 +251,7 @@ impl Judge {
             Seen::Event(zxid, _) | Seen::Answered(zxid, _) => {
                 while self.checks.newest() < *zxid && self.go_on() {}
             }
-            Seen::Asked(..) => {}
+            Seen::Sent(..) => {}
         }
         let view = self.views.get_mut(client).expect("a client");
         match seen {
@@ -260,7 +260,7 @@ impl Judge {
                 view.session = session;
                 view.expected = Expected::default();
             }
-            Seen::Asked(xid, request) => {
+            Seen::Sent(xid, request) => {
                 let floor = self.checks.on_asked(view.session, xid, &request);
                 view.asked.push_back((xid, request, floor));
             }

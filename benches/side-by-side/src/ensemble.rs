@@ -114,7 +114,7 @@ const ROWS: &[Row<Figures>] = &[
         0,
     ),
     (
-        "2,000 watchers told, the last one, p50, ms",
+        "2,000 watchers notified, the last one, p50, ms",
         Better::Less,
         |f| f.all_watchers.p50_micros / 1e3,
         1,

@@ -47,13 +47,13 @@ impl Writers {
     /// Stops the writers. Returns the longest time in which no write succeeded.
     pub(crate) fn longest_gap(self) -> anyhow::Result<Duration> {
         self.over.store(true, Ordering::Relaxed);
-        let mut told = Vec::new();
+        let mut acknowledged = Vec::new();
         for thread in self.threads {
             let times = thread.join().map_err(|_| anyhow!("a writer panicked"))?;
-            told.extend(times?);
+            acknowledged.extend(times?);
         }
-        told.sort();
-        let gaps = told.iter().zip(told.iter().skip(1));
+        acknowledged.sort();
+        let gaps = acknowledged.iter().zip(acknowledged.iter().skip(1));
         gaps.map(|(before, after)| *after - *before)
             .max()
             .context("nothing was written")
@@ -62,23 +62,23 @@ impl Writers {
 
 /// Writes until `over` is set. Returns the times of the successful replies.
 fn write(writer: usize, servers: &[SocketAddr], over: &AtomicBool) -> anyhow::Result<Vec<Instant>> {
-    let mut told = Vec::new();
+    let mut acknowledged = Vec::new();
     for server in servers.iter().cycle().skip(writer) {
         // A server closes the connection when it stops or loses its leader.
-        let _: io::Result<()> = write_through(*server, writer, over, &mut told);
+        let _: io::Result<()> = write_through(*server, writer, over, &mut acknowledged);
         if over.load(Ordering::Relaxed) {
             break;
         }
         thread::sleep(RETRY_AFTER);
     }
-    Ok(told)
+    Ok(acknowledged)
 }
 
 fn write_through(
     server: SocketAddr,
     writer: usize,
     over: &AtomicBool,
-    told: &mut Vec<Instant>,
+    acknowledged: &mut Vec<Instant>,
 ) -> io::Result<()> {
     let mut client = Client::open(server)?;
     let set = Request::SetData {
@@ -88,7 +88,7 @@ fn write_through(
     };
     while !over.load(Ordering::Relaxed) {
         client.call(&set)?;
-        told.push(Instant::now());
+        acknowledged.push(Instant::now());
     }
     client.call(&Request::CloseSession)
 }

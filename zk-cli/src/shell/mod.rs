@@ -197,7 +197,7 @@ impl Shell {
             return usage("Not connected: use connect");
         };
         attended(
-            session.tell_of_outages(),
+            session.report_outages(),
             verbs::run(verb, session, self.out),
         )
         .await

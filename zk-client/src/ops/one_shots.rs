@@ -66,7 +66,7 @@ impl Watched {
                 Ok(fired) => fired,
                 Err(end) => return end,
             };
-            let (before, told) = (self.stat, self.zxid);
+            let (before, notified) = (self.stat, self.zxid);
             while let Err(error) = self.renew(fired).await {
                 match end_of(&error) {
                     Some(end) => return end,
@@ -75,7 +75,7 @@ impl Watched {
                 }
             }
             for event in changes(&self.path, before, self.stat) {
-                queue.push(Ok(event), told);
+                queue.push(Ok(event), notified);
             }
         }
     }

@@ -156,7 +156,7 @@ impl<T> Session<T> {
     pub(super) fn on_not_created(&mut self, attempt: &Attempt, outcome: Outcome) {
         let undoing = match outcome {
             Outcome::NotApplied => None,
-            Outcome::Unknown => Some(attempt.undo_lost(self.told_zxid)),
+            Outcome::Unknown => Some(attempt.undo_lost(self.notified_zxid)),
         };
         self.end_attempt(attempt, undoing);
     }

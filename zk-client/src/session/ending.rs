@@ -152,7 +152,7 @@ impl<T> Session<T> {
             self.actions.push_back(Action::Notify {
                 watcher,
                 item: Err(WatchEnd(end)),
-                told: self.told_zxid,
+                notified: self.notified_zxid,
                 last: true,
             });
         }

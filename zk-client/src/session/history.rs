@@ -180,7 +180,7 @@ impl<T> Session<T> {
         let seen = std::mem::replace(&mut self.last_zxid, newest);
         // The server restores one-shot watches relative to this transaction. With zero, it sends an
         // event for each watch whose znode exists, so that the watcher reads the znode again.
-        self.told_zxid = Zxid::ZERO;
+        self.notified_zxid = Zxid::ZERO;
         self.is_history_lost = true;
         self.given_up = None;
         self.on_accepted();

@@ -282,12 +282,12 @@ impl<T> Session<T> {
     /// Restores the watches on a new link. Persistent watchers have missed events in the meantime,
     /// so this reports a gap to them.
     pub(super) fn send_watches(&mut self, now: Duration, cause: GapCause) {
-        let since = self.told_zxid;
+        let since = self.notified_zxid;
         for watcher in self.watches.persistent() {
             self.actions.push_back(Action::Notify {
                 watcher,
                 item: Ok(WatchEvent::Gap { since, cause }),
-                told: since,
+                notified: since,
                 last: false,
             });
         }
@@ -349,7 +349,7 @@ impl<T> Session<T> {
                 self.actions.push_back(Action::Notify {
                     watcher,
                     item: Ok(event),
-                    told: self.told_zxid,
+                    notified: self.notified_zxid,
                     last,
                 });
             }
@@ -364,7 +364,7 @@ impl<T> Session<T> {
             && let Some(sent) = link.pings.pop_front()
         {
             self.acknowledged(now, sent, AnsweredBy::Server);
-            self.told(zxid);
+            self.notified(zxid);
         }
     }
 
@@ -431,7 +431,7 @@ impl<T> Session<T> {
             AnsweredBy::Server
         };
         self.acknowledged(now, sent, by);
-        self.told(header.zxid);
+        self.notified(header.zxid);
         let result = if header.err.is_ok() {
             match Response::decode(entry.request.op(), &mut reader) {
                 Ok(response) => Ok(response),
@@ -527,11 +527,11 @@ impl<T> Session<T> {
     /// Records that watchers have received all events up to `zxid`, because the server sends events
     /// before the reply. This does not hold while watches are being restored: some events are still
     /// missing then.
-    fn told(&mut self, zxid: Zxid) {
+    fn notified(&mut self, zxid: Zxid) {
         if let Phase::Linked(link) = &self.phase
             && link.unarmed == 0
         {
-            self.told_zxid = self.told_zxid.max(zxid);
+            self.notified_zxid = self.notified_zxid.max(zxid);
         }
     }
 

@@ -160,7 +160,7 @@ pub enum Action<T> {
         /// An event, or the end of the watch.
         item: WatchItem,
         /// The watcher has received every event up to this transaction.
-        told: Zxid,
+        notified: Zxid,
         /// Whether this is the last event for this watcher.
         last: bool,
     },
@@ -229,7 +229,7 @@ pub struct Session<T> {
     /// The watchers have received every event up to this transaction. Only replies advance this
     /// value: after an event, more events of the same transaction can follow, but a reply comes
     /// after all of them.
-    told_zxid: Zxid,
+    notified_zxid: Zxid,
     /// Requests that wait for the next link.
     queue: VecDeque<Entry<T>>,
     /// Which watchers there are, and which watches the server keeps for them.
@@ -330,7 +330,7 @@ impl<T> Session<T> {
             epoch: 0,
             last_end: SessionEnd::Expired,
             last_zxid,
-            told_zxid: last_zxid,
+            notified_zxid: last_zxid,
             queue: VecDeque::new(),
             watches: Watches::default(),
             cleanups: Cleanups::default(),

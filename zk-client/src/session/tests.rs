@@ -1702,14 +1702,14 @@ fn closing_without_a_server_ends_at_its_deadline_and_fails_everything() {
     assert!(!world.session.is_over());
     world.tick(ms(1));
     let actions = world.actions();
-    let told = |wanted: fn(&Action<u32>) -> bool| assert!(actions.iter().any(wanted));
-    told(
+    let assert_action = |wanted: fn(&Action<u32>) -> bool| assert!(actions.iter().any(wanted));
+    assert_action(
         |action| matches!(action, Action::Complete { token: 2, result: Err(error) } if error.kind() == Kind::Closed),
     );
-    told(
+    assert_action(
         |action| matches!(action, Action::Complete { token: 3, result: Err(error) } if error.kind() == Kind::Closed),
     );
-    told(|action| {
+    assert_action(|action| {
         matches!(
             action,
             Action::Notify {
@@ -1719,7 +1719,7 @@ fn closing_without_a_server_ends_at_its_deadline_and_fails_everything() {
             }
         )
     });
-    told(|action| {
+    assert_action(|action| {
         matches!(
             action,
             Action::Ended {
@@ -1728,8 +1728,8 @@ fn closing_without_a_server_ends_at_its_deadline_and_fails_everything() {
             }
         )
     });
-    told(|action| matches!(action, Action::State(State::Closed)));
-    told(|action| {
+    assert_action(|action| matches!(action, Action::State(State::Closed)));
+    assert_action(|action| {
         matches!(action, Action::Over { report, .. }
         if !report.session_closed && report.requests_failed == 1 && report.cleanups_left == 1)
     });

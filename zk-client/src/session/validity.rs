@@ -89,14 +89,14 @@ impl Validity {
         if let Some(disconnect) = self.disconnect.as_mut().filter(|it| it.is_linked) {
             disconnect.answered_sent = disconnect.answered_sent.max(answer.sent);
         }
-        let is_told = |before: &Answered| before.received + relay_time(timeout) <= answer.sent;
-        while self.answered.get(1).is_some_and(is_told) {
+        let is_reported = |before: &Answered| before.received + relay_time(timeout) <= answer.sent;
+        while self.answered.get(1).is_some_and(is_reported) {
             self.answered.pop_front();
         }
         if by == AnsweredBy::Leader
-            && let Some(told) = self.answered.front().filter(|before| is_told(before))
+            && let Some(reported) = self.answered.front().filter(|before| is_reported(before))
         {
-            self.until = self.until.max(told.sent + timeout);
+            self.until = self.until.max(reported.sent + timeout);
         }
         let newest = self.answered.back();
         if newest.is_none_or(|newest| newest.sent + grain(timeout) <= answer.sent) {

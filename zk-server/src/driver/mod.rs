@@ -155,7 +155,7 @@ impl Driver {
             later: VecDeque::new(),
             had_long_work: false,
             retires_until: None,
-            has_told_mismatch: false,
+            has_logged_mismatch: false,
         };
         let mut stop = pin!(stop.cancelled());
         let mut waiting = Vec::with_capacity(MESSAGES_PER_TURN);
@@ -250,7 +250,7 @@ struct Turn {
     had_long_work: bool,
     /// Set when the server stops. A member then stops at this time at the latest.
     retires_until: Option<Duration>,
-    has_told_mismatch: bool,
+    has_logged_mismatch: bool,
 }
 
 impl Turn {
@@ -501,7 +501,7 @@ impl Turn {
         self.on_election_links(now);
         self.outbound.post();
         self.time_transactions(now);
-        self.tell_mismatch();
+        self.log_mismatch();
         let bytes = self.outbound.append()?;
         self.server.unflushed_bytes.fetch_add(bytes, Relaxed);
         self.show();
@@ -521,9 +521,9 @@ impl Turn {
     }
 
     /// Logs the first digest mismatch between this server and the leader.
-    fn tell_mismatch(&mut self) {
-        if !self.has_told_mismatch && self.core.counters().digest_mismatches > 0 {
-            self.has_told_mismatch = true;
+    fn log_mismatch(&mut self) {
+        if !self.has_logged_mismatch && self.core.counters().digest_mismatches > 0 {
+            self.has_logged_mismatch = true;
             let zxid = self.core.last_zxid();
             error!(%zxid, "digest mismatch: this server's tree differs from the leader's");
         }

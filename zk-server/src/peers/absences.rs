@@ -26,7 +26,7 @@ struct Absence {
     /// did not connect back.
     error: Option<io::Error>,
     since: Option<Duration>,
-    is_told: bool,
+    is_reported: bool,
 }
 
 impl Absences {
@@ -51,10 +51,10 @@ impl Absences {
             return false;
         };
         let since = *absence.since.get_or_insert(now);
-        if absence.is_told || now < since + TOLD_AFTER {
+        if absence.is_reported || now < since + TOLD_AFTER {
             return false;
         }
-        absence.is_told = true;
+        absence.is_reported = true;
         let (server, address) = (server.0, listed(addresses));
         match &absence.error {
             Some(error) => warn!(server, %address, %error, "cannot reach another server"),
@@ -68,11 +68,11 @@ impl Absences {
     /// Records that a server is connected. Returns whether this was logged.
     pub(super) fn end(&mut self, server: ServerId) -> bool {
         let absence = self.0.get_mut(&server).map(std::mem::take);
-        let is_told = absence.is_some_and(|absence| absence.is_told);
-        if is_told {
+        let is_reported = absence.is_some_and(|absence| absence.is_reported);
+        if is_reported {
             info!(server = server.0, "another server is reachable again");
         }
-        is_told
+        is_reported
     }
 }
 

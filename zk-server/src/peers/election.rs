@@ -175,7 +175,7 @@ impl ElectionLinks {
                     debug!(%from, "a server with a smaller id connected; calling it back")
                 }
                 Accepted::Refuse(reason) => {
-                    let (kind, reason) = (&self.peers.warnings.voter_refused, told(reason));
+                    let (kind, reason) = (&self.peers.warnings.voter_refused, describe(reason));
                     warn_limited!(kind, %from, %peer, %reason, "refusing a connection to the election port");
                 }
             },
@@ -251,7 +251,7 @@ impl ElectionLinks {
 }
 
 /// The text of a refusal in the log.
-fn told(refusal: Refusal) -> &'static str {
+fn describe(refusal: Refusal) -> &'static str {
     match refusal {
         Refusal::OwnId => "it has this server's number: the myid of one of the two is wrong",
         Refusal::BadId => "its number is negative",

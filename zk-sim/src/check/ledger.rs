@@ -9,7 +9,7 @@ use zk_proto::{
 
 use super::members::Memberships;
 use super::replies::is_of_session;
-use super::{Asked, Checks, Sometimes};
+use super::{Checks, SentRequest, Sometimes};
 use crate::schedule::Time;
 
 /// Bytes of a transaction's header and digest.
@@ -226,7 +226,7 @@ impl Checks {
     fn out_of_order(&mut self, header: &TxnHeader, txn: &Txn) -> Option<(&'static str, String)> {
         // A request through a server that the session has left may arrive late. The ensemble
         // refuses it.
-        let Asked { floor, request, .. } = self.asked.get(&(header.session, header.cxid))?;
+        let SentRequest { floor, request, .. } = self.asked.get(&(header.session, header.cxid))?;
         if header.cxid.0 == 0 || refusal(txn, request, &self.members).is_some_and(is_of_session) {
             return None;
         }

@@ -54,7 +54,7 @@ pub struct Violation {
 
 /// A request that must become a transaction.
 #[derive(Debug, Clone)]
-pub(crate) struct Asked {
+pub(crate) struct SentRequest {
     pub(crate) request: Request,
     /// The newest write that was acknowledged to any client before this request was sent.
     pub(crate) floor: Zxid,
@@ -68,7 +68,7 @@ pub(crate) struct Checks {
     pub(crate) model: Model,
     pub(crate) coverage: Coverage,
     ledger: Vec<Entry>,
-    asked: BTreeMap<(SessionId, Xid), Asked>,
+    asked: BTreeMap<(SessionId, Xid), SentRequest>,
     pub(crate) members: Memberships,
     pub(crate) recipes: Recipes,
     /// All sessions that the ensemble has created.

@@ -4,7 +4,7 @@ use zk_model::MEMBERS;
 use zk_proto::{ErrorCode, Request, Response, SessionId, Stat, Xid, Zxid};
 
 use super::ledger::Result;
-use super::{Asked, Checks, Sometimes};
+use super::{Checks, SentRequest, Sometimes};
 use crate::schedule::Time;
 
 /// A request with its reply.
@@ -26,7 +26,7 @@ impl Checks {
     /// reply.
     pub(crate) fn on_asked(&mut self, session: SessionId, xid: Xid, request: &Request) -> Zxid {
         if is_write(request) {
-            let asked = Asked {
+            let asked = SentRequest {
                 request: request.clone(),
                 floor: self.floor,
                 done: None,

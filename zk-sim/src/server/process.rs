@@ -97,7 +97,7 @@ pub(super) struct Receiving {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReceivingStage {
     /// The storage prepares for the snapshot.
-    Asked,
+    Preparing,
     Feeding,
     /// The snapshot is complete or given up, and the storage finishes it.
     Ending,
@@ -332,7 +332,7 @@ impl Server {
                 process.disk.ask(Job::Receive { zxid });
                 process.receiving = Some(Receiving {
                     link: number(link),
-                    stage: ReceivingStage::Asked,
+                    stage: ReceivingStage::Preparing,
                     is_lost: false,
                 });
             }

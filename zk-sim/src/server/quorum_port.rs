@@ -28,7 +28,7 @@ impl Server {
                 Some(receiving) if receiving.link == conn => {
                     match receiving.stage {
                         ReceivingStage::Feeding => self.feed(ctx, conn),
-                        ReceivingStage::Asked | ReceivingStage::Ending => {}
+                        ReceivingStage::Preparing | ReceivingStage::Ending => {}
                     }
                     return;
                 }
