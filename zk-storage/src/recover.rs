@@ -224,8 +224,8 @@ pub(crate) fn recover(
         end = Some(read_log(dirs, log, later, next, mark, &mut replay)?);
     }
     let (last, txns, log_bytes) = (replay.history.last(), replay.txns, replay.log_bytes);
-    // The writer creates a log only after it has synced all transactions before it. The name of an
-    // unfinished log therefore proves that these transactions existed.
+    // This server creates a log only after it has synced all transactions before it. The name of
+    // an unfinished log therefore proves that these transactions existed.
     for Unfinished { file, .. } in unfinished.iter().rev() {
         if file.zxid > last && !replay.history.is_next(file.zxid) {
             return Err(RecoverError::Gap {
@@ -471,11 +471,13 @@ fn take_unfinished(
     Ok(unfinished)
 }
 
-/// The log with which a server continued after the logs before `unfinished`.
+/// The log with which a server continued after a crash: the oldest unfinished log, if there are at
+/// least two. `unfinished` is ordered newest first.
 ///
 /// Several unfinished logs prove that a server started after the first crash. The log before them
 /// is then an older log, and a tear in it must pass the rules for older logs too. A single
-/// unfinished log does not prove a start: the same power cut can tear the log before it.
+/// unfinished log does not prove a start: Apache's server begins a log before it has synced the
+/// previous one, so one power cut can tear both.
 fn continuation(unfinished: &[Unfinished]) -> Option<&DataFile> {
     match unfinished {
         [_, .., next] => Some(&next.file),

@@ -216,8 +216,8 @@ pub struct Session<T> {
     phase: Phase<T>,
     /// The open session. `None` before the first one, and between two sessions.
     open: Option<Open>,
-    /// The session to close before the next one is opened. The client sends closeSession only once.
-    /// If the connection is lost before the reply, the session expires by itself.
+    /// The session to close before the next one is opened. The client sends closeSession up to
+    /// three times. If none succeeds, the session expires by itself.
     given_up: Option<GivenUp>,
     /// The epoch of the newest session. Zero before the first one.
     epoch: u64,
@@ -371,10 +371,11 @@ impl<T> Session<T> {
 
     /// The servers do not expire the session before this time. `None` without a session.
     ///
-    /// This is one session timeout after the client sent the last request of which the leader
-    /// certainly knows. Handshakes, writes and syncs extend it. Call [`lease`](Self::lease) to
-    /// extend it regularly. If the server has granted a disconnect timeout, the validity also ends
-    /// that long after the last answered request was sent.
+    /// A handshake guarantees 7/10 of the session timeout. The reply to a write or sync proves that
+    /// the leader knows of requests answered at least 3/10 of a timeout before it was sent. The
+    /// session then lasts one timeout from when the last of those was sent. Call
+    /// [`lease`](Self::lease) to extend it regularly. If the server has granted a disconnect
+    /// timeout, the validity ends at most that long after the last answered request was sent.
     #[must_use]
     pub fn valid_until(&self) -> Option<Duration> {
         let open = self.open.as_ref()?;

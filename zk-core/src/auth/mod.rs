@@ -27,8 +27,8 @@ pub const ACL_ENTRIES_MAX: usize = 1_000;
 /// Length of what addauth proves. A longer proof fails.
 pub const AUTH_BYTES_MAX: usize = 4 << 10;
 
-/// Pairs of an ACL's entry and an identity that are compared each time. What an ACL grants that
-/// takes more is remembered.
+/// The number of pairs of an ACL entry and an identity that each check compares. With more pairs,
+/// the server caches the permissions that the ACL grants.
 const COMPARED_EACH_TIME_MAX: usize = 32;
 
 /// Schemes of Apache's servers that clients cannot use here. When this server leads, a follower of

@@ -505,8 +505,8 @@ impl Election {
         }
     }
 
-    /// Does what is due: repeats the vote, ends the election, or allows votes for excluded servers
-    /// again.
+    /// Does what is due: repeats the vote or ends the election. If an exclusion ends during an
+    /// election, begins the next round, so that the excluded server can win again.
     pub fn on_tick(&mut self, now: Duration) {
         let is_over = self.excluded.values().any(|&until| until <= now);
         if matches!(self.phase, Phase::Looking(_)) && is_over {
@@ -694,7 +694,9 @@ impl Election {
         Some(is_fresh)
     }
 
-    /// Handles the vote of another voter that is LOOKING.
+    /// Handles the vote of another voter that is LOOKING. Adopts a higher vote or a later round,
+    /// and answers a vote of an earlier round. Answers a lower vote only if the peer may have
+    /// missed this server's vote, because the peer was still settled or its link broke.
     fn on_looking(
         &mut self,
         now: Duration,

@@ -135,6 +135,8 @@ impl Leader {
         self.learners.values().filter_map(LearnerHandler::status)
     }
 
+    /// When the next tick is due. `is_retiring` means that the server is about to stop. It then
+    /// expires no sessions and no znodes, so their deadlines do not count.
     pub(crate) fn next_deadline(&self, is_retiring: bool) -> Duration {
         match &self.stage {
             LeaderStage::Broadcast(broadcast) => {
@@ -541,6 +543,8 @@ impl Leader {
         source.sync(learner, member, replica, link);
     }
 
+    /// Continues `sync` with the transactions that were read from the log for a learner. If the log
+    /// could not supply them, `txns` is `None`, and the learner gets a snapshot instead.
     pub(crate) fn on_log_read(
         &mut self,
         member: &MemberState,
@@ -641,7 +645,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether clients are served.
+    /// Whether the leader has reached Broadcast, so that the ensemble serves clients. The leader
+    /// itself serves them only if `leader_serves` is set.
     pub(crate) const fn is_serving(&self) -> bool {
         matches!(self.stage, LeaderStage::Broadcast(_))
     }
