@@ -39,6 +39,8 @@ use zk_proto::quorum::EnsembleConfig;
 use crate::members::Members;
 use crate::visitors::Visitors;
 
+pub use crate::origin::is_from_foreign_page;
+
 /// The ZooKeeper server whose process runs the console.
 pub trait Server: fmt::Debug + Send + Sync + 'static {
     /// Returns the address to which clients on this machine connect, such as `127.0.0.1:2181`.

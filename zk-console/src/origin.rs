@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
-use axum::http::header::{HOST, ORIGIN};
+use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -22,10 +22,33 @@ pub(crate) async fn refuse_foreign(
     if is_own(request.headers(), &own_names) {
         next.run(request).await
     } else {
-        let text = "The console does not know this host name. Open it with the server's IP address, \
-                or add the name to admin.hostNames in the server's configuration.";
+        let text = "The console does not know this host name. Open it with the server's IP \
+            address, or add the name to admin.hostNames in the server's configuration.";
         Failure(StatusCode::FORBIDDEN, text.to_owned()).into_response()
     }
+}
+
+/// Whether a browser has sent this request, and a page of another origin may have caused it.
+///
+/// `own_names` are the [host names](crate::Server::host_names) of the server. Programs such as
+/// `curl` run no pages, so they may use any host name.
+#[must_use]
+pub fn is_from_foreign_page(headers: &HeaderMap, own_names: &[String]) -> bool {
+    is_browser(headers) && !is_own(headers, own_names)
+}
+
+/// After DNS rebinding, a request has no `Origin` and no `Sec-Fetch-*` headers. Some browsers also
+/// let the page replace `User-Agent`. The request then still has `Accept-Language`.
+fn is_browser(headers: &HeaderMap) -> bool {
+    if headers.contains_key(ORIGIN) || headers.contains_key("sec-fetch-site") {
+        return true;
+    }
+    // Node.js sends `Accept-Language` together with this header, which a page cannot add.
+    if headers.contains_key("sec-fetch-mode") {
+        return false;
+    }
+    let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
+    headers.contains_key(ACCEPT_LANGUAGE) || agent.is_some_and(|agent| agent.contains("Gecko"))
 }
 
 fn is_own(headers: &HeaderMap, own_names: &[String]) -> bool {

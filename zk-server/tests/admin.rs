@@ -23,8 +23,12 @@ fn with_admin(config: &mut Config) {
 /// Sends a request with HTTP/1.0 and returns the status and the body. With this version, the body
 /// is not split into chunks, and it ends with the connection.
 async fn request(address: SocketAddr, request: &str) -> (u16, String) {
+    request_with(address, request, "Host: localhost").await
+}
+
+async fn request_with(address: SocketAddr, request: &str, headers: &str) -> (u16, String) {
     let mut client = RawClient::connect(address).await;
-    let text = format!("{request} HTTP/1.0\r\nHost: localhost\r\n\r\n");
+    let text = format!("{request} HTTP/1.0\r\n{headers}\r\n\r\n");
     client.write(text.as_bytes()).await;
     let mut answer = String::new();
     let read = client.stream.read_to_string(&mut answer);
@@ -253,6 +257,58 @@ async fn commands_that_change_the_server_are_rejected() {
     }
     let address = server.admin_addr().unwrap();
     assert_eq!(request(address, "POST /commands/ruok").await.0, 405);
+    let (status, text) = request(address, "POST /commands/restore").await;
+    assert_eq!(status, 501);
+    assert!(text.contains("only commands that read"), "{text}");
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn commands_reject_foreign_pages_and_answer_programs_at_any_host_name() {
+    let dir = tempdir().unwrap();
+    let server = start(dir.path(), |config| {
+        with_admin(config);
+        config.admin.host_names = vec!["zk.example".to_owned()];
+    })
+    .await;
+    let address = server.admin_addr().unwrap();
+    for (host, header, expected) in [
+        ("a.example", "User-Agent: curl/8.5.0", 200),
+        ("a.example", "User-Agent: Mozilla/5.0 PowerShell/7.4", 200),
+        (
+            "a.example",
+            "Accept-Language: *\r\nSec-Fetch-Mode: cors",
+            200,
+        ),
+        ("zk.example", "Accept-Language: en", 200),
+        ("localhost", "Sec-Fetch-Site: none", 200),
+        ("a.example", "Accept-Language: en", 403),
+        ("a.example", "User-Agent: Mozilla/5.0 Gecko/20100101", 403),
+        ("localhost", "Origin: http://a.example", 403),
+        ("localhost", "Sec-Fetch-Site: cross-site", 403),
+    ] {
+        let headers = format!("Host: {host}\r\n{header}");
+        let (status, _) = request_with(address, "GET /commands/envi", &headers).await;
+        assert_eq!(status, expected, "{headers}");
+    }
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_command_url_moves_the_commands() {
+    let dir = tempdir().unwrap();
+    let server = start(dir.path(), |config| {
+        with_admin(config);
+        config.admin.command_url = "/zk/admin".to_owned();
+    })
+    .await;
+    let (_, text) = get(&server, "/zk/admin/envi").await;
+    assert!(text.contains("zookeeper.version"), "{text}");
+    let (_, links) = get(&server, "/zk/admin").await;
+    assert!(links.contains("href=\"/zk/admin/ruok\""), "{links}");
+    for path in ["/commands/envi", "/zk/adminenvi"] {
+        assert_eq!(get(&server, path).await.0, 404, "{path}");
+    }
     server.shutdown().await.unwrap();
 }
 

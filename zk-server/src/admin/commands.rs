@@ -23,7 +23,7 @@ use super::fields::{
     Connection, Connections, Digests, LastSnapshot, Pairs, ServerStats, Sessions, Stats,
     WatchSummary, WatchesByPath, WatchesBySession, metrics, properties,
 };
-use super::json;
+use super::{console, json};
 use crate::four_letter::dump::Dump;
 use crate::four_letter::figures::{ConnectionFigures, DirSizes, SettingFigures, version_dir};
 use crate::four_letter::report::CoreState;
@@ -67,9 +67,21 @@ const COMMANDS: [(&str, &[&str]); 28] = [
     ("zabstate", &[]),
 ];
 
+/// Commands that change the server or copy all its data. They would need authentication.
+const REJECTED: [&str; 6] = [
+    "connection_stat_reset",
+    "observer_connection_stat_reset",
+    "restore",
+    "set_trace_mask",
+    "snapshot",
+    "stat_reset",
+];
+const ONLY_READS: &str = "this admin server has only commands that read";
+
 /// The server, and the pace at which it answers commands.
 pub(super) struct Commands {
     server: Arc<Shared>,
+    host_names: Vec<String>,
     pace: Mutex<Interval>,
 }
 
@@ -79,6 +91,7 @@ impl Commands {
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             server: Arc::clone(server),
+            host_names: console::host_names(&server.config),
             pace: Mutex::new(pace),
         }
     }
@@ -97,7 +110,24 @@ pub(super) async fn answer(
         Some(rest) if rest.starts_with('/') => rest.trim_matches('/'),
         _ => return next.run(request).await,
     };
-    if request.method() != Method::GET && request.method() != Method::HEAD {
+    if zk_console::is_from_foreign_page(request.headers(), &commands.host_names) {
+        let text = "the request comes from another site or uses an unknown host name; enter the \
+                    server's IP address in the browser, or add the name to admin.hostNames";
+        return (StatusCode::FORBIDDEN, failure(name, text)).into_response();
+    }
+    let is_it = |(full, others): &&(&str, &[&str])| *full == name || others.contains(&name);
+    let known = COMMANDS.iter().find(is_it).map(|&(full, _)| full);
+    let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
+    if let Some(name) = known.filter(|name| REJECTED.contains(name)) {
+        // A script that uploads a snapshot must not take the answer for a success.
+        let status = if is_read {
+            StatusCode::OK
+        } else {
+            StatusCode::NOT_IMPLEMENTED
+        };
+        return (status, failure(name, ONLY_READS)).into_response();
+    }
+    if !is_read {
         let text = "commands are read with GET\n";
         return (StatusCode::METHOD_NOT_ALLOWED, text).into_response();
     }
@@ -107,8 +137,7 @@ pub(super) async fn answer(
     }
     debug!(name, "admin command");
     commands.pace.lock().await.tick().await;
-    let is_it = |(full, others): &&(&str, &[&str])| *full == name || others.contains(&name);
-    let Some(&(name, _)) = COMMANDS.iter().find(is_it) else {
+    let Some(name) = known else {
         return failure(name, &format!("Unknown command: {name}"));
     };
     let answer = run(server, name).await;
@@ -128,12 +157,6 @@ async fn run(server: &Arc<Shared>, name: &'static str) -> Result<Response, NotSe
             let state = server.inspect(move |core| ZabState::of(core, id)).await;
             success(name, &state.ok_or(NotServing)?)
         }
-        "connection_stat_reset"
-        | "observer_connection_stat_reset"
-        | "restore"
-        | "set_trace_mask"
-        | "snapshot"
-        | "stat_reset" => failure(name, "this admin server has only commands that read"),
         "dump" | "watches" | "watches_by_path" | "connections" | "stats" => {
             long_list(server, name).await?
         }

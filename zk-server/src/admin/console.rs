@@ -17,7 +17,7 @@ use tokio_util::task::TaskTracker;
 use zk_proto::ServerId;
 use zk_proto::quorum::EnsembleConfig;
 
-use crate::config::ListenAddress;
+use crate::config::{Config, ListenAddress};
 use crate::four_letter::{self, FourLetterWord};
 use crate::net;
 use crate::shared::Shared;
@@ -29,6 +29,17 @@ pub(crate) fn pages(server: Arc<Shared>, connections: TaskTracker) -> Router {
         server,
         connections,
     }))
+}
+
+/// The configured host names at which browsers may use the admin server.
+pub(super) fn host_names(config: &Config) -> Vec<String> {
+    let mut names = config.admin.host_names.clone();
+    if let ListenAddress::Host(name) = &config.admin.address {
+        names.push(name.clone());
+    }
+    let own_line = config.membership.iter().flat_map(|it| it.own().addresses());
+    names.extend(own_line.map(|address| address.host.to_string()));
+    names
 }
 
 #[derive(Debug)]
@@ -75,14 +86,7 @@ impl zk_console::Server for Console {
     }
 
     fn host_names(&self) -> Vec<String> {
-        let config = &self.server.config;
-        let mut names = config.admin.host_names.clone();
-        if let ListenAddress::Host(name) = &config.admin.address {
-            names.push(name.clone());
-        }
-        let own_line = config.membership.iter().flat_map(|it| it.own().addresses());
-        names.extend(own_line.map(|address| address.host.to_string()));
-        names
+        host_names(&self.server.config)
     }
 
     fn answer(&self, word: &'static str) -> BoxFuture<'_, String> {
