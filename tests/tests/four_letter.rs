@@ -334,7 +334,9 @@ fn is_measured(name: &str) -> bool {
     let is_time = ["time", "time_ms", "latency", "queue_size", "batch_size"]
         .iter()
         .any(|end| name.ends_with(end));
-    MEASURED.contains(&name) || is_time
+    // Only Apache's server has a cache of replies and a connection throttle with tokens.
+    let is_apaches = name.starts_with("zk_response_packet_") || name.ends_with("_token_deficit");
+    MEASURED.contains(&name) || is_time || is_apaches
 }
 
 /// The bytes to send, the size of the packets, and the expected answer.

@@ -39,22 +39,12 @@ fn read(path: &str) -> String {
 }
 
 /// The series of `mntr` that only Apache's server has. `app` is a namespace in the recordings.
-const ONLY_APACHES: [&str; 45] = [
-    "add_dead_watcher_stall_time",
+const ONLY_APACHES: [&str; 21] = [
     "app_read_per_namespace",
     "app_write_per_namespace",
     "close_session_prep_time",
-    "commit_commit_proc_req_queued",
     "commit_process_time",
-    "concurrent_request_processing_in_commit_processor",
-    "connection_token_deficit",
-    "dead_watchers_cleaner_latency",
-    "dead_watchers_cleared",
-    "dead_watchers_queued",
-    "jvm_pause_time_ms",
-    "learner_request_processor_queue_size",
     "local_write_committed_time_ms",
-    "netty_queued_buffer_capacity",
     "om_commit_process_time_ms",
     "om_proposal_process_time_ms",
     "outstanding_changes_queued",
@@ -62,27 +52,13 @@ const ONLY_APACHES: [&str; 45] = [
     "pending_session_queue_size",
     "prep_process_time",
     "proposal_process_time",
-    "read_commit_proc_issued",
-    "read_commit_proc_req_queued",
     "read_commitproc_time_ms",
     "read_final_proc_time_ms",
     "reads_after_write_in_session_queue",
     "reads_issued_from_session_queue",
-    "request_commit_queued",
-    "request_throttle_queue_time_ms",
     "requests_in_session_queue",
-    "requests_not_forwarded_to_commit_processor",
-    "response_packet_cache_hits",
-    "response_packet_cache_misses",
-    "response_packet_get_children_cache_hits",
-    "response_packet_get_children_cache_misses",
     "server_write_committed_time_ms",
     "session_queues_drained",
-    "skip_learner_request_to_next_processor_count",
-    "time_waiting_empty_pool_in_commit_processor_read_ms",
-    "write_batch_time_in_commit_processor",
-    "write_commit_proc_issued",
-    "write_commit_proc_req_queued",
     "write_commitproc_time_ms",
     "write_final_proc_time_ms",
 ];
@@ -178,8 +154,9 @@ async fn mntr_has_the_documented_series_of_apache() {
     let (ours, apaches) = (names(&mntr), names(&golden));
     assert_eq!(ours.len(), mntr.lines().count(), "each name occurs once");
     let missing: BTreeSet<&str> = apaches.difference(&ours).map(|name| series(name)).collect();
-    let more: BTreeSet<&str> = ours.difference(&apaches).map(|name| series(name)).collect();
+    let mut more: BTreeSet<&str> = ours.difference(&apaches).map(|name| series(name)).collect();
     assert_eq!(missing, ONLY_APACHES.into());
+    assert!(more.remove("process_resident_memory_bytes"));
     assert_eq!(more, SINCE_3_9.into());
     let documented = read(concat!(
         env!("CARGO_MANIFEST_DIR"),

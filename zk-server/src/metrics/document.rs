@@ -28,7 +28,8 @@ const AREAS: [(&str, &str, &[Metric]); 6] = [
     ),
     (
         "Process",
-        "Only `/metrics` shows these. `metricsProvider.exportJvmInfo=false` leaves them out.",
+        "`/metrics` shows these unless `metricsProvider.exportJvmInfo=false` is set. `mntr` shows \
+         only `process_resident_memory_bytes`.",
         process::METRICS,
     ),
     (

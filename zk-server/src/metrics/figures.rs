@@ -10,6 +10,7 @@ pub(crate) fn figures(view: &View<'_>) -> Vec<(String, Number)> {
     for metric in table::metrics() {
         add(&mut figures, metric, view);
     }
+    add(&mut figures, &table::process::RESIDENT_MEMORY, view);
     figures
 }
 

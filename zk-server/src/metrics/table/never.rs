@@ -42,8 +42,44 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     summary("inflight_snap_count", LEARNERS),
     summary("inflight_diff_count", LEARNERS),
     summary("socket_closing_time", LEARNERS),
+    percentiles("request_throttle_queue_time_ms", THROTTLE),
+    summary(
+        "connection_token_deficit",
+        "there is no connection throttle with tokens",
+    ),
+    counter("response_packet_cache_hits", CACHE),
+    counter("response_packet_cache_misses", CACHE),
+    counter("response_packet_get_children_cache_hits", CACHE),
+    counter("response_packet_get_children_cache_misses", CACHE),
+    counter("add_dead_watcher_stall_time", CLEANER),
+    counter("dead_watchers_queued", CLEANER),
+    counter("dead_watchers_cleared", CLEANER),
+    percentiles("dead_watchers_cleaner_latency", CLEANER),
+    counter("request_commit_queued", PROCESSOR),
+    counter("requests_not_forwarded_to_commit_processor", PROCESSOR),
+    counter("skip_learner_request_to_next_processor_count", PROCESSOR),
+    summary("learner_request_processor_queue_size", PROCESSOR),
+    summary("read_commit_proc_req_queued", PROCESSOR),
+    summary("write_commit_proc_req_queued", PROCESSOR),
+    summary("commit_commit_proc_req_queued", PROCESSOR),
+    summary("read_commit_proc_issued", PROCESSOR),
+    summary("write_commit_proc_issued", PROCESSOR),
+    summary(
+        "concurrent_request_processing_in_commit_processor",
+        PROCESSOR,
+    ),
+    summary("write_batch_time_in_commit_processor", PROCESSOR),
+    summary(
+        "time_waiting_empty_pool_in_commit_processor_read_ms",
+        PROCESSOR,
+    ),
+    percentiles("jvm_pause_time_ms", "there is no Java virtual machine"),
+    summary("netty_queued_buffer_capacity", "there is no Netty"),
 ];
 
+const CACHE: &str = "there is no cache of encoded replies";
+const CLEANER: &str = "there is no cleaner thread for watches";
+const PROCESSOR: &str = "there is no commit processor with its own threads and queues";
 const THROTTLE: &str = "Apache's request throttle does not exist here";
 const TLS: &str = "there is no TLS";
 const ENSEMBLE_AUTH: &str = "servers do not authenticate to each other";
@@ -60,4 +96,8 @@ const fn gauge(name: &'static str, help: &'static str) -> Metric {
 
 const fn summary(name: &'static str, help: &'static str) -> Metric {
     Metric::summary(name, |_| &NO_VALUES, help)
+}
+
+const fn percentiles(name: &'static str, help: &'static str) -> Metric {
+    Metric::percentiles(name, |_| &NO_VALUES, help)
 }

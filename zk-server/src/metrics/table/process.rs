@@ -5,6 +5,13 @@
 
 use crate::metrics::{Metric, Number, Series};
 
+/// `mntr` also shows this metric, because the console reads the memory of each member there.
+pub(in crate::metrics) const RESIDENT_MEMORY: Metric = Metric::gauge(
+    "process_resident_memory_bytes",
+    |it| Some(it.process.resident_bytes?.into()),
+    "memory in use",
+);
+
 pub(in crate::metrics) const METRICS: &[Metric] = &[
     Metric::counter(
         "process_cpu_seconds_total",
@@ -26,11 +33,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         |it| Some(it.process.open_files_max?.into()),
         "files and sockets that the process may open",
     ),
-    Metric::gauge(
-        "process_resident_memory_bytes",
-        |it| Some(it.process.resident_bytes?.into()),
-        "memory in use",
-    ),
+    RESIDENT_MEMORY,
     Metric::gauge(
         "process_virtual_memory_bytes",
         |it| Some(it.process.virtual_bytes?.into()),
