@@ -6,6 +6,7 @@ When the script has read who leads, it prints that and waits for a line; by then
 lead. Every message in the browser's log is an error. FOLDER gets a screenshot of each view.
 """
 
+import re
 import sys
 from pathlib import Path
 
@@ -16,6 +17,7 @@ from selenium.webdriver.support.select import Select
 from selenium.webdriver.support.wait import WebDriverWait
 
 PATIENCE_S = 60
+TABS_MAX = 30
 SIZES = {"desktop": (1280, 860), "phone": (400, 860)}
 # The roles of the accessibility tree whose names a screen reader says.
 NAMED = {
@@ -89,17 +91,43 @@ class Tour:
         field.clear()
         field.send_keys(text, Keys.ENTER)
 
+    def tab_to(self, text):
+        """Presses Tab until the control with this text has the focus and shows it. Then presses Enter."""
+        has_focus = """const it = document.activeElement;
+            return it.textContent.startsWith(arguments[0]) && getComputedStyle(it).outlineStyle !== 'none'"""
+        for _ in range(TABS_MAX):
+            webdriver.ActionChains(self.browser).send_keys(Keys.TAB).perform()
+            if self.browser.execute_script(has_focus, text):
+                webdriver.ActionChains(self.browser).send_keys(Keys.ENTER).perform()
+                return
+        raise AssertionError(f"Tab does not reach {text}")
+
+    def post(self, name, **body):
+        """Changes the tree without leaving the view."""
+        script = "return import('/console/api.js').then(({post}) => post(...arguments))"
+        self.browser.execute_script(script, name, body)
+
+    def emulate(self, device, theme):
+        width, height = SIZES[device]
+        screen = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+        self.browser.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", screen)
+        scheme = {"name": "prefers-color-scheme", "value": theme}
+        self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [scheme]})
+
     def keep(self, name):
-        """Takes screenshots, in both themes and on a phone."""
-        if self.folder is None:
-            return
-        for device, size in SIZES.items():
-            self.browser.set_window_size(*size)
+        """Checks the width and the colours in both themes and on a phone, and takes screenshots."""
+        measure = """const {color, backgroundColor} = getComputedStyle(document.body);
+            const green = (rgb) => Number(rgb.split(',')[1]);
+            return [document.documentElement.scrollWidth, green(color) > green(backgroundColor)]"""
+        for device, (width_max, _) in SIZES.items():
             for theme in ("light", "dark"):
-                scheme = {"name": "prefers-color-scheme", "value": theme}
-                self.browser.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [scheme]})
-                self.browser.save_screenshot(str(self.folder / f"{name}-{device}-{theme}.png"))
-        self.browser.set_window_size(*SIZES["desktop"])
+                self.emulate(device, theme)
+                if self.folder:
+                    self.browser.save_screenshot(str(self.folder / f"{name}-{device}-{theme}.png"))
+                width, is_dark = self.browser.execute_script(measure)
+                assert width <= width_max, f"{name} is {width} pixels wide on a {device}"
+                assert is_dark == (theme == "dark"), f"{name} ignores the {theme} theme"
+        self.emulate("desktop", "light")
 
     def leader(self):
         """Waits for a leader, and returns its name."""
@@ -118,14 +146,16 @@ class Tour:
 
 def visit_views(tour):
     tour.wait_for("All 3 servers serve clients.", "Requests per second")
+    # The data has less than one MiB, so this is the memory of the process.
+    WebDriverWait(tour, PATIENCE_S).until(lambda _: re.search("[MG]iB", tour.text()), "no memory is shown")
     tour.keep("ensemble")
 
-    tour.click("Tree")
+    tour.tab_to("Tree")
     tour.wait_for("app", "zookeeper", "Until somebody deletes it")
-    tour.click("app")
+    tour.tab_to("app")
     tour.wait_for("config", "Everybody may do everything")
     tour.click("config")
-    tour.wait_for('"rate": 100', "JSON")
+    tour.wait_for('"rate": 100', '"id": 18446744073709551615', "JSON")
     tour.click("Hex")
     tour.wait_for("000000  7b 22")
     tour.wait_for_focus("Hex")
@@ -140,15 +170,23 @@ def visit_views(tour):
     tour.search("latch")
     tour.wait_for("2 matches", "/app/election")
 
+    tour.post("create", path="/mail", data="")
+    tour.post("create", path="/mail/queue-0000000000", data="")
     tour.click("Recipes")
     tour.wait_for("host-1 leads · 1 standing by", "reporter-1 holds it · 1 waiting", "3 items · 1 dead letter", "2 members", "2 revisions")
-    tour.click("/app/lock")
+    tour.tab_to("/app/lock")
     tour.wait_for("reporter-2", "waits")
     tour.wait_for_refreshes("recipe?path=%2Fapp%2Flock")
     tour.wait_for_focus("/app/lock")
     tour.click("/app/jobs")
     tour.wait_for("Consumers could not handle these dead letters.", "a broken job")
+    # A queue that was empty shows its next item.
+    tour.wait_for("1 item", "LeaderSelector")
+    tour.post("delete", path="/mail/queue-0000000000", version=0)
+    tour.wait_for("Empty or deleted")
     tour.keep("recipes")
+    tour.post("create", path="/mail/queue-0000000001", data="")
+    tour.wait_for("1 item")
 
     tour.click("Sessions")
     tour.wait_for("Connected to", "127.0.0.1")

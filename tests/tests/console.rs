@@ -79,7 +79,10 @@ async fn a_browser_shows_every_view_and_follows_the_leader() {
     dead.parents(Parents::Persistent).await.unwrap();
     let config = ConfigStore::new(&zk, "/app/config");
     for rate in [50, 100] {
-        config.publish(&json!({ "rate": rate })).await.unwrap();
+        config
+            .publish(&json!({ "rate": rate, "id": u64::MAX }))
+            .await
+            .unwrap();
     }
     zk.create("/app/text", "<img src=x onerror=alert(1)>")
         .await

@@ -7,9 +7,10 @@ use axum::extract::Query;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use zk_client::{Handle, Kind, Node, Result};
 use zk_proto::EphemeralOwner;
-use zk_recipes::layout::{Access, Family, Place, Queue, QueueFormat};
+use zk_recipes::layout::{Access, Family, Queue, QueueFormat};
 
 use crate::error;
 use crate::tree::At;
@@ -18,6 +19,8 @@ use crate::walk::{Walk, join, split};
 
 /// The number of recipes in one portion.
 const FOUND_MAX: usize = 50;
+/// A portion ends after the directory in which it reaches this number of znodes.
+const SEEN_MAX: usize = 20_000;
 /// The number of participants, items or revisions that are shown for each recipe.
 const SHOWN_MAX: usize = 50;
 /// The number of data bytes that are shown for each znode.
@@ -100,11 +103,14 @@ pub(crate) struct From {
     cursor: Option<String>,
 }
 
-/// Finds recipes in one portion of a walk.
+/// Finds recipes in one portion of a walk. The page computes its pause from `work_ms`.
+#[expect(clippy::disallowed_methods, reason = "measures the time of the work")]
 pub(crate) async fn find(Zk(zk): Zk, Query(from): Query<From>) -> error::Result<Json<Value>> {
+    let began = Instant::now();
     let mut walk = Walk::begin(zk.clone(), &from.path, from.cursor.as_deref()).await?;
     let (mut found, mut seen) = (Vec::new(), 0);
     while found.len() < FOUND_MAX
+        && seen < SEEN_MAX
         && let Some(directory) = walk.next().await?
     {
         seen += directory.names.len();
@@ -120,9 +126,12 @@ pub(crate) async fn find(Zk(zk): Zk, Query(from): Query<From>) -> error::Result<
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(Json(
-        json!({ "found": found, "seen": seen, "cursor": walk.cursor() }),
-    ))
+    Ok(Json(json!({
+        "found": found,
+        "seen": seen,
+        "cursor": walk.cursor(),
+        "work_ms": began.elapsed().as_secs_f64() * 1000.0,
+    })))
 }
 
 /// Finds a queue without items by its dead items. A walk does not return the queue's own directory,
@@ -134,7 +143,7 @@ async fn find_empty_queue(zk: &Handle, path: &str) -> Result<Option<Recipe>> {
     }
 }
 
-/// Returns the state of the recipe at a path, or null if the recipe no longer exists.
+/// Returns the state of the recipe at a path, or null if its znode is empty or deleted.
 pub(crate) async fn one(Zk(zk): Zk, Query(At { path }): Query<At>) -> error::Result<Json<Value>> {
     let names = names(&zk, &path).await?;
     Ok(Json(json!(recognise(&zk, &path, names).await?)))
@@ -246,8 +255,10 @@ fn preview(data: &[u8]) -> String {
 async fn read_contest(zk: &Handle, path: &str, queue: &Queue<'_>) -> State {
     let contenders = queue.contenders();
     let names = contenders.iter().map(|contender| contender.name());
-    let (holding, waiting): (Vec<_>, Vec<_>) =
-        names.partition(|name| queue.place(name) == Place::First);
+    // Either the readers at the front hold the lock together, or the first contender holds it.
+    let holders = queue.readers().max(1);
+    let (holding, waiting) = (names.clone().take(holders), names.skip(holders));
+    let (holding, waiting): (Vec<_>, Vec<_>) = (holding.collect(), waiting.collect());
     let is_election = contenders.iter().any(|contender| {
         contender.family() == Family::LeaderElectionSupport || contender.name().contains("latch-")
     });

@@ -544,3 +544,19 @@ async fn requests_of_other_pages_are_rejected() {
     let page = browser.send(Request::get("/"), Body::empty()).await;
     assert_eq!(page.0, StatusCode::OK);
 }
+
+#[tokio::test]
+async fn only_the_readers_before_the_first_writer_hold_a_lock() {
+    let (zk, mut browser) = start().await;
+    for (path, kinds, holding) in [
+        ("/read", ["READ", "READ", "WRIT", "READ"], 2),
+        ("/write", ["WRIT", "READ", "READ", "WRIT"], 1),
+    ] {
+        zk.ensure(path).await.unwrap();
+        let contender = |(number, kind)| format!("{path}/__{kind}__{number:010}");
+        create_all(&zk, kinds.into_iter().enumerate().map(contender)).await;
+        let lock = browser.get(&format!("recipe?path={path}")).await;
+        assert_eq!(lock["holding"], holding, "{lock}");
+        assert_eq!(lock["waiting"], 4 - holding, "{lock}");
+    }
+}

@@ -33,14 +33,19 @@ export async function repeat(signal, intervalMs, work) {
   while (!signal.aborted) {
     const start = performance.now();
     if (!document.hidden) await work();
-    const pause = Math.min(30_000, Math.max(intervalMs, 20 * (performance.now() - start)));
-    await new Promise((resolve) => {
-      const timer = setTimeout(resolve, pause);
-      const wake = () => (clearTimeout(timer), resolve());
-      signal.addEventListener('abort', wake, { once: true });
-      document.addEventListener('visibilitychange', wake, { once: true });
-    });
+    await pause(signal, Math.min(30_000, Math.max(intervalMs, 20 * (performance.now() - start))));
   }
+}
+
+/** Waits until the time is over, `signal` is aborted, or the page becomes hidden or visible. */
+export async function pause(signal, ms) {
+  const over = new AbortController();
+  await new Promise((resolve) => {
+    setTimeout(resolve, ms);
+    signal.addEventListener('abort', resolve, { signal: over.signal });
+    document.addEventListener('visibilitychange', resolve, { signal: over.signal });
+  });
+  over.abort();
 }
 
 const NUMBER = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });

@@ -76,16 +76,11 @@ const CHARTS = [
   ['Requests per second', 'throughput', short],
   ['Latency', 'latency', (value) => `${short(value)} ms`],
   ['Connections', 'connections', number],
-  ['Memory', 'memory', bytes],
+  ['Memory', 'zk_process_resident_memory_bytes', bytes],
 ];
 
-// The memory of the process if the server reports it, otherwise the size of its data.
-const valueOf = (sample, figure) => figure !== 'memory'
-  ? sample[figure]
-  : sample.zk_process_resident_memory_bytes ?? sample.zk_approximate_data_size;
-
 function pointsOf(id, figure) {
-  const points = (samples.get(id) ?? []).map((sample) => [sample.time, valueOf(sample, figure)]);
+  const points = (samples.get(id) ?? []).map((sample) => [sample.time, sample[figure]]);
   return points.filter(([, value]) => value !== undefined);
 }
 

@@ -1,6 +1,6 @@
 // The recipes in the tree: locks, elections, queues, groups and configurations.
 
-import { ago, date, get, linkTo, number, plural, repeat } from './api.js';
+import { ago, date, get, linkTo, number, pause, plural, repeat } from './api.js';
 import { h, problem, update } from './dom.js';
 
 export const title = 'Recipes';
@@ -8,10 +8,18 @@ export const title = 'Recipes';
 /** The maximum number of recipes that are shown, and of recipes that are refreshed at the same time. */
 const FOUND_MAX = 500;
 const REFRESHED = 10;
+/** The search makes no pause during this much work of the server, so a small tree appears at once. */
+const UNPACED_MS = 200;
+/** Each later pause is this many times as long as the server's work, which then takes 0.25 % of a core. */
+const PAUSE_FACTOR = 400;
+const PAUSE_MS_MAX = 60_000;
+
+const EMPTY = { level: '', text: 'Empty or deleted' };
+const LOCKS_HINT = "Curator's LeaderSelector and kazoo's Election use the znodes of a lock, so they appear here. The holder leads.";
 
 const KINDS = {
   election: ['Elections', (recipe) => contest(recipe, 'leads', 'stands by', 'Nobody leads')],
-  lock: ['Locks', (recipe) => contest(recipe, 'holds it', 'waits', 'Nobody holds it')],
+  lock: ['Locks', (recipe) => contest(recipe, 'holds it', 'waits', 'Nobody holds it'), LOCKS_HINT],
   read_write_lock: ['Read-write locks', (recipe) => contest(recipe, 'holds it', 'waits', 'Nobody holds it')],
   semaphore: ['Semaphores', (recipe) => contest(recipe, 'has a permit', 'waits', 'Nobody has a permit')],
   queue: ['Queues', queue],
@@ -24,45 +32,70 @@ export async function show(main, _parts, signal) {
   const recipes = new Map();
   const keep = (recipe) => recipes.set(recipe.path, recipe);
   let state = 'Looking for recipes…';
+  let [failure, isSlow] = [null, false];
+  /** Ends the pauses of the search. */
+  const hurry = new AbortController();
   const draw = () => {
-    const sections = Object.entries(KINDS).map(([kind, [heading, view]]) => {
+    const sections = Object.entries(KINDS).map(([kind, [heading, view, hint]]) => {
       const all = [...recipes.values()].filter((recipe) => recipe.kind === kind);
       return all.length > 0 && h('section', { 'data-key': kind }, h('h2', {}, heading, ' ', h('span', { class: 'count' }, number(all.length))),
-        h('div', { class: 'card list' }, all.map((recipe) => entry(recipe, view(recipe)))));
+        h('div', { class: 'card list' }, all.map((recipe) => entry(recipe, recipe.isEmpty ? EMPTY : view(recipe)))),
+        hint && h('p', { class: 'hint' }, hint));
     });
-    update(main, h('h1', {}, 'Recipes'), h('p', { class: 'lead', role: 'status' }, state), sections);
+    update(main, h('h1', {}, 'Recipes'), h('p', { class: 'lead', role: 'status' }, state),
+      isSlow && h('p', { class: 'hint' }, 'The search makes pauses to keep the load on the server low. ',
+        h('button', { type: 'button', onclick: () => hurry.abort() }, 'Search at full speed')),
+      failure && problem(failure), sections);
   };
   draw();
+  keepFresh(main, recipes, signal, draw);
   try {
-    let [cursor, seen] = [null, 0];
-    do {
-      const portion = await get('recipes', { path: '/', cursor }, signal);
-      ({ cursor } = portion);
+    let seen = 0;
+    for await (const portion of portions(signal, hurry.signal)) {
       seen += portion.seen;
       portion.found.forEach(keep);
-      state = `${plural(recipes.size, 'recipe')} in ${plural(seen, 'znode')}${cursor ? ' so far' : ''}`;
+      state = `${plural(recipes.size, 'recipe')} in ${plural(seen, 'znode')}${portion.cursor ? ' so far' : ''}`;
+      if (recipes.size >= FOUND_MAX) break;
+      isSlow = !hurry.signal.aborted;
       draw();
-    } while (cursor && recipes.size < FOUND_MAX);
+    }
     if (recipes.size === 0) state = 'There are no locks, elections, queues, groups or configurations in the tree.';
-    draw();
   } catch (error) {
-    if (!signal.aborted) update(main, h('h1', {}, 'Recipes'), problem(error));
-    return;
+    [state, failure] = ['The search has stopped. Load the page again to repeat it.', error];
   }
+  isSlow = false;
+  if (!signal.aborted) draw();
+}
+
+/** Searches the whole tree, with pauses until `hurry` is aborted. The search stands still while the page is hidden. */
+async function* portions(signal, hurry) {
+  let [cursor, workedMs] = [null, 0];
+  for (;;) {
+    const portion = await get('recipes', { path: '/', cursor }, signal);
+    yield portion;
+    ({ cursor } = portion);
+    if (!cursor) return;
+    workedMs += portion.work_ms;
+    if (workedMs > UNPACED_MS && !hurry.aborted) await pause(hurry, Math.min(PAUSE_MS_MAX, PAUSE_FACTOR * portion.work_ms));
+    while (document.hidden && !signal.aborted) await pause(signal, PAUSE_MS_MAX);
+  }
+}
+
+/** Refreshes open recipes each time, and the others in turn. */
+function keepFresh(main, recipes, signal, draw) {
+  const refresh = async (path) => {
+    // An empty recipe stays in the list, because clients may use it again.
+    const empty = { path, kind: recipes.get(path).kind, isEmpty: true };
+    recipes.set(path, (await get('recipe', { path }, signal)) ?? empty);
+  };
   let turn = 0;
   repeat(signal, 3000, async () => {
-    // Refresh open recipes each time, and the others in turn.
     const open = [...main.querySelectorAll('details[open]')].map((details) => details.dataset.key);
     const paths = [...recipes.keys()];
-    const others = Array.from({ length: Math.min(REFRESHED, paths.length) }, () => paths[turn++ % paths.length]);
-    const chosen = [...new Set([...open, ...others])].slice(0, REFRESHED);
-    const refresh = async (path) => {
-      const recipe = await get('recipe', { path }, signal);
-      if (recipe) keep(recipe);
-      else recipes.delete(path);
-    };
+    const chosen = new Set(open.slice(0, REFRESHED - 1));
+    while (chosen.size < Math.min(REFRESHED, paths.length)) chosen.add(paths[turn++ % paths.length]);
     // The next refresh tries again.
-    await Promise.allSettled(chosen.map(refresh));
+    await Promise.allSettled([...chosen].map(refresh));
     if (!signal.aborted) draw();
   });
 }

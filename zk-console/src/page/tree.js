@@ -229,10 +229,12 @@ function asText(data) {
   }
 }
 
+// Numbers keep their text, because JavaScript rounds integers above 2^53. A browser without
+// `JSON.rawJSON` shows data with numbers only as text.
 function asJson(text) {
+  const keepNumber = (_, value, context) => (typeof value === 'number' ? JSON.rawJSON(context.source) : value);
   try {
-    const value = JSON.parse(text);
-    return typeof value === 'object' && value ? JSON.stringify(value, null, 2) : null;
+    return /^\s*[[{]/.test(text) ? JSON.stringify(JSON.parse(text, keepNumber), null, 2) : null;
   } catch {
     return null;
   }
