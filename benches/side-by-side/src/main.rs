@@ -18,7 +18,8 @@
 //! The servers sync their data (`forceSync`), so the directory of `--data` must be on a real disk.
 //!
 //! `--ensemble` measures three servers of each kind instead ([`ensemble`]). `--hostile` measures
-//! how hostile clients affect a well-behaved client ([`hostile`]).
+//! how hostile clients affect a well-behaved client ([`hostile`]). `--tree-sizes` measures writes
+//! in trees of different sizes ([`tree_sizes`]).
 #![expect(clippy::print_stdout, reason = "a program that prints a table")]
 
 mod client;
@@ -28,6 +29,7 @@ mod gap;
 mod hostile;
 mod server;
 mod standalone;
+mod tree_sizes;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -76,6 +78,10 @@ struct Options {
     /// Measure a good client alone and beside hostile ones instead, for --duration each
     #[arg(long)]
     hostile: bool,
+    /// Measure writes in trees with these numbers of znodes instead
+    #[arg(long, value_name = "N,N", value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["hostile", "ensemble"])]
+    tree_sizes: Vec<usize>,
     /// Only hostile clients whose name contains this
     #[arg(long, value_name = "TEXT", requires = "hostile")]
     only: Option<String>,
@@ -98,6 +104,8 @@ fn run(options: &Options) -> anyhow::Result<()> {
     }
     let text = if options.ensemble {
         ensemble::run(options)?
+    } else if !options.tree_sizes.is_empty() {
+        tree_sizes::run(options)?
     } else {
         standalone::run(options)?
     };
