@@ -80,9 +80,9 @@ const ROOT_DATA: &str = "OK (0) Some(b\"\") stat(c=0x0 m=0x71 p=0x1d5 ctime=neve
                          cv=10 av=0 owner=0x0 length=0 children=10)";
 const ROOT_CHILDREN: &str = "OK (0) [\"0000000009\", \"a\", \"boolean\", \"m\", \"odd\", \"t\", \
                              \"trailing\", \"u\", \"w\", \"zookeeper\"]";
-const ROOT_ACL: &str = "OK (0) [Acl { perms: Perms(31), id: Id { scheme: \"world\", id: \"anyone\" } }] \
-                        stat(c=0x0 m=0x71 p=0x1d5 ctime=never mtime=then v=2 cv=10 av=0 owner=0x0 \
-                        length=0 children=10)";
+const ROOT_ACL: &str = "OK (0) [Acl { perms: Perms(31), id: Id { scheme: \"world\", id: \
+    \"anyone\" } }] stat(c=0x0 m=0x71 p=0x1d5 ctime=never mtime=then v=2 cv=10 av=0 owner=0x0 \
+    length=0 children=10)";
 
 /// `RECORDING`, or `RECORDING/CONNECTION` if a recording names its connections. `*` stands for all.
 const DIFFERENCES: &[Difference] = &[

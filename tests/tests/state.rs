@@ -109,7 +109,8 @@ async fn curator_and_our_recipes_read_the_same_data() {
     let read = curator("read").output().await.unwrap();
     assert_eq!(
         String::from_utf8(read.stdout).unwrap(),
-        "queue [a, b]\nranked first\nsimple simple\ncount -7\nlong -1099511627776\ngroup [java, rust]\n",
+        "queue [a, b]\nranked first\nsimple simple\ncount -7\nlong -1099511627776\ngroup [java, \
+         rust]\n",
         "{}",
         String::from_utf8_lossy(&read.stderr)
     );

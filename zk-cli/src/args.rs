@@ -683,13 +683,14 @@ pub(crate) struct JoinArgs {
 /// Options of `lock` and `elect`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The command runs with two environment variables. ZK_TOKEN is a number that grows with every holder: a
-system that the command writes to can refuse writes with an older number. ZK_NODE is the znode that
-represents the lock.
+The command runs with two environment variables. ZK_TOKEN is a number that grows with every
+holder: a system that the command writes to can refuse writes with an older number. ZK_NODE is
+the znode that represents the lock.
 
-If zk loses the lock, it sends SIGTERM to the command and all processes that the command started, and
-SIGKILL after --grace. zk does this one sixth of the session timeout before another client could get
-the lock. Keep --grace shorter than that. With --disconnect-timeout, it is one sixth of that time.
+If zk loses the lock, it sends SIGTERM to the command and all processes that the command
+started, and SIGKILL after --grace. zk does this one sixth of the session timeout before another
+client could get the lock. Keep --grace shorter than that. With --disconnect-timeout, it is one
+sixth of that time.
 
 If zk itself is killed, the command continues without the lock. Another client gets the lock after
 --disconnect-timeout, or after the session timeout.
@@ -969,7 +970,9 @@ mod tests {
     fn flags_have_the_same_meaning_as_in_zkcli() {
         assert!(matches!(
             verb("zk create -s -e /a x"),
-            Verb::Create { sequential: true, ephemeral: true, container: false, ttl: None, data: Some(data), .. }
+            Verb::Create {
+                sequential: true, ephemeral: true, container: false, ttl: None, data: Some(data), ..
+            }
                 if data == "x"
         ));
         assert!(matches!(

@@ -111,7 +111,8 @@ impl CliError {
                 parent(path)
             )),
             Self::NoRoot(path) => Some(format!(
-                "correct the path, or create it: run zk create {path} with a --server that has no path"
+                "correct the path, or create it: run zk create {path} with a --server that has \
+                 no path"
             )),
             Self::Unreachable(_) => Some(
                 "start a server, name another one with --server, or wait for one with \

@@ -95,7 +95,9 @@ pub(crate) async fn run(options: &Options, args: &HoldArgs, recipe: Recipe) -> R
     let session = tokio::select! {
         session = Session::open(&patient, sender) => session?,
         wait = &mut patience => {
-            notice(options.json, format_args!("no server reached at {} within {wait}", options.server));
+            notice(
+                options.json, format_args!("no server reached at {} within {wait}", options.server)
+            );
             return Ok(TIMED_OUT);
         }
         signal = signals.next() => return Ok(code_of(signal.as_raw())),
@@ -110,7 +112,9 @@ pub(crate) async fn run(options: &Options, args: &HoldArgs, recipe: Recipe) -> R
             Err(error) => Err(error.into()),
         },
         wait = &mut patience => {
-            notice(options.json, format_args!("another client still holds {} after {wait}", args.path));
+            notice(
+                options.json, format_args!("another client still holds {} after {wait}", args.path)
+            );
             Ok(TIMED_OUT)
         }
         signal = signals.next() => Ok(code_of(signal.as_raw())),
@@ -300,7 +304,9 @@ impl<'a> Running<'a> {
                 () = lapse(term, reserve) => {
                     let reason = LossReason::LeaseExpired;
                     let reason = term.loss().map_or(reason, |lost| lost.reason);
-                    let what = format_args!("lost {}: {reason}; ending the command", self.args.path);
+                    let what = format_args!(
+                        "lost {}: {reason}; ending the command", self.args.path
+                    );
                     notice(self.options.json, what);
                     return self.end().await;
                 }
@@ -313,7 +319,8 @@ impl<'a> Running<'a> {
                     self.suspend()?;
                     if !term.valid_until().elapsed().is_zero() {
                         let what = format_args!(
-                            "{} may be lost, because zk was stopped for too long; ending the command",
+                            "{} may be lost, because zk was stopped for too long; ending the \
+                             command",
                             self.args.path
                         );
                         notice(self.options.json, what);

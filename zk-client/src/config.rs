@@ -370,7 +370,8 @@ mod tests {
     #[test]
     fn durations_are_written_with_units() {
         let text = r#"{
-            "session_timeout": "1m 30s", "disconnect_timeout": "3s", "connect_timeout": "2s", "request_timeout": "500ms",
+            "session_timeout": "1m 30s", "disconnect_timeout": "3s",
+            "connect_timeout": "2s", "request_timeout": "500ms",
             "backoff_min": "10ms", "backoff_max": "1h"
         }"#;
         let config: ClientConfig = serde_json::from_str(text).unwrap();

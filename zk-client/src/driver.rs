@@ -571,9 +571,9 @@ impl Driver {
                     tracing::warn!(
                         target: "zk_client",
                         %last_zxid,
-                        "the servers keep closing the connection during the handshake: they have no \
-                         quorum, or have not caught up with the last transaction that this client \
-                         has seen; trying again"
+                        "the servers keep closing the connection during the handshake: they have \
+                         no quorum, or have not caught up with the last transaction that this \
+                         client has seen; trying again"
                     );
                 }
                 Action::HistoryLost { seen, newest } => {
@@ -581,8 +581,8 @@ impl Driver {
                         target: "zk_client",
                         %seen,
                         %newest,
-                        "the ensemble has lost transactions that this client had seen: its data was \
-                         deleted or restored from a backup; opening a new session"
+                        "the ensemble has lost transactions that this client had seen: its data \
+                         was deleted or restored from a backup; opening a new session"
                     );
                 }
                 Action::Over { end, report, token } => {
@@ -617,7 +617,10 @@ impl Driver {
         self.attempts = Some(attempts + 1).filter(|_| attempts < self.servers());
         if self.attempts.is_none() {
             let reason = self.failure.borrow().clone();
-            tracing::warn!(target: "zk_client", %reason, "cannot connect to any server; trying again");
+            tracing::warn!(
+                target: "zk_client", %reason,
+                "cannot connect to any server; trying again"
+            );
         }
     }
 

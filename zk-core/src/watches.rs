@@ -850,7 +850,9 @@ mod tests {
     proptest! {
         #[test]
         fn watches_behave_as_plain_sets(
-            steps in prop::collection::vec((0..6u8, 0..4u32, 0..6usize, 0..3u8, any::<bool>()), 1..200)
+            steps in prop::collection::vec(
+                (0..6u8, 0..4u32, 0..6usize, 0..3u8, any::<bool>()), 1..200
+            )
         ) {
             const PATHS: [&str; 6] = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/d"];
             let (mut watches, mut model) = (Watches::new(HashKey::new(1)), Model::default());
@@ -865,8 +867,12 @@ mod tests {
                         watches.add(slot, path, about, mode);
                         model.0.insert(entry);
                     }
-                    2 => prop_assert_eq!(watches.remove(slot, path, about, mode), model.0.remove(&entry)),
-                    3 => prop_assert_eq!(watches.contains(slot, path, about, mode), model.0.contains(&entry)),
+                    2 => prop_assert_eq!(
+                        watches.remove(slot, path, about, mode), model.0.remove(&entry)
+                    ),
+                    3 => prop_assert_eq!(
+                        watches.contains(slot, path, about, mode), model.0.contains(&entry)
+                    ),
                     4 if is_data => {
                         prop_assert_eq!(data(&mut watches, path), model.trigger(path, true));
                     }

@@ -103,7 +103,8 @@ fn assert_is_apaches(directory: &Path, recovered: &Recovered) {
             "path": path,
             "data": node.data().map(|data| STANDARD.encode(data)),
             "stat": {
-                "czxid": stat.czxid.0, "mzxid": stat.mzxid.0, "ctime": stat.ctime, "mtime": stat.mtime,
+                "czxid": stat.czxid.0, "mzxid": stat.mzxid.0,
+                "ctime": stat.ctime, "mtime": stat.mtime,
                 "version": stat.version, "cversion": stat.cversion, "aversion": stat.aversion,
                 "ephemeralOwner": stat.ephemeral_owner, "dataLength": stat.data_length,
                 "numChildren": stat.num_children, "pzxid": stat.pzxid.0,

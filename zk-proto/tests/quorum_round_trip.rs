@@ -272,7 +272,8 @@ proptest! {
 
     #[test]
     fn any_text_is_a_config_or_an_error(
-        text in "((server|group|weight)\\.[0-9]{0,2}[=: ][a:|;\\[\\]1-3]{0,12}\n){0,4}version=[0-9a-g]?"
+        text in "((server|group|weight)\\.[0-9]{0,2}[=: ][a:|;\\[\\]1-3]{0,12}\n){0,4}\
+                 version=[0-9a-g]?"
     ) {
         if let Ok(config) = text.parse::<EnsembleConfig>() {
             prop_assert_eq!(config.to_string().parse(), Ok(config));

@@ -315,11 +315,15 @@ proptest! {
         request.encode(&mut out);
         let bytes = out.freeze();
         let mut reader = Reader::new(&bytes);
-        prop_assert_eq!(Request::decode(request.op(), &mut reader, MULTI_OPS_MAX).unwrap(), request.clone());
+        prop_assert_eq!(
+            Request::decode(request.op(), &mut reader, MULTI_OPS_MAX).unwrap(), request.clone()
+        );
         prop_assert_eq!(reader.remaining(), 0);
         for cut in 0..bytes.len() {
             let cut = bytes.slice(..cut);
-            prop_assert!(Request::decode(request.op(), &mut Reader::new(&cut), MULTI_OPS_MAX).is_err());
+            prop_assert!(
+                Request::decode(request.op(), &mut Reader::new(&cut), MULTI_OPS_MAX).is_err()
+            );
         }
     }
 
@@ -360,7 +364,9 @@ proptest! {
     ) {
         let password = Bytes::from(password);
         let disconnect = read_only.and(disconnect);
-        let disconnect = disconnect.map(|(timeout_ms, epoch)| DisconnectTimeout { timeout_ms, epoch });
+        let disconnect = disconnect.map(
+            |(timeout_ms, epoch)| DisconnectTimeout { timeout_ms, epoch }
+        );
         same(&ConnectRequest {
             protocol_version: ids.0, last_zxid_seen: Zxid(ids.1), timeout_ms: ids.2,
             session_id: SessionId(ids.3), password: password.clone(), read_only,
@@ -380,7 +386,9 @@ proptest! {
     }
 
     #[test]
-    fn snapshot_nodes(path in "(/[a-z]{1,5}){0,4}", data in data(), acl in any::<i64>(), stat in persisted()) {
+    fn snapshot_nodes(
+        path in "(/[a-z]{1,5}){0,4}", data in data(), acl in any::<i64>(), stat in persisted()
+    ) {
         let node = SnapshotNode { path: &path, data: data.as_deref(), acl, stat };
         let mut out = BytesMut::new();
         node.encode(&mut out);
@@ -391,7 +399,9 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_decode_to_a_value_or_an_error(bytes in vec(any::<u8>(), 0..200), op in any::<i8>()) {
+    fn any_bytes_decode_to_a_value_or_an_error(
+        bytes in vec(any::<u8>(), 0..200), op in any::<i8>()
+    ) {
         let bytes = Bytes::from(bytes);
         let op = OpCode(i32::from(op));
         let reader = || Reader::new(&bytes);

@@ -38,9 +38,9 @@ pub enum ServerError {
     },
     /// A standalone server found the data of a member of an ensemble.
     #[error(
-        "this server would run alone, and {} holds the data of a member of an ensemble: alone it would \
-         accept writes that the other members do not have; correct the server.N lines, or remove \
-         acceptedEpoch and currentEpoch there if it is to leave the ensemble for good",
+        "this server would run alone, and {} holds the data of a member of an ensemble: alone it \
+         would accept writes that the other members do not have; correct the server.N lines, or \
+         remove acceptedEpoch and currentEpoch there if it is to leave the ensemble for good",
         dir.display()
     )]
     DataOfMember {
@@ -138,8 +138,8 @@ pub enum ServerError {
 fn hint(source: &io::Error) -> &'static str {
     match source.kind() {
         io::ErrorKind::AddrNotAvailable => {
-            "; this machine does not have the address: correct myid or this server's server.N line, \
-             or set quorumListenOnAllIPs=true"
+            "; this machine does not have the address: correct myid or this server's server.N \
+             line, or set quorumListenOnAllIPs=true"
         }
         _ => "",
     }

@@ -109,7 +109,10 @@ impl DevArgs {
             _ => is_of_one.then_some("a single server; use --servers 1 to start it"),
         };
         if let Some(unserved) = unserved {
-            warn!(data = %self.data.display(), "the data directory also contains the data of {unserved}");
+            warn!(
+                data = %self.data.display(),
+                "the data directory also contains the data of {unserved}"
+            );
         }
         servers
     }

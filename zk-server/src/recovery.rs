@@ -392,16 +392,25 @@ enum Hole {
 pub(crate) fn log_damage(recovered: &Recovered) {
     if let Some(zxid) = recovered.differs_at() {
         let count = recovered.digest_mismatches.max(1);
-        error!(%zxid, count, "digest mismatch: from this transaction on, the tree differs from the digests on disk");
+        error!(
+            %zxid, count,
+            "digest mismatch: from this transaction on, the tree differs from the digests on disk"
+        );
     }
     let shown = recovered.fuzzy.and_then(|fuzzy| fuzzy.said());
     if let Some((shown, _)) = shown.filter(|(shown, _)| *shown > recovered.last_zxid) {
         let last = recovered.last_zxid;
-        error!(%last, %shown, "the snapshot contains changes of transactions that are missing in the log");
+        error!(
+            %last, %shown,
+            "the snapshot contains changes of transactions that are missing in the log"
+        );
     }
     if let Some((after, before)) = recovered.first_hole {
         let count = recovered.holes;
-        warn!(%after, %before, count, "the log skips zxids, as Apache ZooKeeper sometimes does; this is the first gap");
+        warn!(
+            %after, %before, count,
+            "the log skips zxids, as Apache ZooKeeper sometimes does; this is the first gap"
+        );
     }
     if recovered.nodes_without_acl > 0 {
         let count = recovered.nodes_without_acl;
@@ -426,14 +435,24 @@ pub(crate) fn on_disk(report: &RecoveryReport) -> OnDisk {
 
 pub(crate) fn log_report(report: &RecoveryReport, took: Duration) {
     for skipped in &report.skipped {
-        warn!(path = %skipped.path.display(), reason = ?skipped.reason, "cannot read a snapshot; using an older one");
+        warn!(
+            path = %skipped.path.display(), reason = ?skipped.reason,
+            "cannot read a snapshot; using an older one"
+        );
     }
     if let Some(torn) = &report.torn {
-        warn!(path = %torn.path.display(), offset = torn.offset, bytes = torn.bytes, "a crash left an incomplete entry at the end of the log; removing it");
+        warn!(
+            path = %torn.path.display(), offset = torn.offset, bytes = torn.bytes,
+            "a crash left an incomplete entry at the end of the log; removing it"
+        );
     }
     match &report.from {
         RecoveredFrom::Snapshot { path, bytes, .. } => {
-            info!(path = %path.display(), bytes, txns = report.txns, last_zxid = %report.last_zxid, ?took, "loaded the data");
+            info!(
+                path = %path.display(), bytes, txns = report.txns, last_zxid = %report.last_zxid,
+                ?took,
+                "loaded the data"
+            );
         }
         RecoveredFrom::Empty | RecoveredFrom::Unexpected => {
             info!("starting with an empty database")

@@ -197,7 +197,10 @@ impl ServerBuilder {
             None => info!(address = %local_addr, "serving"),
             Some(membership) => {
                 let server = membership.id.0;
-                info!(server, address = %local_addr, "started; waiting for a leader before serving clients");
+                info!(
+                    server, address = %local_addr,
+                    "started; waiting for a leader before serving clients"
+                );
             }
         }
         if server.config.is_audited {

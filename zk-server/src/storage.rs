@@ -267,7 +267,11 @@ impl StorageThread {
             let txns = match history.read_for_learner(after, to, limits) {
                 Ok(txns) => txns,
                 Err(error) => {
-                    info!(%after, %to, %error, "the log does not reach back far enough for a learner; sending it a snapshot");
+                    info!(
+                        %after, %to, %error,
+                        "the log does not reach back far enough for a learner; sending it a \
+                         snapshot"
+                    );
                     None
                 }
             };
@@ -425,7 +429,10 @@ impl LogThread {
                 let report = self.change_history(Job::Truncate { target, snapshots }, &lent)?;
                 if let Some(report) = report {
                     log_report(&report, start.elapsed());
-                    warn!(zxid = %target, "removed the transactions after this one, which no quorum had");
+                    warn!(
+                        zxid = %target,
+                        "removed the transactions after this one, which no quorum had"
+                    );
                 }
             }
             ToStorage::Receive { zxid, state } => self.receive(zxid, state)?,
@@ -441,7 +448,10 @@ impl LogThread {
         match feed_all(&mut self.worker, &mut state.pieces) {
             Ok(rest) => {
                 self.change_history(Job::Install, &lent)?;
-                info!(%zxid, took = ?start.elapsed(), "replaced the history with the leader's snapshot");
+                info!(
+                    %zxid, took = ?start.elapsed(),
+                    "replaced the history with the leader's snapshot"
+                );
                 // If the link broke in the meantime, the loop already knows it.
                 _ = state.rest.send(rest);
                 Ok(())
@@ -663,7 +673,10 @@ impl SnapshotThread {
             written => written?,
         };
         (self.stats.snapshot_time).add(whole_ms(start.elapsed()));
-        info!(path = %file.path.display(), bytes = file.bytes, took = ?start.elapsed(), "snapshot written");
+        info!(
+            path = %file.path.display(), bytes = file.bytes, took = ?start.elapsed(),
+            "snapshot written"
+        );
         let bytes = file.bytes;
         let written = FromStorage::SnapshotWritten { zxid, bytes };
         _ = self.to_loop.send(written);

@@ -56,7 +56,8 @@ impl fmt::Display for Sum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} seeds, {:.2} simulated hours, {} faults (at least {} per seed), {} events, recovered within {:?}, {} violations",
+            "{} seeds, {:.2} simulated hours, {} faults (at least {} per seed), {} events, \
+             recovered within {:?}, {} violations",
             self.seeds,
             self.time.as_secs_f64() / 3_600.0,
             self.faults,

@@ -90,13 +90,17 @@ pub enum OpenError {
         path: PathBuf,
     },
     /// The txn log directory holds snapshots.
-    #[error("{} is a snapshot in the txn log directory: check dataDir and dataLogDir", path.display())]
+    #[error(
+        "{} is a snapshot in the txn log directory: check dataDir and dataLogDir", path.display()
+    )]
     SnapshotInLogDir {
         /// The snapshot.
         path: PathBuf,
     },
     /// The snapshot directory holds txn logs.
-    #[error("{} is a txn log in the snapshot directory: check dataDir and dataLogDir", path.display())]
+    #[error(
+        "{} is a txn log in the snapshot directory: check dataDir and dataLogDir", path.display()
+    )]
     LogInSnapshotDir {
         /// The log.
         path: PathBuf,
@@ -121,7 +125,8 @@ pub type RestoreError = Box<dyn std::error::Error + Send + Sync>;
 pub enum RecoverError {
     /// There are logs, but no snapshot to start from.
     #[error(
-        "no snapshot found, but txn log {}: restore a snapshot, or set snapshot.trust.empty=true to start from an empty tree",
+        "no snapshot found, but txn log {}: restore a snapshot, or set snapshot.trust.empty=true \
+         to start from an empty tree",
         log.display()
     )]
     NoSnapshot {
@@ -157,7 +162,9 @@ pub enum RecoverError {
         path: PathBuf,
     },
     /// The logs contain two different transactions with the same zxid.
-    #[error("the logs contain two different transactions {zxid}; the second is in {}", path.display())]
+    #[error(
+        "the logs contain two different transactions {zxid}; the second is in {}", path.display()
+    )]
     Taken {
         /// The zxid.
         zxid: Zxid,
@@ -166,7 +173,8 @@ pub enum RecoverError {
     },
     /// The logs end before the last transaction that is known to have been acknowledged.
     #[error(
-        "transactions up to {flushed} were acknowledged, but the logs end at {last}; the file {} records this: restore the missing log, or remove this file to accept the loss",
+        "transactions up to {flushed} were acknowledged, but the logs end at {last}; the file {} \
+         records this: restore the missing log, or remove this file to accept the loss",
         path.display()
     )]
     Lost {
@@ -179,7 +187,8 @@ pub enum RecoverError {
     },
     /// There is no log, although a file shows that there was one.
     #[error(
-        "no txn log in {}, but the file {} shows that there was one: check dataLogDir and its disk, or remove this file to accept the loss",
+        "no txn log in {}, but the file {} shows that there was one: check dataLogDir and its \
+         disk, or remove this file to accept the loss",
         log_dir.display(),
         path.display()
     )]
@@ -191,7 +200,8 @@ pub enum RecoverError {
     },
     /// A snapshot is unreadable, and the logs end before its zxid.
     #[error(
-        "cannot read snapshot {}, and the logs end before it, at {last}: restore the snapshot, or remove it to accept the loss",
+        "cannot read snapshot {}, and the logs end before it, at {last}: restore the snapshot, \
+         or remove it to accept the loss",
         path.display()
     )]
     LostSnapshot {
@@ -237,7 +247,8 @@ pub enum RecoverError {
     /// A crash interrupted a change of the history, and another server wrote to the directory
     /// afterwards.
     #[error(
-        "another server wrote {} during an unfinished change of the data files: remove {} if this is correct",
+        "another server wrote {} during an unfinished change of the data files: remove {} if \
+         this is correct",
         file.display(),
         intent.display()
     )]
@@ -396,7 +407,9 @@ pub enum EpochError {
     /// The newest transaction is of a newer epoch than `acceptedEpoch`. An accepted epoch was lost,
     /// or the history comes from another server.
     #[error(
-        "acceptedEpoch in {} is {accepted}, but the newest transaction, {last_zxid}, is of a newer epoch; if this history was restored from another server, remove acceptedEpoch and currentEpoch",
+        "acceptedEpoch in {} is {accepted}, but the newest transaction, {last_zxid}, is of a \
+         newer epoch; if this history was restored from another server, remove acceptedEpoch and \
+         currentEpoch",
         dir.display()
     )]
     Lost {
@@ -409,10 +422,10 @@ pub enum EpochError {
     },
     /// Most servers have lost their data and serve clients without the history of this server.
     #[error(
-        "the other servers serve clients in epoch {serving}, which is older than the data in {}: most \
-         of them have lost their data. To join them, move that directory away and start this server \
-         again. To go back to its data, stop all servers, move the data of the others away, remove \
-         the file outvotedEpoch there, and start all servers",
+        "the other servers serve clients in epoch {serving}, which is older than the data in {}: \
+         most of them have lost their data. To join them, move that directory away and start \
+         this server again. To go back to its data, stop all servers, move the data of the \
+         others away, remove the file outvotedEpoch there, and start all servers",
         dir.display()
     )]
     Outvoted {

@@ -6,7 +6,10 @@
 macro_rules! options {
     (
         $(#[$doc:meta])* $name:ident {
-            $($(#[$option_doc:meta])* $option:ident($taken:ty): $type:ty = $default:expr $(, as $serde:literal)?;)*
+            $(
+                $(#[$option_doc:meta])*
+                $option:ident($taken:ty): $type:ty = $default:expr $(, as $serde:literal)?;
+            )*
         }
     ) => {
         $(#[$doc])*

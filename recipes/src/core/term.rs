@@ -471,7 +471,10 @@ impl Part {
         });
         if is_first && is_loss {
             meter::count_loss();
-            info!(path = self.path, token = %self.token, reason = text, "lost the lock or leadership");
+            info!(
+                path = self.path, token = %self.token, reason = text,
+                "lost the lock or leadership"
+            );
         }
     }
 }

@@ -143,7 +143,8 @@ mod tests {
     const SPRING: &str = concat!(
         r#"{"name":"payment","id":"0546","address":"localhost","port":8004,"sslPort":null,"#,
         r#""payload":{"@class":"org.springframework.cloud.zookeeper.discovery.ZookeeperInstance","#,
-        r#""id":"application-1","metadata":{},"name":"payment"},"registrationTimeUTC":1665578260810,"#,
+        r#""id":"application-1","metadata":{},"name":"payment"},"#,
+        r#""registrationTimeUTC":1665578260810,"#,
         r#""serviceType":"DYNAMIC","uriSpec":{"parts":[{"value":"scheme","variable":true},"#,
         r#"{"value":"://","variable":false},{"value":"address","variable":true}]}}"#,
     );

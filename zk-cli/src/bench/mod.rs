@@ -27,13 +27,15 @@ pub(crate) use run::run;
 /// Options of `bench`.
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
-The sessions are spread evenly over the servers in --server. The benchmark creates znodes under --path
-and deletes them at the end. It does not delete znodes that existed before, such as those of fill.
+The sessions are spread evenly over the servers in --server. The benchmark creates znodes under
+--path and deletes them at the end. It does not delete znodes that existed before, such as those
+of fill.
 
-The latency of a request is the time from writing it to the socket until its reply was read. It includes
-the wait for earlier requests of the same session.
+The latency of a request is the time from writing it to the socket until its reply was read. It
+includes the wait for earlier requests of the same session.
 
-With --pid, zk reports the CPU time and memory of the server. The server must run on this machine.")]
+With --pid, zk reports the CPU time and memory of the server. The server must run on this
+machine.")]
 pub(crate) struct BenchArgs {
     /// The work of the sessions
     pub(crate) workload: Workload,

@@ -307,7 +307,8 @@ impl Answer for EventAnswer {
         match (&self.path, &self.reason) {
             (_, Some(reason)) => writeln!(
                 out,
-                "Gap: events after zxid {zxid:#x} may be missing, because {reason}; read the znodes again"
+                "Gap: events after zxid {zxid:#x} may be missing, because {reason}; read the \
+                 znodes again"
             ),
             (path, None) => writeln!(
                 out,

@@ -109,7 +109,8 @@ pub(super) async fn dump(session: &Session, top: &str) -> Result {
         let (node, acl) = visited.content;
         if let Some(masked) = acl.iter().find(|acl| is_masked(acl)) {
             return Err(CliError::Data(format!(
-                "the ACL of {} hides {}: log in with --auth as an identity that has the permission a",
+                "the ACL of {} hides {}: log in with --auth as an identity that has the \
+                 permission a",
                 visited.path, masked.id.id
             )));
         }

@@ -103,7 +103,8 @@ pub(super) async fn list(session: &Session, out: Printer, path: &str) -> Result 
     };
     Ok(out.print(&Values {
         text: format!(
-            "absolute path is {quota}/{LIMITS}\nOutput quota for {path} {limits}\nOutput stat for {path} {stats}"
+            "absolute path is {quota}/{LIMITS}\nOutput quota for {path} {limits}\nOutput stat \
+             for {path} {stats}"
         ),
         json: json!({ "path": path, "limits": limits.0, "stats": stats.0 }),
     })?)

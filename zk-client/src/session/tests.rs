@@ -406,7 +406,10 @@ fn a_reply_out_of_order_ends_the_link_and_repeats_nothing() {
             .any(|action| matches!(action, Action::Disconnect))
     );
     let failed = actions.iter().filter(|action| {
-        matches!(action, Action::Complete { result: Err(error), .. } if error.kind() == Kind::ConnectionLoss)
+        matches!(
+            action,
+            Action::Complete { result: Err(error), .. } if error.kind() == Kind::ConnectionLoss
+        )
     });
     assert_eq!(failed.count(), 2);
 }
@@ -1703,12 +1706,18 @@ fn closing_without_a_server_ends_at_its_deadline_and_fails_everything() {
     world.tick(ms(1));
     let actions = world.actions();
     let assert_action = |wanted: fn(&Action<u32>) -> bool| assert!(actions.iter().any(wanted));
-    assert_action(
-        |action| matches!(action, Action::Complete { token: 2, result: Err(error) } if error.kind() == Kind::Closed),
-    );
-    assert_action(
-        |action| matches!(action, Action::Complete { token: 3, result: Err(error) } if error.kind() == Kind::Closed),
-    );
+    assert_action(|action| {
+        matches!(
+            action,
+            Action::Complete { token: 2, result: Err(error) } if error.kind() == Kind::Closed
+        )
+    });
+    assert_action(|action| {
+        matches!(
+            action,
+            Action::Complete { token: 3, result: Err(error) } if error.kind() == Kind::Closed
+        )
+    });
     assert_action(|action| {
         matches!(
             action,
@@ -1878,7 +1887,9 @@ fn happening() -> impl Strategy<Value = Happening> {
     prop_oneof![
         6 => submit,
         2 => clean_up,
-        2 => any::<(bool, bool)>().prop_map(|(protected, undone)| Happening::Create { protected, undone }),
+        2 => any::<(bool, bool)>().prop_map(
+            |(protected, undone)| Happening::Create { protected, undone }
+        ),
         1 => (0..50_u64).prop_map(Happening::Unwatch),
         6 => Just(Happening::Answer(None)),
         2 => refusal.prop_map(|code| Happening::Answer(Some(code.0))),

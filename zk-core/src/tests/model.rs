@@ -280,7 +280,8 @@ impl Play {
             let change = self.first_change(path, armed);
             assert!(
                 change.is_none_or(|(at, _)| at > zxid),
-                "{path} is watched since {armed}, but there was no event of {change:?} before the reply at {zxid}"
+                "{path} is watched since {armed}, but there was no event of {change:?} before \
+                 the reply at {zxid}"
             );
         }
     }

@@ -48,7 +48,8 @@ pub enum RecoveryError {
     /// Transactions are missing in the log. The zxids have a gap, and the digest after it is the
     /// first one that differs from the tree's.
     #[error(
-        "the log skips from {after} to {seen}, and the digest shows that transactions in between are missing"
+        "the log skips from {after} to {seen}, and the digest shows that transactions in between \
+         are missing"
     )]
     Lost {
         /// The transaction before.

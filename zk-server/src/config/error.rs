@@ -90,7 +90,9 @@ pub enum ConfigError {
         source: EnsembleConfigError,
     },
     /// A member of an ensemble has no `myid` file.
-    #[error("{} is missing: write the number N of this server's server.N line into it", path.display())]
+    #[error(
+        "{} is missing: write the number N of this server's server.N line into it", path.display()
+    )]
     NoMyId {
         /// The file.
         path: PathBuf,

@@ -124,8 +124,8 @@ fn absolute(path: &Path) -> Result<PathBuf, ConfigError> {
 }
 
 /// The settings of [`Config::dev`] that differ from the defaults.
-const DEV_SETTINGS: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\n4lw.commands.whitelist=*\n\
-     admin.enableServer=false\n";
+const DEV_SETTINGS: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\n\
+    4lw.commands.whitelist=*\nadmin.enableServer=false\n";
 
 /// The content of a file. `None` if there is no such file.
 fn read_file(path: &Path) -> io::Result<Option<String>> {

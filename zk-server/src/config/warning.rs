@@ -173,7 +173,8 @@ impl fmt::Display for Warning {
                 consequence,
             } => write!(f, "{origin}: {key}: {consequence}"),
             Self::NoClientPort => f.write_str(
-                "clientPort is not set: this member votes and can lead, and clients cannot connect to it",
+                "clientPort is not set: this member votes and can lead, and clients cannot \
+                 connect to it",
             ),
             Self::FewServers { participants } => {
                 let tolerated = participants.saturating_sub(1) / 2;

@@ -155,7 +155,10 @@ impl Ensemble {
         proposed: Option<EnsembleConfig>,
     ) -> Option<Address> {
         let proposal = proposed.as_ref().map(EnsembleConfig::version);
-        info!(in_force = %in_force.version(), proposed = ?proposal, "the members of the ensemble change");
+        info!(
+            in_force = %in_force.version(), proposed = ?proposal,
+            "the members of the ensemble change"
+        );
         let moved_client_port = self.peers.change(in_force, proposed);
         self.election.set_members(now);
         moved_client_port
@@ -168,7 +171,10 @@ impl Ensemble {
     /// Records the newer membership that other servers report. `None` if they no longer report one.
     pub(super) fn set_announced(&mut self, now: Duration, announced: Option<EnsembleConfig>) {
         if let Some(announced) = &announced {
-            info!(version = %announced.version(), "other servers name a newer membership: looking for its leader");
+            info!(
+                version = %announced.version(),
+                "other servers name a newer membership: looking for its leader"
+            );
         }
         self.peers.set_announced(announced);
         self.election.set_members(now);
@@ -210,7 +216,10 @@ impl Ensemble {
             };
             let items = std::mem::take(&mut link.items);
             if !link.outgoing.post(items) {
-                warn!(link = ?id, "another server does not read what this server sends; closing the connection");
+                warn!(
+                    link = ?id,
+                    "another server does not read what this server sends; closing the connection"
+                );
             }
         }
     }

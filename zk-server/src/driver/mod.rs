@@ -185,9 +185,12 @@ impl Driver {
                 () = &mut stop, if turn.retires_until.is_none() => turn.retire(clock.now()),
                 Some(from) = from_storage.recv() => news = Some(from),
                 Some(from) = peers.all.recv(), if turn.accepts_packets() => from_peer = Some(from),
-                Some(from) = peers.leader.recv(), if turn.accepts_leader_packets() => from_leader = Some(from),
+                Some(from) = peers.leader.recv(), if turn.accepts_leader_packets() => {
+                    from_leader = Some(from);
+                }
                 Some(question) = questions.recv() => question(&turn.core),
-                _ = messages.recv_many(&mut waiting, MESSAGES_PER_TURN), if turn.accepts_requests() => {}
+                _ = messages.recv_many(&mut waiting, MESSAGES_PER_TURN),
+                    if turn.accepts_requests() => {}
                 () = &mut timer, if armed.is_some() => armed = None,
                 () = ready(()), if turn.has_later() => {}
             }

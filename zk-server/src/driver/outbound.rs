@@ -179,7 +179,10 @@ impl Outbound {
                 }
                 Effect::LimitReached { session, limit } => {
                     let kind = self.limits_reached.entry(limit).or_default();
-                    warn_limited!(kind, %session, "refusing a request that exceeds the limit {limit}");
+                    warn_limited!(
+                        kind, %session,
+                        "refusing a request that exceeds the limit {limit}"
+                    );
                 }
                 Effect::QuotaExceeded(exceeded) => {
                     self.quota_log.tell(&exceeded, self.server.clock.elapsed());
@@ -360,31 +363,49 @@ fn log_close(link: &ClientLink, reason: &CloseReason, warnings: &ClientWarnings)
         CloseReason::SessionExpired => info!(%peer, %session, "session expired"),
         CloseReason::SessionRefused => {
             let kind = &warnings.session_refused;
-            warn_limited!(kind, %peer, "cannot resume the session: it has expired, or the password is wrong");
+            warn_limited!(
+                kind, %peer,
+                "cannot resume the session: it has expired, or the password is wrong"
+            );
         }
         CloseReason::SessionMoved => {
             debug!(%peer, %session, "session resumed on another connection");
         }
         CloseReason::ClientAhead { seen, ours } => {
             let kind = &warnings.client_ahead;
-            warn_limited!(kind, %peer, %seen, %ours, "refusing a client that has seen a newer transaction than this server has");
+            warn_limited!(
+                kind, %peer, %seen, %ours,
+                "refusing a client that has seen a newer transaction than this server has"
+            );
         }
         CloseReason::AuthFailed { scheme } => {
             let scheme: String = scheme.chars().take(64).collect();
             let kind = &warnings.auth_failed;
-            warn_limited!(kind, %peer, %session, ?scheme, "authentication failed; closing the connection");
+            warn_limited!(
+                kind, %peer, %session, ?scheme,
+                "authentication failed; closing the connection"
+            );
         }
         CloseReason::AuthRequired => {
             let kind = &warnings.auth_required;
-            warn_limited!(kind, %peer, %session, "no identity of a scheme in enforce.auth.schemes; closing the connection");
+            warn_limited!(
+                kind, %peer, %session,
+                "no identity of a scheme in enforce.auth.schemes; closing the connection"
+            );
         }
         CloseReason::Unsupported(op) => {
             let kind = &warnings.unsupported;
-            warn_limited!(kind, %peer, %session, %op, "clients must not use this operation; closing the connection");
+            warn_limited!(
+                kind, %peer, %session, %op,
+                "clients must not use this operation; closing the connection"
+            );
         }
         CloseReason::TooManySessions => {
             let kind = &warnings.too_many_sessions;
-            warn_limited!(kind, %peer, "the limit limits.sessions is reached; refusing a new session");
+            warn_limited!(
+                kind, %peer,
+                "the limit limits.sessions is reached; refusing a new session"
+            );
         }
         CloseReason::NotServing => {
             debug!(%peer, %session, "not serving clients; closing the connection");

@@ -151,7 +151,8 @@ mod tests {
             (&["a_sum"][..], "# HELP a x\n# TYPE a summary\na_sum 2\n"),
             (
                 &["b", "a"],
-                "# HELP a x\n# TYPE a summary\na{quantile=\"0.5\"} 1\n# HELP b y\n# TYPE b gauge\nb 4\n",
+                "# HELP a x\n# TYPE a summary\na{quantile=\"0.5\"} 1\n# HELP b y\n# TYPE b \
+                 gauge\nb 4\n",
             ),
             (&["c"], ""),
         ] {

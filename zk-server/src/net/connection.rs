@@ -164,7 +164,10 @@ impl Ended {
             }
             Self::TooSlow => {
                 let kind = &warnings.too_slow;
-                warn_limited!(kind, %peer, "the client does not take its replies, the connection is closed");
+                warn_limited!(
+                    kind, %peer,
+                    "the client does not take its replies, the connection is closed"
+                );
             }
             Self::BadHandshake(error) => {
                 let kind = &warnings.bad_handshake;
@@ -172,7 +175,10 @@ impl Ended {
             }
             Self::BadFrame(error) => {
                 let kind = &warnings.bad_frame;
-                warn_limited!(kind, %peer, %error, "length out of bounds (jute.maxbuffer), the connection is closed");
+                warn_limited!(
+                    kind, %peer, %error,
+                    "length out of bounds (jute.maxbuffer), the connection is closed"
+                );
             }
             Self::NoHeader(error) => {
                 let kind = &warnings.no_header;
@@ -654,7 +660,10 @@ impl Connection {
         let Incoming { header, request } = incoming;
         if let Err(error @ DecodeError::TooMany { .. }) = request {
             let kind = &self.server.warnings.too_many_ops;
-            warn_limited!(kind, peer = %self.link.peer, %error, "more operations than limits.multiOps, the multi is refused");
+            warn_limited!(
+                kind, peer = %self.link.peer, %error,
+                "more operations than limits.multiOps, the multi is refused"
+            );
         }
         if let Ok(Request::Auth(auth)) = request {
             let identities_max = self.server.config.limits.identity_bytes_max.get();

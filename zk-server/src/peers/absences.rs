@@ -59,7 +59,11 @@ impl Absences {
         match &absence.error {
             Some(error) => warn!(server, %address, %error, "cannot reach another server"),
             None => {
-                warn!(server, %address, "another server accepts connections but does not connect back: it hangs, has a wrong myid, or cannot reach this server");
+                warn!(
+                    server, %address,
+                    "another server accepts connections but does not connect back: it hangs, has \
+                     a wrong myid, or cannot reach this server"
+                );
             }
         }
         true

@@ -176,7 +176,10 @@ impl ElectionLinks {
                 }
                 Accepted::Refuse(reason) => {
                     let (kind, reason) = (&self.peers.warnings.voter_refused, describe(reason));
-                    warn_limited!(kind, %from, %peer, %reason, "refusing a connection to the election port");
+                    warn_limited!(
+                        kind, %from, %peer, %reason,
+                        "refusing a connection to the election port"
+                    );
                 }
             },
             ElectionEvent::Dialled { link, to, to_task } => {

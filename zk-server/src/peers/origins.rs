@@ -121,7 +121,11 @@ impl Peers {
             return true;
         }
         let kind = &self.warnings.foreign_address;
-        warn_limited!(kind, %peer, "connection of another server refused: no server.N line names its address (quorum.onlyMemberAddresses)");
+        warn_limited!(
+            kind, %peer,
+            "connection of another server refused: no server.N line names its address \
+             (quorum.onlyMemberAddresses)"
+        );
         false
     }
 
@@ -137,10 +141,17 @@ impl Peers {
         };
         let server = server.map(|server| server.0);
         if has_line {
-            warn!(server, %peer, "a learner connected from an address that no server.N line names: unless addresses are translated on the way, it is no member");
+            warn!(
+                server, %peer,
+                "a learner connected from an address that no server.N line names: unless \
+                 addresses are translated on the way, it is no member"
+            );
         } else {
             let kind = &self.warnings.foreign_learner;
-            warn_limited!(kind, server, %peer, "a learner connected again from an address that no server.N line names");
+            warn_limited!(
+                kind, server, %peer,
+                "a learner connected again from an address that no server.N line names"
+            );
         }
     }
 }

@@ -180,7 +180,10 @@ async fn answer(
         Some(None) => return,
         None => {
             let kind = &peers.warnings.too_many_learners;
-            warn_limited!(kind, %peer, max = CALLERS_MAX, "too many connections that do not say who they are, the oldest is closed");
+            warn_limited!(
+                kind, %peer, max = CALLERS_MAX,
+                "too many connections that do not say who they are, the oldest is closed"
+            );
             return;
         }
     };
@@ -197,7 +200,10 @@ async fn answer(
     };
     let Ok(_permit) = room.try_acquire() else {
         let kind = &peers.warnings.too_many_learners;
-        warn_limited!(kind, %peer, max = LEARNERS_MAX, "too many learners, the connection is closed");
+        warn_limited!(
+            kind, %peer, max = LEARNERS_MAX,
+            "too many learners, the connection is closed"
+        );
         return;
     };
     let (link, outgoing) = peers.link();
@@ -258,7 +264,10 @@ async fn introduce(
     match ended {
         Ended::BadPacket(_) | Ended::Unknown => {
             let kind = &peers.warnings.no_learner;
-            warn_limited!(kind, %peer, %ended, "no learner called the quorum port, the connection is closed");
+            warn_limited!(
+                kind, %peer, %ended,
+                "no learner called the quorum port, the connection is closed"
+            );
         }
         _ => debug!(%peer, %ended, "no learner called the quorum port"),
     }

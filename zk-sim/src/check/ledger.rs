@@ -49,7 +49,8 @@ impl Checks {
         let follows = zxid == last.next() || zxid.epoch() > last.epoch() && zxid.counter() == 1;
         if !follows {
             let what = format!(
-                "transaction {zxid} is shown right after {last}: at least one between them is missing"
+                "transaction {zxid} is shown right after {last}: at least one between them is \
+                 missing"
             );
             self.fail(now, "C1", what);
             return;

@@ -53,7 +53,10 @@ impl Server {
                             peer_epoch,
                             ..
                         } = &message;
-                        format!("  votes to {peer}: {state:?} {leader} {zxid} epoch {peer_epoch} round {round}")
+                        format!(
+                            "  votes to {peer}: {state:?} {leader} {zxid} epoch {peer_epoch} \
+                             round {round}"
+                        )
                     });
                     let mut frame = BytesMut::new();
                     message.encode_frame(&mut frame);

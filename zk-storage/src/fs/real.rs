@@ -47,8 +47,8 @@ fn warn_of_unsynced_names(dir: &Path, error: &io::Error) {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         tracing::warn!(
-            "the file system of {} cannot sync directories ({error}): when the machine loses power, new \
-             files can vanish with acknowledged writes in them; use a local disk",
+            "the file system of {} cannot sync directories ({error}): when the machine loses \
+             power, new files can vanish with acknowledged writes in them; use a local disk",
             dir.display()
         );
     });
@@ -157,8 +157,8 @@ impl FileSystem for RealFileSystem {
             Err(fs::TryLockError::WouldBlock) => Ok(None),
             Err(fs::TryLockError::Error(error)) if is_unsupported(&error) => {
                 tracing::warn!(
-                    "the file system of {} cannot lock files ({error}): make sure that no other server \
-                     uses the directory, as two would destroy its data",
+                    "the file system of {} cannot lock files ({error}): make sure that no other \
+                     server uses the directory, as two would destroy its data",
                     path.display()
                 );
                 Ok(Some(Box::new(file)))

@@ -324,7 +324,9 @@ fn an_invalid_snapshot_is_rejected_with_the_offset() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(
+        ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() }
+    )]
 
     #[test]
     fn any_stream_in_any_pieces_never_panics(

@@ -133,7 +133,9 @@ prop_compose! {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(
+        ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() }
+    )]
 
     #[test]
     fn any_snapshot_is_read_back(state in any_state()) {
@@ -171,7 +173,8 @@ proptest! {
     #[test]
     fn any_bytes_as_any_file_never_panic(
         name in prop::sample::select(vec![
-            "log.1", "log.2", "snapshot.0", "snapshot.1", "snapshot.1.gz", "snapshot.1.snappy", "flushed", "intent",
+            "log.1", "log.2", "snapshot.0", "snapshot.1", "snapshot.1.gz", "snapshot.1.snappy",
+            "flushed", "intent",
         ]),
         start in prop::sample::select(vec![
             &b""[..], b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0", b"ZKSN\0\0\0\x02\0\0\0\0\0\0\0\0",

@@ -174,9 +174,9 @@ fn a_multi_has_one_zxid_and_its_changes_have_the_acls_of_their_time() {
     let Outcome::Multi(outcomes) = outcome else {
         panic!("{outcome:?}")
     };
-    assert!(
-        matches!(&outcomes[0], Outcome::Created { path, stat } if path == "/a" && stat.num_children == 0)
-    );
+    assert!(matches!(
+        &outcomes[0], Outcome::Created { path, stat } if path == "/a" && stat.num_children == 0
+    ));
     assert!(matches!(&outcomes[1], Outcome::Created { path, .. } if path == "/a/b"));
     assert_eq!(outcomes[2], Outcome::Checked);
     assert!(matches!(outcomes[3], Outcome::Changed(stat) if stat.version == 1));

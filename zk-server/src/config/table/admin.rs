@@ -46,10 +46,10 @@ pub(super) const KEYS: &[Key] = &[
                 c.admin.host_names.clone_from(names);
             }
         },
-        "Further host names at which browsers can open the web console. IP addresses, names without a \
-         dot, `admin.serverAddress` and the host of the server's own `server.N` line always work. \
-         The console rejects all other names, because an attacker could make a name of his own lead \
-         to the server (DNS rebinding).",
+        "Further host names at which browsers can open the web console. IP addresses, names \
+         without a dot, `admin.serverAddress` and the host of the server's own `server.N` line \
+         always work. The console rejects all other names, because an attacker could make a name \
+         of his own lead to the server (DNS rebinding).",
     ),
     Key::honoured(
         "admin.idleTimeout",
@@ -124,7 +124,8 @@ pub(super) const KEYS: &[Key] = &[
         Form::Bool,
         Some("false"),
         |c, v| c.is_audited = v.bool(),
-        "Whether the log has a line for each change that a client asks for, under the target `audit`.",
+        "Whether the log has a line for each change that a client asks for, under the target \
+         `audit`.",
     ),
     Key::no_effect(
         "audit.impl.class",

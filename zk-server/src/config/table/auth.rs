@@ -83,9 +83,10 @@ pub(super) const KEYS: &[Key] = &[
         Form::LongSecret,
         None,
         |c, v| c.auth.session_passwords = SessionPasswords::with_secret(v.text().as_bytes()),
-        "A secret from which the passwords of sessions are made. All members need the same one, and \
-         none may be Apache's server. Without it the passwords are Apache's, which follow from the \
-         session's id: a client that sees an ephemeral znode can end the session that owns it.",
+        "A secret from which the passwords of sessions are made. All members need the same one, \
+         and none may be Apache's server. Without it the passwords are Apache's, which follow \
+         from the session's id: a client that sees an ephemeral znode can end the session that \
+         owns it.",
     ),
     Key::no_effect(
         "enableEagerACLCheck",

@@ -12,9 +12,9 @@ pub(super) const KEYS: &[Key] = &[
         Form::PORT,
         None,
         |c, v| c.client_port.port = v.port(),
-        "The TCP port for clients; 0 lets the system choose. Required, unless the `server.N` line \
-         names it. A member of an ensemble may have none: it votes and can lead, and clients cannot \
-         connect to it.",
+        "The TCP port for clients; 0 lets the system choose. Required, unless the `server.N` \
+         line names it. A member of an ensemble may have none: it votes and can lead, and \
+         clients cannot connect to it.",
     ),
     Key::honoured(
         "clientPortAddress",

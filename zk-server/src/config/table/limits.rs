@@ -121,8 +121,8 @@ pub(super) const KEYS: &[Key] = &[
         Form::POSITIVE,
         Some("8192"),
         |c, v| c.limits.identity_bytes_max = v.count(),
-        "Bytes of all identities that one connection proves with addauth. An addauth beyond the limit \
-         is refused with AUTHFAILED.",
+        "Bytes of all identities that one connection proves with addauth. An addauth beyond the \
+         limit is refused with AUTHFAILED.",
     ),
     Key::honoured(
         "limits.aclBytes",
@@ -130,8 +130,8 @@ pub(super) const KEYS: &[Key] = &[
         Form::POSITIVE,
         Some("65536"),
         |c, v| c.limits.acl_bytes_max = v.count(),
-        "Bytes of one ACL after `auth` is replaced by the identities of the client. A longer one is \
-         refused with INVALIDACL.",
+        "Bytes of one ACL after `auth` is replaced by the identities of the client. A longer one \
+         is refused with INVALIDACL.",
     ),
     Key::honoured(
         "limits.ephemeralBytes",

@@ -56,9 +56,10 @@ pub(super) const KEYS: &[Key] = &[
         Form::AtLeast { floor: 2 },
         Some("100000"),
         |c, v| c.storage.snap_count = v.count(),
-        "The server writes a snapshot after a random number of transactions between half of this and \
-         all of it. At least 2. If the last snapshot is longer than 1 MiB, the server also waits until \
-         the log is longer than that snapshot, so that writes do not get slower as the tree grows.",
+        "The server writes a snapshot after a random number of transactions between half of this \
+         and all of it. At least 2. If the last snapshot is longer than 1 MiB, the server also \
+         waits until the log is longer than that snapshot, so that writes do not get slower as \
+         the tree grows.",
     ),
     Key::honoured(
         "snapSizeLimitInKb",
@@ -66,8 +67,8 @@ pub(super) const KEYS: &[Key] = &[
         Form::KILOBYTES,
         Some("4194304"),
         |c, v| c.storage.snap_bytes = v.kilobytes(),
-        "The server writes a snapshot in any case after a random number of kilobytes of transactions \
-         between half of this and all of it. With 0 or less there is no such limit.",
+        "The server writes a snapshot in any case after a random number of kilobytes of \
+         transactions between half of this and all of it. With 0 or less there is no such limit.",
     ),
     Key::honoured(
         "snapshot.trust.empty",

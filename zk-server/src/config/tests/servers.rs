@@ -187,7 +187,8 @@ fn a_single_server_can_be_an_ensemble() {
     assert_eq!(
         shown,
         [
-            "the ensemble tolerates the loss of only 0 of 1 participants: use an odd number of at least 3"
+            "the ensemble tolerates the loss of only 0 of 1 participants: use an odd number of \
+             at least 3"
         ]
     );
 }
