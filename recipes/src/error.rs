@@ -56,6 +56,14 @@ pub enum Error {
     Stopped,
 }
 
+impl Error {
+    /// Whether a later attempt can succeed. See [`zk_client::Error::is_transient`].
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Self::Client(error) if error.is_transient())
+    }
+}
+
 impl From<serde_json::Error> for Error {
     fn from(error: serde_json::Error) -> Self {
         CodecError::new(error).into()

@@ -180,3 +180,14 @@ async fn a_member_enters_even_if_ready_is_deleted_at_once() {
     txn.delete("/lock/ready").await.unwrap();
     assert!(within(entering).await.unwrap().unwrap().is_held());
 }
+
+#[tokio::test]
+async fn a_removal_whose_reply_is_lost_keeps_the_next_barrier() {
+    let server = server().await;
+    let (a, b) = tokio::join!(Faulty::lasting(&server), Faulty::lasting(&server));
+    let (own, other) = (Barrier::new(&a.zk, "/b"), Barrier::new(&b.zk, "/b"));
+    other.set().await.unwrap();
+    a.lose_reply_to(own.remove(), async { other.set().await.unwrap() })
+        .await;
+    assert!(other.is_set().await.unwrap());
+}

@@ -283,3 +283,17 @@ async fn a_registration_during_an_update_keeps_its_data() {
         within(provider.changed()).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_published_instance_outlives_the_registration_that_it_replaces() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let registry = Registry::<Value>::new(&zk, "/s");
+    let registration = registry.register(ServiceInstance::new("web", "a")).unwrap();
+    within(registration.present()).await.unwrap();
+    registry
+        .publish(ServiceInstance::new("web", "a"))
+        .await
+        .unwrap();
+    assert_eq!(zk.get("/s/web/a").await.unwrap().stat.ephemeral_owner, 0);
+}

@@ -282,3 +282,23 @@ async fn a_ttl_node_is_renewed_after_many_lost_connections() {
         within(fault.struck()).await;
     }
 }
+
+#[tokio::test]
+async fn a_late_write_of_a_replaced_node_does_not_stay() {
+    let server = server().await;
+    let (faulty, zk) = (
+        Faulty::lasting(&server).await,
+        server.client().await.unwrap(),
+    );
+    let old = PersistentNode::new(&faulty.zk, "/a", "old");
+    within(old.present()).await.unwrap();
+    let deaf = faulty.proxy.hold(zk_testkit::Direction::ToClient);
+    let new = PersistentNode::new(&zk, "/a", "new");
+    within(new.present()).await.unwrap();
+    let (written, ()) = tokio::join!(within(old.set("late")), async {
+        wait_for_node(&zk, "/a", "late").await;
+        drop(deaf);
+    });
+    assert!(matches!(written, Err(Error::Replaced { .. })));
+    wait_for_node(&zk, "/a", "new").await;
+}

@@ -492,3 +492,14 @@ async fn a_permit_is_taken_once_although_its_transaction_is_lost() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_writer_that_has_lost_the_lock_does_not_become_a_reader() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let lock = RwLock::new(&zk, DIR);
+    let former = within(lock.write()).await.unwrap();
+    zk.delete(former.path()).await.unwrap();
+    let _next = within(lock.write()).await.unwrap();
+    assert!(matches!(former.downgrade().await, Err(Error::Lost(_))));
+}

@@ -450,3 +450,16 @@ async fn a_consumer_that_has_lost_races_still_takes_the_most_urgent_item() {
         assert_eq!(take(&mut items).await, priority.to_string());
     }
 }
+
+#[tokio::test]
+async fn the_fence_of_a_former_consumer_fails_while_another_one_has_the_item() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let queue = Queue::new(&zk, "/q");
+    queue.put("a").await.unwrap();
+    let former = next(&mut queue.deliveries()).await.observe();
+    let current = next(&mut queue.deliveries()).await;
+    assert_eq!(former.path(), current.path());
+    assert!(former.fence(zk.txn()).await.is_err());
+    current.fence(zk.txn()).await.unwrap();
+}

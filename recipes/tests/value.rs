@@ -205,3 +205,14 @@ async fn an_outdated_read_does_not_fail_a_comparison() {
     let _outdated = faulty.proxy.answer(OpCode::GET_DATA, ErrorCode::NO_NODE);
     assert!(value.compare_and_set(Some(&1), &2).await.unwrap());
 }
+
+#[tokio::test]
+async fn the_fence_of_a_former_worker_fails_while_another_one_has_its_number() {
+    let server = server().await;
+    let (zk, other) = tokio::try_join!(server.client(), server.client()).unwrap();
+    let former = WorkerIds::new(&zk, "/w").lease().await.unwrap();
+    former.fence(other.txn()).await.unwrap();
+    server.expire(zk.session().id()).await.unwrap();
+    other.create(former.path(), "").ephemeral().await.unwrap();
+    assert!(former.fence(other.txn()).await.is_err());
+}

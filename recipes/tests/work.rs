@@ -420,6 +420,7 @@ async fn a_member_of_a_pool_that_is_dropped_leaves_no_znode() {
         "/t/tasks/a",
         "/t/progress",
         "/t/progress/a",
+        "/t/tasks-stamps",
     ];
     left.extend(["/t/members", "/t/workers", "/t/workers/a"]);
     let work = async || {
@@ -709,4 +710,73 @@ async fn a_vote_stands_when_another_client_takes_over_the_site() {
         (Decision::Commit, Decision::Commit)
     );
     assert_eq!(within(proposer).await.unwrap().unwrap(), Decision::Commit);
+}
+
+#[tokio::test]
+async fn a_finished_proposal_is_not_announced_again_after_a_lost_reply() {
+    let server = server().await;
+    let (faulty, zk) = (
+        Faulty::lasting(&server).await,
+        server.client().await.unwrap(),
+    );
+    let directories = ["/c/txns", "/c/inbox/a"];
+    let empty = async || {
+        for directory in directories {
+            zk.ensure(directory).await.unwrap();
+            zk.delete_all(directory).await.unwrap();
+            zk.ensure(directory).await.unwrap();
+        }
+    };
+    empty().await;
+    let propose = async {
+        let decision = TwoPhaseCommit::new(&faulty.zk, "/c")
+            .propose("", ["a"])
+            .await;
+        assert!(
+            decision.is_err(),
+            "the decision is gone, but got {decision:?}"
+        );
+        Ok(())
+    };
+    faulty.lose_reply_to(propose, empty()).await;
+    assert_eq!(zk.children("/c/inbox/a").await.unwrap().names, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_publication_whose_reply_is_lost_does_not_revive_a_removed_task() {
+    let server = server().await;
+    let (faulty, zk) = (
+        Faulty::lasting(&server).await,
+        server.client().await.unwrap(),
+    );
+    let (own, other) = (TaskPool::new(&faulty.zk, "/p"), TaskPool::new(&zk, "/p"));
+    other.publish("t", &Task::new("1")).await.unwrap();
+    let remove = async { other.remove("t").await.unwrap() };
+    faulty
+        .lose_reply_to(own.publish("t", &Task::new("2")), remove)
+        .await;
+    assert_eq!(other.task("t").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_task_that_is_removed_and_published_again_is_recalled() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let pool = TaskPool::new(&zk, "/p");
+    pool.publish("t", &Task::new("1")).await.unwrap();
+    let mut tasks = pool.join("a");
+    let guard = within(tasks.next()).await.unwrap().unwrap();
+    pool.remove("t").await.unwrap();
+    pool.publish("t", &Task::new("1")).await.unwrap();
+    within(guard.lost()).await;
+}
+
+#[tokio::test]
+async fn a_member_gets_its_task_after_many_lost_connections() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let pool = TaskPool::new(&faulty.zk, "/p");
+    pool.publish("t", &Task::new("1")).await.unwrap();
+    let _faults = [(); 10].map(|()| faulty.proxy.drop_request(zk_testkit::OpCode::MULTI));
+    drop(within(pool.join("a").next()).await.unwrap().unwrap());
 }

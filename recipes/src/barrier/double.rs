@@ -22,6 +22,7 @@ use crate::core::contest::{Contest, list, wait_for_removal, within};
 use crate::core::guard::guard;
 use crate::core::holding::Holding;
 use crate::core::lock_options::LockOptions;
+use crate::core::removal::remove_unless_newer;
 use crate::error::Result;
 use crate::layout::child;
 
@@ -174,11 +175,7 @@ impl Entered {
             others.reverse();
             wait_until_left(&contest, others, began).await?;
         }
-        let stat = zk.exists(&*ready).await?;
-        if stat.is_some_and(|stat| stat.czxid <= began) {
-            zk.delete(ready).optional().await?;
-        }
-        Ok(())
+        remove_unless_newer(&zk, &ready, began).await
     }
 }
 
@@ -206,10 +203,10 @@ async fn wait_until_left(contest: &Contest, mut names: Vec<String>, began: Zxid)
 async fn wait_for_last_round(contest: &Contest) -> Result<()> {
     let (zk, directory) = (contest.zk.patient(), &contest.directory);
     let ready = child(directory, READY);
-    while zk.exists(&*ready).await?.is_some() {
+    while let Some(stat) = zk.exists(&*ready).await? {
         let names = members(&zk, directory).await?;
         match names.first().map(|name| child(directory, name)) {
-            None => drop(zk.delete(&*ready).optional().await?),
+            None => remove_unless_newer(&zk, &ready, stat.czxid).await?,
             Some(first) => tokio::select! {
                 biased;
                 removed = wait_for_removal(&zk, &ready) => removed?,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use zk_client::Handle;
 
 use crate::core::contest::{wait_for_removal, within};
+use crate::core::removal::remove;
 use crate::error::Result;
 
 /// A barrier. All clients wait while its znode exists. It is compatible with Curator's
@@ -43,6 +44,7 @@ impl Barrier {
     /// [`Error::Client`](crate::Error::Client) if the client or its session has ended, or if a
     /// server refuses a request permanently.
     pub async fn set(&self) -> Result<()> {
+        self.zk.sync(&*self.path).await?;
         Ok(self.zk.ensure(&*self.path).await?)
     }
 
@@ -52,7 +54,7 @@ impl Barrier {
     /// # Errors
     /// As [`set`](Self::set).
     pub async fn remove(&self) -> Result<()> {
-        Ok(self.zk.delete(&*self.path).optional().await.map(drop)?)
+        remove(&self.zk, &self.path).await
     }
 
     /// Whether the barrier is set. The connected server answers from its own state, which may be
@@ -72,6 +74,7 @@ impl Barrier {
     /// # Cancel safety
     /// Yes.
     pub async fn wait(&self) -> Result<()> {
+        self.zk.sync(&*self.path).await?;
         while self.is_set().await? {
             wait_for_removal(&self.zk, &self.path).await?;
         }

@@ -9,6 +9,7 @@ use zk_client::{Handle, Kind};
 
 use super::{HISTORY, REVISION, STAGED, Staged};
 use crate::core::cell::Cell;
+use crate::core::removal::remove;
 use crate::core::stamps::Stamps;
 use crate::error::Result;
 use crate::layout::child;
@@ -73,6 +74,7 @@ impl<T> ConfigStore<T> {
     /// Publishes `json` as the current value and ends a staged rollout.
     async fn replace(&self, json: Vec<u8>) -> Result<()> {
         loop {
+            self.zk.sync(&*self.path).await?;
             let staged = self.zk.exists(self.staged_path()).await?;
             let revision = child(&self.history_path(), REVISION);
             let revision = self.zk.create(revision, json.clone()).sequential();
@@ -169,6 +171,7 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     /// [`publish`](Self::publish).
     pub async fn rollback(&self, number: i32) -> Result<()> {
         let name = format!("{REVISION}{number:010}");
+        self.zk.sync(&*self.path).await?;
         let node = self.zk.get(child(&self.history_path(), &name)).await?;
         self.replace(node.data.to_vec()).await
     }
@@ -182,7 +185,9 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     /// As [`publish`](Self::publish).
     pub async fn stage(&self, value: &T, share: f64) -> Result<()> {
         let json = serde_json::to_vec(&Staged { share, value })?;
-        Cell::new(&self.zk, self.staged_path()).set(json).await
+        Cell::in_directory(&self.zk, self.staged_path())
+            .set(json)
+            .await
     }
 
     /// Publishes the staged value as the current value for all clients.
@@ -190,6 +195,7 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     /// # Errors
     /// [`Kind::NoNode`] if no value is staged. Otherwise as [`publish`](Self::publish).
     pub async fn promote(&self) -> Result<()> {
+        self.zk.sync(&*self.path).await?;
         let node = self.zk.get(self.staged_path()).await?;
         let staged = serde_json::from_slice::<Staged<T>>(&node.data)?;
         self.publish(&staged.value).await
@@ -201,7 +207,6 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn withdraw(&self) -> Result<()> {
-        self.zk.delete(self.staged_path()).optional().await?;
-        Ok(())
+        remove(&self.zk, &self.staged_path()).await
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use zk_client::{Handle, Kind, Node, Parents};
+use zk_client::{Handle, Kind, Node};
 
 use crate::core::nodes::parent_of;
 use crate::core::stamps::Stamps;
@@ -19,10 +19,21 @@ pub(crate) struct Cell {
 impl Cell {
     pub(crate) fn new(zk: &Handle, path: impl Into<String>) -> Self {
         let path = path.into();
+        let stamps = Stamps::beside(zk, &path);
+        Self::with(zk, path, stamps)
+    }
+
+    /// A cell in a directory whose children are listed. The stamps are beside that directory.
+    pub(crate) fn in_directory(zk: &Handle, path: String) -> Self {
+        let stamps = Stamps::beside(zk, parent_of(&path));
+        Self::with(zk, path, stamps)
+    }
+
+    fn with(zk: &Handle, path: String, stamps: Stamps) -> Self {
         Self {
             zk: zk.patient(),
-            stamps: Arc::new(Stamps::beside(zk, &path)),
             path,
+            stamps: Arc::new(stamps),
         }
     }
 
@@ -32,21 +43,10 @@ impl Cell {
         Ok(self.zk.get(&*self.path).optional().await?)
     }
 
-    /// Replaces the value without checking the old value. After a lost reply this writes again, and
-    /// so replaces a value that another client wrote in between.
+    /// Replaces the value exactly once, whatever it was.
     pub(crate) async fn set(&self, data: impl Into<Bytes>) -> Result<()> {
         let data = data.into();
-        loop {
-            let set = self.zk.set(&*self.path, data.clone()).into_future();
-            if set.optional().await?.is_some() {
-                return Ok(());
-            }
-            let create = self.zk.create(&*self.path, data.clone());
-            match create.parents(Parents::Container).await {
-                Err(error) if error.kind() == Kind::NodeExists => {}
-                created => return Ok(created.map(drop)?),
-            }
-        }
+        self.update(|_| Ok((Some(data.clone()), ()))).await
     }
 
     /// Replaces the value with the result of `change`. If `change` returns no data, the value stays

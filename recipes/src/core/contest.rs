@@ -21,10 +21,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tracing::{Instrument, Span, debug_span, warn};
-use zk_client::{Children, Create, Handle, Kind, Lease, OwnedNode, Pending, Zxid};
+use zk_client::{
+    Children, Create, CreateOwned, Handle, Kind, Lease, OwnedNode, Pending, Txn, Zxid,
+};
 
 use crate::core::holding::{Holding, delete};
 use crate::core::lock_options::LockOptions;
+use crate::core::retry::pause_after;
 use crate::core::term::{FencingToken, REVOKE, now};
 use crate::error::Result;
 use crate::layout::{Contender, LockKind, Place, Queue, child};
@@ -107,6 +110,20 @@ impl Contest {
             return Ok(holding);
         }
         self.win(kind).await
+    }
+
+    /// Contends as [`win_again`](Self::win_again) does, and continues after temporary errors.
+    pub(crate) async fn win_in_background(
+        &self,
+        kind: LockKind,
+        mut node: Option<OwnedNode>,
+    ) -> Result<Holding> {
+        loop {
+            match self.win_again(kind, node.take()).await {
+                Err(error) => pause_after(error).await?,
+                won => return won,
+            }
+        }
     }
 
     /// Returns all contenders in order.
@@ -213,11 +230,10 @@ impl Contest {
         };
         let name = format!("{}{seq:010}", self.options.layout.marker(kind));
         let session = held.session();
-        let node = self
-            .create(&session.patient(), &name)
-            .protected()
-            .owned()
-            .await?;
+        let zk = session.patient();
+        let create = self.create(&zk, &name).protected().owned();
+        let node = create_if_held(held.term().fence(zk.txn()), create).await?;
+        let node = node.ok_or_else(|| held.term().loss_or_removal())?;
         // The znode is newer than those of the waiting clients, whose tokens must be higher.
         let (loss, token) = (self.options.loss, held.term().token());
         Ok(Some(Holding::with_token(
@@ -226,6 +242,22 @@ impl Contest {
             loss,
             token,
         )))
+    }
+}
+
+/// Creates a znode together with `fence`, a transaction that needs a znode of this client. Returns
+/// `None` if that znode is gone.
+pub(crate) async fn create_if_held(fence: Txn, create: CreateOwned) -> Result<Option<OwnedNode>> {
+    loop {
+        let error = match fence.clone().own(create.clone()).await {
+            Ok((node, _)) => return Ok(Some(node)),
+            Err(error) => error,
+        };
+        match (error.kind(), error.txn_index()) {
+            (Kind::NoNode, Some(index)) if index < fence.len() => return Ok(None),
+            (Kind::ConnectionLoss, _) => {}
+            _ => return Err(error.into()),
+        }
     }
 }
 

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, debug_span};
-use zk_client::{Lease, OwnedNode, SessionRef, State, WatchEvent};
+use zk_client::{Create, Lease, OwnedNode, Parents, SessionRef, State, Txn, WatchEvent};
 
 use crate::core::meter::Held;
 use crate::core::term::{FencingToken, LossPolicy, LossReason, Part, Term};
 use crate::error::Result;
-use crate::layout::Contender;
+use crate::layout::{Contender, child};
 
 /// How long the client waits before it watches a holder's znode. Most locks are released earlier,
 /// and the client then saves two requests.
@@ -76,6 +76,30 @@ impl Holding {
             }],
             held: None,
         }
+    }
+
+    /// Creates and holds a znode whose name later holders use too. Its existence does not prove
+    /// that this client is the holder. So fences also check a marker, which is a znode with a
+    /// unique name in `markers`.
+    pub(crate) async fn of_fixed_name(
+        session: &SessionRef,
+        create: Create,
+        markers: &str,
+    ) -> zk_client::Result<Self> {
+        let _lease = session.lease();
+        let marker = session.create(child(markers, "fence"), "").ephemeral();
+        let marker = marker.protected().parents(Parents::Container).owned();
+        let (marker, node) = join(marker.into_future(), create.owned().into_future()).await;
+        let hold = |node| Self::new(node, session.lease(), LossPolicy::default());
+        let mut holding = hold(node?).and(hold(marker?));
+        // The marker must be deleted before the name is free.
+        holding.stakes.reverse();
+        Ok(holding)
+    }
+
+    /// Adds the deletion of all znodes to a transaction.
+    pub(crate) fn release_in(&self, txn: Txn) -> Txn {
+        (self.stakes.iter()).fold(txn, |txn, stake| txn.release(&stake.node))
     }
 
     /// Starts to measure how long the client holds the znodes.

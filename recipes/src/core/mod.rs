@@ -10,6 +10,8 @@ pub(crate) mod mirror;
 pub(crate) mod nodes;
 pub(crate) mod options;
 pub(crate) mod presence;
+pub(crate) mod removal;
+pub(crate) mod retry;
 pub(crate) mod stamps;
 pub(crate) mod stream;
 pub(crate) mod term;

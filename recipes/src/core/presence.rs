@@ -22,6 +22,7 @@ use tracing::{info, warn};
 use zk_client::{Acl, Handle, Kind, OneShot, OwnedNode, Parents, SessionId, SessionRef, Stat};
 
 use crate::core::holding::delete;
+use crate::core::removal::remove_unless_newer;
 use crate::error::{Error, Result};
 
 /// How to treat a znode of another client at the same path.
@@ -274,7 +275,15 @@ impl Keeper {
             let wanted = self.wanted.borrow_and_update().clone();
             loop {
                 match zk.set(&*path, wanted.data.clone()).await {
-                    Ok(_) => break,
+                    Ok(stat) if stat.ephemeral_owner == session.id().0 => break,
+                    Ok(stat) => {
+                        // The write has replaced the data of a newer owner. That owner creates its
+                        // znode again if it is deleted.
+                        if stat.ephemeral_owner != 0 {
+                            remove_unless_newer(&zk, &path, stat.czxid).await?;
+                        }
+                        return Err(Error::Replaced { path: path.clone() });
+                    }
                     Err(error) if *error.kind() == Kind::NoNode => return Ok(Over::Gone),
                     Err(error) if error.is_transient() => {}
                     Err(error) => return Err(error.into()),

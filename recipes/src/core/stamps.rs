@@ -25,6 +25,10 @@ impl Stamps {
         }
     }
 
+    pub(crate) fn directory(&self) -> &str {
+        &self.directory
+    }
+
     /// Applies a transaction exactly once, even if the reply is lost. See [`Stamp::commit`].
     pub(crate) async fn commit(&self, txn: Txn) -> zk_client::Result<Option<Vec<TxnResult>>> {
         loop {

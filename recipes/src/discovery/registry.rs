@@ -10,8 +10,8 @@ use tracing::warn;
 use zk_client::{Handle, Kind};
 
 use super::{Provider, ProviderOptions, RoundRobin, Strategy};
-use crate::core::cell::Cell;
-use crate::core::nodes::CachedNode;
+use crate::core::nodes::{CachedNode, parent_of};
+use crate::core::removal::remove;
 use crate::error::Result;
 use crate::group::PersistentNode;
 use crate::layout::{ServiceInstance, ServiceType, child};
@@ -89,11 +89,24 @@ impl<P: Serialize> Registry<P> {
     ///
     /// # Errors
     /// As [`register`](Self::register), or [`Error::Client`](crate::Error::Client) if a server
-    /// refuses a request.
+    /// refuses a request. If the reply is lost, the outcome is
+    /// [unknown](zk_client::Outcome::Unknown).
     pub async fn publish(&self, mut instance: ServiceInstance<P>) -> Result<()> {
         instance.service_type = ServiceType::Static;
         let (path, json) = self.prepare(instance)?;
-        Cell::new(&self.zk, path).set(json).await
+        let zk = self.zk.patient();
+        loop {
+            // An earlier instance may be ephemeral, so replacing its data is not enough.
+            let txn = match zk.exists(&*path).await? {
+                Some(_) => zk.txn().delete(&*path),
+                None => zk.txn(),
+            };
+            match txn.create(&*path, json.clone()).await {
+                Err(error) if error.kind() == Kind::NodeExists => {}
+                Err(error) if error.kind() == Kind::NoNode => zk.ensure(parent_of(&path)).await?,
+                published => return Ok(published.map(drop)?),
+            }
+        }
     }
 
     fn prepare(&self, mut instance: ServiceInstance<P>) -> Result<(String, Vec<u8>)> {
@@ -125,6 +138,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
         let path = child(&self.path_of(service), id);
         let zk = self.zk.patient();
         loop {
+            zk.sync(&*path).await?;
             let Some(node) = zk.get(&*path).optional().await? else {
                 return Ok(false);
             };
@@ -155,8 +169,7 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn remove(&self, service: &str, id: &str) -> Result<()> {
         let path = child(&self.path_of(service), id);
-        self.zk.patient().delete(path).optional().await?;
-        Ok(())
+        remove(&self.zk, &path).await
     }
 
     /// Reads the names of all services.

@@ -174,7 +174,7 @@ async fn take_part(
 ) -> Result<Infallible> {
     let mut node = None;
     loop {
-        let won = contest.win_again(LockKind::Latch, node.take());
+        let won = contest.win_in_background(LockKind::Latch, node.take());
         let leading = timed("leader", won).await?;
         status.send_replace(Status::Leader(leading.term().observe()));
         tokio::select! {

@@ -88,7 +88,7 @@ impl Fleet {
         let node = PersistentNode::new(&self.zk, child(&self.agents_path(), id), state);
         Agent {
             node,
-            farewell: Cell::new(&self.zk, child(&child(&self.path, LEFT), id)),
+            farewell: Cell::in_directory(&self.zk, child(&child(&self.path, LEFT), id)),
         }
     }
 

@@ -199,6 +199,7 @@ impl WriteGuard {
     /// token stays the same.
     ///
     /// # Errors
+    /// [`Error::Lost`](crate::Error::Lost) if another client has deleted the writer's znode.
     /// [`Error::Client`](crate::Error::Client) if the session has ended, or if a server refuses a
     /// request permanently. The lock is then released.
     ///

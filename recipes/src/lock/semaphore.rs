@@ -8,7 +8,7 @@ use futures::future::{select_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use zk_client::{Handle, Kind, OneShot};
 
-use crate::core::contest::{Contest, Participant, list, within};
+use crate::core::contest::{Contest, Participant, create_if_held, list, within};
 use crate::core::guard::guard;
 use crate::core::holding::Holding;
 use crate::core::lock_options::LockOptions;
@@ -210,15 +210,8 @@ impl Semaphore {
         let create = || self.leases.create(&zk, LEASE).sequential().owned();
         let others = try_join_all((1..count).map(|_| create().into_future())).await?;
         let turn = turn.into_node();
-        let last = match zk.txn().release(&turn).own(create()).await {
-            Ok((last, _)) => last,
-            Err(error) => {
-                let is_turn_lost = error.txn_index() == Some(0) && error.kind() == Kind::NoNode;
-                if is_turn_lost || error.is_transient() {
-                    return Ok(None);
-                }
-                return Err(error.into());
-            }
+        let Some(last) = create_if_held(zk.txn().release(&turn), create()).await? else {
+            return Ok(None);
         };
         let hold = |node| Holding::new(node, turn.session().lease(), self.leases.options.loss);
         let permits = others.into_iter().map(hold).fold(hold(last), Holding::and);

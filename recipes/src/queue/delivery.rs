@@ -16,14 +16,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::{Handle, Kind, Node, OwnedNode, Parents, SessionRef};
+use zk_client::{Handle, Kind, Node, Parents, SessionRef};
 
 use super::Store;
 use super::shards::Shards;
 use super::typed::Decode;
 use crate::core::holding::Holding;
 use crate::core::stream::named_stream;
-use crate::core::term::{LossPolicy, Term, now};
+use crate::core::term::{Term, now};
 use crate::error::{Error, Result};
 use crate::layout::child;
 
@@ -94,7 +94,8 @@ impl Store {
         decode: &Decode<T>,
     ) -> Result<Claimed<T>> {
         let claim = session.create(child(&self.claims, name), "").ephemeral();
-        let claim = match claim.parents(Parents::Persistent).owned().await {
+        let claim = claim.parents(Parents::Persistent);
+        let claim = match Holding::of_fixed_name(session, claim, self.stamps.directory()).await {
             Ok(claim) => claim,
             Err(error) if *error.kind() == Kind::NodeExists => return Ok(Claimed::ByAnother),
             Err(error) => return Err(error.into()),
@@ -193,9 +194,7 @@ impl Delivery {
 }
 
 impl<T> Delivery<T> {
-    fn new(store: Arc<Store>, name: &str, items: Vec<T>, earlier: u32, claim: OwnedNode) -> Self {
-        let lease = claim.session().lease();
-        let claim = Holding::new(claim, lease, LossPolicy::default());
+    fn new(store: Arc<Store>, name: &str, items: Vec<T>, earlier: u32, claim: Holding) -> Self {
         let term = claim.term().observe();
         let claim = Arc::new(Mutex::new(Some(claim)));
         let work_max = store.options.work_max;
@@ -258,7 +257,7 @@ impl<T> Delivery<T> {
         let (session, path) = (claim.session(), self.store.item(&self.name));
         let zk = session.patient();
         loop {
-            let txn = zk.txn().release(claim.node()).delete(&*path);
+            let txn = claim.release_in(zk.txn()).delete(&*path);
             let Err(error) = txn.await else {
                 return Ok(());
             };

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Deref;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,8 @@ use crate::core::contest::Contest;
 use crate::core::lock_options::LockOptions;
 use crate::core::mirror::{CacheOptions, Mirror, Scope};
 use crate::core::options::options;
+use crate::core::retry::pause_after;
+use crate::core::stamps::Stamps;
 use crate::core::stream::named_stream;
 use crate::core::term::{Term, now};
 use crate::error::{Error, Result};
@@ -37,10 +40,6 @@ use crate::layout::{LockKind, child};
 
 const YES: &[u8] = b"yes";
 const NO: &[u8] = b"no";
-
-/// After this number of lost connections, a proposal is not sent again. If the proposal is longer
-/// than the server allows, the server closes the connection each time.
-const LOSSES_MAX: u32 = 4;
 
 options! {
     /// Options of a [`TwoPhaseCommit`].
@@ -104,6 +103,7 @@ pub struct TwoPhaseCommit {
     zk: Handle,
     path: String,
     options: CommitOptions,
+    stamps: Arc<Stamps>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -129,9 +129,11 @@ impl TwoPhaseCommit {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: CommitOptions) -> Self {
+        let path = path.into();
         Self {
             zk: zk.patient(),
-            path: path.into(),
+            stamps: Arc::new(Stamps::beside(zk, &child(&path, "txns"))),
+            path,
             options,
         }
     }
@@ -207,7 +209,6 @@ impl TwoPhaseCommit {
             return Err(Error::Nothing);
         }
         let (path, json) = (self.txn(id), serde_json::to_vec(record)?);
-        let mut losses = 0;
         loop {
             let container = self.zk.create(&*path, json.clone()).container();
             let txn = record
@@ -217,18 +218,15 @@ impl TwoPhaseCommit {
                     txn.create(child(&path, site), "")
                         .create(child(&self.inbox(site), id), "")
                 });
-            match txn.await {
+            // A plain repetition could create the proposal again after the sites have finished it.
+            match self.stamps.commit(txn).await {
                 Ok(_) => return Ok(()),
-                // The id is unique. So an earlier attempt has created these znodes, and its reply
-                // was lost.
-                Err(error) if error.kind() == Kind::NodeExists => return Ok(()),
                 Err(error) if error.kind() == Kind::NoNode => {
                     self.zk.ensure(child(&self.path, "txns")).await?;
                     for site in &record.sites {
                         self.zk.ensure(self.inbox(site)).await?;
                     }
                 }
-                Err(error) if error.is_transient() && losses < LOSSES_MAX => losses += 1,
                 Err(error) => return Err(error.into()),
             }
         }
@@ -416,15 +414,21 @@ struct Member {
 impl Member {
     async fn run(self) -> Error {
         loop {
-            let elected = match self.contest.win(LockKind::Latch).await {
-                Ok(elected) => elected,
-                Err(error) => return error,
-            };
-            let term = elected.term();
-            // After a loss, this client becomes a candidate again.
-            if let Ok(Err(error)) = term.run(self.deliver(term)).await {
+            if let Err(error) = self.lead().await
+                && let Err(error) = pause_after(error).await
+            {
                 return error;
             }
+        }
+    }
+
+    /// Waits until this client leads the site, and delivers proposals until it loses the role.
+    async fn lead(&self) -> Result<()> {
+        let elected = self.contest.win(LockKind::Latch).await?;
+        let term = elected.term();
+        match term.run(self.deliver(term)).await {
+            Ok(Err(error)) => Err(error),
+            Err(_lost) => Ok(()),
         }
     }
 

@@ -190,7 +190,7 @@ impl Member {
         let (item, offers) = (item.to_owned(), self.offers.clone());
         async move {
             loop {
-                let held = contest.win(LockKind::Lock).await;
+                let held = contest.win_in_background(LockKind::Lock, None).await;
                 let share = held.map(|held| Share(held, item.clone()));
                 let recall = share.as_ref().ok().map(|share| Recall::new(share));
                 let is_read = offers.send(share).await.is_ok();

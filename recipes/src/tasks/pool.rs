@@ -26,7 +26,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
-use zk_client::{Handle, Kind};
+use zk_client::{Handle, Kind, Zxid};
 
 use super::WorkOptions;
 use super::assignment::Division;
@@ -35,6 +35,8 @@ use super::task::{Places, Standby, Task, TaskGuard};
 use crate::core::cell::Cell;
 use crate::core::contest::{Contest, list};
 use crate::core::mirror::{CacheOptions, Mirror, Scope};
+use crate::core::retry::pause_after;
+use crate::core::stamps::Stamps;
 use crate::core::stream::named_stream;
 use crate::core::term::Recall;
 use crate::error::{Error, Result};
@@ -126,7 +128,9 @@ impl TaskPool {
     /// If you drop the future, the task may have been published.
     pub async fn publish(&self, name: &str, task: &Task) -> Result<()> {
         let json = serde_json::to_vec(task)?;
-        Cell::new(&self.zk, self.places(name).task).set(json).await
+        Cell::in_directory(&self.zk, self.places(name).task)
+            .set(json)
+            .await
     }
 
     /// Reads a task. Returns `None` if it does not exist or cannot be decoded.
@@ -150,6 +154,7 @@ impl TaskPool {
     pub async fn pause(&self, name: &str, paused: bool) -> Result<bool> {
         let (zk, path) = (self.zk.patient(), self.places(name).task);
         loop {
+            zk.sync(&*path).await?;
             let node = zk.get(&*path).optional().await?;
             let task = node.and_then(|node| Some((Task::read(&path, &node.data)?, node.stat)));
             let Some((task, stat)) = task else {
@@ -173,13 +178,26 @@ impl TaskPool {
     /// [`Error::Client`] if a server refuses a request.
     ///
     /// # Cancel safety
-    /// If you drop the future, the task may be removed while its position remains.
+    /// If you drop the future, the task may have been removed.
     pub async fn remove(&self, name: &str) -> Result<()> {
         let (zk, places) = (self.zk.patient(), self.places(name));
-        // Delete the task first. Then no worker can write a position any more.
-        zk.delete(places.task).optional().await?;
-        zk.delete(places.progress).optional().await?;
-        Ok(())
+        let stamps = Stamps::beside(&zk, &self.directory("tasks"));
+        loop {
+            zk.sync(&*self.path).await?;
+            let mut txn = zk.txn();
+            for path in [&places.task, &places.progress] {
+                if zk.exists(path).await?.is_some() {
+                    txn = txn.delete(path);
+                }
+            }
+            if txn.is_empty() {
+                return Ok(());
+            }
+            match stamps.commit(txn).await {
+                Err(error) if error.kind() == Kind::NoNode => {}
+                removed => return Ok(removed.map(drop)?),
+            }
+        }
     }
 
     /// Reads all tasks and their members.
@@ -274,6 +292,8 @@ named_stream! {
 #[derive(Debug, Clone)]
 struct Order {
     task: Task,
+    /// Differs after the task was removed and published again.
+    created: Zxid,
     /// The id of the member that should work on the task.
     worker: String,
 }
@@ -311,7 +331,7 @@ impl Member {
         let snapshot = self.tasks.snapshot();
         let tasks = snapshot.iter().filter_map(|node| {
             let task = Task::read(node.path(), node.data())?;
-            (!task.paused).then_some((node.name(), task))
+            (!task.paused).then_some((node.name(), (task, node.stat().czxid)))
         });
         let tasks = tasks.collect::<BTreeMap<_, _>>();
         let division = Division::new(tasks.keys().copied(), &members);
@@ -326,14 +346,18 @@ impl Member {
             };
             stands_by || owners.get(name) == Some(&own)
         };
-        self.seats
-            .retain(|name, _| tasks.get(&**name).is_some_and(|task| concerns(name, task)));
-        for (name, task) in &tasks {
+        self.seats.retain(|name, _| {
+            tasks
+                .get(&**name)
+                .is_some_and(|(task, _)| concerns(name, task))
+        });
+        for (name, (task, created)) in &tasks {
             let Some(worker) = owners.get(name).filter(|_| concerns(name, task)) else {
                 continue;
             };
             let order = Order {
                 task: task.clone(),
+                created: *created,
                 worker: (*worker).to_owned(),
             };
             if let Some((orders, _)) = self.seats.get(*name) {
@@ -372,7 +396,12 @@ struct Seat {
 
 impl Seat {
     async fn run(mut self) {
-        let Err(error) = self.take_part().await;
+        let error = loop {
+            let Err(error) = self.take_part().await;
+            if let Err(error) = pause_after(error).await {
+                break error;
+            }
+        };
         // If the stream was dropped, the error is not read.
         let _unread = self.offers.send(Err(error)).await;
     }
@@ -422,6 +451,7 @@ impl Seat {
 
     /// Waits until this member should stop its current work on the task.
     async fn hold(&mut self, task: &Task, recall: &Recall) -> Result<()> {
+        let created = self.orders.borrow().created;
         loop {
             let worker = self.orders.borrow().worker.clone();
             let worker_waits = async {
@@ -436,7 +466,8 @@ impl Seat {
                 waits = worker_waits => return waits,
                 () = next_order(&mut self.orders) => {}
             }
-            if self.orders.borrow_and_update().task != *task {
+            let order = self.orders.borrow_and_update();
+            if order.task != *task || order.created != created {
                 return Ok(());
             }
         }

@@ -169,7 +169,7 @@ impl TaskGuard {
     ///
     /// # Errors
     /// [`Error::Lost`] if another member may work on the task, or if the task was removed. The
-    /// position was not saved in this case.
+    /// position may still have been saved before the loss.
     ///
     /// # Cancel safety
     /// If you drop the future, the position may have been saved.

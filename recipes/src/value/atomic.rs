@@ -83,8 +83,7 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     /// [`Error::Codec`](crate::Error::Codec) if the value cannot be encoded.
     /// [`Error::Client`](crate::Error::Client) as for [`update`](Self::update).
     pub async fn set(&self, value: &T) -> Result<()> {
-        let data = self.codec.encode(value)?;
-        self.cell.update(|_| Ok((Some(data.clone()), ()))).await
+        self.cell.set(self.codec.encode(value)?).await
     }
 
     /// Replaces the value if it equals `expected`. Returns whether it did.

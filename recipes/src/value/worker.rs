@@ -6,7 +6,7 @@ use rand::seq::IteratorRandom;
 use zk_client::{Handle, Kind, Parents};
 
 use crate::core::holding::Holding;
-use crate::core::term::{LossPolicy, Term};
+use crate::core::term::Term;
 use crate::error::Result;
 use crate::layout::child;
 
@@ -60,7 +60,7 @@ impl WorkerIds {
             let is_free = |id: &u16| !taken.iter().any(|name| *name == id.to_string());
             // A random choice, so that workers that start together rarely try the same number.
             let free = (0..WORKERS).filter(is_free).choose(&mut rand::rng());
-            let (Some(id), lease) = (free, session.lease()) else {
+            let Some(id) = free else {
                 if let Some(changed) = changed {
                     // The watch can end for several reasons. The next list shows which numbers are
                     // free.
@@ -69,11 +69,10 @@ impl WorkerIds {
                 continue;
             };
             let create = session.create(child(&self.path, &id.to_string()), "");
-            match create.ephemeral().parents(Parents::Container).owned().await {
-                Ok(node) => {
-                    let holding = Holding::new(node, lease, LossPolicy::default());
-                    return Ok(WorkerId { id, holding });
-                }
+            let create = create.ephemeral().parents(Parents::Container);
+            let markers = format!("{}-stamps", self.path);
+            match Holding::of_fixed_name(&session, create, &markers).await {
+                Ok(holding) => return Ok(WorkerId { id, holding }),
                 Err(error) if error.kind() == Kind::NodeExists || error.is_transient() => {}
                 Err(_) if session.end().is_some() => {}
                 Err(error) => return Err(error.into()),

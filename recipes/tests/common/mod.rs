@@ -99,10 +99,12 @@ impl Faulty {
         write: impl Future<Output = Result<()>>,
         meanwhile: impl Future<Output = ()>,
     ) {
-        let [set, multi] = [OpCode::SET_DATA, OpCode::MULTI].map(|op| self.proxy.drop_reply(op));
+        let writes = [OpCode::SET_DATA, OpCode::DELETE, OpCode::MULTI];
+        let [set, delete, multi] = writes.map(|op| self.proxy.drop_reply(op));
         let interfere = async {
             tokio::select! {
                 () = set.struck() => {}
+                () = delete.struck() => {}
                 () = multi.struck() => {}
             }
             let _isolated = self.isolate();

@@ -63,7 +63,12 @@ impl Tree {
             let path = match self.outdated.pop() {
                 Some(path) => path,
                 None => match self.watches.next().await.expect("the root is watched") {
-                    (path, Ok(_)) => path,
+                    (path, Ok(event)) => {
+                        if event.is_gap() && path == self.root {
+                            queue.push(Ok(event), SINCE);
+                        }
+                        path
+                    }
                     (_, Err(end)) => return end,
                 },
             };

@@ -146,8 +146,7 @@ impl Actor {
     fn fail(&self, what: &str, error: &Error) {
         // Transient errors are allowed: the client gives up a request that it lost with four
         // connections in a row.
-        let is_transient = matches!(error, Error::Client(error) if error.is_transient());
-        if !is_transient {
+        if !error.is_transient() {
             self.journal
                 .report(Report::Failed(format!("{what}: {error}")));
         }

@@ -1,0 +1,32 @@
+//! Deletes znodes whose names are used again. Repeating a plain delete after a lost reply could
+//! delete a znode that another client has created since.
+
+use zk_client::{Handle, Kind, Zxid};
+
+use crate::error::Result;
+
+/// Deletes the znode that is at this path now, if there is one.
+pub(crate) async fn remove(zk: &Handle, path: &str) -> Result<()> {
+    let zk = zk.patient();
+    zk.sync(path).await?;
+    match zk.exists(path).await? {
+        Some(stat) => remove_unless_newer(&zk, path, stat.czxid).await,
+        None => Ok(()),
+    }
+}
+
+/// Deletes a znode, unless it was created after the transaction `newest`. Servers cannot check the
+/// creation in the delete itself, so a znode that is replaced just before the delete is deleted.
+pub(crate) async fn remove_unless_newer(zk: &Handle, path: &str, newest: Zxid) -> Result<()> {
+    let zk = zk.patient();
+    while let Some(stat) = zk.exists(path).await?.filter(|stat| stat.czxid <= newest) {
+        // The client never repeats a delete that has a version.
+        match zk.delete(path).version(stat.version).optional().await {
+            Err(error) if matches!(error.kind(), Kind::BadVersion | Kind::ConnectionLoss) => {
+                zk.sync(path).await?;
+            }
+            deleted => return Ok(deleted.map(drop)?),
+        }
+    }
+    Ok(())
+}
