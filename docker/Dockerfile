@@ -6,6 +6,8 @@
 
 # An image of Debian with Rust and a C compiler.
 ARG BUILD_IMAGE=rust:1.95-bookworm
+# The image below the server. The build copies its own tools, C library and /etc/passwd over it.
+ARG BASE_IMAGE=scratch
 
 FROM ${BUILD_IMAGE} AS build
 WORKDIR /source
@@ -13,14 +15,14 @@ COPY . .
 RUN cargo build --release --locked --package zk-server --package zk-cli \
     && docker/rootfs target/release /rootfs
 
-FROM scratch
+FROM ${BASE_IMAGE}
 COPY --from=build /rootfs/ /
 ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     ZOO_CONF_DIR=/conf \
     ZOO_DATA_DIR=/data \
     ZOO_DATA_LOG_DIR=/datalog \
     ZOO_LOG_DIR=/logs
-RUN mkdir /conf /data /datalog /logs && chown zookeeper:zookeeper /conf /data /datalog /logs
+RUN mkdir -p /conf /data /datalog /logs && chown zookeeper:zookeeper /conf /data /datalog /logs
 VOLUME ["/data", "/datalog", "/logs"]
 # Clients, the other servers (quorum and election), and the admin server.
 EXPOSE 2181 2888 3888 8080

@@ -3,6 +3,8 @@
 #   docker/build
 #   docker-compose --file docker/compose.yaml up --detach
 #   zk --server localhost:2181,localhost:2182,localhost:2183,localhost:2184 ensemble
+#
+# The web console is at http://127.0.0.1:8080/.
 
 x-server: &server
   image: zk-server
@@ -17,14 +19,14 @@ x-environment: &environment
     server.2=zoo2:2888:3888;2181
     server.3=zoo3:2888:3888;2181
     server.4=zoo4:2888:3888:observer;2181
-  # `zk ensemble` uses mntr.
-  ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,ruok
+  # `zk ensemble` uses mntr. The web console also uses cons, wchs and wchc.
+  ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,ruok,cons,wchs,wchc
 
 services:
   zoo1:
     <<: *server
     hostname: zoo1
-    ports: ["2181:2181"]
+    ports: ["2181:2181", "127.0.0.1:8080:8080"]
     environment: {<<: *environment, ZOO_MY_ID: 1}
     volumes: ["data1:/data", "log1:/datalog"]
   zoo2:

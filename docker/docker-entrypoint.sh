@@ -4,8 +4,7 @@ set -euo pipefail -o noglob
 
 # As root, this script only hands the volumes to the user zookeeper.
 if [[ ${1:-} == zkServer.sh && $(id -u) == 0 ]]; then
-    for folder in "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR" "$ZOO_CONF_DIR"; do
-        # Mounted configuration is often read-only.
+    for folder in "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR"; do
         if [[ -w $folder ]]; then
             find "$folder" ! -user zookeeper -exec chown zookeeper:zookeeper {} +
         fi
@@ -36,14 +35,27 @@ print_if_set() {
     fi
 }
 
+# The volume may have a file from an earlier start. The variables replace its settings, but the
+# membership that reconfig wrote stays: with outdated members, a server could form a second quorum.
+write_config_to_volume() {
+    local file=$ZOO_DATA_DIR/conf/zoo.cfg membership
+    mkdir -p "$ZOO_DATA_DIR/conf"
+    if membership=$(grep -s '^dynamicConfigFile=' "$file"); then
+        print_config | grep -Ev '^(server\.|group|weight|peerType|dynamicConfigFile)'
+        echo "$membership"
+    else
+        print_config
+    fi >"$file.new"
+    sync "$file.new"
+    mv "$file.new" "$file"
+}
+
 if [[ ${1:-} == zkServer.sh && ! -e $ZOO_CONF_DIR/zoo.cfg ]]; then
-    if [[ ! -w $ZOO_CONF_DIR ]]; then
-        # The volume may have a file from an earlier container with other variables.
-        ZOO_CONF_DIR=$ZOO_DATA_DIR/conf
-        rm -rf "$ZOO_CONF_DIR"
-        mkdir "$ZOO_CONF_DIR"
+    if [[ -w $ZOO_CONF_DIR ]]; then
+        print_config >"$ZOO_CONF_DIR/zoo.cfg"
+    else
+        write_config_to_volume
     fi
-    print_config >"$ZOO_CONF_DIR/zoo.cfg"
 fi
 if [[ ${1:-} == zkServer.sh && ! -e $ZOO_DATA_DIR/myid ]]; then
     echo "${ZOO_MY_ID:-1}" >"$ZOO_DATA_DIR/myid"

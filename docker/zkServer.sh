@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
 # Runs zk-server with the arguments of Apache's zkServer.sh that make sense in a container.
-set -euo pipefail
+# The options -e and -u stay off, because the files that this script sources do not expect them.
 
-folder=${ZOO_CONF_DIR:-/conf}
+ZOOCFGDIR=${ZOO_CONF_DIR:-/conf}
+folder=$ZOOCFGDIR
 if [[ ${1:-} == --config ]]; then
-    folder=$2
+    ZOOCFGDIR=${2:?--config needs a folder}
+    folder=$ZOOCFGDIR
     shift 2
 elif [[ ! -e $folder/zoo.cfg ]]; then
     # The entry point writes the file there if the root file system is read-only.
@@ -12,6 +14,15 @@ elif [[ ! -e $folder/zoo.cfg ]]; then
 fi
 file=${2:-zoo.cfg}
 [[ $file == /* ]] || file=$folder/$file
+
+# These files usually set JVMFLAGS or SERVER_JVMFLAGS, with or without exporting them.
+for script in "$ZOOCFGDIR"/{zookeeper-env.sh,java.env}; do
+    if [[ -f $script ]]; then
+        # shellcheck source=/dev/null
+        source "$script"
+    fi
+done
+export JVMFLAGS
 
 # In a container, loopback is of no use to others: the admin server listens on all interfaces, unless the
 # configuration file has another address.

@@ -69,7 +69,8 @@ async fn the_compose_file_starts_three_servers_and_an_observer() {
     }
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docker/compose.yaml");
     let mut text = std::fs::read_to_string(file).unwrap();
-    let ports = free_ports::<4>();
+    let [console, ports @ ..] = free_ports::<5>();
+    text = text.replace("127.0.0.1:8080:", &format!("127.0.0.1:{console}:"));
     for (documented, free) in (2181..).zip(ports) {
         let (documented, free) = (format!("{documented}:2181"), format!("{free}:2181"));
         assert!(text.contains(&documented));
@@ -79,6 +80,12 @@ async fn the_compose_file_starts_three_servers_and_an_observer() {
     assert_is_one_ensemble(&ports).await;
     let status = ["exec", "-T", "zoo4", "zkServer.sh", "status"];
     assert_eq!(project.compose(&status), "Mode: observer\n");
+    let published = project.compose(&["port", "zoo1", "8080"]);
+    assert_eq!(published, format!("127.0.0.1:{console}\n"));
+    let words = "for word in cons wchs wchc; do echo $word | nc zoo2 2181; done";
+    let answers = project.compose(&["exec", "-T", "zoo1", "sh", "-c", words]);
+    assert!(answers.contains("Total watches"), "{answers}");
+    assert!(!answers.contains("whitelist"), "{answers}");
 }
 
 #[tokio::test]
@@ -98,7 +105,8 @@ async fn a_compose_file_of_the_official_image_needs_only_another_image_name() {
       - {port}:2181
     environment:
       ZOO_MY_ID: {id}
-      ZOO_SERVERS: server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181 server.3=zoo3:2888:3888;2181
+      ZOO_SERVERS: server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181 \
+                   server.3=zoo3:2888:3888;2181
 "
         )
     });

@@ -76,6 +76,62 @@ fn a_container_that_can_write_only_to_its_volumes_becomes_healthy_and_stops() {
 }
 
 #[test]
+fn the_server_uses_configuration_files_that_are_mounted_read_only() {
+    if Needs::image("the_server_uses_configuration_files_that_are_mounted_read_only").is_none() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let files = [
+        ("zoo.cfg", "dataDir=/data\nclientPort=2191\n"),
+        ("zookeeper-env.sh", "WORDS=${UNSET}srvr,ruok\n"),
+        (
+            "java.env",
+            "JVMFLAGS=-Dzookeeper.4lw.commands.whitelist=$WORDS\n",
+        ),
+    ];
+    let mounts = files.map(|(name, text)| {
+        let file = folder.path().join(name);
+        std::fs::write(&file, text).unwrap();
+        format!("--volume={}:/conf/{name}:ro", file.display())
+    });
+    let server = Running::start(&mounts.each_ref().map(String::as_str), &[]);
+    server.wait_until_healthy();
+    let word = "echo ruok | nc localhost 2191";
+    assert_eq!(server.exec(&["sh", "-c", word]), "imok");
+}
+
+#[test]
+fn a_read_only_container_keeps_the_membership_and_follows_its_variables() {
+    let test = "a_read_only_container_keeps_the_membership_and_follows_its_variables";
+    if Needs::image(test).is_none() {
+        return;
+    }
+    let options = [
+        "--read-only",
+        "--health-interval=1s",
+        "--env=ZOO_STANDALONE_ENABLED=false",
+        "--env=ZOO_CFG_EXTRA=reconfigEnabled=true skipACL=yes",
+    ];
+    let first = Running::start(&options, &[]);
+    first.wait_until_healthy();
+    let observer = "server.2=localhost:2889:3889:observer";
+    first.exec(&["zkCli.sh", "reconfig", "-add", &format!("{observer};2182")]);
+    docker(&["stop", &first.0]);
+
+    let changes = [
+        "--volumes-from",
+        &first.0,
+        "--env=ZOO_TICK_TIME=1500",
+        "--env=ZOO_4LW_COMMANDS_WHITELIST=*",
+    ];
+    let second = Running::start(&[options, changes].concat(), &[]);
+    second.wait_until_healthy();
+    let config = second.exec(&["sh", "-c", "echo conf | nc localhost 2181"]);
+    assert!(config.contains(observer), "{config}");
+    assert!(config.contains("tickTime=1500"), "{config}");
+}
+
+#[test]
 fn the_usual_health_checks_succeed() {
     if Needs::image("the_usual_health_checks_succeed").is_none() {
         return;
