@@ -33,20 +33,21 @@ async fn next(lines: &mut Lines<BufReader<ChildStdout>>) -> Option<String> {
         .unwrap()
 }
 
-/// Reads lines up to one that contains `text`. If the test fails, its output contains all these
-/// lines.
-async fn until(lines: &mut Lines<BufReader<ChildStdout>>, text: &str) {
+/// Reads lines up to one that contains `text`, and returns that line. If the test fails, its output
+/// contains all these lines.
+async fn until(lines: &mut Lines<BufReader<ChildStdout>>, text: &str) -> String {
     let found = async {
         while let Some(line) = lines.next_line().await.unwrap() {
             println!("{line}");
             if line.contains(text) {
-                return true;
+                return Some(line);
             }
         }
-        false
+        None
     };
     let found = tokio::time::timeout(WITHIN, found).await;
-    assert_eq!(found, Ok(true), "waiting for {text:?}");
+    let found = found.ok().flatten();
+    found.unwrap_or_else(|| panic!("no line contains {text:?}"))
 }
 
 async fn end(mut child: Child) {
@@ -182,8 +183,13 @@ async fn a_table_distinguishes_crashed_agents_from_stopped_ones() {
 #[tokio::test]
 async fn dns_answers_contain_only_working_hosts() {
     let (child, mut lines) = start(env!("CARGO_BIN_EXE_ddns"), &[]);
+    until(&mut lines, "web.example.com AAAA: 2001:db8::4").await;
+    let records = until(&mut lines, "_http._tcp.web.example.com SRV:").await;
+    for (host, weight) in [(1, 3), (2, 1), (3, 1), (4, 1)] {
+        let record = format!(" 0 {weight} 80 host-{host}.web.example.com.");
+        assert!(records.contains(&record), "{record} is not in {records}");
+    }
     for step in [
-        "web.example.com AAAA: 2001:db8::4",
         "fails its health check",
         "kill -KILL",
         "web.example.com A: 192.0.2.3",
