@@ -1,10 +1,12 @@
 //! Programs that a test needs and a machine may lack.
 
+use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
-/// Looks for these programs.
+/// Looks for these programs. Only the first test that lacks a program prints a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Needs;
 
@@ -36,12 +38,14 @@ impl Needs {
     pub fn javac(test: &str, curator: bool) -> Option<&'static str> {
         let classpath = Self::apache(test)?;
         let javac = Command::new("javac").arg("-version").output().is_ok();
-        if javac && (!curator || Path::new("/usr/share/java/curator-recipes.jar").exists()) {
+        let has_jar = |name| Path::new(&format!("/usr/share/java/curator-{name}.jar")).exists();
+        if javac && (!curator || has_jar("recipes") && has_jar("x-discovery")) {
             return Some(classpath);
         }
         skip(
             test,
-            "a Java compiler, maybe Curator (Debian: default-jdk-headless libcurator-recipes-java)",
+            "a Java compiler, maybe Curator (Debian: default-jdk-headless libcurator-recipes-java \
+             libcurator-discovery-java)",
         )
     }
 
@@ -147,12 +151,20 @@ impl Needs {
     }
 }
 
-fn skip<T>(test: &str, missing: &str) -> Option<T> {
+fn skip<T>(test: &str, missing: &'static str) -> Option<T> {
+    static REPORTED: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
     let required = std::env::var_os("ZK_TESTS_REQUIRE_ALL").is_some_and(|value| value == "1");
     assert!(!required, "{test} needs {missing}");
+    if !REPORTED
+        .lock()
+        .expect("inserting does not panic")
+        .insert(missing)
+    {
+        return None;
+    }
     // The test runner hides what a passing test prints, but not what it writes to the standard
     // error.
-    let line = format!("skipped: {test} needs {missing}\n");
+    let line = format!("skipped: {test} and all other tests that need {missing}\n");
     std::io::stderr()
         .write_all(line.as_bytes())
         .expect("the standard error is open");
@@ -170,6 +182,7 @@ mod tests {
         const NOWHERE: &str = "/no/such/python";
         if std::env::var_os("ZK_TESTS_PYTHON").is_some_and(|python| python == NOWHERE) {
             assert_eq!(Needs::kazoo(TEST), None);
+            assert_eq!(Needs::kazoo("another_test"), None);
             return;
         }
         let run = Command::new(std::env::current_exe().unwrap())
@@ -181,5 +194,6 @@ mod tests {
         assert!(run.status.success());
         let told = String::from_utf8(run.stderr).unwrap();
         assert!(told.contains(&format!("skipped: {TEST}")), "{told}");
+        assert_eq!(told.lines().count(), 1, "{told}");
     }
 }
