@@ -2,16 +2,15 @@
 //! Meanwhile the tests kill, pause and disconnect them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use zk_client::Client;
 use zk_recipes::{ConfigStore, Queue};
 use zk_testkit::container::{Container, Ensemble};
 use zk_tests::Needs;
 
-use crate::common::{IMAGE, SOON, TAG, builder};
+use crate::common::{IMAGE, SOON, TAG, builder, wait_until};
 
 async fn zk(ensemble: &mut Ensemble, arguments: &[&str]) -> Container {
     let command = [&["zk", "--timeout", "4s"], arguments].concat();
@@ -25,16 +24,6 @@ async fn printed(applications: &[Container]) -> BTreeSet<String> {
     logs.iter()
         .flat_map(|log| lines(log.as_ref().unwrap()))
         .collect()
-}
-
-async fn wait_until(what: &str, is_true: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !is_true().await {
-            sleep(Duration::from_millis(50)).await;
-        }
-    };
-    let waited = timeout(SOON, waiting).await;
-    waited.unwrap_or_else(|_| panic!("{what} within {SOON:?}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -102,25 +91,33 @@ async fn members(client: &Client) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_member_of_a_barrier_does_not_block_the_others() {
-    if Needs::image("a_killed_member_of_a_barrier_does_not_block_the_others").is_none() {
+async fn failed_members_of_a_barrier_do_not_block_the_others() {
+    if Needs::image("failed_members_of_a_barrier_do_not_block_the_others").is_none() {
         return;
     }
     let mut ensemble = builder().start().await.unwrap();
-    let join = ["barrier", "join", "--members", "3", "/barrier", "--"];
-    let first = zk(&mut ensemble, &[&join[..], &["true"]].concat()).await;
-    let second = zk(&mut ensemble, &[&join[..], &["true"]].concat()).await;
-    let work = ["sh", "-c", "echo entered; sleep 1000"];
-    let killed = [zk(&mut ensemble, &[&join[..], &work].concat()).await];
-    wait_until("all enter", async || {
-        printed(&killed).await.contains("entered")
-    })
-    .await;
+    let join = ["barrier", "join", "--members", "4", "/barrier", "--"];
+    let healthy = zk(&mut ensemble, &[&join[..], &["true"]].concat()).await;
+    let work = [&join[..], &["sh", "-c", "echo entered; exec sleep 1000"]].concat();
+    let killed = zk(&mut ensemble, &work).await;
+    let paused = zk(&mut ensemble, &work).await;
+    let disconnected = zk(&mut ensemble, &work).await;
+    for member in [&killed, &paused, &disconnected] {
+        let has_entered = async || member.log().await.unwrap().contains("entered");
+        wait_until("the member enters", has_entered).await;
+    }
 
-    killed[0].kill().await.unwrap();
-    for member in [first, second] {
+    killed.kill().await.unwrap();
+    paused.pause().await.unwrap();
+    disconnected.disconnect().await.unwrap();
+    let ended = timeout(SOON, healthy.wait()).await;
+    assert_eq!(ended.expect("the healthy member leaves").unwrap(), 0);
+
+    paused.resume().await.unwrap();
+    disconnected.reconnect().await.unwrap();
+    for member in [paused, disconnected] {
         let ended = timeout(SOON, member.wait()).await;
-        assert_eq!(ended.expect("the others leave").unwrap(), 0);
+        assert_ne!(ended.expect("zk ends the member's work").unwrap(), 0);
     }
 }
 

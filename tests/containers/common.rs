@@ -2,9 +2,11 @@
 
 use std::io::Write;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use tokio::time::{sleep, timeout};
 use zk_testkit::container::{Builder, Ensemble};
 use zk_tests::{Ledger, Load, LoadSettings, SUPER_DIGEST, assert_same_tree, prepare_load, tree_at};
 
@@ -23,6 +25,22 @@ pub(crate) fn builder() -> Builder {
         .tools(IMAGE, TAG)
         .env("ZOO_TICK_TIME", "1000")
         .env("SERVER_JVMFLAGS", &super_user)
+}
+
+pub(crate) async fn wait_until(what: &str, is_true: impl AsyncFn() -> bool) {
+    let waiting = async {
+        while !is_true().await {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let waited = timeout(SOON, waiting).await;
+    waited.unwrap_or_else(|_| panic!("{what} within {SOON:?}"));
+}
+
+/// The time since the start of the host, as containers see it.
+pub(crate) fn seconds() -> f64 {
+    let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
+    uptime.split(' ').next().unwrap().parse().unwrap()
 }
 
 /// Runs a program with this standard input, and returns its standard output.
@@ -55,6 +73,33 @@ fn try_run(program: &str, arguments: &[&str], input: &str) -> Result<String, Str
         return Err(format!("{program} {arguments:?}: {errors}"));
     }
     Ok(String::from_utf8(output.stdout).unwrap())
+}
+
+/// An image that a test has built. Dropping this removes the image.
+pub(crate) struct Image {
+    /// The name of the image is [`IMAGE`].
+    pub(crate) tag: String,
+}
+
+impl Image {
+    /// Builds the tested image with the files of the folder `root` on top.
+    pub(crate) fn with_files(purpose: &str, root: &Path) -> Self {
+        let tag = format!("{purpose}-{}", std::process::id());
+        let (name, root) = (format!("{IMAGE}:{tag}"), root.to_str().unwrap());
+        let dockerfile = format!("FROM {IMAGE}:{TAG}\nHEALTHCHECK NONE\nCOPY . /\n");
+        run(
+            "docker",
+            &["build", "--tag", &name, "--file", "-", root],
+            &dockerfile,
+        );
+        Self { tag }
+    }
+}
+
+impl Drop for Image {
+    fn drop(&mut self) {
+        clean_up("docker", &["image", "rm", &format!("{IMAGE}:{}", self.tag)]);
+    }
 }
 
 /// Writers on the host. They write through all servers.

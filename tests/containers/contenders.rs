@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use zk_testkit::container::{Container, Ensemble};
 use zk_tests::Needs;
 
-use crate::common::{IMAGE, SOON, TAG, builder};
+use crate::common::{IMAGE, SOON, TAG, builder, seconds};
 
 /// Prints `held TOKEN TIME`. If zk stops the command because the lock may be lost, the command
 /// prints `ended TOKEN TIME`. The time is in seconds since the start of the host.
@@ -114,10 +114,4 @@ async fn pass_on(contest: &Contest) {
     let code = timeout(SOON, paused.wait()).await;
     let code = code.expect("zk ends the work of a holder that was paused");
     assert_eq!(code.unwrap(), 1);
-}
-
-/// The time since the start of the host, as containers see it.
-fn seconds() -> f64 {
-    let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
-    uptime.split(' ').next().unwrap().parse().unwrap()
 }

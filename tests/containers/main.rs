@@ -11,4 +11,5 @@ mod compose;
 mod contenders;
 mod image;
 mod members;
+mod recipes;
 mod upgrades;

@@ -6,10 +6,7 @@ use std::time::Duration;
 use zk_testkit::container::{Container, Ensemble};
 use zk_tests::{Ledger, Needs};
 
-use crate::common::{IMAGE, TAG, Writers, builder, run};
-
-/// The image to upgrade to.
-const NEXT: &str = "next";
+use crate::common::{IMAGE, Image, TAG, Writers, builder, run};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_restart_loses_no_session_and_no_write() {
@@ -30,26 +27,43 @@ async fn a_rolling_restart_loses_no_session_and_no_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_upgrade_to_another_image_loses_no_session_and_no_write() {
-    let test = "a_rolling_upgrade_to_another_image_loses_no_session_and_no_write";
-    if Needs::image(test).is_none() {
+async fn a_rolling_upgrade_from_apache_zookeeper_loses_no_session_and_no_write() {
+    let test = "a_rolling_upgrade_from_apache_zookeeper_loses_no_session_and_no_write";
+    if Needs::image(test).is_none() || Needs::javac(test, false).is_none() {
         return;
     }
-    let next = format!("{IMAGE}:{NEXT}");
-    let dockerfile = format!("FROM {IMAGE}:{TAG}\nRUN echo {NEXT} >/etc/release\n");
-    run("docker", &["build", "--tag", &next, "-"], &dockerfile);
-    let mut ensemble = builder().start().await.unwrap();
+    let apache = std::env::var_os("ZK_TESTS_IMAGE")
+        .is_none()
+        .then(apache_image);
+    let settings = match &apache {
+        Some(image) => builder().image(IMAGE, &image.tag),
+        None => builder(),
+    };
+    // Java servers need the longer time limits on a busy machine.
+    let settings = settings
+        .env("ZOO_INIT_LIMIT", "20")
+        .env("ZOO_SYNC_LIMIT", "10");
+    let mut ensemble = settings.start().await.unwrap();
     let writers = Writers::start(&ensemble);
     for id in followers_first(&ensemble).await {
         writers.go_on();
-        ensemble.upgrade(id, IMAGE, NEXT).await.unwrap();
+        if apache.is_some() {
+            assert_eq!(program(ensemble.server(id)), "java\n");
+        }
+        ensemble.upgrade(id, IMAGE, TAG).await.unwrap();
         ensemble.wait_until_serving(&[id]).await.unwrap();
-        assert_eq!(release(ensemble.server(id)), "next\n");
+        assert_eq!(program(ensemble.server(id)), "zk-server\n");
     }
     writers.go_on();
     print_pause("upgrade", &writers.finish(&ensemble));
-    drop(ensemble);
-    run("docker", &["image", "rm", &next], "");
+}
+
+/// Builds an image with the Apache ZooKeeper of this machine.
+fn apache_image() -> Image {
+    let root = tempfile::tempdir().unwrap();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/containers/apache-rootfs");
+    run(script, &[root.path().to_str().unwrap()], "");
+    Image::with_files("apache", root.path())
 }
 
 /// The order in which operators restart servers: the leader changes only once.
@@ -60,10 +74,10 @@ async fn followers_first(ensemble: &Ensemble) -> Vec<u8> {
     ids
 }
 
-fn release(server: &Container) -> String {
+fn program(server: &Container) -> String {
     run(
         "docker",
-        &["exec", server.name(), "cat", "/etc/release"],
+        &["exec", server.name(), "cat", "/proc/1/comm"],
         "",
     )
 }

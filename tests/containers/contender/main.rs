@@ -1,0 +1,278 @@
+//! An application that uses many recipes at once. The test in `../recipes.rs` runs it in containers
+//! as `contender a` and `contender b`.
+//!
+//! The program repeats reports of the form `TIME VERB NAME NUMBER`. The time is in seconds since
+//! the start of the host. An unexpected error ends the program.
+//!
+//! | Verb | Number |
+//! |---|---|
+//! | `holds` | the fencing token |
+//! | `sees` | the value in a cache, or the number of its members |
+//! | `requests` | always 1 |
+//! | `receives` | a value that no other request may receive |
+#![expect(
+    clippy::disallowed_methods,
+    clippy::print_stdout,
+    reason = "a program for tests"
+)]
+
+use std::fmt::Display;
+use std::ops::{ControlFlow, Deref};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures::future::try_join_all;
+use futures::{FutureExt, Stream, TryStreamExt};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use zk_client::Client;
+use zk_recipes::{
+    AtomicLong, Barrier, ChildrenCache, Config, Ddns, DelayQueue, Deliveries, Fleet, Group,
+    IdAllocator, IdOptions, LeaderLatch, LeaderSelector, LeaderView, MultiLock, Mutex, NodeCache,
+    Partitioner, PersistentNode, PriorityQueue, Queue, RecordType, Registry, RwLock, Semaphore,
+    ServiceInstance, Share, SharedCount, TaskGuard, TaskPool, Term, TimeLease, TimeLeaseOptions,
+    TreeCache, TtlNode, TwoPhaseCommit, TypedQueue, WorkerIds,
+};
+
+const REPORT_EVERY: Duration = Duration::from_millis(250);
+/// The session timeout, the time to live, and the duration of the time lease.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let id = &*std::env::args().nth(1).context("usage: contender a|b")?;
+    let zk = Client::builder().connect(std::env::var("ZK_SERVER")?);
+    let zk = &zk.session_timeout(TIMEOUT).build().await?;
+
+    let mutex = Mutex::new(zk, "/mutex");
+    let multi = MultiLock::new(zk, ["/multi/1", "/multi/2"]);
+    let semaphore = Semaphore::new(zk, "/semaphore", 1);
+    let latch = LeaderLatch::new(zk, "/latch", id);
+    // Each contender is the reader of one lock and the writer of the other lock.
+    let (read, write) = if id == "a" {
+        ("rw-1", "rw-2")
+    } else {
+        ("rw-2", "rw-1")
+    };
+    let [reader, writer] = [read, write].map(|name| RwLock::new(zk, format!("/{name}")));
+    let shares = Partitioner::new(zk, "/shares", ["share-1", "share-2"]);
+    let typed = TypedQueue::<u32>::new(zk, "/typed");
+    let counter = AtomicLong::new(zk, "/counter");
+    let ids = IdAllocator::with(zk, "/ids", IdOptions::default().block(3));
+    let finish = &Barrier::new(zk, "/finish");
+    try_join_all([
+        hold("mutex", async || mutex.lock().await).boxed_local(),
+        hold("multi", async || multi.lock().await).boxed_local(),
+        hold("semaphore", async || semaphore.acquire().await).boxed_local(),
+        hold("latch", async || latch.campaign().await).boxed_local(),
+        hold(read, async || reader.read().await).boxed_local(),
+        hold(write, async || writer.write().await).boxed_local(),
+        hold_each(shares.join(id), Share::item).boxed_local(),
+        hold_each(TaskPool::new(zk, "/tasks").join(id), TaskGuard::name).boxed_local(),
+        hold_time_lease(zk, id).boxed_local(),
+        hold_worker_id(zk).boxed_local(),
+        lead(zk, id).boxed_local(),
+        consume("queue", Queue::new(zk, "/queue").deliveries(), finish).boxed_local(),
+        consume(
+            "priority",
+            PriorityQueue::new(zk, "/priority").deliveries(),
+            finish,
+        )
+        .boxed_local(),
+        consume("delay", DelayQueue::new(zk, "/delay").deliveries(), finish).boxed_local(),
+        consume("typed", typed.deliveries(), finish).boxed_local(),
+        vote(zk, finish).boxed_local(),
+        count("counter", async || counter.add(1).await).boxed_local(),
+        count("ids", async || ids.next().await).boxed_local(),
+        follow_members(zk, id).boxed_local(),
+        follow_values(zk).boxed_local(),
+        follow_leader(zk).boxed_local(),
+        follow_barrier(finish).boxed_local(),
+    ])
+    .await?;
+    Ok(())
+}
+
+/// Holds a lock until it is lost, and then competes again.
+async fn hold<G: Deref<Target = Term>>(
+    name: &str,
+    acquire: impl AsyncFn() -> zk_recipes::Result<G>,
+) -> Result<()> {
+    loop {
+        let guard = acquire().await?;
+        work(name, &guard).await;
+    }
+}
+
+async fn hold_each<G: Deref<Target = Term>>(
+    guards: impl Stream<Item = zk_recipes::Result<G>>,
+    name: fn(&G) -> &str,
+) -> Result<()> {
+    let holding = guards.try_for_each_concurrent(None, |guard| async move {
+        work(name(&guard), &guard).await;
+        Ok(())
+    });
+    Ok(holding.await?)
+}
+
+async fn hold_time_lease(zk: &Client, id: &str) -> Result<()> {
+    let options = TimeLeaseOptions::default().skew(Duration::from_millis(100));
+    let lease = TimeLease::with(zk, "/lease", id, options);
+    let mut holding = JoinSet::new();
+    loop {
+        if let Some(guard) = lease.obtain(TIMEOUT).await? {
+            // The work continues while a renewal waits for the servers.
+            holding.shutdown().await;
+            holding.spawn(async move { work("lease", &guard).await });
+        }
+        sleep(TIMEOUT / 4).await;
+    }
+}
+
+async fn hold_worker_id(zk: &Client) -> Result<()> {
+    loop {
+        let guard = WorkerIds::new(zk, "/workers").lease().await?;
+        work(&format!("worker-{}", guard.id()), &guard).await;
+    }
+}
+
+async fn lead(zk: &Client, id: &str) -> Result<()> {
+    let selector = LeaderSelector::new(zk, "/selector", id);
+    let leading = selector.run(|term| async move {
+        work("selector", &term).await;
+        ControlFlow::<()>::Continue(())
+    });
+    Ok(leading.await?)
+}
+
+/// Keeps each item until the barrier opens. So every fault hits a consumer that has a claim.
+async fn consume<T>(name: &str, mut deliveries: Deliveries<T>, finish: &Barrier) -> Result<()> {
+    loop {
+        let delivery = deliveries.next().await.context("the deliveries ended")??;
+        if work_until(finish, name, &delivery).await? {
+            // After a failure, the queue delivers the item again.
+            let _acknowledged = delivery.ack().await;
+        }
+    }
+}
+
+/// Keeps each proposal until the barrier opens, and then votes for the proposal.
+async fn vote(zk: &Client, finish: &Barrier) -> Result<()> {
+    let mut proposals = TwoPhaseCommit::new(zk, "/commit").join("site");
+    loop {
+        let proposal = proposals.next().await.context("the proposals ended")??;
+        if work_until(finish, "proposal", &proposal).await? {
+            // After a failure, the site receives the proposal again.
+            let _decision = proposal.vote(true).await;
+        }
+    }
+}
+
+async fn count(name: &str, next: impl AsyncFn() -> zk_recipes::Result<i64>) -> Result<()> {
+    loop {
+        report("requests", name, 1);
+        // A request fails if its session expires before the reply.
+        if let Ok(number) = next().await {
+            report("receives", name, number);
+        }
+        sleep(REPORT_EVERY).await;
+    }
+}
+
+/// Joins each kind of group, and reports the sizes of the groups.
+async fn follow_members(zk: &Client, id: &str) -> Result<()> {
+    let (group, fleet) = (Group::new(zk, "/group"), Fleet::new(zk, "/fleet"));
+    let registry = Registry::<serde_json::Value>::new(zk, "/services");
+    let instance = ServiceInstance::new("web", id).address("192.0.2.1");
+    let _memberships = (
+        group.join(id, ""),
+        fleet.start(id, ""),
+        registry.register(instance.port(80))?,
+        PersistentNode::new(zk, format!("/tree/nodes/{id}"), ""),
+        TtlNode::create(zk, format!("/ttl/{id}"), "", TIMEOUT).await?,
+    );
+    let (members, agents) = (group.members(), fleet.agents());
+    let (provider, dns) = (registry.provider("web"), Ddns::new(zk, "/services"));
+    let (tree, ttl) = (TreeCache::new(zk, "/tree"), ChildrenCache::new(zk, "/ttl"));
+    loop {
+        report("sees", "group", members.borrow().len());
+        report("sees", "fleet", agents.borrow().len());
+        report("sees", "registry", provider.borrow().len());
+        let records = dns.lookup("web", RecordType::Srv).unwrap_or_default();
+        report("sees", "dns", records.len());
+        report(
+            "sees",
+            "tree",
+            tree.borrow().children("/tree/nodes").count(),
+        );
+        report("sees", "ttl", ttl.borrow().len());
+        sleep(REPORT_EVERY).await;
+    }
+}
+
+async fn follow_values(zk: &Client) -> Result<()> {
+    let node = NodeCache::new(zk, "/config");
+    let config = Config::<i32>::new(zk, "/config");
+    let shared = SharedCount::new(zk, "/shared");
+    loop {
+        // The store creates an empty znode before it publishes the first value.
+        if let Some(node) = node.borrow().filter(|node| !node.data().is_empty()) {
+            report("sees", "node", serde_json::from_slice::<i32>(node.data())?);
+        }
+        report("sees", "config", config.borrow().unwrap_or_default());
+        report("sees", "shared", shared.borrow()?.unwrap_or_default());
+        sleep(REPORT_EVERY).await;
+    }
+}
+
+async fn follow_leader(zk: &Client) -> Result<()> {
+    let mut leaders = LeaderView::new(zk, "/latch").leaders();
+    let mut leader = None;
+    loop {
+        if let Ok(next) = timeout(REPORT_EVERY, leaders.next()).await {
+            leader = next.context("the view of the leader ended")??;
+        }
+        if let Some(leader) = &leader {
+            let name = format!("leader-{}", str::from_utf8(&leader.id)?);
+            report("sees", &name, leader.token.get());
+        }
+    }
+}
+
+async fn follow_barrier(barrier: &Barrier) -> Result<()> {
+    barrier.wait().await?;
+    loop {
+        report("sees", "finish", 1);
+        sleep(REPORT_EVERY).await;
+    }
+}
+
+/// Returns `true` when the barrier opens, or `false` when the term ends.
+async fn work_until(barrier: &Barrier, name: &str, term: &Term) -> Result<bool> {
+    tokio::select! {
+        () = work(name, term) => Ok(false),
+        opened = barrier.wait() => Ok(opened.map(|()| true)?),
+    }
+}
+
+/// Reports the term until it ends.
+async fn work(name: &str, term: &Term) {
+    loop {
+        // The time comes before the check. So the report is true even if a pause delays it.
+        let time = now();
+        if !term.is_held() {
+            return;
+        }
+        println!("{time} holds {name} {}", term.token().get());
+        sleep(REPORT_EVERY).await;
+    }
+}
+
+fn report(verb: &str, name: &str, number: impl Display) {
+    println!("{} {verb} {name} {number}", now());
+}
+
+fn now() -> String {
+    let uptime = std::fs::read_to_string("/proc/uptime").expect("containers have /proc");
+    uptime.split(' ').take(1).collect()
+}
