@@ -245,7 +245,11 @@ pub(crate) async fn one(
     let awaits =
         |path: &&String| split(path).is_some_and(|(_, name)| Contender::parse(name).is_some());
     let (awaited, watched): (Vec<_>, Vec<_>) = watches.iter().partition(awaits);
-    let shown = |paths: Vec<&String>| json!({ "count": paths.len(), "paths": paths.into_iter().take(SHOWN_MAX).collect::<Vec<_>>() });
+    let shown = |paths: Vec<&String>| {
+        json!(
+            { "count": paths.len(), "paths": paths.into_iter().take(SHOWN_MAX).collect::<Vec<_>>() }
+        )
+    };
     Json(json!({
         "id": id,
         "connection": connection,
@@ -261,8 +265,8 @@ mod tests {
 
     #[test]
     fn a_connection_is_parsed_from_its_line() {
-        let line = " /127.0.0.1:54086[1](queued=0,recved=10,sent=9,sid=0x1a,lop=PING,est=17,to=20000,\
-            lcxid=0x1,lzxid=0x5,lresp=3,llat=0,minlat=0,avglat=0.5,maxlat=4)";
+        let line = " /127.0.0.1:54086[1](queued=0,recved=10,sent=9,sid=0x1a,lop=PING,est=17,\
+            to=20000,lcxid=0x1,lzxid=0x5,lresp=3,llat=0,minlat=0,avglat=0.5,maxlat=4)";
         let (id, connection) = connection(line, "server 1").unwrap();
         let expected = Connection {
             server: "server 1".into(),
@@ -278,8 +282,8 @@ mod tests {
 
     #[test]
     fn paths_belong_to_the_session_above_them() {
-        let dump = "SessionTracker dump:\n\t0x9\nephemeral nodes dump:\nSessions with Ephemerals (1):\n\
-            0x1a:\n\t/a\n\t/b c\nConnections dump:\n\tip: /127.0.0.1 sessionId: 0x1a\n";
+        let dump = "SessionTracker dump:\n\t0x9\nephemeral nodes dump:\nSessions with Ephemerals \
+            (1):\n0x1a:\n\t/a\n\t/b c\nConnections dump:\n\tip: /127.0.0.1 sessionId: 0x1a\n";
         let paths: Vec<_> = paths_by_session(dump).collect();
         assert_eq!(paths, [("0x1a", "/a"), ("0x1a", "/b c")]);
     }
