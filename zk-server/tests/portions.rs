@@ -130,3 +130,32 @@ async fn requests_are_executed_even_if_the_client_disconnects() {
     }
     server.shutdown().await.unwrap();
 }
+
+/// The server and the clients share one thread, so the count does not depend on their speed.
+#[tokio::test]
+async fn the_server_reads_its_sockets_between_the_portions_of_a_request() {
+    let dir = tempdir().unwrap();
+    let server = start(dir.path(), |_| {}).await;
+    let (mut good, _) = RawClient::log_in(server.local_addr()).await;
+    let (mut greedy, _) = RawClient::log_in(server.local_addr()).await;
+    let Request::Create(child) = create("/", b"", CreateMode::PersistentSequential) else {
+        unreachable!("it is a create");
+    };
+    for _ in 0..10 {
+        let creates = vec![MultiOp::Create(child.clone()); 10_000];
+        greedy.call(Request::Multi(creates)).await;
+    }
+    // The list takes 200 portions.
+    greedy.send(&[list("/")]).await;
+    let begins_to_arrive = tokio::spawn(async move { greedy.stream.peek(&mut [0]).await });
+    let mut reads = 0;
+    while !begins_to_arrive.is_finished() {
+        good.call(get("/")).await;
+        reads += 1;
+    }
+    assert!(
+        reads >= 25,
+        "only {reads} reads were answered during the list"
+    );
+    server.shutdown().await.unwrap();
+}

@@ -173,7 +173,11 @@ impl Driver {
         loop {
             // The timer is only moved to an earlier deadline. If it then fires too early, this
             // costs one turn. Moving it with every request would cost more.
+            //
+            // Work that is due at once needs no timer. An expired timer would wake this task, and
+            // the runtime would then run the next portion without polling the sockets first.
             if let Some(deadline) = turn.next_deadline()
+                && !(deadline.is_zero() && turn.has_later())
                 && armed.is_none_or(|armed| deadline < armed)
             {
                 armed = Some(deadline);

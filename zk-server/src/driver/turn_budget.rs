@@ -6,7 +6,7 @@
 //! between.
 
 use zk_core::Incoming;
-use zk_proto::{Request, SetWatches};
+use zk_proto::{AddWatch, Create, Request, SetWatches};
 
 /// If a turn has this many bytes of replies for one client, they count as a long request.
 pub(super) const REPLY_BYTES: usize = 64 << 10;
@@ -14,6 +14,8 @@ pub(super) const REPLY_BYTES: usize = 64 << 10;
 const REQUESTS_MAX: usize = 16;
 /// A request with at most this many operations or watches counts as little work.
 const OPS_MAX: usize = 64;
+/// A request with a longer path is long work, because the server looks up each part of the path.
+const PATH_BYTES_MAX: usize = 1024;
 
 /// The first requests of a list.
 #[derive(Debug, PartialEq, Eq)]
@@ -53,6 +55,7 @@ pub(super) enum Work {
 
 fn work(request: &Request) -> Work {
     match request {
+        _ if path_bytes(request) > PATH_BYTES_MAX => Work::Long,
         Request::Multi(ops) if ops.len() > OPS_MAX => Work::Long,
         Request::MultiRead(ops) if ops.len() > OPS_MAX => Work::Long,
         Request::SetWatches(watches) if paths(watches) > OPS_MAX => Work::Long,
@@ -62,6 +65,23 @@ fn work(request: &Request) -> Work {
         | Request::GetEphemerals { .. }
         | Request::MultiRead(_) => Work::Reply,
         _ => Work::Little,
+    }
+}
+
+/// The length of the path of a single operation. The core divides other requests into portions.
+fn path_bytes(request: &Request) -> usize {
+    match request {
+        Request::Create(Create { path, .. })
+        | Request::AddWatch(AddWatch { path, .. })
+        | Request::Delete { path, .. }
+        | Request::Exists { path, .. }
+        | Request::GetData { path, .. }
+        | Request::SetData { path, .. }
+        | Request::GetAcl { path }
+        | Request::SetAcl { path, .. }
+        | Request::GetChildren { path, .. }
+        | Request::GetChildren2 { path, .. } => path.len(),
+        _ => 0,
     }
 }
 
@@ -100,6 +120,14 @@ mod tests {
         let requests: Vec<_> = requests.into_iter().map(incoming).collect();
         let Part { requests, work } = next(&requests);
         (requests, work)
+    }
+
+    #[test]
+    fn a_request_with_a_long_path_is_long_work() {
+        let read = |parts| Request::GetAcl {
+            path: "/a".repeat(parts),
+        };
+        assert_eq!(part([read(10), read(990), read(10)]), (2, Work::Long));
     }
 
     #[test]
