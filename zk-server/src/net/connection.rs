@@ -280,7 +280,7 @@ impl Connection {
                 conn: self.link.id,
                 by_client: ended.as_ref().is_ok_and(Ended::is_by_client),
             };
-            _ = self.server.core.send(gone).await;
+            _ = self.send_to_loop(gone).await;
         }
         match ended {
             Ok(ended) => {
@@ -309,7 +309,7 @@ impl Connection {
                     link: Arc::clone(&self.link),
                     request,
                 };
-                if self.server.core.send(connect).await.is_err() {
+                if self.send_to_loop(connect).await.is_err() {
                     return Ended::Stopped;
                 }
                 self.serve_session().await
@@ -344,10 +344,11 @@ impl Connection {
                     Ok(())
                 }
                 Ok(Next::HandOver(requests)) => self.hand_over(requests).await,
-                Ok(Next::Decode(frame)) => self.decode_long(frame).await,
+                // Long work is boxed, so that an idle session keeps no memory for it.
+                Ok(Next::Decode(frame)) => Box::pin(self.decode_long(frame)).await,
                 Ok(Next::Encode(replies)) => {
                     let long_work = &self.server.long_work;
-                    let replies = long_work.run(move || encode_long(replies)).await;
+                    let replies = Box::pin(long_work.run(move || encode_long(replies))).await;
                     self.encode(replies);
                     Ok(())
                 }
@@ -379,8 +380,21 @@ impl Connection {
             requests,
             sent_ms: self.requests.back().map_or(0, |last| last.received_ms),
         };
-        let sent = self.server.core.send(message).await;
-        sent.map_err(|_| Ended::Stopped)
+        self.send_to_loop(message).await
+    }
+
+    /// Sends a message at once if the queue has room. The rare wait is boxed, so that an idle
+    /// session keeps no memory for it.
+    fn send_to_loop(&self, message: ToCore) -> impl Future<Output = Result<(), Ended>> {
+        let core = &self.server.core;
+        let refused = core.try_send(message).err();
+        let waiting = refused.map(|refused| Box::pin(core.send(refused.into_inner())));
+        async move {
+            match waiting {
+                Some(waiting) => waiting.await.map_err(|_| Ended::Stopped),
+                None => Ok(()),
+            }
+        }
     }
 
     /// Writes and reads until the task must do something else, or the connection ends.
@@ -482,8 +496,9 @@ impl Connection {
         let mut updates = server_stats.update_latency.batch();
         let (mut answered, mut event_bytes, mut reply_bytes) = (0, 0, 0);
         let (mut size_min, mut size_max, mut size_last) = (usize::MAX, 0, 0);
-        let weight: usize = replies.iter().map(ToClient::weight).sum();
-        self.output.reserve(weight.min(COPIED_BYTES_MAX));
+        let weights = replies.iter().map(ToClient::weight);
+        let copied = weights.filter(|&weight| weight < COPIED_BYTES_MAX);
+        self.output.reserve(copied.sum::<usize>().min(WRITE_BYTES));
         let count = replies.len();
         {
             let mut stats = self.link.stats();
