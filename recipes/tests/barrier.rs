@@ -1,5 +1,4 @@
 //! Barriers make clients wait exactly as long as they should.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

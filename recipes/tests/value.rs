@@ -1,5 +1,4 @@
 //! Shared values: no change is lost or applied twice, even if replies and connections are lost.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeSet;
 

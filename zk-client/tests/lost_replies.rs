@@ -1,6 +1,5 @@
 //! How the client behaves after lost replies, dropped callers and lost sessions. The server in
 //! these tests causes them.
-#![expect(clippy::disallowed_methods, reason = "the fake server opens sockets")]
 
 use std::time::Duration;
 

@@ -1,10 +1,6 @@
 //! Owned znodes: the client finds them after lost replies, and creates and releases them in
 //! transactions.
-#![expect(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a test opens sockets"
-)]
+#![expect(clippy::unwrap_used, reason = "a test")]
 
 use zk_client::{Client, CreateOwned, ErrorCode, Kind, OpCode, Outcome, OwnedNode};
 use zk_proto::{MultiOp, MultiResult, Request, Response};

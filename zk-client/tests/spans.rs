@@ -1,10 +1,6 @@
 //! The traces and logs of the client. The subscriber belongs to the whole process, so this file has
 //! only one test.
-#![expect(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a test opens sockets"
-)]
+#![expect(clippy::unwrap_used, reason = "a test")]
 
 mod fake;
 
