@@ -7,10 +7,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tracing::warn;
-use zk_client::{Handle, Kind};
+use zk_client::{Handle, Kind, Parents};
 
 use super::{Provider, ProviderOptions, RoundRobin, Strategy};
-use crate::core::nodes::{CachedNode, parent_of};
+use crate::core::nodes::CachedNode;
 use crate::core::removal::remove;
 use crate::error::Result;
 use crate::group::PersistentNode;
@@ -96,14 +96,14 @@ impl<P: Serialize> Registry<P> {
         let (path, json) = self.prepare(instance)?;
         let zk = self.zk.patient();
         loop {
-            // An earlier instance may be ephemeral, so replacing its data is not enough.
-            let txn = match zk.exists(&*path).await? {
-                Some(_) => zk.txn().delete(&*path),
-                None => zk.txn(),
-            };
-            match txn.create(&*path, json.clone()).await {
+            let create = zk.create(&*path, json.clone());
+            match create.clone().parents(Parents::Container).await {
                 Err(error) if error.kind() == Kind::NodeExists => {}
-                Err(error) if error.kind() == Kind::NoNode => zk.ensure(parent_of(&path)).await?,
+                created => return Ok(created.map(drop)?),
+            }
+            // An earlier instance may be ephemeral, so replacing its data is not enough.
+            match zk.txn().delete(&*path).op(create).await {
+                Err(error) if error.kind() == Kind::NoNode => {}
                 published => return Ok(published.map(drop)?),
             }
         }

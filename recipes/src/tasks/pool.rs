@@ -184,17 +184,17 @@ impl TaskPool {
         let stamps = Stamps::beside(&zk, &self.directory("tasks"));
         loop {
             zk.sync(&*self.path).await?;
-            let mut txn = zk.txn();
-            for path in [&places.task, &places.progress] {
-                if zk.exists(path).await?.is_some() {
-                    txn = txn.delete(path);
-                }
-            }
-            if txn.is_empty() {
+            if zk.exists(&*places.task).await?.is_none() {
                 return Ok(());
             }
-            match stamps.commit(txn).await {
-                Err(error) if error.kind() == Kind::NoNode => {}
+            let mut txn = zk.txn().delete(&*places.task);
+            if zk.exists(&*places.progress).await?.is_none() {
+                // This create fails if a worker saves the first position meanwhile.
+                zk.ensure(self.directory("progress")).await?;
+                txn = txn.create(&*places.progress, "");
+            }
+            match stamps.commit(txn.delete(&*places.progress)).await {
+                Err(error) if matches!(error.kind(), Kind::NoNode | Kind::NodeExists) => {}
                 removed => return Ok(removed.map(drop)?),
             }
         }
