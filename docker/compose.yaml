@@ -4,7 +4,8 @@
 #   docker-compose --file docker/compose.yaml up --detach
 #   zk --server localhost:2181,localhost:2182,localhost:2183,localhost:2184 ensemble
 #
-# The web console is at http://127.0.0.1:8080/.
+# The web console is at http://127.0.0.1:8080/. The ports are open only to this machine, because `cons`
+# shows session ids, and an id is enough to end a session.
 
 x-server: &server
   image: zk-server
@@ -26,25 +27,25 @@ services:
   zoo1:
     <<: *server
     hostname: zoo1
-    ports: ["2181:2181", "127.0.0.1:8080:8080"]
+    ports: ["127.0.0.1:2181:2181", "127.0.0.1:8080:8080"]
     environment: {<<: *environment, ZOO_MY_ID: 1}
     volumes: ["data1:/data", "log1:/datalog"]
   zoo2:
     <<: *server
     hostname: zoo2
-    ports: ["2182:2181"]
+    ports: ["127.0.0.1:2182:2181"]
     environment: {<<: *environment, ZOO_MY_ID: 2}
     volumes: ["data2:/data", "log2:/datalog"]
   zoo3:
     <<: *server
     hostname: zoo3
-    ports: ["2183:2181"]
+    ports: ["127.0.0.1:2183:2181"]
     environment: {<<: *environment, ZOO_MY_ID: 3}
     volumes: ["data3:/data", "log3:/datalog"]
   zoo4:
     <<: *server
     hostname: zoo4
-    ports: ["2184:2181"]
+    ports: ["127.0.0.1:2184:2181"]
     environment: {<<: *environment, ZOO_MY_ID: 4}
     volumes: ["data4:/data", "log4:/datalog"]
 

@@ -40,7 +40,7 @@ print_if_set() {
 write_config_to_volume() {
     local file=$ZOO_DATA_DIR/conf/zoo.cfg membership
     mkdir -p "$ZOO_DATA_DIR/conf"
-    if membership=$(grep -s '^dynamicConfigFile=' "$file"); then
+    if membership=$(grep -s "^dynamicConfigFile=$file.dynamic" "$file"); then
         print_config | grep -Ev '^(server\.|group|weight|peerType|dynamicConfigFile)'
         echo "$membership"
     else
