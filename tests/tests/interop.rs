@@ -21,7 +21,7 @@ use crate::curator::Curator;
 
 /// The session timeouts of processes that survive the test, and of those that do not.
 const LONG_SESSION_MS: &str = "60000";
-const SHORT_SESSION_MS: &str = "4000";
+const SHORT_SESSION_MS: &str = "6000";
 /// Within this time, a faulty recipe would take something that is not free.
 const A_WHILE: Duration = Duration::from_millis(150);
 const CHECK_EVERY: Duration = Duration::from_millis(10);
