@@ -192,8 +192,8 @@ mod tests {
             .output()
             .unwrap();
         assert!(run.status.success());
-        let told = String::from_utf8(run.stderr).unwrap();
-        assert!(told.contains(&format!("skipped: {TEST}")), "{told}");
-        assert_eq!(told.lines().count(), 1, "{told}");
+        let printed = String::from_utf8(run.stderr).unwrap();
+        assert!(printed.contains(&format!("skipped: {TEST}")), "{printed}");
+        assert_eq!(printed.lines().count(), 1, "{printed}");
     }
 }

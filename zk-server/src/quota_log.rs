@@ -43,7 +43,7 @@ pub(crate) struct QuotaRefusals(Mutex<BTreeMap<String, u64>>);
 impl QuotaLog {
     /// Logs a write that exceeds a quota. `now` is the time since the server's start. An allowed
     /// write may still fail for another reason.
-    pub(crate) fn tell(&mut self, exceeded: &QuotaExceeded, now: Duration) {
+    pub(crate) fn log(&mut self, exceeded: &QuotaExceeded, now: Duration) {
         let lines = if exceeded.is_refused {
             &mut self.refused
         } else {

@@ -70,7 +70,7 @@ pub(crate) fn open(
     let mut restorer = Restorer::new(RestoreRules::of(config));
     let recovered = storage.recover(&mut restorer)?;
     log_report(&recovered.report, start.elapsed());
-    restorer.tell(start, recovered.report.txns, &stats.start);
+    restorer.record_stats(start, recovered.report.txns, &stats.start);
     let mut tree = restorer.finish()?;
     tree.on_disk = on_disk(&recovered.report);
     log_damage(&tree);
@@ -294,7 +294,7 @@ impl Restorer {
     }
 
     /// Records the duration of both parts of the recovery.
-    fn tell(&self, start: Instant, txns: u64, stats: &StartStats) {
+    fn record_stats(&self, start: Instant, txns: u64, stats: &StartStats) {
         let snapshot_done = self.snapshot_done.unwrap_or(start);
         stats.snapshot_time.add(whole_ms(snapshot_done - start));
         if self.snapshot_done.is_some() {

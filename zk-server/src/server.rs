@@ -153,7 +153,7 @@ impl ServerBuilder {
         let local_addr = match listeners.first().map(TcpListener::local_addr) {
             Some(Ok(address)) => address,
             Some(Err(source)) => {
-                let what = "cannot tell the address of the client port";
+                let what = "cannot read the address of the client port";
                 return Err(ServerError::System { what, source });
             }
             None => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),

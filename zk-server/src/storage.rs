@@ -418,7 +418,7 @@ impl LogThread {
                     EpochPromise::Current(epoch) => Job::EnterEpoch(epoch),
                     EpochPromise::Outvoted(epoch) => Job::LeaveOutvoted(epoch),
                 })?;
-                self.tell(FromStorage::Promised);
+                self.send_to_loop(FromStorage::Promised);
             }
             ToStorage::Membership { in_force, proposed } => {
                 self.worker.perform(Job::Members { in_force, proposed })?;
@@ -493,7 +493,7 @@ impl LogThread {
         };
         lent.send(snapshots)
             .map_err(|_| ServerError::Ended("the snapshot thread"))?;
-        self.tell(news);
+        self.send_to_loop(news);
         Ok(report)
     }
 
@@ -509,7 +509,7 @@ impl LogThread {
     }
 
     /// Sends a message to the loop. If the loop has ended, the message is dropped.
-    fn tell(&self, news: FromStorage) {
+    fn send_to_loop(&self, news: FromStorage) {
         _ = self.to_loop.send(news);
     }
 
@@ -540,7 +540,7 @@ impl LogThread {
             );
         }
         let bytes = std::mem::take(&mut self.batch_bytes);
-        self.tell(FromStorage::Flushed { zxid, bytes });
+        self.send_to_loop(FromStorage::Flushed { zxid, bytes });
         Ok(())
     }
 }

@@ -547,13 +547,16 @@ async fn a_write_above_a_quota_is_logged() {
     }
     assert_eq!(stop(child, Signal::TERM), Some(0));
     let log = std::fs::read_to_string(log).unwrap();
-    let told: Vec<_> = log
+    let printed: Vec<_> = log
         .lines()
         .filter(|line| line.contains("quota exceeded"))
         .collect();
-    assert_eq!(told.len(), 1, "{log}");
+    assert_eq!(printed.len(), 1, "{log}");
     let line = "allowing the write quota=\"/a\" of=\"count\" usage=2 limit=1 unlogged=0";
-    assert!(told[0].contains("WARN") && told[0].contains(line), "{log}");
+    assert!(
+        printed[0].contains("WARN") && printed[0].contains(line),
+        "{log}"
+    );
 }
 
 /// A server that cannot open its next log must stop. Clients must not be able to cause that.

@@ -207,7 +207,10 @@ impl fmt::Display for Server {
         }
         match self.bytes_per_session {
             Some(Some(bytes)) => write!(f, "; {bytes:.0} bytes a session"),
-            Some(None) => write!(f, "; bytes a session cannot be told: memory did not grow"),
+            Some(None) => write!(
+                f,
+                "; the bytes of a session are unknown: memory did not grow"
+            ),
             None => Ok(()),
         }
     }

@@ -106,8 +106,8 @@ async fn the_shell_reports_a_lost_server_and_waits_for_a_limited_time() {
         lines.write_all(b"ls /\n").await.unwrap();
         drop(lines);
         if comes_back {
-            let told = err.next_line().await.unwrap().unwrap();
-            assert!(told.contains("connection lost"), "{told}");
+            let printed = err.next_line().await.unwrap().unwrap();
+            assert!(printed.contains("connection lost"), "{printed}");
             server.resume().await.unwrap();
             assert_eq!(out.next_line().await.unwrap(), children);
         }

@@ -333,18 +333,18 @@ impl<T> Session<T> {
     fn on_event(&mut self, now: Duration, zxid: Zxid, event: &WatcherEvent) {
         // Servers before 3.9 send −1 as the zxid of an event.
         let zxid = Some(zxid).filter(|zxid| zxid.0 > 0);
-        let heard = self.watches.fire(event.event, &event.path);
+        let watchers = self.watches.fire(event.event, &event.path);
         let implied = self.watches.fire_implied(event.event, &event.path);
-        let heard = heard
+        let watchers = watchers
             .into_iter()
-            .map(|heard| (heard, event.event, event.path.as_str()));
-        let implied = implied.into_iter().flat_map(|(parent, heard)| {
+            .map(|watcher| (watcher, event.event, event.path.as_str()));
+        let implied = implied.into_iter().flat_map(|(parent, watchers)| {
             let children = EventType::NodeChildrenChanged;
-            heard
+            watchers
                 .into_iter()
                 .map(move |id| ((id, true), children, parent))
         });
-        for ((watcher, last), event, path) in heard.chain(implied) {
+        for ((watcher, last), event, path) in watchers.chain(implied) {
             if let Some(event) = WatchEvent::new(event, path.to_owned(), zxid) {
                 self.actions.push_back(Action::Notify {
                     watcher,

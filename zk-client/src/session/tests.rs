@@ -233,11 +233,11 @@ impl World {
     }
 
     fn notifications(&mut self) -> Vec<(u64, crate::WatchItem)> {
-        let heard = |action| match action {
+        let events = |action| match action {
             Action::Notify { watcher, item, .. } => Some((watcher.0, item)),
             _ => None,
         };
-        self.actions().into_iter().filter_map(heard).collect()
+        self.actions().into_iter().filter_map(events).collect()
     }
 }
 
@@ -1223,17 +1223,17 @@ fn a_persistent_watch_reports_the_gap_before_later_events() {
     world.connect();
     world.accept(7);
     world.event(9, EventType::NodeDataChanged, "/a");
-    let heard = world.notifications();
+    let events = world.notifications();
     let gap = WatchEvent::Gap {
         since: Zxid(5),
         cause: GapCause::Reconnected,
     };
-    assert_eq!(heard[0], (1, Ok(gap)));
+    assert_eq!(events[0], (1, Ok(gap)));
     let changed = WatchEvent::Changed {
         path: "/a".to_owned(),
         zxid: Some(Zxid(9)),
     };
-    assert_eq!(heard[1], (1, Ok(changed)));
+    assert_eq!(events[1], (1, Ok(changed)));
 }
 
 #[test]
@@ -1358,12 +1358,12 @@ fn a_recursive_watch_reports_changed_children_to_a_watched_read() {
     let children = Response::ChildrenAndStat(Vec::new(), Stat::default());
     world.watch(2, list, 5, Ok(&children));
     world.event(6, EventType::NodeCreated, "/a/b");
-    let heard = world.notifications();
+    let events = world.notifications();
     let path = |(watcher, item): &(u64, crate::WatchItem)| {
         (*watcher, item.as_ref().unwrap().path().unwrap().to_owned())
     };
-    let heard = heard.iter().map(path).collect::<Vec<_>>();
-    assert_eq!(heard, [(1, "/a/b".to_owned()), (2, "/a".to_owned())]);
+    let events = events.iter().map(path).collect::<Vec<_>>();
+    assert_eq!(events, [(1, "/a/b".to_owned()), (2, "/a".to_owned())]);
 }
 
 #[test]
@@ -1378,10 +1378,10 @@ fn a_pinned_watch_ends_with_its_session_and_the_reason() {
     world.lose();
     world.connect();
     world.accept(8);
-    let heard = world.notifications();
-    assert_eq!(heard[0].1.as_ref().unwrap_err().0, SessionEnd::Expired);
+    let events = world.notifications();
+    assert_eq!(events[0].1.as_ref().unwrap_err().0, SessionEnd::Expired);
     assert!(matches!(
-        &heard[1],
+        &events[1],
         (
             2,
             Ok(WatchEvent::Gap {
@@ -1390,7 +1390,7 @@ fn a_pinned_watch_ends_with_its_session_and_the_reason() {
             })
         )
     ));
-    assert_eq!(heard.len(), 2);
+    assert_eq!(events.len(), 2);
 }
 
 // --- deletions that must happen ---

@@ -216,26 +216,26 @@ impl Watches {
             (_, Class::Persistent | Class::Recursive) => true,
         };
         let armed = |watcher: &Watcher| matches!(watcher.status, Status::Armed { .. });
-        let mut heard = self
+        let mut watchers = self
             .at(path)
             .filter(|(_, watcher)| armed(watcher) && concerns(watcher.class))
             .map(|(id, watcher)| (id, !watcher.class.is_persistent()))
             .collect::<Vec<_>>();
         if self.recursive > 0 && concerns(Class::Recursive) {
             for ancestor in ancestors(path) {
-                heard.extend(
+                watchers.extend(
                     self.at(ancestor)
                         .filter(|(_, watcher)| armed(watcher) && watcher.class == Class::Recursive)
                         .map(|(id, _)| (id, false)),
                 );
             }
         }
-        for (id, last) in &heard {
+        for (id, last) in &watchers {
             if *last {
                 self.forget(*id);
             }
         }
-        heard
+        watchers
     }
 
     /// A recursive watch on a parent reports a created or deleted child, but not the changed list
@@ -255,9 +255,9 @@ impl Watches {
         let waiting = self.at(parent).filter(|(_, watcher)| {
             watcher.class == Class::Child && matches!(watcher.status, Status::Armed { .. })
         });
-        let heard = waiting.map(|(id, _)| id).collect::<Vec<_>>();
-        heard.iter().for_each(|id| self.forget(*id));
-        Some((parent, heard))
+        let watchers = waiting.map(|(id, _)| id).collect::<Vec<_>>();
+        watchers.iter().for_each(|id| self.forget(*id));
+        Some((parent, watchers))
     }
 
     /// Returns the request that removes an unneeded persistent watch, after the last one-shot
@@ -485,11 +485,11 @@ mod tests {
             4,
             &add("/", AddWatchMode::PersistentRecursive),
         );
-        let heard = watches.fire(EventType::NodeDataChanged, "/a/b");
+        let watchers = watches.fire(EventType::NodeDataChanged, "/a/b");
         let all = [(once, true), (stream, false), (tree, false), (root, false)];
-        assert_eq!(heard, all);
-        let heard = watches.fire(EventType::NodeChildrenChanged, "/a/b");
-        assert_eq!(heard, [(stream, false)]);
+        assert_eq!(watchers, all);
+        let watchers = watches.fire(EventType::NodeChildrenChanged, "/a/b");
+        assert_eq!(watchers, [(stream, false)]);
     }
 
     #[test]

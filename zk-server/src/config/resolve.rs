@@ -265,12 +265,12 @@ impl Settings<'_> {
     /// Checks that the members are defined in the configuration file. The server writes a changed
     /// membership to this file, and a setting elsewhere would override it.
     fn check_rewritable(&self) -> Result<(), ConfigError> {
-        let tells_members = |setting: &&Setting| {
+        let names_members = |setting: &&Setting| {
             LINES.contains(&setting.key.name) || setting.name == "dynamicConfigFile"
         };
         let is_elsewhere = |setting: &&Setting| !matches!(setting.origin, Origin::File { .. });
-        let mut telling = self.list.iter().filter(tells_members).filter(is_elsewhere);
-        telling.next().map_or(Ok(()), |setting| {
+        let mut misplaced = self.list.iter().filter(names_members).filter(is_elsewhere);
+        misplaced.next().map_or(Ok(()), |setting| {
             let message = "reconfigEnabled=true needs it in the configuration file, which is \
                            rewritten when the members change";
             Err(conflict(setting, message))

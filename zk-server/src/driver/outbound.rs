@@ -185,7 +185,7 @@ impl Outbound {
                     );
                 }
                 Effect::QuotaExceeded(exceeded) => {
-                    self.quota_log.tell(&exceeded, self.server.clock.elapsed());
+                    self.quota_log.log(&exceeded, self.server.clock.elapsed());
                     if exceeded.is_refused {
                         self.server.quota_refusals.count(&exceeded);
                     }

@@ -166,23 +166,23 @@ impl Ended {
                 let kind = &warnings.too_slow;
                 warn_limited!(
                     kind, %peer,
-                    "the client does not take its replies, the connection is closed"
+                    "the client does not take its replies; closing the connection"
                 );
             }
             Self::BadHandshake(error) => {
                 let kind = &warnings.bad_handshake;
-                warn_limited!(kind, %peer, %error, "not a handshake, the connection is closed");
+                warn_limited!(kind, %peer, %error, "not a handshake; closing the connection");
             }
             Self::BadFrame(error) => {
                 let kind = &warnings.bad_frame;
                 warn_limited!(
                     kind, %peer, %error,
-                    "length out of bounds (jute.maxbuffer), the connection is closed"
+                    "length out of bounds (jute.maxbuffer); closing the connection"
                 );
             }
             Self::NoHeader(error) => {
                 let kind = &warnings.no_header;
-                warn_limited!(kind, %peer, %error, "not a request, the connection is closed");
+                warn_limited!(kind, %peer, %error, "not a request; closing the connection");
             }
             Self::Stopped => {}
         }
@@ -677,7 +677,7 @@ impl Connection {
             let kind = &self.server.warnings.too_many_ops;
             warn_limited!(
                 kind, peer = %self.link.peer, %error,
-                "more operations than limits.multiOps, the multi is refused"
+                "more operations than limits.multiOps; refusing the multi"
             );
         }
         if let Ok(Request::Auth(auth)) = request {

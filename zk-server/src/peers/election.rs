@@ -346,7 +346,7 @@ async fn introduce(
         peer,
         to_task,
     };
-    tell(peers, event).await;
+    send_to_loop(peers, event).await;
     Some((link, input, orders))
 }
 
@@ -379,12 +379,12 @@ fn dial(peers: &Arc<Peers>, to: ServerId, called_from: Vec<Address>, within: Dur
             Ok(stream) => {
                 let link = dialling.election_link();
                 let (to_task, orders) = mpsc::unbounded_channel();
-                tell(&dialling, ElectionEvent::Dialled { link, to, to_task }).await;
+                send_to_loop(&dialling, ElectionEvent::Dialled { link, to, to_task }).await;
                 serve(&dialling, link, stream, BytesMut::new(), orders).await;
             }
             Err(error) => {
                 debug!(%to, %error, "cannot connect to an election port");
-                tell(&dialling, ElectionEvent::DialFailed { to, error }).await;
+                send_to_loop(&dialling, ElectionEvent::DialFailed { to, error }).await;
             }
         }
     });
@@ -418,7 +418,7 @@ impl Peers {
 }
 
 /// Sends an event to the loop. If the loop has ended, the event is dropped.
-async fn tell(peers: &Peers, event: ElectionEvent) {
+async fn send_to_loop(peers: &Peers, event: ElectionEvent) {
     _ = peers.to_loop.send(FromPeer::Election(event)).await;
 }
 
@@ -456,7 +456,7 @@ async fn serve(
     };
     drop(stream);
     debug!(?link, %ended, "connection on the election port ended");
-    tell(peers, ElectionEvent::Closed { link }).await;
+    send_to_loop(peers, ElectionEvent::Closed { link }).await;
 }
 
 async fn write_all(
@@ -472,7 +472,7 @@ async fn write_all(
             ToVoter::Vote(bytes) => (bytes, true),
         };
         match timeout(within, socket.write_all(&bytes)).await {
-            Ok(Ok(())) if is_vote => tell(peers, ElectionEvent::Written { link }).await,
+            Ok(Ok(())) if is_vote => send_to_loop(peers, ElectionEvent::Written { link }).await,
             Ok(Ok(())) => {}
             Ok(Err(error)) => return error.into(),
             Err(_) => return Ended::Stuck,
@@ -491,7 +491,7 @@ async fn read_all(
         match split_frame(&mut input, NOTIFICATION_BYTES_MAX) {
             Ok(Some(frame)) => match Notification::decode(&frame) {
                 Ok(notification) => {
-                    tell(peers, ElectionEvent::Vote { link, notification }).await;
+                    send_to_loop(peers, ElectionEvent::Vote { link, notification }).await;
                 }
                 Err(error) => {
                     let kind = &peers.warnings.bad_vote;

@@ -182,7 +182,7 @@ async fn answer(
             let kind = &peers.warnings.too_many_learners;
             warn_limited!(
                 kind, %peer, max = CALLERS_MAX,
-                "too many connections that do not say who they are, the oldest is closed"
+                "too many connections without a server id; closing the oldest one"
             );
             return;
         }
@@ -202,7 +202,7 @@ async fn answer(
         let kind = &peers.warnings.too_many_learners;
         warn_limited!(
             kind, %peer, max = LEARNERS_MAX,
-            "too many learners, the connection is closed"
+            "too many learners; closing the connection"
         );
         return;
     };
@@ -266,7 +266,7 @@ async fn introduce(
             let kind = &peers.warnings.no_learner;
             warn_limited!(
                 kind, %peer, %ended,
-                "no learner called the quorum port, the connection is closed"
+                "no learner called the quorum port; closing the connection"
             );
         }
         _ => debug!(%peer, %ended, "no learner called the quorum port"),
@@ -295,7 +295,7 @@ pub(crate) fn dial_master(peers: &Arc<Peers>, to: ServerId, port: LearnerPort, a
             Err(error) => {
                 let (server, address) = (to.0, listed(&addresses));
                 info!(server, %address, %error, "cannot connect to the quorum port of the leader");
-                tell(to_loop, Event::DialFailed { attempt }).await;
+                send_to_loop(to_loop, Event::DialFailed { attempt }).await;
                 return;
             }
         };
@@ -320,7 +320,7 @@ impl Peers {
 }
 
 /// Sends an event to the loop. If the loop has ended, the event is dropped.
-async fn tell(to_loop: &mpsc::Sender<FromPeer>, event: Event) {
+async fn send_to_loop(to_loop: &mpsc::Sender<FromPeer>, event: Event) {
     _ = to_loop.send(FromPeer::Quorum(event)).await;
 }
 
@@ -331,9 +331,9 @@ enum Ended {
     Here,
     #[error("closed by the other server")]
     There,
-    #[error("it does not say who it is")]
+    #[error("the other server sent no id in time")]
     Silent,
-    #[error("the first packet does not say who it is")]
+    #[error("the first packet contains no server id")]
     Unknown,
     #[error("the server stops")]
     Stopped,
@@ -361,7 +361,7 @@ async fn serve<P: Incoming>(
 ) {
     let (to_loop, link) = (reading.to_loop, reading.link);
     for event in begin {
-        tell(to_loop, event).await;
+        send_to_loop(to_loop, event).await;
     }
     let (input, output) = stream.split();
     let ended = tokio::select! {
@@ -384,7 +384,7 @@ async fn serve<P: Incoming>(
         }
         _ => debug!(?link, %peer, %ended, "disconnected from another server"),
     }
-    tell(to_loop, Event::Closed(link)).await;
+    send_to_loop(to_loop, Event::Closed(link)).await;
 }
 
 /// Closes the link so that the other server can still read everything. If a socket is closed while
@@ -642,7 +642,7 @@ async fn write_state(
     while let Some(piece) = pieces.recv().await {
         socket.write_all(&piece).await?;
         outgoing.state_written(piece.len());
-        tell(to_loop, Event::SnapshotProgress(link)).await;
+        send_to_loop(to_loop, Event::SnapshotProgress(link)).await;
     }
     match encoding.await {
         Ok(Some(bytes)) => {
