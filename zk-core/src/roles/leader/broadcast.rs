@@ -600,8 +600,14 @@ impl Leader {
         for link in lost {
             self.close(member, replica, link);
         }
-        if self.is_serving() {
-            let is_synced = |id| id == member.id || self.has(id, LearnerStage::Acked);
+        if let LeaderStage::Broadcast(broadcast) = &self.stage {
+            // A future voter that has reconnected as an observer never acknowledges the reconfig,
+            // and all later writes would wait. The next leader commits it with its history.
+            let counts = |id| match broadcast.reconfig {
+                Some(_) => self.is_followed_by(id),
+                None => self.has(id, LearnerStage::Acked),
+            };
+            let is_synced = |id| id == member.id || counts(id);
             if !member.quorums.has_all_by(is_synced) {
                 return Err(LeaveReason::QuorumLost);
             }
