@@ -11,7 +11,7 @@ use zk_storage::{DirEntry, File, FileId, FileSystem, OpenMode};
 
 use super::PATIENCE;
 
-/// A disk on which certain files can be opened only while a gate is open.
+/// A disk on which certain files can be opened for writing only while a gate is open.
 #[derive(Debug)]
 pub(crate) struct Gated<D> {
     pub(crate) disk: D,
@@ -53,7 +53,8 @@ impl<D: FileSystem> Gated<D> {
 impl<D: FileSystem> FileSystem for Gated<D> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if name.starts_with(self.prefix) {
+        // A purge reads logs. It must not pass for the thread that writes them.
+        if name.starts_with(self.prefix) && !matches!(mode, OpenMode::Read) {
             let closed = self.is_closed.lock().unwrap();
             if *closed {
                 self.waits.notify_one();

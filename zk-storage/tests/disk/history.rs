@@ -258,13 +258,13 @@ fn a_failed_call_does_not_look_like_the_end_of_the_history() {
     let disk = disk_of_epochs();
     let history = history(&disk);
     let mut failures = 0;
-    for call in 0.. {
+    let before = disk.calls();
+    read(&history, 2, LAST).unwrap();
+    for call in 0..disk.calls() - before {
         disk.fail_at(disk.calls() + call, Fault::DeviceError);
         match read(&history, 2, LAST) {
-            Ok(found) => {
-                assert_eq!(found, (2, after(2)));
-                break;
-            }
+            // After a failure in the search for the first log, the reader starts at an older one.
+            Ok(found) => assert_eq!(found, (2, after(2))),
             Err(HistoryError::Unreadable(RecoverError::Io(_))) => failures += 1,
             Err(error) => panic!("{error}"),
         }
