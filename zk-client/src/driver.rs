@@ -32,8 +32,7 @@ use crate::event::{WatchEnd, WatchItem};
 use crate::members::{self, Members};
 use crate::meter::{self, Timer};
 use crate::session::{
-    Action, Attempt, CleanupTarget, Reply, Session, SessionConfig, Submission, WatcherId, path_of,
-    size_of,
+    Action, Attempt, CleanupTarget, Reply, Session, SessionConfig, Submission, WatcherId, size_of,
 };
 use crate::session_info::SessionInfo;
 use crate::state::{CloseReport, SessionEnd, State};
@@ -114,7 +113,7 @@ impl Command {
         let closed = |op, path| Err(Error::not_applied(op, path, Kind::Closed));
         let (done, error) = match self {
             Self::Submit { submission, .. } => {
-                let path = path_of(&submission.request).map(str::to_owned);
+                let path = submission.request.path().map(str::to_owned);
                 (submission.token.done, closed(submission.request.op(), path))
             }
             Self::Cleanup {

@@ -15,7 +15,7 @@ use crate::error::{Error, Kind, Outcome, Result};
 use crate::handle::Handle;
 use crate::meter::Timer;
 use crate::patience::{self, Deadline};
-use crate::session::{Attempt, Reply, Submission, WatcherId, path_of};
+use crate::session::{Attempt, Reply, Submission, WatcherId};
 
 /// Converts the content of a reply into the result of an operation. The handle translates the
 /// paths.
@@ -229,14 +229,20 @@ impl Outgoing {
             });
         }
         if full == WhenFull::Refuse {
-            let path = path_of(&self.request).map(|path| handle.local(path.to_owned()));
+            let path = self
+                .request
+                .path()
+                .map(|path| handle.local(path.to_owned()));
             return Pending::failed(Error::not_applied(op, path, Kind::Overloaded));
         }
         Pending::steps(async move {
             let deadline = Deadline::after(self.timeout.or(handle.timeout()));
             let room = handle.shared().flow.take(cost);
             if deadline.limit(room).await.is_none() {
-                let path = path_of(&self.request).map(|path| handle.local(path.to_owned()));
+                let path = self
+                    .request
+                    .path()
+                    .map(|path| handle.local(path.to_owned()));
                 return Err(Error::not_applied(op, path, Kind::Timeout));
             }
             self.timeout = deadline.left();
@@ -251,7 +257,7 @@ impl Outgoing {
             target: "zk_client::request",
             "request",
             zk.op = self.request.op().name(),
-            zk.path = path_of(&self.request),
+            zk.path = self.request.path(),
             zk.xid = tracing::field::Empty,
             zk.zxid = tracing::field::Empty,
             zk.server = tracing::field::Empty,

@@ -232,6 +232,19 @@ pub enum MultiOp {
     },
 }
 
+impl MultiOp {
+    /// The path of the znode to change or to check.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        match self {
+            Self::Create(Create { path, .. })
+            | Self::Delete { path, .. }
+            | Self::SetData { path, .. }
+            | Self::Check { path, .. } => path,
+        }
+    }
+}
+
 /// An operation of a multiRead. The encoding contains a watch flag, which the server ignores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(
@@ -406,6 +419,38 @@ impl Request {
             OpCode::CLOSE_SESSION => Self::CloseSession,
             _ => Self::Unsupported(op),
         })
+    }
+
+    /// The path of the znode that this request reads or changes. `None` if there are several or none.
+    #[must_use]
+    pub fn path(&self) -> Option<&str> {
+        match self {
+            Self::Create(create) => Some(&create.path),
+            Self::Delete { path, .. }
+            | Self::Exists { path, .. }
+            | Self::GetData { path, .. }
+            | Self::SetData { path, .. }
+            | Self::GetAcl { path }
+            | Self::SetAcl { path, .. }
+            | Self::GetChildren { path, .. }
+            | Self::Sync { path }
+            | Self::GetChildren2 { path, .. }
+            | Self::CheckWatches { path, .. }
+            | Self::RemoveWatches { path, .. }
+            | Self::GetEphemerals { prefix: path }
+            | Self::GetAllChildrenNumber { path } => Some(path),
+            Self::AddWatch(watch) => Some(&watch.path),
+            Self::Ping
+            | Self::Multi(_)
+            | Self::Reconfig(_)
+            | Self::MultiRead(_)
+            | Self::Auth(_)
+            | Self::SetWatches(_)
+            | Self::Sasl { .. }
+            | Self::WhoAmI
+            | Self::CloseSession
+            | Self::Unsupported(_) => None,
+        }
     }
 
     /// The operation of this request.

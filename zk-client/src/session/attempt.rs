@@ -22,7 +22,7 @@ use std::sync::{Arc, OnceLock};
 
 use zk_proto::{Request, Stat, Zxid};
 
-use super::{CleanupTarget, Open, Phase, Session, path_of};
+use super::{CleanupTarget, Open, Phase, Session};
 use crate::error::Outcome;
 
 /// A create that may have to be undone. The request and the caller share it. When the create has
@@ -147,7 +147,7 @@ impl<T> Session<T> {
         }
         // The znode of an earlier create at this path must be gone. This does not apply to
         // sequential znodes, because their names are never reused.
-        if path_of(request) == Some(path) {
+        if request.path() == Some(path) {
             self.spare(path, czxid);
         }
     }

@@ -14,7 +14,6 @@ use super::request::is_answered_by_leader;
 use super::validity::{Answered, AnsweredBy};
 use super::{
     Action, Attempt, Auth, Phase, Repeat, Reply, SET_WATCHES_BYTES_MAX, Session, is_repeatable,
-    path_of,
 };
 use crate::error::{Error, Kind, Outcome};
 use crate::event::{GapCause, WatchEvent};
@@ -551,7 +550,7 @@ impl<T> Session<T> {
         if let Origin::User(token) = &mut entry.origin
             && let Some(token) = token.take()
         {
-            let path = path_of(&entry.request).map(str::to_owned);
+            let path = entry.request.path().map(str::to_owned);
             let session = self.open.as_ref().map_or(SessionId(0), |open| open.id);
             let error = Error::new(entry.request.op(), path, kind, outcome);
             self.push_result(token, Err(error.with_session(session).with_zxid(zxid)));

@@ -63,7 +63,7 @@ use history::HistoryCheck;
 use link::{Entry, Link, Origin};
 use predecessor::GivenUp;
 use request::is_repeatable;
-pub(crate) use request::{ANY_VERSION, is_idempotent, path_of, size_of};
+pub(crate) use request::{ANY_VERSION, is_idempotent, size_of};
 use validity::{Answered, Validity};
 pub use watches::WatcherId;
 use watches::Watches;

@@ -1,42 +1,10 @@
-//! Properties of requests that the session needs: the path, the size, and whether a request can be
+//! Properties of requests that the session needs: the size, and whether a request can be
 //! repeated.
 
 use zk_proto::{MultiOp, Request};
 
 /// Matches every version of a znode.
 pub(crate) const ANY_VERSION: i32 = -1;
-
-/// The path of the znode that a request reads or changes. `None` if there are several or none.
-#[must_use]
-pub(crate) fn path_of(request: &Request) -> Option<&str> {
-    match request {
-        Request::Create(create) => Some(&create.path),
-        Request::Delete { path, .. }
-        | Request::Exists { path, .. }
-        | Request::GetData { path, .. }
-        | Request::SetData { path, .. }
-        | Request::GetAcl { path }
-        | Request::SetAcl { path, .. }
-        | Request::GetChildren { path, .. }
-        | Request::Sync { path }
-        | Request::GetChildren2 { path, .. }
-        | Request::CheckWatches { path, .. }
-        | Request::RemoveWatches { path, .. }
-        | Request::GetEphemerals { prefix: path }
-        | Request::GetAllChildrenNumber { path } => Some(path),
-        Request::AddWatch(watch) => Some(&watch.path),
-        Request::Ping
-        | Request::Multi(_)
-        | Request::Reconfig(_)
-        | Request::MultiRead(_)
-        | Request::Auth(_)
-        | Request::SetWatches(_)
-        | Request::Sasl { .. }
-        | Request::WhoAmI
-        | Request::CloseSession
-        | Request::Unsupported(_) => None,
-    }
-}
 
 /// Whether the request can be repeated without any effect on the tree.
 #[must_use]
@@ -110,7 +78,7 @@ pub(crate) fn size_of(request: &Request) -> usize {
         }
         Request::Multi(ops) => ops.iter().map(size_of_part).sum(),
         Request::MultiRead(ops) => ops.len() * 2 * OVERHEAD,
-        other => path_of(other).map_or(0, str::len),
+        other => other.path().map_or(0, str::len),
     };
     content + OVERHEAD
 }

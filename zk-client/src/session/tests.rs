@@ -1404,7 +1404,7 @@ fn path(path: &str) -> CleanupTarget {
 }
 
 fn ops(world: &mut World) -> Vec<(Xid, OpCode, String)> {
-    let path = |request: &Request| super::path_of(request).unwrap_or("").to_owned();
+    let path = |request: &Request| request.path().unwrap_or("").to_owned();
     let sent = world.sent().into_iter();
     sent.map(|(xid, request)| (xid, request.op(), path(&request)))
         .collect()

@@ -81,7 +81,7 @@ impl Watches {
     /// server should already have the watch. On servers before 3.9, a one-shot watch of another
     /// client may have replaced it.
     pub(super) fn register(&mut self, id: WatcherId, request: &Request, pin: Option<u64>) {
-        let (Some(class), Some(path)) = (Class::of(request), super::path_of(request)) else {
+        let (Some(class), Some(path)) = (Class::of(request), request.path()) else {
             return;
         };
         let path = path.to_owned();
@@ -111,7 +111,7 @@ impl Watches {
     /// Returns `None` if the read stays as it is.
     pub(super) fn without_watch(&self, request: &Request) -> Option<Request> {
         let class = Class::of(request)?;
-        let path = super::path_of(request)?;
+        let path = request.path()?;
         if class.is_persistent() || !self.is_kept(path) {
             return None;
         }
