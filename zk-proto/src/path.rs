@@ -71,6 +71,12 @@ impl<'a> Path<'a> {
                 _ => {}
             }
         }
+        // Most paths are printable ASCII. Without an early exit, the compiler checks many bytes at
+        // once.
+        let is_printable = |byte| matches!(byte, b' '..=b'~');
+        if (text.bytes()).fold(true, |all, byte| all & is_printable(byte)) {
+            return Ok(Self(text));
+        }
         match text
             .char_indices()
             .find(|&(_, character)| !is_path_character(character))

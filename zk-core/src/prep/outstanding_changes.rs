@@ -9,9 +9,11 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::hash::BuildHasher as _;
 use core::ops::Bound;
 
 use hashbrown::HashMap;
+use hashbrown::hash_map::RawEntryMut;
 use smol_str::SmolStr;
 use zk_proto::{SessionId, StatPersisted, Zxid};
 
@@ -41,6 +43,9 @@ struct Change {
 struct Step {
     zxid: Zxid,
     path: SmolStr,
+    /// The hash of the path in the table of changes. It is computed once, because a path can be
+    /// long.
+    hash: u64,
     /// The owner of the ephemeral, if the change creates one.
     created: Option<SessionId>,
 }
@@ -168,21 +173,28 @@ impl OutstandingChanges {
     }
 
     fn put(&mut self, zxid: Zxid, path: &str, node: Option<Node>, created: Option<SessionId>) {
-        // If a transaction changes the same path several times, these changes are one step, and are
-        // undone together.
-        if created.is_none()
-            && let Some(change) = self.changes.get_mut(path)
-            && change.zxid == zxid
-        {
-            change.node = node;
-            return;
-        }
-        let path = SmolStr::new(path);
+        let hash = self.changes.hasher().hash_one(path);
         let change = Change { zxid, node };
-        let replaced = self.changes.insert(path.clone(), change);
+        let entry = self.changes.raw_entry_mut();
+        let (path, replaced) = match entry.from_key_hashed_nocheck(hash, path) {
+            RawEntryMut::Occupied(mut entry) => {
+                let replaced = entry.insert(change);
+                // If a transaction changes the same path several times, these changes are one step,
+                // and are undone together.
+                if created.is_none() && replaced.zxid == zxid {
+                    return;
+                }
+                (entry.key().clone(), Some(replaced))
+            }
+            RawEntryMut::Vacant(entry) => {
+                let (path, _) = entry.insert_hashed_nocheck(hash, path.into(), change);
+                (path.clone(), None)
+            }
+        };
         self.steps.push_back(Step {
             zxid,
             path,
+            hash,
             created,
         });
         if self.undo.is_kept {
@@ -200,12 +212,12 @@ impl OutstandingChanges {
                 return true;
             };
             steps += steps_at(&step.path);
-            if self
-                .changes
-                .get(&step.path)
-                .is_some_and(|change| change.zxid == step.zxid)
+            let entry = self.changes.raw_entry_mut();
+            if let RawEntryMut::Occupied(entry) =
+                entry.from_key_hashed_nocheck(step.hash, &step.path)
+                && entry.get().zxid == step.zxid
             {
-                self.changes.remove(&step.path);
+                entry.remove();
             }
             self.uncount(step);
         }
