@@ -244,7 +244,11 @@ fn run_all(seeds: &Range<u64>, arguments: &Arguments, start: Instant) -> Sum {
             if seed >= seeds.end {
                 return;
             }
-            let sum = Sum::of(&run(seed, arguments.options(TraceLevel::Nothing)));
+            let report = run(seed, arguments.options(TraceLevel::Nothing));
+            if let Some(Violation { check, what, .. }) = &report.violation {
+                eprintln!("seed {seed} violates {check}: {what}");
+            }
+            let sum = Sum::of(&report);
             let mut state = state.lock().expect("nobody panics with the lock");
             let (all, reported) = &mut *state;
             all.add(sum);

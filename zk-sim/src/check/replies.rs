@@ -187,9 +187,12 @@ impl Checks {
         }
     }
 
-    /// Checks that no server ends a session while there are no faults.
-    pub(crate) fn on_refused(&mut self, now: Time, session: SessionId) {
-        if self.calm_since.is_some() && !self.local.contains(&session) {
+    /// Checks that no server ends a session while there are no faults. `served_at` is the last time
+    /// at which its client received something. If that was before the ensemble had recovered, the
+    /// session may have expired because of a fault.
+    pub(crate) fn on_refused(&mut self, now: Time, session: SessionId, served_at: Time) {
+        let was_calm = self.calm_since.is_some_and(|since| since <= served_at);
+        if was_calm && !self.local.contains(&session) {
             let is_open = self.is_open(session);
             let what = format!(
                 "session {session} was ended without a fault, open in the history: {is_open}"

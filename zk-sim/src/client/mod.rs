@@ -468,7 +468,8 @@ impl Client {
             format!("client {} lost session {}", self.no, session.id)
         });
         if !self.may_be_over && self.is_patient(ctx) {
-            ctx.checks.on_refused(ctx.now, session.id);
+            ctx.checks
+                .on_refused(ctx.now, session.id, self.last_received);
         }
         self.forget_session();
         self.leave(ctx, Duration::ZERO);
