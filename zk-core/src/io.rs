@@ -473,6 +473,8 @@ pub enum LeaveReason {
         seen: u32,
         /// The epoch of this server's data.
         current: u32,
+        /// Whether a quorum has confirmed the leader after this server connected to it.
+        is_confirmed: bool,
     },
     /// As a learner: the leader sent a packet that is not allowed in this phase.
     #[error("the leader sent an unexpected packet")]

@@ -317,11 +317,12 @@ impl Election {
 
     /// Whether a quorum serves clients under `leader` in `epoch`, according to the last
     /// notifications of the other servers. This server does not count. If `epoch` is older than
-    /// this server's history, the quorum may have lost data.
+    /// this server's history, the quorum may have lost data. This is no proof: notifications can be
+    /// outdated, and a server that is just joining the leader repeats the leader's vote.
     #[must_use]
     pub fn has_serving_quorum(&self, leader: ServerId, epoch: u32) -> bool {
         let serves = |received: &ReceivedVote| {
-            // A server's vote contains the leader's new epoch only once the server serves in it.
+            // The leader's vote contains its new epoch only once it serves in it.
             received.leads_or_follows()
                 && received.vote.leader == leader
                 && received.vote.epoch == i64::from(epoch)

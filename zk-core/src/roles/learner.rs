@@ -408,7 +408,11 @@ impl Learner {
         let (seen, member) = (zxid.epoch(), &ctx.member);
         let (accepted, current) = (member.accepted, member.current);
         if seen < current {
-            return Err(LeaveReason::OlderThanHistory { seen, current });
+            return Err(LeaveReason::OlderThanHistory {
+                seen,
+                current,
+                is_confirmed: without_vote,
+            });
         }
         // A voter that accepted an epoch has promised not to acknowledge transactions of older
         // ones. An observer's promise does not count.

@@ -55,8 +55,8 @@ pub(crate) struct Member {
     /// Whether [`Election::on_synced`] was called for this role.
     is_synced: bool,
     early: BTreeMap<QuorumLink, Early>,
-    /// Since when a quorum is known to serve clients in an epoch that is older than this server's
-    /// history.
+    /// Since when a quorum has reported that it serves clients in an epoch that is older than this
+    /// server's history.
     outdone_since: Option<Duration>,
 }
 
@@ -425,6 +425,7 @@ impl Member {
         };
         if is_active && !self.is_synced {
             self.is_synced = true;
+            self.outdone_since = None;
             if self.server_state() == ServerState::Observing {
                 self.election.observe();
             }
@@ -564,8 +565,15 @@ impl Member {
             LeaveReason::Reconfigured { leader } => leader,
             _ => None,
         };
-        if let LeaveReason::OlderThanHistory { seen, .. } = reason {
-            self.doubt_history(seen, replica, now);
+        if let LeaveReason::OlderThanHistory {
+            seen, is_confirmed, ..
+        } = reason
+            && (is_confirmed || self.has_older_quorum_lasted(seen, now))
+        {
+            // Epochs only grow as long as a quorum keeps its data, so most servers have lost
+            // theirs. This server must stop. It would win the next election, and the writes that
+            // the others have acknowledged since would be lost.
+            self.state.promise(replica, EpochPromise::Outvoted(seen));
         }
         let is_older = matches!(
             reason,
@@ -605,17 +613,14 @@ impl Member {
         self.settle(replica, now);
     }
 
-    /// Stops the server if a quorum continues to serve clients in an epoch that is older than this
-    /// server's history.
-    ///
-    /// Epochs only grow as long as a quorum keeps its data. So most servers have lost their data.
-    /// This server's vote is higher than theirs, so it would win the next election, and the writes
-    /// that they acknowledged since would be lost.
-    fn doubt_history(&mut self, epoch: u32, replica: &mut Replica, now: Now) {
+    /// Whether a quorum has reported for so long that it serves in `epoch` that its leader cannot
+    /// be an outdated one. This replaces the confirmation that Apache's leaders do not send, and
+    /// that observers do not get.
+    fn has_older_quorum_lasted(&mut self, epoch: u32, now: Now) -> bool {
         let leader = self.leader().expect("a learner has a leader");
         if !self.election.has_serving_quorum(leader, epoch) {
             self.outdone_since = None;
-            return;
+            return false;
         }
         // The other servers could begin an election before this server is certain. It must not win
         // that.
@@ -623,9 +628,7 @@ impl Member {
         let since = *self.outdone_since.get_or_insert(now.monotonic);
         // A leader that has lost its quorum leaves its role within this time.
         let settings = &self.state.settings;
-        if now.monotonic >= since + settings.sync_timeout() + settings.tick {
-            self.state.promise(replica, EpochPromise::Outvoted(epoch));
-        }
+        now.monotonic >= since + settings.sync_timeout() + settings.tick
     }
 
     /// Begins an election once all disk operations are complete.

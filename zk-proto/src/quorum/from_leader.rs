@@ -20,7 +20,8 @@ pub enum FromLeader {
         /// [`PROTOCOL_VERSION`](super::PROTOCOL_VERSION).
         protocol_version: i32,
         /// Whether the leader ignores this learner's acknowledgements, because the learner has
-        /// accepted a newer epoch. Apache's servers neither send nor read this.
+        /// accepted a newer epoch. The leader sets this only after a quorum has confirmed it as
+        /// its leader since the learner connected. Apache's servers neither send nor read this.
         without_vote: bool,
         /// Whether the learner can report disconnected clients in
         /// [`FromLearner::Ping`](super::FromLearner::Ping). Apache's servers neither send nor read

@@ -18,7 +18,7 @@ use zk_proto::{
 };
 
 use super::reconfig::next_config;
-use super::{Leader, LeaderStage, LearnerHandler, LearnerStage, send};
+use super::{Leader, LeaderStage, LearnerHandler, LearnerStage, is_confirmed, send};
 use crate::auth::Identities;
 use crate::authority::{Authority, Made, Write};
 use crate::quorum::Membership;
@@ -380,15 +380,7 @@ impl Leader {
         let epoch = self.epoch;
         let learners = &self.learners;
         let is_confirmed = |round| {
-            !member.settings.sync_asks_quorum
-                || member.quorums.has_all_by(|id| {
-                    let has_answered = |learner: &LearnerHandler| {
-                        learner.server == Some(id)
-                            && learner.answered_round >= round
-                            && learner.accepted <= epoch
-                    };
-                    id == member.id || learners.values().any(has_answered)
-                })
+            !member.settings.sync_asks_quorum || is_confirmed(member, learners, epoch, round)
         };
         let committed = broadcast.committed;
         let is_due = |sync: &mut Sync| sync.after <= committed && is_confirmed(sync.round);
@@ -404,7 +396,7 @@ impl Leader {
     }
 
     /// Sends a ping to every learner that has received NEWLEADER.
-    fn ping(&mut self, replica: &mut Replica) {
+    pub(super) fn ping(&mut self, replica: &mut Replica) {
         self.round += 1;
         let zxid = (self.authority()).map_or(self.epoch_zxid(), Authority::last_zxid);
         let ping = FromLeader::Ping { zxid }.to_bytes();
@@ -475,6 +467,7 @@ impl Leader {
                     }
                 }
                 self.answer_syncs(member, replica);
+                self.send_confirmed_epochs(member, replica);
             }
             FromLearner::Revalidate {
                 session,

@@ -381,7 +381,7 @@ impl Leader {
         match self.stage {
             LeaderStage::Discovery => self.try_begin_epoch(member, replica),
             LeaderStage::Accepting => {}
-            _ => self.send_epoch(replica, link),
+            _ => self.offer_epoch(member, replica, link),
         }
     }
 
@@ -444,7 +444,7 @@ impl Leader {
                     ahead: BTreeMap::new(),
                 });
                 for link in self.at(LearnerStage::Introduced) {
-                    self.send_epoch(replica, link);
+                    self.offer_epoch(member, replica, link);
                 }
                 self.try_adopt(member, replica);
                 Ok(())
@@ -468,10 +468,36 @@ impl Leader {
             .collect()
     }
 
+    /// Sends the epoch to a learner. A follower that has accepted a newer epoch first waits until a
+    /// quorum has answered another ping. That proves to the follower that this leader was not
+    /// replaced by a leader of the newer epoch.
+    fn offer_epoch(&mut self, member: &MemberState, replica: &mut Replica, link: QuorumLink) {
+        let learner = self.learners.get_mut(&link).expect("the link is open");
+        if learner.is_observer || learner.accepted <= self.epoch {
+            return self.send_epoch(replica, link);
+        }
+        learner.awaited_round = Some(self.round + 1);
+        self.ping(replica);
+        self.send_confirmed_epochs(member, replica);
+    }
+
+    /// Sends the epoch to the followers whose round of pings a quorum has answered.
+    fn send_confirmed_epochs(&mut self, member: &MemberState, replica: &mut Replica) {
+        let is_confirmed = |round| is_confirmed(member, &self.learners, self.epoch, round);
+        let links: Vec<_> = (self.learners.iter())
+            .filter(|(_, learner)| learner.awaited_round.is_some_and(is_confirmed))
+            .map(|(&link, _)| link)
+            .collect();
+        for link in links {
+            self.send_epoch(replica, link);
+        }
+    }
+
     fn send_epoch(&mut self, replica: &mut Replica, link: QuorumLink) {
         let (epoch, zxid) = (self.epoch, self.epoch_zxid());
         let learner = self.learners.get_mut(&link).expect("the link is open");
         learner.stage = LearnerStage::EpochSent;
+        learner.awaited_round = None;
         let without_vote = !learner.is_observer && learner.accepted > epoch;
         if let (true, Some(server)) = (without_vote, learner.server) {
             learner.is_observer = true;
@@ -661,6 +687,24 @@ impl Leader {
             _ => None,
         }
     }
+}
+
+/// Whether a quorum has answered this round of pings or a later one. Then no newer epoch had begun
+/// when the leader sent these pings.
+fn is_confirmed(
+    member: &MemberState,
+    learners: &BTreeMap<QuorumLink, LearnerHandler>,
+    epoch: u32,
+    round: u64,
+) -> bool {
+    member.quorums.has_all_by(|id| {
+        let has_answered = |learner: &LearnerHandler| {
+            learner.server == Some(id)
+                && learner.answered_round >= round
+                && learner.accepted <= epoch
+        };
+        id == member.id || learners.values().any(has_answered)
+    })
 }
 
 /// The source from which learners are synchronized.

@@ -52,6 +52,9 @@ pub(in crate::roles) struct LearnerHandler {
     pings: VecDeque<u64>,
     /// The newest round that it has answered.
     pub(in crate::roles) answered_round: u64,
+    /// The round of pings that a quorum must answer before the leader sends it the epoch. Set only
+    /// while a learner waits that has accepted a newer epoch.
+    pub(in crate::roles) awaited_round: Option<u64>,
     /// Packets to send as soon as the log is read.
     held: Vec<Bytes>,
     /// Transactions that were in memory when the reading began. They follow those in the log.
@@ -72,6 +75,7 @@ impl LearnerHandler {
             early_ack: None,
             pings: VecDeque::new(),
             answered_round: 0,
+            awaited_round: None,
             held: Vec::new(),
             from_memory: Vec::new(),
         }

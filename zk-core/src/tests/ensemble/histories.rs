@@ -341,6 +341,23 @@ fn a_quorum_that_has_served_does_not_elect_a_member_with_data_of_a_newer_epoch()
     assert_eq!(ensemble.has(leader, ["/new", "/old"]), [true, false]);
 }
 
+/// One of the two servers with the new data fails. The other one and the returning member would be
+/// a quorum, and would elect the member.
+#[test]
+fn a_member_that_has_met_a_quorum_with_an_older_epoch_stays_out_when_the_quorum_fails() {
+    let (mut ensemble, returning) = Ensemble::with_wiped_majority();
+    let leader = ensemble.leader();
+    ensemble.start(returning);
+    ensemble.run(Duration::from_millis(100));
+    ensemble.kill(leader);
+    ensemble.run(Duration::from_secs(10));
+    ensemble.start(leader);
+    ensemble.run(Duration::from_secs(1));
+    let leader = ensemble.leader();
+    assert_eq!(ensemble.has(leader, ["/new", "/old"]), [true, false]);
+    assert_eq!(ensemble.outvoted, [(returning, 1)]);
+}
+
 /// An ensemble that starts again without data numbers its epochs and transactions from 1 again.
 #[test]
 fn a_member_with_other_transactions_under_the_same_zxids_takes_a_snapshot() {
