@@ -1,13 +1,18 @@
 //! A client that sends many or long requests does not delay others, and receives its replies in
 //! order.
 
+use std::num::NonZeroU32;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::common::gated::Gated;
 use crate::common::{RawClient, create, get, start};
 use tempfile::tempdir;
 use tokio::io::AsyncWriteExt;
-use zk_proto::{CreateMode, ErrorCode, MultiOp, Request};
+use zk_proto::{CreateMode, ErrorCode, MultiOp, Request, Xid};
+use zk_server::{Config, Running, Server};
+use zk_storage::memory::MemoryFileSystem;
 
 /// The number of requests that a connection passes to the loop in one message.
 const MESSAGE: usize = 64;
@@ -157,5 +162,89 @@ async fn the_server_reads_its_sockets_between_the_portions_of_a_request() {
         reads >= 25,
         "only {reads} reads were answered during the list"
     );
+    server.shutdown().await.unwrap();
+}
+
+/// Starts a server, and opens a session for each client.
+async fn server_with_clients(dir: &Path, clients: usize) -> (Running, Vec<RawClient>) {
+    let server = start(dir, |config| {
+        config.limits.connections_per_address_max = None;
+    })
+    .await;
+    let mut all = Vec::new();
+    for _ in 0..clients {
+        all.push(RawClient::log_in(server.local_addr()).await.0);
+    }
+    (server, all)
+}
+
+/// The zxids show the order in which the server made the transactions.
+#[tokio::test]
+async fn a_short_write_waits_for_only_one_long_write() {
+    let dir = tempdir().unwrap();
+    let disk = Gated::new(MemoryFileSystem::new(), "log.");
+    let mut config = Config::dev(dir.path(), 0);
+    config.storage.snap_count = NonZeroU32::MIN;
+    config.storage.pre_alloc_bytes = None;
+    let builder = Server::builder().config(config).file_system(disk.clone());
+    let server = builder.start().await.unwrap();
+    let address = server.local_addr();
+    let (mut stalled, _) = RawClient::log_in(address).await;
+    let (mut greedy, _) = RawClient::log_in(address).await;
+    let (mut good, _) = RawClient::log_in(address).await;
+    disk.close_gate();
+    // The log that is already open accepts some writes.
+    tokio::select! {
+        () = disk.somebody_waits() => {}
+        () = async { loop { stalled.call(set("/")).await; } } => {}
+    }
+    // The reply to the read shows that the server has reached the write behind it.
+    let long = || multi("/", 600);
+    greedy.send(&[get("/"), long(), long()]).await;
+    greedy.reply().await;
+    good.send(&[get("/"), set("/")]).await;
+    good.reply().await;
+    disk.open_gate();
+    greedy.reply().await;
+    let (short, second_long) = (good.reply().await.0, greedy.reply().await.0);
+    assert!(short.zxid < second_long.zxid, "{short:?} {second_long:?}");
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn long_writes_of_clients_that_disconnect_do_not_block_later_ones() {
+    let dir = tempdir().unwrap();
+    let (server, mut clients) = server_with_clients(dir.path(), 10).await;
+    let mut last = clients.pop().unwrap();
+    for mut client in clients {
+        client.send(&vec![multi("/", 600); 3]).await;
+    }
+    last.call(multi("/", 600)).await;
+    server.shutdown().await.unwrap();
+}
+
+/// The server and the clients share one thread, so the count does not depend on their speed.
+#[tokio::test]
+async fn the_server_answers_reads_while_it_sends_an_event_to_many_clients() {
+    let dir = tempdir().unwrap();
+    let (server, mut watchers) = server_with_clients(dir.path(), 202).await;
+    let (mut writer, mut reader) = (watchers.pop().unwrap(), watchers.pop().unwrap());
+    for watcher in &mut watchers {
+        let (path, watch) = ("/".to_owned(), true);
+        watcher.call(Request::GetData { path, watch }).await;
+    }
+    writer.call(set("/")).await;
+    let all_notified = tokio::spawn(async move {
+        for watcher in &mut watchers {
+            assert_eq!(watcher.reply().await.0.xid, Xid::NOTIFICATION);
+        }
+    });
+    let mut reads = 0;
+    while !all_notified.is_finished() {
+        reader.call(get("/")).await;
+        reads += 1;
+    }
+    all_notified.await.unwrap();
+    assert!(reads >= 5, "only {reads} reads were answered meanwhile");
     server.shutdown().await.unwrap();
 }

@@ -14,6 +14,7 @@
 //! The loop makes no decisions. The core makes them, and the loop has one handler for each effect.
 
 mod ensemble;
+mod long_writes;
 mod outbound;
 #[cfg(test)]
 mod tests;
@@ -153,6 +154,7 @@ impl Driver {
             server,
             under_way: UnderWay::default(),
             later: VecDeque::new(),
+            held: VecDeque::new(),
             had_long_work: false,
             retires_until: None,
             has_logged_mismatch: false,
@@ -230,6 +232,9 @@ impl Driver {
             }
             turn.end(now)?;
             if turn.is_over(now) {
+                while turn.outbound.has_events() {
+                    turn.outbound.post();
+                }
                 if let Some(ensemble) = &turn.outbound.ensemble {
                     ensemble.finish().await;
                 }
@@ -253,6 +258,8 @@ struct Turn {
     under_way: UnderWay,
     /// Messages of clients that an earlier turn postponed.
     later: VecDeque<ToCore>,
+    /// Messages of clients that wait until earlier [long writes](long_writes) are answered.
+    held: VecDeque<ToCore>,
     /// Whether this turn has already done its share of long work.
     had_long_work: bool,
     /// Set when the server stops. A member then stops at this time at the latest.
@@ -400,10 +407,12 @@ impl Turn {
         }
     }
 
-    /// Whether the next turn already has work: postponed requests, or a request that the core
-    /// serves in portions.
+    /// Whether the next turn already has work: postponed requests, events, or a request that the
+    /// core serves in portions.
     fn has_later(&self) -> bool {
-        !self.later.is_empty() && self.accepts_requests()
+        let may_release = !self.held.is_empty() && self.outbound.long_writes.has_room();
+        (may_release || !self.later.is_empty()) && self.accepts_requests()
+            || self.outbound.has_events()
             || self.core.next_deadline() == Some(Duration::ZERO)
     }
 
@@ -413,6 +422,11 @@ impl Turn {
             prep.queue_size.add(messages.len() as u64);
         }
         self.had_long_work = false;
+        if self.outbound.long_writes.has_room()
+            && let Some(message) = self.held.pop_front()
+        {
+            self.on_client(now, message);
+        }
         // After long work, the remaining messages stay in the queue, which costs nothing. The fixed
         // count keeps a turn from looking at the same message twice.
         for _ in 0..self.later.len().min(MESSAGES_PER_TURN) {
@@ -441,9 +455,9 @@ impl Turn {
                 self.handle(now, input);
             }
             // Process the connection's postponed requests first, because one of them may end the
-            // session.
+            // session. They may be held, and a message in `later` would keep the loop busy.
             ToCore::Disconnected { conn, .. } if !is_stopping && self.outbound.asks_later(conn) => {
-                self.later.push_back(message);
+                self.postpone(message, !self.held.is_empty());
             }
             ToCore::Disconnected { conn, by_client } => {
                 if self.outbound.remove_client(conn) {
@@ -467,24 +481,29 @@ impl Turn {
         while !requests.is_empty() && !self.outbound.is_closing(conn) {
             let part = turn_budget::next(&requests);
             let is_busy = self.core.is_under_way(conn);
-            if has_much || is_busy || self.had_long_work && part.work != Work::Little {
+            let is_held = matches!(part.work, Work::LongWrite { .. })
+                && !self.outbound.long_writes.has_room();
+            if is_held || has_much || is_busy || self.had_long_work && part.work != Work::Little {
                 self.outbound.put_off_message(conn);
                 let rest = ToCore::Requests {
                     conn,
                     requests,
                     sent_ms,
                 };
-                self.later.push_back(rest);
+                self.postpone(rest, is_held);
                 return;
             }
             let rest = requests.split_off(part.requests);
+            if let (Work::LongWrite { steps }, Some(write)) = (part.work, requests.last()) {
+                (self.outbound.long_writes).add(conn, write.header.xid, steps);
+            }
             let prep = &self.server.stats.prep;
             prep.requests.fetch_add(part.requests as u64, Relaxed);
             prep.queue_time.add_many(queued_ms, part.requests as u64);
             self.handle(now, Input::Requests { conn, requests });
             requests = rest;
             has_much = self.outbound.reply_bytes(conn) >= turn_budget::REPLY_BYTES;
-            self.had_long_work |= has_much || part.work == Work::Long;
+            self.had_long_work |= has_much || part.work.is_long();
         }
         if self.core.is_under_way(conn) {
             // The core is still working on the last request. The connection must not read more
@@ -499,6 +518,14 @@ impl Turn {
             self.later.push_back(nothing);
         } else {
             self.outbound.end_message(conn);
+        }
+    }
+
+    fn postpone(&mut self, message: ToCore, is_held: bool) {
+        if is_held {
+            self.held.push_back(message);
+        } else {
+            self.later.push_back(message);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Collects the core's effects by destination.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -14,6 +14,7 @@ use zk_proto::{
 };
 
 use super::ensemble::Ensemble;
+use super::long_writes::LongWrites;
 use super::under_way::Batch;
 use crate::audit;
 use crate::error::ServerError;
@@ -24,12 +25,22 @@ use crate::quota_log::QuotaLog;
 use crate::shared::Shared;
 use crate::storage::{StorageThread, ToStorage};
 
+/// A turn posts events to at least this many clients that receive nothing else. Each client costs a
+/// write to a socket, for which the replies of the next turn wait.
+const NOTIFIED_MIN: usize = 4;
+/// If more clients wait for events, a turn posts to one in this many of them. So even thousands of
+/// clients have their events after about a hundred turns.
+const NOTIFIED_SHARE: usize = 32;
+
 /// The effects of one turn, collected by destination.
 pub(super) struct Outbound {
     server: Arc<Shared>,
     clients: HashMap<ConnId, Client>,
     /// The clients that receive something at the end of this turn.
     touched: Vec<ConnId>,
+    /// The clients for which events wait, oldest first. A reply takes the events before it along.
+    notified: VecDeque<ConnId>,
+    pub(super) long_writes: LongWrites,
     storage: StorageThread,
     to_storage: Vec<ToStorage>,
     /// The other servers, if this server is in an ensemble.
@@ -49,10 +60,21 @@ struct Client {
     weight: usize,
     /// Whether the connection is in `touched`.
     is_touched: bool,
+    /// Whether the connection is in `notified`.
+    is_notified: bool,
     ends_message: bool,
     /// Whether some of its requests wait for a later turn.
     asks_later: bool,
     closes: bool,
+}
+
+impl Client {
+    fn post_replies(&mut self) {
+        if !self.replies.is_empty() {
+            let replies = std::mem::take(&mut self.replies);
+            self.link.post(replies, std::mem::take(&mut self.weight));
+        }
+    }
 }
 
 impl Outbound {
@@ -65,6 +87,8 @@ impl Outbound {
             server,
             clients: HashMap::new(),
             touched: Vec::new(),
+            notified: VecDeque::new(),
+            long_writes: LongWrites::default(),
             storage,
             to_storage: Vec::new(),
             ensemble,
@@ -80,6 +104,7 @@ impl Outbound {
             replies: Vec::new(),
             weight: 0,
             is_touched: false,
+            is_notified: false,
             ends_message: false,
             asks_later: false,
             closes: false,
@@ -96,6 +121,22 @@ impl Outbound {
             self.touched.push(conn);
         }
         Some(client)
+    }
+
+    /// Returns the connection and adds it to `notified`. Returns `None` if the connection has
+    /// ended.
+    fn notify(&mut self, conn: ConnId) -> Option<&mut Client> {
+        let client = self.clients.get_mut(&conn)?;
+        if !client.is_notified {
+            client.is_notified = true;
+            self.notified.push_back(conn);
+        }
+        Some(client)
+    }
+
+    /// Whether events wait for a later turn.
+    pub(super) fn has_events(&self) -> bool {
+        !self.notified.is_empty()
     }
 
     /// Records that the core has processed all requests of a message.
@@ -137,6 +178,7 @@ impl Outbound {
     }
 
     pub(super) fn remove_client(&mut self, conn: ConnId) -> bool {
+        self.long_writes.on_closed(conn);
         self.clients.remove(&conn).is_some()
     }
 
@@ -150,7 +192,10 @@ impl Outbound {
                     conn,
                     header,
                     response,
-                } => self.hand(conn, ToClient::Reply(header, response)),
+                } => {
+                    self.long_writes.on_reply(conn, header.xid);
+                    self.hand(conn, ToClient::Reply(header, response));
+                }
                 Effect::Notify { conns, zxid, event } => {
                     // After setWatches, the server sends the events that the client missed. They
                     // belong to no transaction and are not counted.
@@ -257,7 +302,12 @@ impl Outbound {
             .limits
             .reply_bytes_per_connection_max
             .get();
-        let Some(client) = self.touch(conn) else {
+        let client = if matches!(item, ToClient::Event(_)) {
+            self.notify(conn)
+        } else {
+            self.touch(conn)
+        };
+        let Some(client) = client else {
             return;
         };
         if client.link.unwritten() > weight_max {
@@ -269,6 +319,7 @@ impl Outbound {
     }
 
     fn close(&mut self, conn: ConnId, reason: &CloseReason) {
+        self.long_writes.on_closed(conn);
         let Some(client) = self.touch(conn) else {
             return;
         };
@@ -277,19 +328,15 @@ impl Outbound {
         log_close(&link, reason, &self.server.warnings);
     }
 
-    /// Passes the collected items to the connections and links, one batch for each.
+    /// Passes the collected items to the connections and links, one batch for each. Clients that
+    /// receive only events may wait for a later turn.
     pub(super) fn post(&mut self) {
         for conn in self.touched.drain(..) {
             let Some(client) = self.clients.get_mut(&conn) else {
                 continue;
             };
             client.is_touched = false;
-            if !client.replies.is_empty() {
-                let replies = std::mem::take(&mut client.replies);
-                client
-                    .link
-                    .post(replies, std::mem::take(&mut client.weight));
-            }
+            client.post_replies();
             if std::mem::take(&mut client.ends_message) {
                 client.link.end_message();
             }
@@ -299,6 +346,13 @@ impl Outbound {
         }
         if let Some(ensemble) = &mut self.ensemble {
             ensemble.post();
+        }
+        let count = NOTIFIED_MIN.max(self.notified.len() / NOTIFIED_SHARE);
+        for conn in self.notified.drain(..count.min(self.notified.len())) {
+            if let Some(client) = self.clients.get_mut(&conn) {
+                client.is_notified = false;
+                client.post_replies();
+            }
         }
     }
 

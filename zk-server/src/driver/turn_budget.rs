@@ -6,7 +6,7 @@
 //! between.
 
 use zk_core::Incoming;
-use zk_proto::{AddWatch, Create, Request, SetWatches};
+use zk_proto::{Request, SetWatches};
 
 /// If a turn has this many bytes of replies for one client, they count as a long request.
 pub(super) const REPLY_BYTES: usize = 64 << 10;
@@ -16,6 +16,8 @@ const REQUESTS_MAX: usize = 16;
 const OPS_MAX: usize = 64;
 /// A request with a longer path is long work, because the server looks up each part of the path.
 const PATH_BYTES_MAX: usize = 1024;
+/// This part of a path is about as much work as one operation of a multi.
+const PATH_BYTES_PER_STEP: usize = 256;
 
 /// The first requests of a list.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,38 +52,47 @@ pub(super) enum Work {
     Little,
     /// Depends on the size of the reply.
     Reply,
-    Long,
+    LongRead,
+    /// Each operation is one step, and a long path adds more.
+    LongWrite {
+        steps: usize,
+    },
 }
 
-fn work(request: &Request) -> Work {
-    match request {
-        _ if path_bytes(request) > PATH_BYTES_MAX => Work::Long,
-        Request::Multi(ops) if ops.len() > OPS_MAX => Work::Long,
-        Request::MultiRead(ops) if ops.len() > OPS_MAX => Work::Long,
-        Request::SetWatches(watches) if paths(watches) > OPS_MAX => Work::Long,
-        Request::GetAllChildrenNumber { .. } => Work::Long,
-        Request::GetChildren { .. }
-        | Request::GetChildren2 { .. }
-        | Request::GetEphemerals { .. }
-        | Request::MultiRead(_) => Work::Reply,
-        _ => Work::Little,
+impl Work {
+    pub(super) const fn is_long(self) -> bool {
+        matches!(self, Self::LongRead | Self::LongWrite { .. })
     }
 }
 
-/// The length of the path of a single operation. The core divides other requests into portions.
-fn path_bytes(request: &Request) -> usize {
-    match request {
-        Request::Create(Create { path, .. })
-        | Request::AddWatch(AddWatch { path, .. })
-        | Request::Delete { path, .. }
-        | Request::Exists { path, .. }
-        | Request::GetData { path, .. }
-        | Request::SetData { path, .. }
-        | Request::GetAcl { path }
-        | Request::SetAcl { path, .. }
-        | Request::GetChildren { path, .. }
-        | Request::GetChildren2 { path, .. } => path.len(),
-        _ => 0,
+fn work(request: &Request) -> Work {
+    let steps_at = |path: &str| 1 + path.len() / PATH_BYTES_PER_STEP;
+    let long_path = request.path().filter(|path| path.len() > PATH_BYTES_MAX);
+    match (request, long_path) {
+        (Request::Multi(ops), _) => match ops.iter().map(|op| steps_at(op.path())).sum() {
+            0..=OPS_MAX => Work::Little,
+            steps => Work::LongWrite { steps },
+        },
+        (
+            Request::Create(_)
+            | Request::Delete { .. }
+            | Request::SetData { .. }
+            | Request::SetAcl { .. },
+            Some(path),
+        ) => Work::LongWrite {
+            steps: steps_at(path),
+        },
+        (_, Some(_)) | (Request::GetAllChildrenNumber { .. }, _) => Work::LongRead,
+        (Request::MultiRead(ops), _) if ops.len() > OPS_MAX => Work::LongRead,
+        (Request::SetWatches(watches), _) if paths(watches) > OPS_MAX => Work::LongRead,
+        (
+            Request::GetChildren { .. }
+            | Request::GetChildren2 { .. }
+            | Request::GetEphemerals { .. }
+            | Request::MultiRead(_),
+            _,
+        ) => Work::Reply,
+        _ => Work::Little,
     }
 }
 
@@ -127,7 +138,17 @@ mod tests {
         let read = |parts| Request::GetAcl {
             path: "/a".repeat(parts),
         };
-        assert_eq!(part([read(10), read(990), read(10)]), (2, Work::Long));
+        assert_eq!(part([read(10), read(990), read(10)]), (2, Work::LongRead));
+    }
+
+    #[test]
+    fn a_multi_with_a_few_long_paths_is_a_long_write() {
+        let delete = MultiOp::Delete {
+            path: "/a".repeat(50 * PATH_BYTES_PER_STEP / 2),
+            version: -1,
+        };
+        let multi = Request::Multi(vec![delete; 2]);
+        assert_eq!(part([multi]), (1, Work::LongWrite { steps: 102 }));
     }
 
     #[test]
@@ -150,10 +171,10 @@ mod tests {
             part([Request::Ping, list(), Request::Ping]),
             (2, Work::Reply)
         );
-        assert_eq!(part([Request::Ping, long(), list()]), (2, Work::Long));
+        assert_eq!(part([Request::Ping, long(), list()]), (2, Work::LongRead));
         assert_eq!(
             part([multi(OPS_MAX), multi(OPS_MAX + 1), list()]),
-            (2, Work::Long)
+            (2, Work::LongWrite { steps: OPS_MAX + 1 })
         );
     }
 
@@ -170,7 +191,7 @@ mod tests {
             })
         };
         assert_eq!(part([watches(OPS_MAX / 2)]), (1, Work::Little));
-        assert_eq!(part([watches(OPS_MAX / 2 + 1)]), (1, Work::Long));
+        assert_eq!(part([watches(OPS_MAX / 2 + 1)]), (1, Work::LongRead));
     }
 
     #[test]
