@@ -29,7 +29,7 @@ use crate::requester::Requester;
 use crate::tracker::{Owner, Tracker};
 use crate::turn_budget::{MANY_STEPS, is_long, steps_of};
 use crate::unapplied::Unapplied;
-use crate::{LocalSessions, Now};
+use crate::{ChangeCounts, LocalSessions, Now};
 
 /// Disconnect timeouts are rounded up to this part of a tick. They can be shorter than a tick, so
 /// whole ticks would be too coarse.
@@ -158,6 +158,10 @@ impl Authority {
     /// prepared.
     pub(crate) fn outstanding(&self) -> usize {
         self.pending.len() + self.ending.len() + usize::from(self.is_busy())
+    }
+
+    pub(crate) fn change_counts(&self) -> ChangeCounts {
+        self.prep.change_counts()
     }
 
     /// The time at which [`on_tick`](Self::on_tick) is due.

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use zk_proto::{ServerId, SessionId, Zxid};
 
-use crate::ConnId;
+use crate::{ConnId, QuorumLink};
 
 /// An open session, for the commands `dump` and `cons`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub struct SessionInfo {
 pub struct LearnerStatus {
     /// The learner's id.
     pub server: ServerId,
+    /// The link to the learner.
+    pub link: QuorumLink,
     /// Whether the learner is an observer, which does not vote.
     pub is_observer: bool,
     /// Whether the learner is synchronized and serves clients.
@@ -70,6 +72,15 @@ pub struct Counters {
     pub digest_mismatches: u64,
     /// Learners that this server synchronized with a DIFF instead of a snapshot.
     pub diffs_sent: u64,
+}
+
+/// Changes of znodes that a leader or a standalone server has prepared since its role began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ChangeCounts {
+    /// All changes. A create or a delete also changes the parent, so it counts twice.
+    pub prepared: u64,
+    /// The changes that are neither applied nor undone yet.
+    pub outstanding: u64,
 }
 
 /// The tree's digest after a transaction, for the command `hash`.

@@ -48,7 +48,7 @@ mod watches;
 
 pub use auth::{ACL_ENTRIES_MAX, AUTH_BYTES_MAX};
 pub use config::{AuthConfig, CoreConfig, DigestAlgorithm, LocalSessions, ReaperConfig};
-pub use info::{Counters, DigestAt, LearnerStatus, SessionInfo, WatchSummary};
+pub use info::{ChangeCounts, Counters, DigestAt, LearnerStatus, SessionInfo, WatchSummary};
 pub use io::{
     CloseReason, ConnId, Effect, EpochPromise, HaltReason, Incoming, Input, LearnerPort,
     LeaveReason, Limit, Now, QuorumEffect, QuorumInput, QuorumLink, QuorumWarning, QuotaExceeded,

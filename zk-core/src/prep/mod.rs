@@ -27,7 +27,7 @@ use zk_proto::{
 use crate::auth::{Identities, Policy, Refusal};
 use crate::tree::{CONFIG_PATH, ContentDigest, QUOTA_TEXT_BYTES_MAX, QuotaNode, SharedAcl, Tree};
 use crate::turn_budget::encoded_bytes;
-use crate::{CoreConfig, Counters, Effect, Limit, QuotaExceeded, QuotaOf};
+use crate::{ChangeCounts, CoreConfig, Counters, Effect, Limit, QuotaExceeded, QuotaOf};
 use closing::Closing;
 use multi::Multi;
 use outstanding_changes::{Node, OutstandingChanges};
@@ -113,6 +113,10 @@ impl Prep {
                 turn_steps: config.turn_steps,
             },
         }
+    }
+
+    pub(crate) fn change_counts(&self) -> ChangeCounts {
+        self.outstanding.counts()
     }
 
     /// The zxid of the newest transaction made.

@@ -17,6 +17,7 @@ use hashbrown::hash_map::RawEntryMut;
 use smol_str::SmolStr;
 use zk_proto::{SessionId, StatPersisted, Zxid};
 
+use crate::ChangeCounts;
 use crate::hash::HashKey;
 use crate::tree::{self, ContentDigest, SharedAcl, Tree};
 use crate::turn_budget::steps_at;
@@ -54,6 +55,8 @@ struct Step {
 pub(super) struct OutstandingChanges {
     changes: HashMap<SmolStr, Change, HashKey>,
     steps: VecDeque<Step>,
+    /// The number of steps that were ever added.
+    steps_added: u64,
     /// The number of outstanding creations of each ephemeral. A path can be created, deleted and
     /// created again.
     created: BTreeMap<(SessionId, SmolStr), usize>,
@@ -113,10 +116,18 @@ impl OutstandingChanges {
         Self {
             changes: HashMap::with_hasher(tree.hash_key().clone()),
             steps: VecDeque::new(),
+            steps_added: 0,
             created: BTreeMap::new(),
             created_bytes: BTreeMap::new(),
             digest: tree.digest(),
             undo: Undo::default(),
+        }
+    }
+
+    pub(super) fn counts(&self) -> ChangeCounts {
+        ChangeCounts {
+            prepared: self.steps_added,
+            outstanding: self.steps.len() as u64,
         }
     }
 
@@ -191,6 +202,7 @@ impl OutstandingChanges {
                 (path.clone(), None)
             }
         };
+        self.steps_added += 1;
         self.steps.push_back(Step {
             zxid,
             path,

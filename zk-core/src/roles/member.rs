@@ -31,7 +31,6 @@ use super::read_only::ReadOnly;
 use crate::authority::Authority;
 use crate::election::{Candidate, Election, ElectionConfig, ElectionEffect};
 use crate::replica::{Completed, Replica};
-use crate::tracker::Tracker;
 use crate::tree::Recovered;
 use crate::unapplied::Unapplied;
 use crate::{
@@ -198,10 +197,10 @@ impl Member {
         matches!(self.role, Role::Leading(_))
     }
 
-    /// The sessions of the ensemble, if this server is the leader.
-    pub(crate) fn tracker(&self) -> Option<&Tracker> {
+    /// The authority, if this server is the leader and makes transactions.
+    pub(crate) fn authority(&self) -> Option<&Authority> {
         match &self.role {
-            Role::Leading(leader) => Some(&leader.authority()?.tracker),
+            Role::Leading(leader) => leader.authority(),
             Role::Settling { .. } | Role::Looking(_) | Role::Learning(_) => None,
         }
     }

@@ -26,8 +26,8 @@ use crate::sessions::Session;
 use crate::tracker::{Owner, Tracker};
 use crate::tree::{Recovered, Tree};
 use crate::{
-    CloseReason, ConnId, CoreConfig, Counters, DigestAt, Effect, Incoming, Input, LearnerStatus,
-    LocalSessions, Now, SessionInfo, SnapshotView, WatchSummary,
+    ChangeCounts, CloseReason, ConnId, CoreConfig, Counters, DigestAt, Effect, Incoming, Input,
+    LearnerStatus, LocalSessions, Now, SessionInfo, SnapshotView, WatchSummary,
 };
 use leader::Leader;
 use learner::{Context, Serving};
@@ -535,10 +535,20 @@ impl Core {
     }
 
     fn tracker(&self) -> Option<&Tracker> {
+        Some(&self.authority()?.tracker)
+    }
+
+    fn authority(&self) -> Option<&Authority> {
         match &self.mode {
-            Mode::Standalone(role) => Some(&role.authority.tracker),
-            Mode::Member(member) => member.tracker(),
+            Mode::Standalone(role) => Some(&role.authority),
+            Mode::Member(member) => member.authority(),
         }
+    }
+
+    /// The changes of znodes that this server has prepared. `None` if it makes no transactions.
+    #[must_use]
+    pub fn change_counts(&self) -> Option<ChangeCounts> {
+        self.authority().map(Authority::change_counts)
     }
 
     /// Whether this server has decided to end the session. No later request of the client changes

@@ -37,6 +37,21 @@ fn writes_are_appended_before_earlier_writes_are_flushed() {
 }
 
 #[test]
+fn prepared_changes_are_outstanding_until_they_are_applied() {
+    let mut world = World::new();
+    let client = world.connect();
+    let counts = |world: &World| {
+        let counts = world.server.change_counts().unwrap();
+        (counts.prepared, counts.outstanding)
+    };
+    world.send(&client, create("/a"));
+    world.send(&client, set_data("/a", "one"));
+    assert_eq!(counts(&world), (3, 3));
+    world.flush();
+    assert_eq!(counts(&world), (3, 0));
+}
+
+#[test]
 fn a_read_runs_at_once_when_its_session_has_no_write_pending() {
     let mut world = World::new();
     let (writer, reader) = (world.connect(), world.connect());

@@ -132,7 +132,7 @@ impl Leader {
 
     /// The learners that have sent their ids.
     pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> + '_ {
-        self.learners.values().filter_map(LearnerHandler::status)
+        (self.learners.iter()).filter_map(|(&link, learner)| learner.status(link))
     }
 
     /// When the next tick is due. `is_retiring` means that the server is about to stop. It then

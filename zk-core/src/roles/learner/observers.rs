@@ -54,7 +54,7 @@ impl Observers {
     }
 
     pub(super) fn statuses(&self) -> impl Iterator<Item = LearnerStatus> + '_ {
-        self.links.values().filter_map(Observer::status)
+        (self.links.iter()).filter_map(|(&link, observer)| observer.status(link))
     }
 
     /// Adds a committed transaction to the next INFORM packets.

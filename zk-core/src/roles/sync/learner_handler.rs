@@ -9,7 +9,7 @@ use zk_proto::{ServerId, Zxid};
 
 use crate::roles::learner::UNASKED;
 use crate::roles::member_state::MemberState;
-use crate::{LearnerStatus, Now};
+use crate::{LearnerStatus, Now, QuorumLink};
 
 /// The progress of a learner. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,9 +82,10 @@ impl LearnerHandler {
     }
 
     /// The learner's state for operators, as soon as the learner has sent its id.
-    pub(in crate::roles) fn status(&self) -> Option<LearnerStatus> {
+    pub(in crate::roles) fn status(&self, link: QuorumLink) -> Option<LearnerStatus> {
         Some(LearnerStatus {
             server: self.server?,
+            link,
             is_observer: self.is_observer,
             is_synced: self.stage == LearnerStage::Active,
         })
