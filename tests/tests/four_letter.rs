@@ -336,7 +336,9 @@ fn is_measured(name: &str) -> bool {
         .any(|end| name.ends_with(end));
     // Only Apache's server has a cache of replies and a connection throttle with tokens.
     let is_apaches = name.starts_with("zk_response_packet_") || name.ends_with("_token_deficit");
-    MEASURED.contains(&name) || is_time || is_apaches
+    // Apache's standalone server has no session queues.
+    let is_ours = name.contains("_session_queue");
+    MEASURED.contains(&name) || is_time || is_apaches || is_ours
 }
 
 /// The bytes to send, the size of the packets, and the expected answer.

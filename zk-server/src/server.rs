@@ -162,7 +162,7 @@ impl ServerBuilder {
         let metrics_addr = metrics.first().and_then(|it| it.local_addr().ok());
         let (to_loop, from_storage) = mpsc::unbounded_channel();
         let membership = config.membership.clone();
-        let peers = membership.map(|membership| Peers::new(&config, membership));
+        let peers = membership.map(|membership| Peers::new(&config, membership, &stats, clock));
         let peer_ports = match &peers {
             Some((peers, _)) => Some(peers.bind(peer_listeners).await?),
             None => None,

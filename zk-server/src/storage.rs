@@ -45,7 +45,7 @@ use crate::peers::StateStream;
 use crate::recovery::{
     Disk, RestoreRules, Restorer, log_damage, log_report, on_disk, write_snapshot,
 };
-use crate::stats::{ServerStats, whole_ms};
+use crate::stats::{ServerStats, count_writes, whole_ms};
 
 /// The log thread flushes a batch once it has this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -88,6 +88,14 @@ pub(crate) enum ToStorage {
 }
 
 impl ToStorage {
+    /// The encoded transaction, if this is one.
+    pub(crate) const fn record(&self) -> Option<&Bytes> {
+        match self {
+            Self::Append { record, .. } => Some(record),
+            _ => None,
+        }
+    }
+
     /// The bytes that this request adds to the unflushed bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
@@ -382,6 +390,8 @@ impl LogThread {
         let stats = &self.stats.log;
         stats.waiting.fetch_sub(txns, Relaxed);
         stats.queue_time.add_many(whole_ms(at.elapsed()), txns);
+        let records = items.iter().filter_map(ToStorage::record);
+        count_writes(records, &self.stats.write_per_namespace);
         for item in items {
             if let ToStorage::Append { zxid, record } = item {
                 self.batch_bytes += record.len();

@@ -198,6 +198,54 @@ async fn answers_of_a_leader_have_the_fields_of_apache() {
 }
 
 #[tokio::test]
+async fn observers_shows_the_traffic_of_each_observer() {
+    const OBSERVER: i64 = 4;
+    let dir = tempdir().unwrap();
+    let mut ensemble = Ensemble::prepare(dir.path(), 4, with_admin);
+    ensemble.make_observer(OBSERVER);
+    for id in ensemble.ids() {
+        ensemble.start_one(id).await;
+    }
+    let leader = ensemble.running(ensemble.leader().await);
+    let mut client = ensemble.client(OBSERVER).await;
+    client
+        .send(&[create("/a", b"", CreateMode::Persistent)])
+        .await;
+    let zxid = client.reply().await.0.zxid;
+    // The leader counts a packet after it has written it, so the observer can answer first.
+    let has_sent_all = async {
+        loop {
+            let answer = command(leader, "observers").await;
+            let observer = &answer["observers"][0];
+            if observer["last_zxid"] == zxid.0 && observer["queued_packets"] == 0 {
+                return answer;
+            }
+        }
+    };
+    let answer = timeout(PATIENCE, has_sent_all).await.unwrap();
+    assert_eq!(answer["synced_observers"], 1);
+    let observer = &answer["observers"][0];
+    assert_eq!(fields(observer).len(), 9, "{answer:#}");
+    let address = observer["remote_socket_address"].as_str().unwrap();
+    assert!(address.starts_with("/127.0.0.1:"), "{address}");
+    for (name, range) in [
+        ("sid", OBSERVER..=OBSERVER),
+        ("established", 1_600_000_000_000..=i64::MAX),
+        ("queued_packets_size", 0..=0),
+        // The new session and the create.
+        ("requests", 2..=2),
+        // OBSERVERINFO, ACKEPOCH, ACK and the requests.
+        ("packets_received", 5..=10_000),
+        // LEADERINFO, DIFF, NEWLEADER, UPTODATE and an INFORM for each request.
+        ("packets_sent", 6..=10_000),
+    ] {
+        let value = observer[name].as_i64().unwrap();
+        assert!(range.contains(&value), "{name}: {answer:#}");
+    }
+    ensemble.stop().await;
+}
+
+#[tokio::test]
 async fn commands_show_the_figures_of_the_four_letter_words() {
     let dir = tempdir().unwrap();
     let server = start(dir.path(), with_admin).await;

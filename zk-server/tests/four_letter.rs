@@ -38,31 +38,6 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap()
 }
 
-/// The series of `mntr` that only Apache's server has. `app` is a namespace in the recordings.
-const ONLY_APACHES: [&str; 21] = [
-    "app_read_per_namespace",
-    "app_write_per_namespace",
-    "close_session_prep_time",
-    "commit_process_time",
-    "local_write_committed_time_ms",
-    "om_commit_process_time_ms",
-    "om_proposal_process_time_ms",
-    "outstanding_changes_queued",
-    "outstanding_changes_removed",
-    "pending_session_queue_size",
-    "prep_process_time",
-    "proposal_process_time",
-    "read_commitproc_time_ms",
-    "read_final_proc_time_ms",
-    "reads_after_write_in_session_queue",
-    "reads_issued_from_session_queue",
-    "requests_in_session_queue",
-    "server_write_committed_time_ms",
-    "session_queues_drained",
-    "write_commitproc_time_ms",
-    "write_final_proc_time_ms",
-];
-
 /// The series that Apache's server has since 3.9. The recordings are from 3.8.0.
 const SINCE_3_9: [&str; 5] = [
     "restore_error_count",
@@ -142,9 +117,15 @@ fn series(line: &str) -> &str {
 }
 
 #[tokio::test]
-async fn mntr_has_the_documented_series_of_apache() {
+async fn mntr_has_all_series_of_apache() {
     let dir = tempdir().unwrap();
     let server = start(dir.path(), |_| {}).await;
+    // The recording has figures of the namespace `app`.
+    let (mut client, _) = RawClient::log_in(server.local_addr()).await;
+    client
+        .call(create("/app", b"", CreateMode::Persistent))
+        .await;
+    client.call(get("/app")).await;
     let mntr = ask(server.local_addr(), "mntr").await;
     let golden = golden("mntr");
     let names = |text: &str| -> BTreeSet<String> {
@@ -155,17 +136,9 @@ async fn mntr_has_the_documented_series_of_apache() {
     assert_eq!(ours.len(), mntr.lines().count(), "each name occurs once");
     let missing: BTreeSet<&str> = apaches.difference(&ours).map(|name| series(name)).collect();
     let mut more: BTreeSet<&str> = ours.difference(&apaches).map(|name| series(name)).collect();
-    assert_eq!(missing, ONLY_APACHES.into());
+    assert_eq!(missing, BTreeSet::new());
     assert!(more.remove("process_resident_memory_bytes"));
     assert_eq!(more, SINCE_3_9.into());
-    let documented = read(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../docs/compatibility.md"
-    ));
-    for name in ONLY_APACHES {
-        let name = name.trim_start_matches("app_");
-        assert!(documented.contains(&format!("`{name}`")), "{name}");
-    }
     server.shutdown().await.unwrap();
 }
 
@@ -216,6 +189,19 @@ async fn mntr_measures_what_clients_do() {
         "zk_sync_processor_request_queued\t7",
         "zk_prep_processor_request_queued\t9",
         "zk_cnt_prep_processor_queue_time_ms\t8",
+        "zk_cnt_write_commitproc_time_ms\t6",
+        "zk_cnt_read_commitproc_time_ms\t2",
+        "zk_cnt_local_write_committed_time_ms\t6",
+        "zk_cnt_prep_process_time\t7",
+        "zk_cnt_write_final_proc_time_ms\t7",
+        "zk_cnt_read_final_proc_time_ms\t2",
+        "zk_sum_session_queues_drained\t6",
+        // Each create also changes the parent.
+        "zk_outstanding_changes_queued\t9",
+        "zk_outstanding_changes_removed\t9",
+        // The path and the Stat of one read, and the path of two writes.
+        "zk_sum_a_read_per_namespace\t70",
+        "zk_sum_a_write_per_namespace\t4",
         "zk_connection_request_count\t1",
         "zk_cnt_node_changed_watch_count\t1",
         "zk_sum_node_changed_watch_count\t1",
@@ -252,6 +238,8 @@ async fn mntr_measures_what_clients_do() {
         "cnt_updatelatency",
         "sum_fsynctime",
         "watch_bytes",
+        "cnt_write_commitproc_time_ms",
+        "outstanding_changes_queued",
         "cnt_dbinittime",
     ] {
         assert_eq!(figure(&mntr, name), 0.0, "{name}");

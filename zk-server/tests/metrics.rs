@@ -17,9 +17,9 @@ use zk_server::{Config, Server, ServerError};
 use crate::common::ensemble::Ensemble;
 use crate::common::{PATIENCE, RawClient, create, get, start};
 
-/// The metrics in Apache's and Bitnami's alert rules and in the first rows of the Grafana dashboard
-/// 10465. Each has a plausible range for a leader of three members with one client.
-const OF_LEADER: [(&str, f64, f64); 44] = [
+/// Metrics in Apache's and Bitnami's alert rules and in the Grafana dashboard 10465.
+/// Each has a plausible range for a leader of three members with one client.
+const OF_LEADER: &[(&str, f64, f64)] = &[
     ("approximate_data_size", 100.0, 1e6),
     ("avg_latency", 0.0, 1e4),
     ("min_latency", 0.0, 1e4),
@@ -64,8 +64,28 @@ const OF_LEADER: [(&str, f64, f64); 44] = [
     ("updatelatency_histogram_bucket{le=\"+Inf\"}", WRITES, 1e6),
     ("watch_count", 0.0, 0.0),
     ("znode_count", WRITES, 1e6),
+    ("commit_process_time_count", WRITES, 1e9),
+    ("jvm_gc_collection_seconds_sum", 0.0, 0.0),
+    ("jvm_memory_pool_bytes_used{pool=\"process\"}", 1e6, 1e11),
+    ("local_write_committed_time_ms_count", STEPS, 1e6),
+    ("outstanding_changes_queued", STEPS, 1e6),
+    ("outstanding_changes_removed", STEPS, 1e6),
+    ("pending_session_queue_size_count", STEPS, 1e6),
+    ("prep_process_time_count", STEPS, 1e6),
+    ("proposal_process_time_count", STEPS, 1e6),
+    ("read_commitproc_time_ms_count", STEPS, 1e6),
+    ("read_final_proc_time_ms_count", STEPS, 1e6),
+    ("read_per_namespace_count{key=\"e\"}", STEPS, 1e6),
+    ("requests_in_session_queue_sum", STEPS, 1e6),
+    ("server_write_committed_time_ms_count", 1.0, 1.0),
+    ("session_queues_drained_sum", STEPS, 1e6),
+    ("write_commitproc_time_ms_count", STEPS, 1e6),
+    ("write_final_proc_time_ms_count", STEPS, 1e6),
+    ("write_per_namespace_sum{key=\"e\"}", 2.0, 2.0),
 ];
 const WRITES: f64 = 50.0;
+/// The loop counts its steps after it has sent the replies, so its figures can be behind.
+const STEPS: f64 = WRITES - 5.0;
 
 /// The alert rules for Prometheus. Each metric in them is followed by its job.
 const ALERTS: &str = include_str!("../../deploy/prometheus/alerts.yaml");
@@ -102,7 +122,7 @@ async fn dashboards_and_alerts_find_plausible_values_under_load() {
         loop {
             let node = create("/a-", b"some data", CreateMode::PersistentSequential);
             client.call(node).await;
-            client.call(get("/")).await;
+            client.call(get("/e")).await;
         }
     });
     let began = Instant::now();
@@ -119,10 +139,20 @@ async fn dashboards_and_alerts_find_plausible_values_under_load() {
         assert!(began.elapsed() < PATIENCE, "{text}");
     };
     load.abort();
-    for (name, min, max) in OF_LEADER {
+    for &(name, min, max) in OF_LEADER {
         let value = value(&text, name).unwrap_or_else(|| panic!("{name}: {text}"));
         assert!((min..=max).contains(&value), "{name}: {value}");
     }
+    for id in ensemble.ids() {
+        let count = |name| value(&text, &format!("{name}_count{{key=\"{id}\"}}"));
+        for name in ["learner_handler_qp_size", "learner_handler_qp_time_ms"] {
+            assert_eq!(count(name).is_some(), id != leader, "{name}: {text}");
+        }
+    }
+    // Each write needs the ACKs of two members. The third member can be behind.
+    let acks = |id| value(&text, &format!("ack_latency_count{{key=\"{id}\"}}"));
+    let acks: f64 = ensemble.ids().into_iter().filter_map(acks).sum();
+    assert!(acks >= 2.0 * STEPS, "{text}");
     let before_jobs = ALERTS
         .split("{job=")
         .map(|before| before.rsplit([' ', '(']).next());

@@ -195,7 +195,11 @@ async fn short(server: &Shared, name: &'static str) -> Result<Response, NotServi
             None => failure(name, "server is not initialized"),
         },
         "monitor" => success(name, &metrics(&monitor::answer(server).await?)),
-        "observers" => success(name, &ask(server, Observers::of).await?),
+        "observers" => {
+            let learners = ask(server, Core::learners).await?;
+            let links = &server.stats.quorum.learner_links;
+            success(name, &Observers::of(&learners, links))
+        }
         "server_stats" => {
             let state = CoreState::ask(server).await?;
             success(name, &ServerStats::of(server, &state).await)

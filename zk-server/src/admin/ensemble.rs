@@ -7,6 +7,8 @@ use zk_core::{Core, LearnerStatus};
 use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleServer, ServerAddress, ServerRole, ServerState};
 
+use crate::stats::LearnerLinks;
+
 /// `leader`.
 #[derive(Debug, Serialize)]
 pub(super) struct Leader {
@@ -76,23 +78,53 @@ fn client_address(server: &EnsembleServer) -> String {
     server.client().map(Address::to_string).unwrap_or_default()
 }
 
-/// `observers`: those that learn from this server.
+/// `observers`: the synchronized observers that are connected to this server.
 #[derive(Debug, Serialize)]
 pub(super) struct Observers {
     synced_observers: usize,
     observers: Vec<Observer>,
 }
 
+/// The link to one observer (`LearnerHandler.getLearnerHandlerInfo`, 3.9.5).
 #[derive(Debug, Serialize)]
 struct Observer {
+    remote_socket_address: String,
     sid: i64,
+    /// The time at which the observer connected, in ms since the Unix epoch.
+    established: i64,
+    queued_packets: u64,
+    /// The bytes of the queued packets.
+    queued_packets_size: u64,
+    packets_received: u64,
+    packets_sent: u64,
+    requests: u64,
+    /// The last zxid that this server has sent, or −1.
+    last_zxid: i64,
+}
+
+impl Observer {
+    /// Returns `None` if the link has closed.
+    fn of(learner: &LearnerStatus, links: &LearnerLinks) -> Option<Self> {
+        let figures = links.figures(learner.link)?;
+        let queued = figures.queued();
+        Some(Self {
+            remote_socket_address: format!("/{}", figures.peer),
+            sid: learner.server.0,
+            established: figures.established_ms,
+            queued_packets: queued.count,
+            queued_packets_size: queued.bytes,
+            packets_received: figures.packets_received,
+            packets_sent: figures.sent.count,
+            requests: figures.requests,
+            last_zxid: figures.sent.last_zxid.map_or(-1, |zxid| zxid.0),
+        })
+    }
 }
 
 impl Observers {
-    pub(super) fn of(core: &Core) -> Self {
-        let is_synced = |learner: &LearnerStatus| learner.is_synced && learner.is_observer;
-        let observers = core.learners().into_iter().filter(is_synced);
-        let observers: Vec<_> = observers.map(|it| Observer { sid: it.server.0 }).collect();
+    pub(super) fn of(learners: &[LearnerStatus], links: &LearnerLinks) -> Self {
+        let observers = learners.iter().filter(|it| it.is_synced && it.is_observer);
+        let observers: Vec<_> = observers.filter_map(|it| Observer::of(it, links)).collect();
         Self {
             synced_observers: observers.len(),
             observers,

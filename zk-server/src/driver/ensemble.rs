@@ -14,6 +14,7 @@ use zk_proto::quorum::{Address, EnsembleConfig, Notification};
 use crate::peers::{
     ElectionEvent, ElectionLinks, Peers, QuorumEvent, SendQueue, StateStream, ToPeer, dial_master,
 };
+use crate::stats::LearnerStats;
 
 /// Time for the links to send their last packets when the server stops.
 const DRAIN: Duration = Duration::from_millis(500);
@@ -123,6 +124,16 @@ impl Ensemble {
             state: None,
         };
         self.links.insert(link, fresh);
+    }
+
+    /// The statistics of a link to a learner. `None` if the link has closed.
+    pub(super) fn learner(&self, link: QuorumLink) -> Option<&LearnerStats> {
+        self.links.get(&link)?.outgoing.learner()
+    }
+
+    /// Whether a learner is connected to this server.
+    pub(super) fn has_learners(&self) -> bool {
+        self.links.values().any(|link| !link.is_to_master)
     }
 
     /// Whether many forwarded writes wait to be sent to the leader. The leader answers these

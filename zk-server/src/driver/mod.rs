@@ -16,6 +16,8 @@
 mod ensemble;
 mod long_writes;
 mod outbound;
+mod session_queues;
+mod step_timer;
 #[cfg(test)]
 mod tests;
 mod turn_budget;
@@ -35,7 +37,7 @@ use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
-use zk_core::{ConnId, Core, Incoming, Input, Now, QuorumInput};
+use zk_core::{ConnId, Core, Incoming, Input, Now, QuorumInput, QuorumLink};
 use zk_proto::ConnectRequest;
 use zk_proto::quorum::{FromLeader, FromLearner, ServerState};
 
@@ -48,6 +50,7 @@ use crate::status::Status;
 use crate::storage::{FromStorage, StorageThread};
 use ensemble::Ensemble;
 use outbound::Outbound;
+use step_timer::{AfterStep, StepTimer};
 use turn_budget::Work;
 use under_way::UnderWay;
 
@@ -148,11 +151,13 @@ impl Driver {
             }
             None => (None, PeerMessages::none()),
         };
+        let id = server.config.membership.as_ref().map(|member| member.id);
         let mut turn = Turn {
             outbound: Outbound::new(Arc::clone(&server), storage, ensemble),
             core,
             server,
-            under_way: UnderWay::default(),
+            under_way: UnderWay::new(id),
+            steps: StepTimer::default(),
             later: VecDeque::new(),
             held: VecDeque::new(),
             had_long_work: false,
@@ -204,6 +209,7 @@ impl Driver {
                 yield_now().await;
             }
             let now = clock.now();
+            turn.begin(now);
             while let Some(from) = news.take().or_else(|| from_storage.try_recv().ok()) {
                 turn.on_storage(now, from)?;
             }
@@ -221,6 +227,7 @@ impl Driver {
                 }
             }
             turn.on_time(now);
+            turn.finish_step();
             if turn.accepts_requests() {
                 while waiting.len() < MESSAGES_PER_TURN {
                     let Ok(message) = messages.try_recv() else {
@@ -229,8 +236,10 @@ impl Driver {
                     waiting.push(message);
                 }
                 turn.on_clients(now, &mut waiting);
+                turn.finish_step();
             }
             turn.end(now)?;
+            turn.time_turn();
             if turn.is_over(now) {
                 while turn.outbound.has_events() {
                     turn.outbound.post();
@@ -256,6 +265,7 @@ struct Turn {
     server: Arc<Shared>,
     outbound: Outbound,
     under_way: UnderWay,
+    steps: StepTimer,
     /// Messages of clients that an earlier turn postponed.
     later: VecDeque<ToCore>,
     /// Messages of clients that wait until earlier [long writes](long_writes) are answered.
@@ -294,7 +304,14 @@ impl Turn {
         self.accepts_packets() && !ensemble.is_some_and(Ensemble::is_forwarding_behind)
     }
 
+    fn begin(&mut self, now: Now) {
+        let now_ms = whole_ms(now.monotonic);
+        self.outbound.queues.now_ms = now_ms;
+        self.steps.begin_turn(now_ms);
+    }
+
     fn handle(&mut self, now: Now, input: Input) {
+        self.outbound.work.has_input = true;
         self.core.handle(now, input);
         self.outbound.take(self.core.drain_effects());
     }
@@ -352,10 +369,7 @@ impl Turn {
                 self.on_election_links(now);
             }
             FromPeer::Quorum(QuorumEvent::FromLearner { link, packets }) => {
-                let asks = |packet: &&_| matches!(packet, FromLearner::Revalidate { .. });
-                let revalidations = packets.iter().filter(asks).count() as u64;
-                let stats = &self.server.stats.quorum;
-                stats.revalidations.fetch_add(revalidations, Relaxed);
+                self.count_learner_packets(now, link, &packets);
                 let input = QuorumInput::FromLearner { link, packets };
                 self.handle(now, Input::Quorum(input));
             }
@@ -386,6 +400,27 @@ impl Turn {
             FromPeer::PortFailed(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// Counts the packets of a learner, and times the last ACK among them.
+    fn count_learner_packets(&self, now: Now, link: QuorumLink, packets: &[FromLearner]) {
+        let (mut revalidations, mut acked) = (0, None);
+        for packet in packets {
+            match packet {
+                FromLearner::Revalidate { .. } => revalidations += 1,
+                &FromLearner::Ack { zxid } => acked = Some(zxid),
+                _ => {}
+            }
+        }
+        let stats = &self.server.stats.quorum;
+        stats.revalidations.fetch_add(revalidations, Relaxed);
+        let ensemble = self.outbound.ensemble.as_ref();
+        if let Some(learner) = ensemble.and_then(|ensemble| ensemble.learner(link)) {
+            learner.on_received(packets);
+            if let Some(age_ms) = acked.and_then(|zxid| self.under_way.proposal_age_ms(zxid, now)) {
+                learner.on_acked(age_ms);
+            }
+        }
     }
 
     /// Applies changes of the election links, reports them to the core, and sends the core's votes.
@@ -500,6 +535,7 @@ impl Turn {
             let prep = &self.server.stats.prep;
             prep.requests.fetch_add(part.requests as u64, Relaxed);
             prep.queue_time.add_many(queued_ms, part.requests as u64);
+            self.outbound.on_requests(conn, &requests);
             self.handle(now, Input::Requests { conn, requests });
             requests = rest;
             has_much = self.outbound.reply_bytes(conn) >= turn_budget::REPLY_BYTES;
@@ -540,6 +576,31 @@ impl Turn {
         self.server.unflushed_bytes.fetch_add(bytes, Relaxed);
         self.show();
         Ok(())
+    }
+
+    /// Times a step of the turn, if the core has handled an input in it.
+    fn finish_step(&mut self) {
+        let work = std::mem::take(&mut self.outbound.work);
+        if !work.has_input {
+            return;
+        }
+        let (role, ensemble) = (self.core.state(), self.outbound.ensemble.as_ref());
+        let serves = self.core.is_serving() || role == Some(ServerState::Leading);
+        let core = AfterStep {
+            applied: serves.then(|| self.core.last_zxid()),
+            has_long_txn: self.core.has_long_txn(),
+            informs: role == Some(ServerState::Following)
+                && ensemble.is_some_and(Ensemble::has_learners),
+        };
+        let now_ms = whole_ms(self.server.clock.elapsed());
+        (self.steps).finish_step(now_ms, work, core, &self.server.stats.steps);
+    }
+
+    fn time_turn(&mut self) {
+        let stats = &self.server.stats.steps;
+        self.steps.count_changes(self.core.change_counts(), stats);
+        let now_ms = whole_ms(self.server.clock.elapsed());
+        self.steps.finish_turn(now_ms, stats);
     }
 
     fn time_transactions(&mut self, now: Now) {

@@ -7,14 +7,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashMap;
 use tracing::{debug, info, warn};
-use zk_core::{CloseReason, ConnId, Effect, HaltReason, LeaveReason, Limit, QuorumEffect};
+use zk_core::{
+    CloseReason, ConnId, Effect, HaltReason, Incoming, LeaveReason, Limit, QuorumEffect,
+};
 use zk_proto::quorum::ServerState;
 use zk_proto::{
-    ErrorCode, Reader, Record, ReplyHeader, TxnHeader, WatcherEvent, Xid, Zxid, write_frame,
+    ErrorCode, OpCode, Reader, Record, ReplyHeader, TxnHeader, WatcherEvent, Xid, Zxid, write_frame,
 };
 
 use super::ensemble::Ensemble;
 use super::long_writes::LongWrites;
+use super::session_queues::{SessionQueue, SessionQueues};
+use super::step_timer::StepWork;
 use super::under_way::Batch;
 use crate::audit;
 use crate::error::ServerError;
@@ -23,6 +27,7 @@ use crate::net::{ClientLink, ToClient};
 use crate::peers::ToPeer;
 use crate::quota_log::QuotaLog;
 use crate::shared::Shared;
+use crate::stats::Timed;
 use crate::storage::{StorageThread, ToStorage};
 
 /// A turn posts events to at least this many clients that receive nothing else. Each client costs a
@@ -51,11 +56,15 @@ pub(super) struct Outbound {
     quota_log: QuotaLog,
     /// How often each limit refused a request.
     limits_reached: BTreeMap<Limit, LogLimit>,
+    pub(super) queues: SessionQueues,
+    /// The work of the current step of the turn.
+    pub(super) work: StepWork,
 }
 
 /// A client connection and what this turn has for it.
 struct Client {
     link: Arc<ClientLink>,
+    queue: SessionQueue,
     replies: Vec<ToClient>,
     weight: usize,
     /// Whether the connection is in `touched`.
@@ -73,6 +82,20 @@ impl Client {
         if !self.replies.is_empty() {
             let replies = std::mem::take(&mut self.replies);
             self.link.post(replies, std::mem::take(&mut self.weight));
+        }
+    }
+
+    fn notify(&mut self, notified: &mut VecDeque<ConnId>) {
+        if !self.is_notified {
+            self.is_notified = true;
+            notified.push_back(self.link.id);
+        }
+    }
+
+    fn touch(&mut self, touched: &mut Vec<ConnId>) {
+        if !self.is_touched {
+            self.is_touched = true;
+            touched.push(self.link.id);
         }
     }
 }
@@ -96,11 +119,14 @@ impl Outbound {
             halted: None,
             quota_log: QuotaLog::default(),
             limits_reached: BTreeMap::new(),
+            queues: SessionQueues::default(),
+            work: StepWork::default(),
         }
     }
 
     pub(super) fn add_client(&mut self, link: Arc<ClientLink>) {
         let client = Client {
+            queue: SessionQueue::default(),
             replies: Vec::new(),
             weight: 0,
             is_touched: false,
@@ -116,27 +142,20 @@ impl Outbound {
     /// Returns the connection and adds it to `touched`. Returns `None` if the connection has ended.
     fn touch(&mut self, conn: ConnId) -> Option<&mut Client> {
         let client = self.clients.get_mut(&conn)?;
-        if !client.is_touched {
-            client.is_touched = true;
-            self.touched.push(conn);
-        }
-        Some(client)
-    }
-
-    /// Returns the connection and adds it to `notified`. Returns `None` if the connection has
-    /// ended.
-    fn notify(&mut self, conn: ConnId) -> Option<&mut Client> {
-        let client = self.clients.get_mut(&conn)?;
-        if !client.is_notified {
-            client.is_notified = true;
-            self.notified.push_back(conn);
-        }
+        client.touch(&mut self.touched);
         Some(client)
     }
 
     /// Whether events wait for a later turn.
     pub(super) fn has_events(&self) -> bool {
         !self.notified.is_empty()
+    }
+
+    /// Records requests that the core receives now.
+    pub(super) fn on_requests(&mut self, conn: ConnId, requests: &[Incoming]) {
+        if let Some(client) = self.clients.get_mut(&conn) {
+            self.queues.on_requests(&mut client.queue, requests);
+        }
     }
 
     /// Records that the core has processed all requests of a message.
@@ -179,7 +198,11 @@ impl Outbound {
 
     pub(super) fn remove_client(&mut self, conn: ConnId) -> bool {
         self.long_writes.on_closed(conn);
-        self.clients.remove(&conn).is_some()
+        let Some(client) = self.clients.remove(&conn) else {
+            return false;
+        };
+        self.queues.on_closed(&client.queue);
+        true
     }
 
     pub(super) fn take(&mut self, effects: impl Iterator<Item = Effect>) {
@@ -214,6 +237,10 @@ impl Outbound {
                     }
                     if self.leads {
                         self.server.stats.quorum.on_proposal(record.len());
+                    }
+                    if self.leads || self.ensemble.is_none() {
+                        self.work.has_prepared = true;
+                        self.work.has_closed_session |= closes_session(&record);
                     }
                     self.to_storage.push(ToStorage::Append { zxid, record });
                 }
@@ -302,14 +329,20 @@ impl Outbound {
             .limits
             .reply_bytes_per_connection_max
             .get();
-        let client = if matches!(item, ToClient::Event(_)) {
-            self.notify(conn)
-        } else {
-            self.touch(conn)
-        };
-        let Some(client) = client else {
+        let Some(client) = self.clients.get_mut(&conn) else {
             return;
         };
+        if matches!(item, ToClient::Event(_)) {
+            client.notify(&mut self.notified);
+        } else {
+            client.touch(&mut self.touched);
+        }
+        if let ToClient::Reply(header, response) = &item {
+            let (queue, stats) = (&mut client.queue, &self.server.stats);
+            let timed = self.queues.on_reply(queue, header, response, stats);
+            self.work.has_read |= timed == Timed::Read;
+            self.work.writes += u64::from(timed == Timed::Update);
+        }
         if client.link.unwritten() > weight_max {
             client.link.abort();
         } else {
@@ -336,6 +369,7 @@ impl Outbound {
                 continue;
             };
             client.is_touched = false;
+            (self.queues).finish_connection(&mut client.queue, &self.server.stats);
             client.post_replies();
             if std::mem::take(&mut client.ends_message) {
                 client.link.end_message();
@@ -347,6 +381,7 @@ impl Outbound {
         if let Some(ensemble) = &mut self.ensemble {
             ensemble.post();
         }
+        self.queues.finish_turn(&self.server.stats);
         let count = NOTIFIED_MIN.max(self.notified.len() / NOTIFIED_SHARE);
         for conn in self.notified.drain(..count.min(self.notified.len())) {
             if let Some(client) = self.clients.get_mut(&conn) {
@@ -358,17 +393,8 @@ impl Outbound {
 
     /// Describes the transactions of this turn, if there are any.
     pub(super) fn logged(&self) -> Option<Batch> {
-        let txns = || {
-            self.to_storage.iter().filter_map(|item| match item {
-                ToStorage::Append { record, .. } => Some(record),
-                ToStorage::Snapshot(_)
-                | ToStorage::Promise(_)
-                | ToStorage::Membership { .. }
-                | ToStorage::Truncate(_)
-                | ToStorage::Receive { .. } => None,
-            })
-        };
-        let last = TxnHeader::decode(&mut Reader::new(txns().last()?)).ok()?;
+        let txns = || self.to_storage.iter().filter_map(ToStorage::record);
+        let last = TxnHeader::decode(&mut Reader::new(txns().next_back()?)).ok()?;
         Some(Batch {
             last: last.zxid,
             txns: txns().count() as u64,
@@ -392,6 +418,11 @@ impl Outbound {
         self.storage.send(batch);
         Ok(bytes)
     }
+}
+
+fn closes_session(record: &Bytes) -> bool {
+    let header = TxnHeader::decode(&mut Reader::new(record));
+    header.is_ok_and(|header| header.op == OpCode::CLOSE_SESSION)
 }
 
 /// Encodes an event once for all clients that receive it.

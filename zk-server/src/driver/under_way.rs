@@ -9,10 +9,14 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 
 use zk_core::Now;
-use zk_proto::Zxid;
 use zk_proto::quorum::ServerState;
+use zk_proto::{ServerId, Zxid};
 
 use crate::stats::ServerStats;
+
+/// Maximum number of batches whose time a leader remembers. There is at most one for each
+/// millisecond. An ACK of an older transaction is not timed.
+const PROPOSED_MAX: usize = 16_384;
 
 /// Logged transactions that are not on disk or not applied yet. A transaction can be applied before
 /// it is on this server's disk, because the disks of a quorum may be faster.
@@ -20,6 +24,10 @@ use crate::stats::ServerStats;
 pub(super) struct UnderWay {
     unflushed: VecDeque<Batch>,
     unapplied: VecDeque<Batch>,
+    /// The last proposals of this leader. A slow follower acknowledges them after their commit.
+    proposed: VecDeque<Batch>,
+    /// The key of this server in `ack_latency`.
+    own_key: String,
 }
 
 /// Transactions that one turn logged.
@@ -38,6 +46,14 @@ impl Batch {
 }
 
 impl UnderWay {
+    /// `id` is `None` for a standalone server.
+    pub(super) fn new(id: Option<ServerId>) -> Self {
+        Self {
+            own_key: id.map(|id| id.0.to_string()).unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
     /// Adds transactions that the server has logged. `role` is `None` for a standalone server.
     pub(super) fn add(
         &mut self,
@@ -50,8 +66,27 @@ impl UnderWay {
             let arrival = &stats.quorum.arrival;
             arrival.add_many(batch.age_ms(now), batch.txns);
         }
+        if role == Some(ServerState::Leading) {
+            self.add_proposed(batch);
+        }
         self.unflushed.push_back(batch);
         self.unapplied.push_back(batch);
+    }
+
+    fn add_proposed(&mut self, mut batch: Batch) {
+        if let Some(earlier) = self.proposed.pop_back_if(|it| it.time_ms == batch.time_ms) {
+            batch.txns += earlier.txns;
+        } else if self.proposed.len() >= PROPOSED_MAX {
+            self.proposed.pop_front();
+        }
+        self.proposed.push_back(batch);
+    }
+
+    /// The age of a transaction. `None` unless it is one of the last proposals of this leader.
+    pub(super) fn proposal_age_ms(&self, zxid: Zxid, now: Now) -> Option<u64> {
+        let place = self.proposed.partition_point(|batch| batch.last < zxid);
+        let batch = self.proposed.get(place)?;
+        (batch.last.0.abs_diff(zxid.0) < batch.txns).then(|| batch.age_ms(now))
     }
 
     /// Records that all transactions up to `zxid` are on disk.
@@ -62,9 +97,12 @@ impl UnderWay {
         now: Now,
         stats: &ServerStats,
     ) {
-        let is_asked_for_acks = matches!(role, Some(ServerState::Leading | ServerState::Following));
+        if let Some(age_ms) = self.proposal_age_ms(zxid, now) {
+            stats.quorum.ack_latency.add_many(&self.own_key, age_ms, 1);
+        }
+        let sends_acks = matches!(role, Some(ServerState::Leading | ServerState::Following));
         while let Some(batch) = self.unflushed.pop_front_if(|it| it.last <= zxid) {
-            if is_asked_for_acks {
+            if sends_acks {
                 let logging = &stats.quorum.logging;
                 logging.add_many(batch.age_ms(now), batch.txns);
             }
@@ -81,7 +119,11 @@ impl UnderWay {
     ) {
         if role == Some(ServerState::Looking) {
             // The next leader decides whether these transactions are committed.
-            *self = Self::default();
+            self.unflushed.clear();
+            self.unapplied.clear();
+        }
+        if role != Some(ServerState::Leading) {
+            self.proposed = VecDeque::new();
         }
         let quorum = &stats.quorum;
         while let Some(batch) = self.unapplied.pop_front_if(|it| it.last <= zxid) {
@@ -126,5 +168,31 @@ mod tests {
         under_way.on_flushed(Zxid(3), role, at(17), &stats);
         let logging = stats.quorum.logging.tally();
         assert_eq!((logging.count, logging.max()), (3, 7));
+    }
+
+    #[test]
+    fn an_ack_after_the_commit_has_the_age_of_its_proposal() {
+        let (stats, role) = (ServerStats::default(), Some(ServerState::Leading));
+        let now = Now {
+            monotonic: Duration::ZERO,
+            wall_ms: 30,
+        };
+        let mut under_way = UnderWay::default();
+        for (last, time_ms) in [(12, 10), (14, 10), (16, 25)] {
+            let (last, txns) = (Zxid(last), 2);
+            under_way.add(
+                Batch {
+                    last,
+                    txns,
+                    time_ms,
+                },
+                role,
+                now,
+                &stats,
+            );
+        }
+        under_way.on_applied(Zxid(16), role, now, &stats);
+        let ages = [10, 11, 14, 15, 17].map(|zxid| under_way.proposal_age_ms(Zxid(zxid), now));
+        assert_eq!(ages, [None, Some(20), Some(20), Some(5), None]);
     }
 }

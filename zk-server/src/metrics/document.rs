@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use super::table::{clients, disk, ensemble, never, process, tree};
+use super::table::{clients, disk, ensemble, never, process, steps, tree};
 use super::{Metric, Series};
 
 const INTRODUCTION: &str = include_str!("document.md");
 
 /// Each area with its heading and a sentence about all of its metrics.
-const AREAS: [(&str, &str, &[Metric]); 6] = [
+const AREAS: [(&str, &str, &[Metric]); 7] = [
     (
         "Clients",
         "Connections, sessions and requests at this server.",
@@ -25,6 +25,14 @@ const AREAS: [(&str, &str, &[Metric]); 6] = [
         "Ensemble",
         "Elections, members, and the way of a transaction between them.",
         ensemble::METRICS,
+    ),
+    (
+        "Main loop",
+        "The main loop works in turns. A turn has three steps: it handles messages of the disk and \
+         of other servers, handles requests of clients, and sends out the results. The duration of \
+         a step is one value, however many requests the step handled. It counts for each kind of \
+         work that the step did.",
+        steps::METRICS,
     ),
     (
         "Process",
@@ -66,6 +74,8 @@ fn kind(metric: &Metric) -> String {
         Series::Gauges(label, _) => format!("gauge by `{label}`"),
         Series::Summary(_) => "summary".to_owned(),
         Series::Percentiles(_) => "histogram".to_owned(),
+        Series::KeyedSummary(_) => "summary by `key`".to_owned(),
+        Series::KeyedPercentiles(_) => "histogram by `key`".to_owned(),
     }
 }
 

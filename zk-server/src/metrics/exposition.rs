@@ -5,6 +5,7 @@
 //! added up over servers. Its name ends with `_histogram`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::TextEncoder;
@@ -14,7 +15,7 @@ use prometheus::proto::{
 };
 
 use super::{Metric, Number, Series, View, table};
-use crate::stats::{Counts, Tally};
+use crate::stats::{Counts, Distribution, Tally};
 
 /// The quantiles of a summary, in thousandths.
 const MEDIAN: &[u64] = &[500];
@@ -36,8 +37,11 @@ pub(super) struct Exposition {
 #[derive(Default)]
 struct Earlier {
     at: Duration,
-    counts: BTreeMap<&'static str, Counts>,
+    counts: AllCounts,
 }
+
+/// The counts of all summaries, by name and key.
+type AllCounts = BTreeMap<(&'static str, Option<String>), Counts>;
 
 impl Exposition {
     /// With `has_process`, metrics of the process are included.
@@ -77,44 +81,70 @@ impl Exposition {
         families: &mut Vec<MetricFamily>,
         metric: &'static Metric,
         view: &View<'_>,
-        all_counts: &mut BTreeMap<&'static str, Counts>,
+        all_counts: &mut AllCounts,
     ) {
-        let (name, help) = (metric.name, metric.help);
-        let (distribution, quantiles) = match &metric.series {
-            Series::Counter(read) => {
-                let samples = vec![counter(read(view))];
-                return families.push(family(name, help, MetricType::COUNTER, samples));
-            }
-            Series::Gauge(read) => {
-                let samples = read(view).map(gauge).into_iter().collect();
-                return families.push(family(name, help, MetricType::GAUGE, samples));
-            }
+        let mut summarize = |quantiles, distributions: &[(Option<&str>, &Distribution)]| {
+            self.summarize(metric, quantiles, distributions, all_counts)
+        };
+        let one = |kind, samples| vec![family(metric.name, metric.help, kind, samples)];
+        families.extend(match &metric.series {
+            Series::Counter(read) => one(MetricType::COUNTER, vec![counter(read(view))]),
+            Series::Gauge(read) => one(
+                MetricType::GAUGE,
+                read(view).map(gauge).into_iter().collect(),
+            ),
             Series::Counters(label, read) => {
-                let samples = labelled(label, read(view), counter);
-                return families.push(family(name, help, MetricType::COUNTER, samples));
+                one(MetricType::COUNTER, labelled(label, read(view), counter))
             }
             Series::Gauges(label, read) => {
-                let samples = labelled(label, read(view), gauge);
-                return families.push(family(name, help, MetricType::GAUGE, samples));
+                one(MetricType::GAUGE, labelled(label, read(view), gauge))
             }
-            Series::Summary(read) => (read(view.stats), MEDIAN),
-            Series::Percentiles(read) => (read(view.stats), QUANTILES),
-        };
-        let (tally, counts) = (distribution.tally(), distribution.counts());
-        let earlier = self
-            .earlier
-            .front()
-            .and_then(|earlier| earlier.counts.get(name));
-        let recent = earlier.map(|earlier| counts.since(earlier));
-        let summary = summary(&tally, recent.as_ref().unwrap_or(&counts), quantiles);
-        families.push(family(name, help, MetricType::SUMMARY, vec![summary]));
-        if quantiles.len() > 1 {
-            let name = format!("{name}_histogram");
-            let histogram = histogram(&tally, &counts);
-            families.push(family(&name, help, MetricType::HISTOGRAM, vec![histogram]));
-        }
-        all_counts.insert(name, counts);
+            Series::Summary(read) => summarize(MEDIAN, &[(None, read(view.stats))]),
+            Series::Percentiles(read) => summarize(QUANTILES, &[(None, read(view.stats))]),
+            Series::KeyedSummary(read) => summarize(MEDIAN, &by_key(&read(view.stats).all())),
+            Series::KeyedPercentiles(read) => {
+                summarize(QUANTILES, &by_key(&read(view.stats).all()))
+            }
+        });
     }
+
+    /// The summaries and the histograms of a metric, one of each for each key.
+    fn summarize(
+        &self,
+        metric: &'static Metric,
+        quantiles: &[u64],
+        distributions: &[(Option<&str>, &Distribution)],
+        all_counts: &mut AllCounts,
+    ) -> Vec<MetricFamily> {
+        let (name, help) = (metric.name, metric.help);
+        let (mut summaries, mut histograms) = (Vec::new(), Vec::new());
+        for &(key, distribution) in distributions {
+            let (tally, counts) = (distribution.tally(), distribution.counts());
+            let id = (name, key.map(str::to_owned));
+            let earlier = self.earlier.front().and_then(|it| it.counts.get(&id));
+            let recent = earlier.map(|earlier| counts.since(earlier));
+            let with_key = |sample| match key {
+                Some(key) => with_label(sample, "key", key.to_owned()),
+                None => sample,
+            };
+            let recent = recent.as_ref().unwrap_or(&counts);
+            summaries.push(with_key(summary(&tally, recent, quantiles)));
+            if quantiles.len() > 1 {
+                histograms.push(with_key(histogram(&tally, &counts)));
+            }
+            all_counts.insert(id, counts);
+        }
+        let histogram_name = format!("{name}_histogram");
+        vec![
+            family(name, help, MetricType::SUMMARY, summaries),
+            family(&histogram_name, help, MetricType::HISTOGRAM, histograms),
+        ]
+    }
+}
+
+fn by_key(all: &BTreeMap<String, Arc<Distribution>>) -> Vec<(Option<&str>, &Distribution)> {
+    let all = all.iter();
+    all.map(|(key, it)| (Some(key.as_str()), &**it)).collect()
 }
 
 fn family(name: &str, help: &str, kind: MetricType, samples: Vec<Sample>) -> MetricFamily {
@@ -144,14 +174,16 @@ fn labelled(
     values: Vec<(String, Number)>,
     sample: fn(Number) -> Sample,
 ) -> Vec<Sample> {
-    let labelled = |(name, value)| {
-        let (mut pair, mut sample) = (LabelPair::default(), sample(value));
-        pair.set_name(label.to_owned());
-        pair.set_value(name);
-        sample.set_label(vec![pair]);
-        sample
-    };
+    let labelled = |(name, value)| with_label(sample(value), label, name);
     values.into_iter().map(labelled).collect()
+}
+
+fn with_label(mut sample: Sample, label: &str, value: String) -> Sample {
+    let mut pair = LabelPair::default();
+    pair.set_name(label.to_owned());
+    pair.set_value(value);
+    sample.set_label(vec![pair]);
+    sample
 }
 
 #[expect(clippy::cast_precision_loss, reason = "Prometheus has only floats")]

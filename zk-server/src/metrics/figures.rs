@@ -29,6 +29,15 @@ fn add(figures: &mut Vec<(String, Number)>, metric: &Metric, view: &View<'_>) {
             figures.extend(summary(name, &distribution.tally()));
             figures.extend(percentiles(name, distribution));
         }
+        Series::KeyedSummary(read) | Series::KeyedPercentiles(read) => {
+            for (key, distribution) in read(view.stats).all() {
+                let name = format!("{key}_{name}");
+                figures.extend(summary(&name, &distribution.tally()));
+                if matches!(metric.series, Series::KeyedPercentiles(_)) {
+                    figures.extend(percentiles(&name, &distribution));
+                }
+            }
+        }
     }
 }
 

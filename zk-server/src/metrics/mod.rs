@@ -21,7 +21,7 @@ mod view;
 use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
-use crate::stats::{Distribution, ServerStats};
+use crate::stats::{Distribution, Keyed, ServerStats};
 
 pub(crate) use exporter::{listen, serve};
 pub(crate) use figures::figures;
@@ -49,6 +49,10 @@ enum Series {
     Summary(fn(&ServerStats) -> &Distribution),
     /// The same with more percentiles.
     Percentiles(fn(&ServerStats) -> &Distribution),
+    /// A summary for each value of the label `key`.
+    KeyedSummary(fn(&ServerStats) -> &Keyed),
+    /// The same with more percentiles.
+    KeyedPercentiles(fn(&ServerStats) -> &Keyed),
 }
 
 /// Constructors of rows.

@@ -36,9 +36,11 @@ use zk_core::QuorumWarning;
 use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer, ServerAddress, ServerRole};
 
+use crate::clock::Clock;
 use crate::config::{Config, Membership, QuorumConfig};
 use crate::error::ServerError;
 use crate::log_limit::{PeerWarnings, warn_limited};
+use crate::stats::ServerStats;
 pub(crate) use election::{ElectionEvent, ElectionLinks};
 use origins::Origins;
 pub(crate) use outgoing::{SendQueue, ToPeer};
@@ -116,6 +118,8 @@ pub(crate) struct Peers {
     last_link: AtomicU64,
     warnings: PeerWarnings,
     origins: Origins,
+    stats: Arc<ServerStats>,
+    clock: Clock,
     /// Sends all messages except those from the leader to the loop.
     to_loop: mpsc::Sender<FromPeer>,
     /// Sends messages from the leader to the loop. The loop takes none of them while the disk is
@@ -193,7 +197,12 @@ pub(crate) struct BoundPorts {
 
 impl Peers {
     /// Creates the state for the member that `config` describes.
-    pub(crate) fn new(config: &Config, membership: Membership) -> (Arc<Self>, PeerMessages) {
+    pub(crate) fn new(
+        config: &Config,
+        membership: Membership,
+        stats: &Arc<ServerStats>,
+        clock: Clock,
+    ) -> (Arc<Self>, PeerMessages) {
         let (to_loop, all) = mpsc::channel(MESSAGES_WAITING_MAX);
         let (from_leader, leader) = mpsc::channel(MESSAGES_WAITING_MAX);
         let quorum = &config.quorum;
@@ -213,6 +222,8 @@ impl Peers {
             config: quorum.clone(),
             warnings: PeerWarnings::default(),
             origins: Origins::default(),
+            stats: Arc::clone(stats),
+            clock,
             is_reconfig_enabled: config.reconfig_enabled,
             last_link: AtomicU64::new(0),
             to_loop,

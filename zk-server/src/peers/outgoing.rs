@@ -1,7 +1,7 @@
 //! The queue of packets for one link.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,8 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use zk_core::SnapshotView;
+
+use crate::stats::LearnerStats;
 
 /// Time for the other server to receive the last packets.
 pub(super) const FINISH_WITHIN: Duration = Duration::from_secs(1);
@@ -33,6 +35,8 @@ pub(crate) struct SendQueue {
     /// Cancelled when the link must close after it has sent all posted items.
     finishing: CancellationToken,
     closed: CancellationToken,
+    /// The statistics of the link, if the other server is a learner.
+    learner: Option<Arc<LearnerStats>>,
 }
 
 impl SendQueue {
@@ -44,19 +48,34 @@ impl SendQueue {
             is_posted: Notify::new(),
             finishing: CancellationToken::new(),
             closed: CancellationToken::new(),
+            learner: None,
         }
+    }
+
+    /// Counts the packets of this queue in the statistics of a learner.
+    pub(super) fn with_learner(mut self, learner: Arc<LearnerStats>) -> Self {
+        self.learner = Some(learner);
+        self
+    }
+
+    /// The statistics of the link, if the other server is a learner.
+    pub(crate) fn learner(&self) -> Option<&LearnerStats> {
+        self.learner.as_deref()
     }
 
     /// Posts items in order. If too many bytes are already waiting, closes the link and returns
     /// `false`.
     pub(crate) fn post(&self, items: Vec<ToPeer>) -> bool {
-        let bytes = items.iter().map(bytes_of).sum();
+        let bytes = items.iter().filter_map(packets_of).map(Bytes::len).sum();
         if self.unwritten.fetch_add(bytes, Relaxed) > self.bytes_max.load(Relaxed) {
             self.close();
             return false;
         }
         {
             let mut posted = self.posted();
+            if let Some(learner) = &self.learner {
+                learner.on_posted(items.iter().filter_map(packets_of));
+            }
             if posted.is_empty() {
                 *posted = items;
             } else {
@@ -80,7 +99,7 @@ impl SendQueue {
     pub(super) async fn take(&self) -> Option<Vec<ToPeer>> {
         loop {
             let finishes = self.finishing.is_cancelled();
-            let items = std::mem::take(&mut *self.posted());
+            let items = self.take_posted();
             if !items.is_empty() {
                 return Some(items);
             }
@@ -89,6 +108,14 @@ impl SendQueue {
             }
             self.is_posted.notified().await;
         }
+    }
+
+    fn take_posted(&self) -> Vec<ToPeer> {
+        let mut posted = self.posted();
+        if let Some(learner) = self.learner().filter(|_| !posted.is_empty()) {
+            learner.on_taken();
+        }
+        std::mem::take(&mut *posted)
     }
 
     pub(super) fn written(&self, bytes: usize) {
@@ -142,10 +169,10 @@ impl SendQueue {
     }
 }
 
-fn bytes_of(item: &ToPeer) -> usize {
+const fn packets_of(item: &ToPeer) -> Option<&Bytes> {
     match item {
-        ToPeer::Packets(packets) => packets.len(),
-        ToPeer::State(_) => 0,
+        ToPeer::Packets(packets) => Some(packets),
+        ToPeer::State(_) => None,
     }
 }
 

@@ -37,6 +37,7 @@ use super::outgoing::FINISH_WITHIN;
 use super::{FromPeer, Peers, Port, SendQueue, ToPeer, listed, socket};
 use crate::log_limit::warn_limited;
 use crate::recovery::ViewSource;
+use crate::stats::LearnerStats;
 
 /// Maximum number of connected learners. Members and other servers are counted separately.
 const LEARNERS_MAX: usize = 1024;
@@ -193,7 +194,8 @@ async fn answer(
         }
         _ => None,
     };
-    let room = if server.is_some_and(|server| peers.is_member(server)) {
+    let member = server.filter(|&server| peers.is_member(server));
+    let room = if member.is_some() {
         &room.members
     } else {
         &room.strangers
@@ -206,7 +208,9 @@ async fn answer(
         );
         return;
     };
-    let (link, outgoing) = peers.link();
+    let link = QuorumLink(peers.next_number());
+    let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
+    let outgoing = Arc::new(SendQueue::new(peers.queue_bytes_max).with_learner(learner));
     let to_loop = &peers.to_loop;
     let accepted = Event::Accepted {
         link,
@@ -299,7 +303,8 @@ pub(crate) fn dial_master(peers: &Arc<Peers>, to: ServerId, port: LearnerPort, a
                 return;
             }
         };
-        let (link, outgoing) = dialling.link();
+        let link = QuorumLink(dialling.next_number());
+        let outgoing = Arc::new(SendQueue::new(dialling.queue_bytes_max));
         let begin = Event::Dialled {
             attempt,
             link,
@@ -310,13 +315,6 @@ pub(crate) fn dial_master(peers: &Arc<Peers>, to: ServerId, port: LearnerPort, a
         let input = BytesMut::new();
         serve(&dialling, peer, stream, &outgoing, [begin], reading, input).await;
     });
-}
-
-impl Peers {
-    fn link(&self) -> (QuorumLink, Arc<SendQueue>) {
-        let outgoing = Arc::new(SendQueue::new(self.queue_bytes_max));
-        (QuorumLink(self.next_number()), outgoing)
-    }
 }
 
 /// Sends an event to the loop. If the loop has ended, the event is dropped.
@@ -583,6 +581,9 @@ async fn write_all(
         }
         if let Err(error) = write_packets(outgoing, &mut packets, &mut socket).await {
             return error.into();
+        }
+        if let Some(learner) = outgoing.learner() {
+            learner.on_written();
         }
     }
     Ended::Here

@@ -1,10 +1,14 @@
 //! Statistics of the server and of each connection. Four-letter words and metrics show them.
 //!
-//! The server's counters are atomics without a lock. Code that counts many values adds them in
-//! batches.
+//! The server's counters are atomics. Only values with a key need a lock. Code that counts many
+//! values adds them in batches.
 
 mod connection;
+mod keyed;
+mod learner;
+mod namespaces;
 mod quorum;
+mod steps;
 mod summary;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -13,7 +17,11 @@ use std::time::Duration;
 use zk_proto::{EventType, OpCode};
 
 pub(crate) use connection::{ConnectionStats, op_label};
+pub(crate) use keyed::{Keyed, KeyedRun};
+pub(crate) use learner::{LearnerLinks, LearnerStats};
+pub(crate) use namespaces::{NamespaceRead, count_writes};
 pub(crate) use quorum::QuorumStats;
+pub(crate) use steps::{SessionQueueStats, StepStats};
 pub(crate) use summary::{Counts, Distribution, Tally};
 
 /// Statistics of one server since its start or the last `srst` (`ServerStats` and `ServerMetrics`,
@@ -40,7 +48,12 @@ pub(crate) struct ServerStats {
     pub(crate) bugs: AtomicU64,
     /// Number of clients that receive an event, by event type.
     pub(crate) watchers: Watchers,
+    /// Bytes of each read and each write, by the first name in its path.
+    pub(crate) read_per_namespace: Keyed,
+    pub(crate) write_per_namespace: Keyed,
     pub(crate) prep: PrepStats,
+    pub(crate) steps: StepStats,
+    pub(crate) queues: SessionQueueStats,
     pub(crate) log: LogStats,
     pub(crate) snapshot_time: Distribution,
     pub(crate) start: StartStats,
@@ -166,6 +179,10 @@ impl ServerStats {
             distribution.reset();
         }
         self.responses.reset();
+        self.read_per_namespace.reset();
+        self.write_per_namespace.reset();
+        self.steps.reset();
+        self.queues.reset();
         self.quorum.reset();
     }
 }

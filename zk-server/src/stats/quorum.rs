@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use zk_proto::quorum::ServerState;
 
-use super::{Distribution, Sizes, whole_ms};
+use super::{Distribution, Keyed, LearnerLinks, Sizes, whole_ms};
 
-/// Statistics of a member of an ensemble. Only the loop changes them.
+/// Statistics of a member of an ensemble.
 #[derive(Debug, Default)]
 pub(crate) struct QuorumStats {
     /// Number of elections that this server has started.
@@ -36,6 +36,12 @@ pub(crate) struct QuorumStats {
     pub(crate) arrival: Distribution,
     pub(crate) logging: Distribution,
     pub(crate) commitment: Distribution,
+    /// Time from making a transaction until this leader has a server's ACK, by server id.
+    pub(crate) ack_latency: Keyed,
+    /// The packets that wait for a learner, and the time until they are written, by server id.
+    pub(crate) learner_queue_size: Keyed,
+    pub(crate) learner_queue_time: Keyed,
+    pub(crate) learner_links: LearnerLinks,
     is_in_place: AtomicBool,
     /// Time at which this server last lost its leader or its quorum, in ms since its start.
     out_of_place_since_ms: AtomicU64,
@@ -118,5 +124,8 @@ impl QuorumStats {
         ] {
             distribution.reset();
         }
+        self.ack_latency.reset();
+        self.learner_queue_size.reset();
+        self.learner_queue_time.reset();
     }
 }

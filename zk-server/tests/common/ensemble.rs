@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
-use zk_proto::ServerId;
+use zk_proto::quorum::{EnsembleConfig, EnsembleServer, ServerRole};
+use zk_proto::{ServerId, Zxid};
 use zk_server::config::Membership;
 use zk_server::{
     Config, LocalMember, PeerListeners, Running, Server, ServerError, Status, local_ensemble,
@@ -66,6 +67,18 @@ impl Ensemble {
             dir: dir.to_owned(),
             members: members.into_iter().map(member).collect(),
             change,
+        }
+    }
+
+    /// Makes a member an observer. No member may have run yet.
+    pub(crate) fn make_observer(&mut self, id: i64) {
+        let mut servers = self.member(id).membership.ensemble.servers().clone();
+        let line = servers.get_mut(&ServerId(id)).unwrap();
+        let addresses = line.addresses().to_vec();
+        *line = EnsembleServer::new(addresses, ServerRole::Observer, None).unwrap();
+        let ensemble = EnsembleConfig::new(servers, None, Zxid::ZERO).unwrap();
+        for (&id, member) in &mut self.members {
+            member.membership = Membership::new(ServerId(id), ensemble.clone()).unwrap();
         }
     }
 

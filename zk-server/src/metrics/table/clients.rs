@@ -1,6 +1,6 @@
 //! Connections, sessions and requests.
 
-use crate::metrics::Metric;
+use crate::metrics::{Metric, Series};
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
     Metric::gauge(
@@ -88,6 +88,16 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         |it| (&it.stats.event_bytes).into(),
         "bytes of watch events",
     ),
+    Metric {
+        name: "read_per_namespace",
+        series: Series::KeyedSummary(|stats| &stats.read_per_namespace),
+        help: "bytes of path, content and Stat of each successful read, by the path's first name",
+    },
+    Metric {
+        name: "write_per_namespace",
+        series: Series::KeyedSummary(|stats| &stats.write_per_namespace),
+        help: "bytes of path and data of each logged change, by the path's first name",
+    },
     Metric::counter(
         "connection_request_count",
         |it| (&it.stats.connection_requests).into(),

@@ -1,6 +1,6 @@
 //! Elections, the members, and the way of a transaction between them.
 
-use crate::metrics::Metric;
+use crate::metrics::{Metric, Series};
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
     Metric::gauge(
@@ -123,6 +123,21 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         |stats| &stats.quorum.agreement,
         "time from creating a transaction until a quorum has acknowledged it, at the leader, in ms",
     ),
+    Metric {
+        name: "ack_latency",
+        series: Series::KeyedPercentiles(|stats| &stats.quorum.ack_latency),
+        help: "time from creating a transaction until this leader has its ACK, by server id, in ms",
+    },
+    Metric {
+        name: "learner_handler_qp_size",
+        series: Series::KeyedSummary(|stats| &stats.quorum.learner_queue_size),
+        help: "packets in the queue to a learner when this server adds some, by server id",
+    },
+    Metric {
+        name: "learner_handler_qp_time_ms",
+        series: Series::KeyedPercentiles(|stats| &stats.quorum.learner_queue_time),
+        help: "time until a batch of packets for a learner is written, by server id, in ms",
+    },
     Metric::percentiles(
         "proposal_latency",
         |stats| &stats.quorum.arrival,

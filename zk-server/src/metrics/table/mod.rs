@@ -5,6 +5,7 @@ pub(super) mod disk;
 pub(super) mod ensemble;
 pub(super) mod never;
 pub(super) mod process;
+pub(super) mod steps;
 pub(super) mod tree;
 
 use super::Metric;
@@ -16,6 +17,7 @@ pub(super) fn metrics() -> impl Iterator<Item = &'static Metric> {
         tree::METRICS,
         disk::METRICS,
         ensemble::METRICS,
+        steps::METRICS,
         never::METRICS,
     ];
     areas.into_iter().flatten()
@@ -29,7 +31,7 @@ mod tests {
     use crate::metrics::Series;
 
     /// The metrics of Apache's server 3.9, by type.
-    const OF_APACHE: [(&str, &str); 6] = [
+    const OF_APACHE: [(&str, &str); 8] = [
         (
             "gauge",
             "approximate_data_size auth_failed_count avg_latency connection_drop_probability \
@@ -74,12 +76,12 @@ mod tests {
             "commit_commit_proc_req_queued commit_process_time \
              concurrent_request_processing_in_commit_processor connection_token_deficit \
              dbinittime election_time follower_sync_time fsynctime inflight_diff_count \
-             inflight_snap_count leader_unavailable_time learner_handler_qp_size \
+             inflight_snap_count leader_unavailable_time \
              learner_request_processor_queue_size netty_queued_buffer_capacity \
              node_changed_watch_count node_children_watch_count node_created_watch_count \
              node_deleted_watch_count observer_sync_time pending_session_queue_size \
              prep_process_time prep_processor_queue_size proposal_process_time \
-             read_commit_proc_issued read_commit_proc_req_queued read_per_namespace \
+             read_commit_proc_issued read_commit_proc_req_queued \
              reads_after_write_in_session_queue reads_issued_from_session_queue \
              requests_in_session_queue restore_time \
              session_queues_drained snapshottime socket_closing_time startup_snap_load_time \
@@ -87,12 +89,12 @@ mod tests {
              sync_processor_batch_size sync_processor_queue_size \
              time_waiting_empty_pool_in_commit_processor_read_ms unavailable_time \
              write_batch_time_in_commit_processor write_commit_proc_issued \
-             write_commit_proc_req_queued write_per_namespace",
+             write_commit_proc_req_queued",
         ),
         (
             "percentiles",
-            "ack_latency close_session_prep_time commit_propagation_latency \
-             dead_watchers_cleaner_latency jvm_pause_time_ms learner_handler_qp_time_ms \
+            "close_session_prep_time commit_propagation_latency \
+             dead_watchers_cleaner_latency jvm_pause_time_ms \
              local_write_committed_time_ms om_commit_process_time_ms om_proposal_process_time_ms \
              prep_processor_queue_time_ms propagation_latency proposal_ack_creation_latency \
              proposal_latency quorum_ack_latency read_commitproc_time_ms read_final_proc_time_ms \
@@ -100,6 +102,14 @@ mod tests {
              sync_processor_queue_and_flush_time_ms sync_processor_queue_flush_time_ms \
              sync_processor_queue_time_ms updatelatency write_commitproc_time_ms \
              write_final_proc_time_ms",
+        ),
+        (
+            "keyed summary",
+            "learner_handler_qp_size read_per_namespace write_per_namespace",
+        ),
+        (
+            "keyed percentiles",
+            "ack_latency learner_handler_qp_time_ms",
         ),
     ];
 
@@ -111,11 +121,13 @@ mod tests {
             Series::Gauges(..) => "gauges",
             Series::Summary(_) => "summary",
             Series::Percentiles(_) => "percentiles",
+            Series::KeyedSummary(_) => "keyed summary",
+            Series::KeyedPercentiles(_) => "keyed percentiles",
         }
     }
 
     #[test]
-    fn names_and_types_are_apaches_and_missing_ones_are_documented() {
+    fn names_and_types_are_apaches() {
         let of_apache: BTreeMap<&str, &str> = (OF_APACHE.iter())
             .flat_map(|&(kind, names)| names.split_whitespace().map(move |name| (name, kind)))
             .collect();
@@ -123,18 +135,8 @@ mod tests {
             .map(|metric| (metric.name, kind(&metric.series)))
             .collect();
         assert_eq!(ours.len(), metrics().count(), "each name comes once");
-        for (name, kind) in &ours {
-            assert_eq!(of_apache.get(name), Some(kind), "{name}");
-        }
-        let documented = include_str!("../../../../docs/compatibility.md");
-        let (_, documented) = documented.split_once("### Names of metrics").unwrap();
-        let documented: String = documented
-            .lines()
-            .filter(|line| line.starts_with('|'))
-            .collect();
-        for name in of_apache.keys() {
-            let is_documented = documented.contains(&format!("`{name}`"));
-            assert_ne!(ours.contains_key(name), is_documented, "{name}");
+        for name in ours.keys().chain(of_apache.keys()) {
+            assert_eq!(ours.get(name), of_apache.get(name), "{name}");
         }
     }
 }

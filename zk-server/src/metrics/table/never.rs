@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use crate::metrics::{Metric, Number};
 use crate::stats::Distribution;
 
-static NO_VALUES: LazyLock<Distribution> = LazyLock::new(Distribution::default);
+pub(super) static NO_VALUES: LazyLock<Distribution> = LazyLock::new(Distribution::default);
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
     counter(
@@ -42,6 +42,10 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     summary("inflight_snap_count", LEARNERS),
     summary("inflight_diff_count", LEARNERS),
     summary("socket_closing_time", LEARNERS),
+    percentiles(
+        "om_proposal_process_time_ms",
+        "a follower does nothing for its observers before the commit",
+    ),
     percentiles("request_throttle_queue_time_ms", THROTTLE),
     summary(
         "connection_token_deficit",

@@ -3,6 +3,7 @@
 //! Dashboards for Apache's server show the Java heap. Here, the memory of the process has its
 //! place, so that `jvm_memory_bytes_used / jvm_memory_bytes_max` still tells when memory runs out.
 
+use super::never::NO_VALUES;
 use crate::metrics::{Metric, Number, Series};
 
 /// `mntr` also shows this metric, because the console reads the memory of each member there.
@@ -41,14 +42,24 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     ),
     Metric {
         name: "jvm_memory_bytes_used",
-        series: Series::Gauges("area", |it| heap(it.process.resident_bytes)),
+        series: Series::Gauges("area", |it| labelled("heap", it.process.resident_bytes)),
         help: "memory in use, as `process_resident_memory_bytes`",
     },
     Metric {
         name: "jvm_memory_bytes_max",
-        series: Series::Gauges("area", |it| heap(it.process.memory_bytes_max)),
+        series: Series::Gauges("area", |it| labelled("heap", it.process.memory_bytes_max)),
         help: "memory that the process may use: the limit of its cgroup, or the whole machine",
     },
+    Metric {
+        name: "jvm_memory_pool_bytes_used",
+        series: Series::Gauges("pool", |it| labelled("process", it.process.resident_bytes)),
+        help: "memory in use, as `process_resident_memory_bytes`. The only pool is `process`",
+    },
+    Metric::summary(
+        "jvm_gc_collection_seconds",
+        |_| &NO_VALUES,
+        "always zero, because there is no garbage collector",
+    ),
     Metric::gauge(
         "jvm_threads_current",
         |it| Some(it.process.threads?.into()),
@@ -56,9 +67,9 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     ),
 ];
 
-fn heap(bytes: Option<u64>) -> Vec<(String, Number)> {
+fn labelled(label: &str, bytes: Option<u64>) -> Vec<(String, Number)> {
     let bytes = bytes.into_iter();
     bytes
-        .map(|bytes| ("heap".to_owned(), bytes.into()))
+        .map(|bytes| (label.to_owned(), bytes.into()))
         .collect()
 }

@@ -1,0 +1,226 @@
+//! Statistics of the links to learners, for the command `observers` and the metrics by server id
+//! (`LearnerHandler`, 3.9.5).
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::AddAssign;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use bytes::Bytes;
+use zk_core::QuorumLink;
+use zk_proto::quorum::FromLearner;
+use zk_proto::{DecodeError, Reader, ServerId, Zxid};
+
+use super::keyed::OTHER_KEYS;
+use super::{ServerStats, whole_ms};
+use crate::clock::{Clock, wall_ms};
+
+/// The statistics of all open links to learners.
+#[derive(Debug, Default)]
+pub(crate) struct LearnerLinks(Mutex<BTreeMap<QuorumLink, Weak<LearnerStats>>>);
+
+impl LearnerLinks {
+    /// The figures of a link. `None` if the link has closed.
+    pub(crate) fn figures(&self, link: QuorumLink) -> Option<LearnerFigures> {
+        let learner = self.lock().get(&link)?.upgrade()?;
+        Some(*learner.lock())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<QuorumLink, Weak<LearnerStats>>> {
+        self.0.lock().expect("nothing panics while it counts")
+    }
+}
+
+/// Counts the packets of one link. The loop and the task of the link share it.
+#[derive(Debug)]
+pub(crate) struct LearnerStats {
+    /// The key of this learner in the metrics.
+    key: String,
+    stats: Arc<ServerStats>,
+    clock: Clock,
+    figures: Mutex<LearnerFigures>,
+}
+
+/// The state of one link at one moment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LearnerFigures {
+    pub(crate) peer: SocketAddr,
+    /// The time at which the learner connected, in ms since the Unix epoch.
+    pub(crate) established_ms: i64,
+    pub(crate) packets_received: u64,
+    /// Received packets that are requests of clients.
+    pub(crate) requests: u64,
+    /// Packets that are written to the socket.
+    pub(crate) sent: Packets,
+    /// Packets that the task of the link writes now.
+    taken: Packets,
+    /// Packets that wait for the task of the link.
+    posted: Packets,
+}
+
+impl LearnerFigures {
+    /// The packets that are not completely written yet.
+    pub(crate) fn queued(&self) -> Packets {
+        let mut queued = self.taken;
+        queued += self.posted;
+        queued
+    }
+}
+
+/// A series of packets for a learner.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Packets {
+    pub(crate) count: u64,
+    pub(crate) bytes: u64,
+    /// The last zxid above zero in a packet.
+    pub(crate) last_zxid: Option<Zxid>,
+    /// The time at which the loop posted the first packet, in ms since the server's start.
+    posted_ms: Option<u64>,
+}
+
+impl Packets {
+    /// Counts encoded packets of a leader. These packets have no identities.
+    fn add(&mut self, packets: &Bytes) -> Result<(), DecodeError> {
+        self.bytes += packets.len() as u64;
+        let mut reader = Reader::new(packets);
+        while reader.remaining() > 0 {
+            let (_kind, zxid) = (reader.i32()?, Zxid(reader.i64()?));
+            let (_data, _identities) = (reader.slice()?, reader.i32()?);
+            self.count += 1;
+            if zxid > Zxid::ZERO {
+                self.last_zxid = Some(zxid);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl AddAssign for Packets {
+    fn add_assign(&mut self, later: Self) {
+        self.count += later.count;
+        self.bytes += later.bytes;
+        self.last_zxid = later.last_zxid.or(self.last_zxid);
+        self.posted_ms = self.posted_ms.or(later.posted_ms);
+    }
+}
+
+impl LearnerStats {
+    /// Begins to count the packets of a link. `member` is `None` if the learner is not a member of
+    /// the ensemble. All such learners share one key, because anybody can claim any id.
+    pub(crate) fn register(
+        stats: &Arc<ServerStats>,
+        clock: Clock,
+        link: QuorumLink,
+        peer: SocketAddr,
+        member: Option<ServerId>,
+    ) -> Arc<Self> {
+        let learner = Arc::new(Self {
+            key: member.map_or_else(|| OTHER_KEYS.to_owned(), |id| id.0.to_string()),
+            stats: Arc::clone(stats),
+            clock,
+            figures: Mutex::new(LearnerFigures {
+                peer,
+                established_ms: wall_ms(),
+                packets_received: 0,
+                requests: 0,
+                sent: Packets::default(),
+                taken: Packets::default(),
+                posted: Packets::default(),
+            }),
+        });
+        let mut links = stats.quorum.learner_links.lock();
+        links.retain(|_, learner| learner.strong_count() > 0);
+        links.insert(link, Arc::downgrade(&learner));
+        learner
+    }
+
+    /// Counts packets from the learner.
+    pub(crate) fn on_received(&self, packets: &[FromLearner]) {
+        let is_request = |packet: &&_| matches!(packet, FromLearner::Request { .. });
+        let requests = packets.iter().filter(is_request).count();
+        let mut figures = self.lock();
+        figures.packets_received += packets.len() as u64;
+        figures.requests += requests as u64;
+    }
+
+    /// Records the age of a transaction that the learner has acknowledged.
+    pub(crate) fn on_acked(&self, age_ms: u64) {
+        (self.stats.quorum.ack_latency).add_many(&self.key, age_ms, 1);
+    }
+
+    /// Counts packets that the loop adds to the queue.
+    pub(crate) fn on_posted<'a>(&self, encoded: impl Iterator<Item = &'a Bytes>) {
+        let mut posted = Packets {
+            posted_ms: Some(whole_ms(self.clock.elapsed())),
+            ..Packets::default()
+        };
+        for packets in encoded {
+            // The core has encoded the packets, so an error could only make the count too low.
+            _ = posted.add(packets);
+        }
+        let queued = {
+            let mut figures = self.lock();
+            figures.posted += posted;
+            figures.queued().count
+        };
+        (self.stats.quorum.learner_queue_size).add_many(&self.key, queued, 1);
+    }
+
+    /// Records that the task of the link has taken all posted packets.
+    pub(crate) fn on_taken(&self) {
+        let mut figures = self.lock();
+        let posted = std::mem::take(&mut figures.posted);
+        figures.taken += posted;
+    }
+
+    /// Records that all taken packets are written.
+    pub(crate) fn on_written(&self) {
+        let written = {
+            let mut figures = self.lock();
+            let written = std::mem::take(&mut figures.taken);
+            figures.sent += written;
+            written
+        };
+        if let Some(posted_ms) = written.posted_ms {
+            let queued_ms = whole_ms(self.clock.elapsed()).saturating_sub(posted_ms);
+            (self.stats.quorum.learner_queue_time).add_many(&self.key, queued_ms, 1);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LearnerFigures> {
+        self.figures.lock().expect("nothing panics while it counts")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use zk_proto::Record as _;
+    use zk_proto::quorum::FromLeader;
+
+    use super::*;
+
+    #[test]
+    fn packets_are_queued_until_they_are_written() {
+        let (stats, link) = (Arc::new(ServerStats::default()), QuorumLink(1));
+        let peer = ([127, 0, 0, 1], 5).into();
+        let learner = LearnerStats::register(&stats, Clock::start(), link, peer, None);
+        let inform = FromLeader::Inform {
+            zxid: Zxid(7),
+            record: Bytes::from_static(b"record"),
+        };
+        let two = Bytes::from([inform.to_bytes(), FromLeader::Sync.to_bytes()].concat());
+        let figures = || stats.quorum.learner_links.figures(link);
+        let counts = || figures().map(|it| (it.queued().count, it.sent.count, it.sent.last_zxid));
+        learner.on_posted([&two].into_iter());
+        learner.on_taken();
+        learner.on_posted([&two, &two].into_iter());
+        assert_eq!(counts(), Some((6, 0, None)));
+        learner.on_written();
+        assert_eq!(counts(), Some((4, 2, Some(Zxid(7)))));
+        assert_eq!(figures().unwrap().queued().bytes, 2 * two.len() as u64);
+        let sizes = stats.quorum.learner_queue_size.all();
+        assert_eq!(sizes.get(OTHER_KEYS).unwrap().tally().max(), 6);
+        drop(learner);
+        assert_eq!(counts(), None);
+    }
+}

@@ -1,0 +1,151 @@
+//! The bytes that clients read and write, by namespace (`DataTree.updateReadStat` and
+//! `updateWriteStat`, 3.9.5). A namespace is the first name in a path.
+
+use bytes::Bytes;
+use smol_str::SmolStr;
+use zk_proto::{DecodeError, OpCode, Reader, Record as _, Request, Response, TxnHeader};
+
+use super::{Keyed, KeyedRun};
+use crate::quota_log::namespace;
+
+/// Each read also counts the length of a Stat.
+const STAT_BYTES: usize = 68;
+
+/// A read of one znode that is not answered yet.
+#[derive(Debug)]
+pub(crate) struct NamespaceRead {
+    namespace: SmolStr,
+    path_bytes: usize,
+}
+
+impl NamespaceRead {
+    /// Returns `None` for other requests, and for reads of the root.
+    pub(crate) fn of(request: &Request) -> Option<Self> {
+        let (Request::Exists { path, .. }
+        | Request::GetData { path, .. }
+        | Request::GetChildren { path, .. }
+        | Request::GetChildren2 { path, .. }) = request
+        else {
+            return None;
+        };
+        let namespace = namespace(path);
+        (!namespace.is_empty()).then(|| Self {
+            namespace: namespace.into(),
+            path_bytes: path.len(),
+        })
+    }
+
+    /// Counts the read after it has succeeded.
+    pub(crate) fn count(&self, response: &Response, run: &mut KeyedRun, to: &Keyed) {
+        let content_bytes = match response {
+            Response::Data(Some(data), _) => data.len(),
+            Response::Children(names) | Response::ChildrenAndStat(names, _) => {
+                names.iter().map(SmolStr::len).sum()
+            }
+            Response::Encoded(pieces) => pieces.iter().map(Bytes::len).sum(),
+            _ => 0,
+        };
+        let bytes = self.path_bytes + content_bytes + STAT_BYTES;
+        run.add(to, &self.namespace, bytes as u64);
+    }
+}
+
+/// Counts the znodes that encoded transactions create, change or delete. This reads only paths and
+/// lengths, and copies nothing.
+pub(crate) fn count_writes<'a>(records: impl Iterator<Item = &'a Bytes>, to: &Keyed) {
+    let mut run = KeyedRun::default();
+    let mut count = |path: &str, data_bytes: usize| {
+        let namespace = namespace(path);
+        if !namespace.is_empty() {
+            run.add(to, namespace, (path.len() + data_bytes) as u64);
+        }
+    };
+    for record in records {
+        // The core has decoded the record, so an error could only make the count too low.
+        _ = visit_txn(&mut Reader::new(record), &mut count);
+    }
+    run.finish(to);
+}
+
+fn visit_txn(
+    reader: &mut Reader<'_>,
+    visit: &mut impl FnMut(&str, usize),
+) -> Result<(), DecodeError> {
+    let op = TxnHeader::decode(reader)?.op;
+    if op != OpCode::MULTI {
+        return visit_part(op, reader, visit);
+    }
+    for _ in 0..reader.i32()? {
+        let op = OpCode(reader.i32()?);
+        let content = reader.buffer()?.unwrap_or_default();
+        visit_part(op, &mut Reader::new(&content), visit)?;
+    }
+    Ok(())
+}
+
+fn visit_part(
+    op: OpCode,
+    reader: &mut Reader<'_>,
+    visit: &mut impl FnMut(&str, usize),
+) -> Result<(), DecodeError> {
+    match op {
+        OpCode::CREATE
+        | OpCode::CREATE2
+        | OpCode::CREATE_CONTAINER
+        | OpCode::CREATE_TTL
+        | OpCode::SET_DATA
+        | OpCode::RECONFIG => visit(reader.str()?, reader.slice()?.map_or(0, <[u8]>::len)),
+        OpCode::DELETE | OpCode::DELETE_CONTAINER => visit(reader.str()?, 0),
+        _ => {}
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use zk_proto::{ErrorCode, SessionId, Txn, TxnRecord, Xid, Zxid};
+
+    use super::*;
+
+    fn record(op: OpCode, txn: Txn) -> Bytes {
+        let header = TxnHeader {
+            session: SessionId(1),
+            cxid: Xid(1),
+            zxid: Zxid(1),
+            time_ms: 0,
+            op,
+        };
+        let digest = None;
+        TxnRecord {
+            header,
+            txn,
+            digest,
+        }
+        .to_bytes()
+    }
+
+    #[test]
+    fn each_part_of_a_multi_counts_in_its_own_namespace() {
+        let set = |path: &str| Txn::SetData {
+            path: path.to_owned(),
+            data: Some(Bytes::from_static(b"12345")),
+            version: 1,
+        };
+        let path = "/b/c".to_owned();
+        let parts = vec![
+            (OpCode::DELETE, Txn::Delete { path }),
+            (OpCode::SET_DATA, set("/a/b")),
+        ];
+        let records = [
+            record(OpCode::SET_DATA, set("/a")),
+            record(OpCode::SET_DATA, set("/")),
+            record(OpCode::ERROR, Txn::Error(ErrorCode::NO_AUTH)),
+            record(OpCode::MULTI, Txn::Multi(parts)),
+        ];
+        let written = Keyed::default();
+        count_writes(records.iter(), &written);
+        let sums = written.all().into_iter();
+        let sums: Vec<_> = sums.map(|(key, it)| (key, it.tally().sum)).collect();
+        assert_eq!(sums, [("a".to_owned(), 7 + 9), ("b".to_owned(), 4)]);
+    }
+}

@@ -1,0 +1,80 @@
+//! Statistics of the loop's work. They have the place of the figures of Apache's request
+//! processors.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use super::Distribution;
+
+/// The durations of the steps of a turn, by the work that a step did.
+#[derive(Debug, Default)]
+pub(crate) struct StepStats {
+    pub(crate) turn: Distribution,
+    pub(crate) prepare: Distribution,
+    pub(crate) close_session: Distribution,
+    pub(crate) propose: Distribution,
+    pub(crate) read: Distribution,
+    pub(crate) apply: Distribution,
+    /// The steps in `apply` of a follower that has observers.
+    pub(crate) inform: Distribution,
+    /// Time from the beginning of the turn that applies a transaction to its end, for writes of
+    /// this server's clients and for all other transactions.
+    pub(crate) local_write: Distribution,
+    pub(crate) other_write: Distribution,
+    /// Changes of znodes that this server has prepared, and those of them that are no longer
+    /// outstanding.
+    pub(crate) changes_queued: AtomicU64,
+    pub(crate) changes_removed: AtomicU64,
+}
+
+impl StepStats {
+    pub(super) fn reset(&self) {
+        for distribution in [
+            &self.turn,
+            &self.prepare,
+            &self.close_session,
+            &self.propose,
+            &self.read,
+            &self.apply,
+            &self.inform,
+            &self.local_write,
+            &self.other_write,
+        ] {
+            distribution.reset();
+        }
+        self.changes_queued.store(0, Relaxed);
+        self.changes_removed.store(0, Relaxed);
+    }
+}
+
+/// Requests that the core has received and not answered yet.
+#[derive(Debug, Default)]
+pub(crate) struct SessionQueueStats {
+    /// Time from the turn in which the core receives a request to the turn in which it answers.
+    pub(crate) read_time: Distribution,
+    pub(crate) write_time: Distribution,
+    /// The unanswered requests of one session.
+    pub(crate) length: Distribution,
+    /// The sessions with unanswered requests.
+    pub(crate) sessions_waiting: Distribution,
+    /// The sessions whose writes one turn has answered.
+    pub(crate) sessions_drained: Distribution,
+    /// The reads that one turn has answered after a write: of one session, and of all sessions.
+    pub(crate) reads_of_session: Distribution,
+    pub(crate) reads_of_turn: Distribution,
+}
+
+impl SessionQueueStats {
+    pub(super) fn reset(&self) {
+        for distribution in [
+            &self.read_time,
+            &self.write_time,
+            &self.length,
+            &self.sessions_waiting,
+            &self.sessions_drained,
+            &self.reads_of_session,
+            &self.reads_of_turn,
+        ] {
+            distribution.reset();
+        }
+    }
+}
