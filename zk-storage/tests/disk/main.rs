@@ -13,6 +13,7 @@ mod damage;
 mod directories;
 mod epochs;
 mod failure;
+mod golden;
 mod history;
 mod install;
 mod purge;

@@ -1,10 +1,5 @@
 //! Storage reads data directories that Apache ZooKeeper 3.8.0 wrote.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "helpers of tests fail as tests do, and read files"
-)]
+#![expect(clippy::disallowed_methods, reason = "the recordings are files")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
