@@ -1,5 +1,6 @@
 //! The checks find every planted bug. The test prints how many worlds that has taken.
 
+use std::cell::Cell;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,11 +11,21 @@ use zk_sim::{FaultKinds, Options, Planted, TraceLevel, run};
 const SEEDS_MAX: u64 = 2_000;
 const THREADS: usize = 2;
 
+thread_local! {
+    /// Whether this thread runs a world, which can panic because of a planted bug.
+    static IS_IN_WORLD: Cell<bool> = const { Cell::new(false) };
+}
+
 #[test]
 fn every_planted_bug_is_found_within_two_thousand_seeds() {
     // The report of a world contains the message of its panic, so the panic itself prints nothing.
+    // The hook belongs to the whole process, so it still prints the panics of other tests.
     let hook = std::panic::take_hook();
-    std::panic::set_hook(Box::new(|_| {}));
+    std::panic::set_hook(Box::new(move |panic| {
+        if !IS_IN_WORLD.get() {
+            hook(panic);
+        }
+    }));
     let bugs = Planted::value_variants();
     let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
@@ -29,7 +40,6 @@ fn every_planted_bug_is_found_within_two_thousand_seeds() {
         }
     });
     let found = found.into_inner().unwrap();
-    std::panic::set_hook(hook);
     for (bug, found) in &found {
         match found {
             Some((worlds, violation)) => println!("{bug:?}: {worlds} worlds, {violation:.120}"),
@@ -58,6 +68,9 @@ fn violation(seed: u64, planted: Option<Planted>, recipes: bool) -> Option<Strin
         recipes,
         trace: TraceLevel::Nothing,
     };
-    let violation = run(seed, options).violation?;
+    IS_IN_WORLD.set(true);
+    let report = run(seed, options);
+    IS_IN_WORLD.set(false);
+    let violation = report.violation?;
     Some(format!("{}: {}", violation.check, violation.what))
 }
