@@ -140,7 +140,7 @@ fn main() -> ExitCode {
     let log = match logging::init(cli.log_format, &cli.log) {
         Ok(log) => log,
         Err(error) => {
-            say(
+            print_line(
                 io::stderr(),
                 format_args!("zk-server: --log {:?}: {error}", cli.log),
             );
@@ -152,7 +152,7 @@ fn main() -> ExitCode {
         Command::Check(args) => check(args).map(|()| ExitCode::SUCCESS),
         Command::Status(args) => status(args).map(|()| ExitCode::SUCCESS),
         Command::Version => {
-            say(io::stdout(), FULL_VERSION);
+            print_line(io::stdout(), FULL_VERSION);
             Ok(ExitCode::SUCCESS)
         }
         Command::Dev(args) => dev(args),
@@ -175,7 +175,7 @@ fn main() -> ExitCode {
 
 /// Prints a text to the user. Ignores errors, because the reader may have closed the pipe, as
 /// `head` does.
-fn say(mut to: impl io::Write, text: impl Display) {
+fn print_line(mut to: impl io::Write, text: impl Display) {
     _ = writeln!(to, "{text}");
 }
 
@@ -198,7 +198,7 @@ fn status(args: &ConfigArgs) -> Result<(), ServerError> {
         what: "the server does not serve clients",
         source,
     })?;
-    say(io::stdout(), format_args!("Mode: {role}"));
+    print_line(io::stdout(), format_args!("Mode: {role}"));
     Ok(())
 }
 
@@ -279,7 +279,7 @@ fn print_greeting(servers: &[Running], data: &Path) {
         data.display()
     );
     // The servers run on this thread, so it must not wait for a reader of standard output.
-    thread::spawn(move || say(io::stdout(), greeting));
+    thread::spawn(move || print_line(io::stdout(), greeting));
 }
 
 /// Serves until a signal arrives or a server stops by itself. Returns the exit code. A second

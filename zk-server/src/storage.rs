@@ -41,7 +41,7 @@ use zk_storage::{
 
 use crate::config::{Config, MembershipFiles, StorageConfig};
 use crate::error::ServerError;
-use crate::peers::StateStream;
+use crate::peers::SnapshotStream;
 use crate::recovery::{
     Disk, RestoreRules, Restorer, log_damage, log_report, on_disk, write_snapshot,
 };
@@ -83,7 +83,7 @@ pub(crate) enum ToStorage {
         /// The zxid of the snapshot.
         zxid: Zxid,
         /// The content of the snapshot, as it arrives.
-        state: StateStream,
+        state: SnapshotStream,
     },
 }
 
@@ -451,7 +451,7 @@ impl LogThread {
     }
 
     /// Replaces the history with a leader's snapshot, if the snapshot arrives completely.
-    fn receive(&mut self, zxid: Zxid, mut state: StateStream) -> Result<(), ServerError> {
+    fn receive(&mut self, zxid: Zxid, mut state: SnapshotStream) -> Result<(), ServerError> {
         let start = Instant::now();
         let (snapshots, lent) = self.borrow_snapshots()?;
         self.worker.perform(Job::Receive { zxid, snapshots })?;
@@ -744,7 +744,7 @@ fn wake(space: &SyncSender<()>) {
 
 /// Lowers the priority of this thread.
 fn yield_to_others() {
-    // On Linux this call changes only the calling thread, although its name says process.
+    // On Linux this call changes only the calling thread, although its name mentions the process.
     if let Err(error) = setpriority_process(None, BACKGROUND_NICE) {
         debug!(%error, "cannot lower the priority of a background thread");
     }

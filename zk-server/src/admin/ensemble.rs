@@ -136,7 +136,7 @@ impl Observers {
 #[derive(Debug, Serialize)]
 pub(super) struct ZabState {
     #[serde(flatten)]
-    member: Option<MemberState>,
+    member: Option<OwnMember>,
     voting: bool,
     #[serde(flatten)]
     progress: Option<Progress>,
@@ -144,7 +144,7 @@ pub(super) struct ZabState {
 }
 
 #[derive(Debug, Serialize)]
-struct MemberState {
+struct OwnMember {
     myid: i64,
     is_leader: bool,
     quorum_address: Addresses,
@@ -164,7 +164,7 @@ impl ZabState {
         let own = id.and_then(|id| Some((id, core.ensemble()?.servers().get(&id)?)));
         let (state, zxid) = (core.state(), core.shown_zxid());
         Self {
-            member: own.map(|(id, server)| MemberState {
+            member: own.map(|(id, server)| OwnMember {
                 myid: id.0,
                 is_leader: state == Some(ServerState::Leading),
                 quorum_address: Addresses::of(server, ServerAddress::quorum),

@@ -12,7 +12,8 @@ use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleConfig, Notification};
 
 use crate::peers::{
-    ElectionEvent, ElectionLinks, Peers, QuorumEvent, SendQueue, StateStream, ToPeer, dial_master,
+    ElectionEvent, ElectionLinks, Peers, QuorumEvent, SendQueue, SnapshotStream, ToPeer,
+    dial_master,
 };
 use crate::stats::LearnerStats;
 
@@ -35,7 +36,7 @@ struct PeerLink {
     is_to_master: bool,
     items: Vec<ToPeer>,
     /// The snapshot that follows the last SNAP packet.
-    state: Option<StateStream>,
+    state: Option<SnapshotStream>,
 }
 
 impl Ensemble {
@@ -144,7 +145,7 @@ impl Ensemble {
     }
 
     /// Keeps the snapshot that follows a SNAP packet until the core requests or rejects it.
-    pub(super) fn note_state(&mut self, link: QuorumLink, state: Option<StateStream>) {
+    pub(super) fn note_snapshot(&mut self, link: QuorumLink, state: Option<SnapshotStream>) {
         if let (Some(state), Some(link)) = (state, self.links.get_mut(&link)) {
             link.state = Some(state);
         }
@@ -152,9 +153,9 @@ impl Ensemble {
 
     /// Returns the snapshot that follows the SNAP packet. If the link has closed, returns an ended
     /// stream.
-    pub(super) fn take_state(&mut self, link: QuorumLink) -> StateStream {
+    pub(super) fn take_snapshot(&mut self, link: QuorumLink) -> SnapshotStream {
         let state = self.links.get_mut(&link).and_then(|link| link.state.take());
-        state.unwrap_or_else(StateStream::ended)
+        state.unwrap_or_else(SnapshotStream::ended)
     }
 
     /// Applies a changed or proposed membership. Returns this server's client address if it has

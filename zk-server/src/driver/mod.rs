@@ -378,7 +378,7 @@ impl Turn {
                 packets,
                 state,
             }) => {
-                ensemble.note_state(link, state);
+                ensemble.note_snapshot(link, state);
                 let stats = &self.server.stats.quorum;
                 let (mut proposals, mut commits) = (0, 0);
                 for packet in &packets {
@@ -388,8 +388,8 @@ impl Turn {
                         _ => {}
                     }
                 }
-                stats.proposals_heard.fetch_add(proposals, Relaxed);
-                stats.commits_heard.fetch_add(commits, Relaxed);
+                stats.proposals_received.fetch_add(proposals, Relaxed);
+                stats.commits_received.fetch_add(commits, Relaxed);
                 let input = QuorumInput::FromLeader { link, packets };
                 self.handle(now, Input::Quorum(input));
             }
@@ -491,7 +491,9 @@ impl Turn {
             }
             // Process the connection's postponed requests first, because one of them may end the
             // session. They may be held, and a message in `later` would keep the loop busy.
-            ToCore::Disconnected { conn, .. } if !is_stopping && self.outbound.asks_later(conn) => {
+            ToCore::Disconnected { conn, .. }
+                if !is_stopping && self.outbound.has_postponed(conn) =>
+            {
                 self.postpone(message, !self.held.is_empty());
             }
             ToCore::Disconnected { conn, by_client } => {
@@ -519,7 +521,7 @@ impl Turn {
             let is_held = matches!(part.work, Work::LongWrite { .. })
                 && !self.outbound.long_writes.has_room();
             if is_held || has_much || is_busy || self.had_long_work && part.work != Work::Little {
-                self.outbound.put_off_message(conn);
+                self.outbound.postpone_message(conn);
                 let rest = ToCore::Requests {
                     conn,
                     requests,
@@ -545,7 +547,7 @@ impl Turn {
             // The core is still working on the last request. The connection must not read more
             // until the reply is complete, because the reply may be large. The empty message checks
             // this again.
-            self.outbound.has_no_more_to_ask(conn);
+            self.outbound.clear_postponed(conn);
             let nothing = ToCore::Requests {
                 conn,
                 requests: Vec::new(),

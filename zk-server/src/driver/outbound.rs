@@ -73,7 +73,7 @@ struct Client {
     is_notified: bool,
     ends_message: bool,
     /// Whether some of its requests wait for a later turn.
-    asks_later: bool,
+    has_postponed: bool,
     closes: bool,
 }
 
@@ -132,7 +132,7 @@ impl Outbound {
             is_touched: false,
             is_notified: false,
             ends_message: false,
-            asks_later: false,
+            has_postponed: false,
             closes: false,
             link,
         };
@@ -162,28 +162,28 @@ impl Outbound {
     pub(super) fn end_message(&mut self, conn: ConnId) {
         if let Some(client) = self.touch(conn) {
             client.ends_message = true;
-            client.asks_later = false;
+            client.has_postponed = false;
         }
     }
 
     /// Records that the rest of a message waits for a later turn.
-    pub(super) fn put_off_message(&mut self, conn: ConnId) {
+    pub(super) fn postpone_message(&mut self, conn: ConnId) {
         if let Some(client) = self.clients.get_mut(&conn) {
-            client.asks_later = true;
+            client.has_postponed = true;
         }
     }
 
     /// Records that the core has all requests of a message, but serves the last one in portions.
-    pub(super) fn has_no_more_to_ask(&mut self, conn: ConnId) {
+    pub(super) fn clear_postponed(&mut self, conn: ConnId) {
         if let Some(client) = self.clients.get_mut(&conn) {
-            client.asks_later = false;
+            client.has_postponed = false;
         }
     }
 
-    pub(super) fn asks_later(&self, conn: ConnId) -> bool {
+    pub(super) fn has_postponed(&self, conn: ConnId) -> bool {
         self.clients
             .get(&conn)
-            .is_some_and(|client| client.asks_later)
+            .is_some_and(|client| client.has_postponed)
     }
 
     /// Whether the core has closed the connection. It then accepts no more requests from it.
@@ -274,15 +274,15 @@ impl Outbound {
             QuorumEffect::Dial { to, port, attempt } => ensemble.dial(to, port, attempt),
             QuorumEffect::Send { link, packets } => ensemble.send(link, ToPeer::Packets(packets)),
             QuorumEffect::SendSnapshot { link, view } => {
-                let states_sent = &self.server.stats.quorum.states_sent;
-                states_sent.fetch_add(1, Relaxed);
-                ensemble.send(link, ToPeer::State(view));
+                let snapshots_sent = &self.server.stats.quorum.snapshots_sent;
+                snapshots_sent.fetch_add(1, Relaxed);
+                ensemble.send(link, ToPeer::Snapshot(view));
             }
             QuorumEffect::Close(link) => ensemble.close(link),
             QuorumEffect::Promise(promise) => self.to_storage.push(ToStorage::Promise(promise)),
             QuorumEffect::Truncate(to) => self.to_storage.push(ToStorage::Truncate(to)),
             QuorumEffect::ReceiveSnapshot { link, zxid } => {
-                let state = ensemble.take_state(link);
+                let state = ensemble.take_snapshot(link);
                 self.to_storage.push(ToStorage::Receive { zxid, state });
             }
             QuorumEffect::ReadLog { link, after, to } => self.storage.read_log(link, after, to),

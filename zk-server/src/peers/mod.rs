@@ -44,7 +44,7 @@ use crate::stats::ServerStats;
 pub(crate) use election::{ElectionEvent, ElectionLinks};
 use origins::Origins;
 pub(crate) use outgoing::{SendQueue, ToPeer};
-pub(crate) use quorum::{StateStream, dial_master};
+pub(crate) use quorum::{SnapshotStream, dial_master};
 
 /// Maximum number of messages of one kind that wait for the loop. When it is reached, senders wait.
 const MESSAGES_WAITING_MAX: usize = 256;
@@ -112,7 +112,7 @@ pub(crate) struct Peers {
     leader_connect_timeout: Duration,
     /// Maximum pause while a leader's snapshot arrives. Also the time limit for a learner's first
     /// packet.
-    state_pause_max: Duration,
+    snapshot_pause_max: Duration,
     packet_bytes_max: usize,
     queue_bytes_max: usize,
     last_link: AtomicU64,
@@ -216,7 +216,7 @@ impl Peers {
                 announced: None,
             }),
             leader_connect_timeout: config.tick_time * connect_limit.min(quorum.sync_limit),
-            state_pause_max: config.tick_time * quorum.init_limit,
+            snapshot_pause_max: config.tick_time * quorum.init_limit,
             packet_bytes_max: config.limits.record_bytes_max.get() + PACKET_OVERHEAD_BYTES,
             queue_bytes_max: config.limits.bytes_per_peer_max.get(),
             config: quorum.clone(),

@@ -21,7 +21,7 @@ pub(crate) enum ToPeer {
     /// Complete packets.
     Packets(Bytes),
     /// The snapshot that follows a SNAP packet. It is encoded while it is sent.
-    State(SnapshotView),
+    Snapshot(SnapshotView),
 }
 
 /// The queue between the loop and the task of one link. The loop never waits for it.
@@ -125,7 +125,7 @@ impl SendQueue {
     /// Raises the queue's limit by the part of a snapshot that was written. The learner reads
     /// packets again only after the whole snapshot. Without the higher limit, many writes during
     /// that time would always close the link, and the learner would never catch up.
-    pub(super) fn state_written(&self, bytes: usize) {
+    pub(super) fn snapshot_written(&self, bytes: usize) {
         self.bytes_max.fetch_add(bytes, Relaxed);
     }
 
@@ -172,7 +172,7 @@ impl SendQueue {
 const fn packets_of(item: &ToPeer) -> Option<&Bytes> {
     match item {
         ToPeer::Packets(packets) => Some(packets),
-        ToPeer::State(_) => None,
+        ToPeer::Snapshot(_) => None,
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
     #[tokio::test]
     async fn a_written_snapshot_raises_the_limit_by_its_length() {
         let outgoing = SendQueue::new(10);
-        outgoing.state_written(100);
+        outgoing.snapshot_written(100);
         assert!(outgoing.post(packets(110)));
         assert!(outgoing.post(packets(1)));
         assert!(!outgoing.post(packets(1)));

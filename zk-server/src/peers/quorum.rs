@@ -97,7 +97,7 @@ pub(crate) enum Event {
         /// The packets, in order.
         packets: Vec<FromLeader>,
         /// The snapshot that follows, if the last packet is SNAP.
-        state: Option<StateStream>,
+        state: Option<SnapshotStream>,
     },
     /// Another part of a snapshot was written to a learner.
     SnapshotProgress(QuorumLink),
@@ -107,7 +107,7 @@ pub(crate) enum Event {
 
 /// The snapshot that follows a SNAP packet.
 #[derive(Debug)]
-pub(crate) struct StateStream {
+pub(crate) struct SnapshotStream {
     /// The bytes after the SNAP packet. The last pieces can also contain the packets after the
     /// snapshot. The channel closes if the link breaks.
     pub(crate) pieces: mpsc::Receiver<Bytes>,
@@ -115,7 +115,7 @@ pub(crate) struct StateStream {
     pub(crate) rest: oneshot::Sender<Bytes>,
 }
 
-impl StateStream {
+impl SnapshotStream {
     /// The stream of a link that has already closed.
     pub(crate) fn ended() -> Self {
         let (_, pieces) = mpsc::channel(1);
@@ -257,7 +257,7 @@ async fn introduce(
             }
         }
     };
-    let ended = match timeout(peers.state_pause_max, read).await {
+    let ended = match timeout(peers.snapshot_pause_max, read).await {
         Ok(Ok(packet @ (FromLearner::FollowerInfo { .. } | FromLearner::ObserverInfo { .. }))) => {
             return Some(packet);
         }
@@ -338,11 +338,11 @@ enum Ended {
     #[error("not a packet: {0}")]
     BadPacket(#[from] DecodeError),
     #[error("the other server did not read the snapshot")]
-    StateNotTaken,
+    SnapshotNotTaken,
     #[error("cannot read the snapshot to send")]
-    StateNotSent,
+    SnapshotNotSent,
     #[error("the rest of the snapshot did not arrive")]
-    StateMissing,
+    SnapshotMissing,
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -399,7 +399,7 @@ trait Incoming: Packet {
     /// Whether a snapshot follows this packet.
     fn is_snap(&self) -> bool;
 
-    fn event(link: QuorumLink, packets: Vec<Self>, state: Option<StateStream>) -> Event;
+    fn event(link: QuorumLink, packets: Vec<Self>, state: Option<SnapshotStream>) -> Event;
 }
 
 impl Incoming for FromLearner {
@@ -407,7 +407,7 @@ impl Incoming for FromLearner {
         false
     }
 
-    fn event(link: QuorumLink, packets: Vec<Self>, _: Option<StateStream>) -> Event {
+    fn event(link: QuorumLink, packets: Vec<Self>, _: Option<SnapshotStream>) -> Event {
         Event::FromLearner { link, packets }
     }
 }
@@ -417,7 +417,7 @@ impl Incoming for FromLeader {
         matches!(self, Self::Snap { .. })
     }
 
-    fn event(link: QuorumLink, packets: Vec<Self>, state: Option<StateStream>) -> Event {
+    fn event(link: QuorumLink, packets: Vec<Self>, state: Option<SnapshotStream>) -> Event {
         Event::FromLeader {
             link,
             packets,
@@ -433,7 +433,7 @@ struct Reading<'a, P> {
     packet_bytes_max: usize,
     /// Maximum pause while a snapshot arrives. The core has no time limit for the leader during a
     /// snapshot.
-    state_pause_max: Duration,
+    snapshot_pause_max: Duration,
     packets: PhantomData<P>,
 }
 
@@ -443,7 +443,7 @@ impl<'a, P: Incoming> Reading<'a, P> {
             to_loop,
             link,
             packet_bytes_max: peers.packet_bytes_max,
-            state_pause_max: peers.state_pause_max,
+            snapshot_pause_max: peers.snapshot_pause_max,
             packets: PhantomData,
         }
     }
@@ -473,7 +473,7 @@ impl<'a, P: Incoming> Reading<'a, P> {
                     let (rest, after) = oneshot::channel();
                     (
                         Some((to_storage, after)),
-                        Some(StateStream { pieces, rest }),
+                        Some(SnapshotStream { pieces, rest }),
                     )
                 }
             };
@@ -482,8 +482,8 @@ impl<'a, P: Incoming> Reading<'a, P> {
                 return Err(Ended::Stopped);
             }
             if let Some((to_storage, after)) = pieces {
-                let pause_max = self.state_pause_max;
-                input = read_state(socket, input, &to_storage, after, pause_max).await?;
+                let pause_max = self.snapshot_pause_max;
+                input = read_snapshot(socket, input, &to_storage, after, pause_max).await?;
             }
         }
     }
@@ -519,7 +519,7 @@ async fn read_more(socket: &mut ReadHalf<'_>, input: &mut BytesMut) -> Result<()
 
 /// Passes the snapshot to storage until storage has found its end. Returns the bytes that follow
 /// the snapshot and have already been read.
-async fn read_state(
+async fn read_snapshot(
     socket: &mut ReadHalf<'_>,
     mut input: BytesMut,
     to_storage: &mpsc::Sender<Bytes>,
@@ -542,11 +542,11 @@ async fn read_state(
                 Ok(read) => read?,
                 // Storage has found the end, but is still writing the snapshot to disk.
                 Err(_) if to_storage.is_closed() => {}
-                Err(_) => return Err(Ended::StateMissing),
+                Err(_) => return Err(Ended::SnapshotMissing),
             },
         }
     };
-    let rest = rest.map_err(|_| Ended::StateNotTaken)?;
+    let rest = rest.map_err(|_| Ended::SnapshotNotTaken)?;
     let mut following = BytesMut::with_capacity(rest.len() + late.len() + input.len());
     for part in [&rest[..], &late, &input] {
         following.extend_from_slice(part);
@@ -566,13 +566,13 @@ async fn write_all(
         for item in items {
             match item {
                 ToPeer::Packets(bytes) => packets.push_back(bytes),
-                ToPeer::State(view) => {
+                ToPeer::Snapshot(view) => {
                     let written = write_packets(outgoing, &mut packets, &mut socket).await;
                     if let Err(error) = written {
                         return error.into();
                     }
                     if let Err(ended) =
-                        write_state(outgoing, view, &mut socket, to_loop, link).await
+                        write_snapshot(outgoing, view, &mut socket, to_loop, link).await
                     {
                         return ended;
                     }
@@ -627,7 +627,7 @@ fn advance(packets: &mut VecDeque<Bytes>, mut bytes: usize) {
 }
 
 /// Sends a snapshot. Another thread encodes it at the same time.
-async fn write_state(
+async fn write_snapshot(
     outgoing: &SendQueue,
     view: SnapshotView,
     socket: &mut WriteHalf<'_>,
@@ -642,7 +642,7 @@ async fn write_state(
     });
     while let Some(piece) = pieces.recv().await {
         socket.write_all(&piece).await?;
-        outgoing.state_written(piece.len());
+        outgoing.snapshot_written(piece.len());
         send_to_loop(to_loop, Event::SnapshotProgress(link)).await;
     }
     match encoding.await {
@@ -650,7 +650,7 @@ async fn write_state(
             info!(%zxid, bytes, "sent a snapshot to a learner");
             Ok(())
         }
-        Ok(None) | Err(_) => Err(Ended::StateNotSent),
+        Ok(None) | Err(_) => Err(Ended::SnapshotNotSent),
     }
 }
 
@@ -687,8 +687,8 @@ mod tests {
         let (_rest, after) = oneshot::channel();
         let (mut input, _) = stream.split();
         let pause_max = Duration::from_millis(50);
-        let ended = read_state(&mut input, BytesMut::new(), &to_storage, after, pause_max).await;
-        assert!(matches!(ended, Err(Ended::StateMissing)), "{ended:?}");
+        let ended = read_snapshot(&mut input, BytesMut::new(), &to_storage, after, pause_max).await;
+        assert!(matches!(ended, Err(Ended::SnapshotMissing)), "{ended:?}");
         assert_eq!(pieces.recv().await.unwrap(), "the beginning");
     }
 }

@@ -20,10 +20,10 @@ pub(crate) struct QuorumStats {
     pub(crate) proposal_sizes: Sizes,
     pub(crate) proposals: AtomicU64,
     /// Number of snapshots sent to learners.
-    pub(crate) states_sent: AtomicU64,
+    pub(crate) snapshots_sent: AtomicU64,
     /// Number of proposals and commits received from the leader.
-    pub(crate) proposals_heard: AtomicU64,
-    pub(crate) commits_heard: AtomicU64,
+    pub(crate) proposals_received: AtomicU64,
+    pub(crate) commits_received: AtomicU64,
     /// Number of sessions that learners have sent to this server for revalidation.
     pub(crate) revalidations: AtomicU64,
     /// Number of transactions committed while this server led.
@@ -103,9 +103,9 @@ impl QuorumStats {
         for counter in [
             &self.looking,
             &self.proposals,
-            &self.states_sent,
-            &self.proposals_heard,
-            &self.commits_heard,
+            &self.snapshots_sent,
+            &self.proposals_received,
+            &self.commits_received,
             &self.revalidations,
             &self.commits,
         ] {

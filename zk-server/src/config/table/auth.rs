@@ -93,7 +93,7 @@ pub(super) const KEYS: &[Key] = &[
         Property,
         Form::Bool,
         &["false"],
-        "who makes the transaction checks the ACL, once",
+        "the server that makes the transaction checks the ACL, once",
     ),
     Key::refused(
         "authProvider.",

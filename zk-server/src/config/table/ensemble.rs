@@ -396,7 +396,7 @@ pub(super) const KEYS: &[Key] = &[
         Property,
         Form::ANY_INT,
         &["-1"],
-        "a leader waits for a quorum as long as initLimit says",
+        "a leader waits for a quorum until initLimit has passed",
     ),
     Key::no_effect(
         "leader.ackLoggingFrequency",
@@ -454,7 +454,7 @@ pub(super) const KEYS: &[Key] = &[
 
 const NO_SASL: &str = "there is no SASL authentication between servers";
 
-const PASSED_ON: &str = "what observers ask for goes through a follower without a queue";
+const PASSED_ON: &str = "a follower forwards the requests of observers without a queue";
 
 const OBSERVERS_STORE: &str = "an observer always keeps a log and snapshots";
 

@@ -95,7 +95,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     ),
     Metric::counter(
         "snap_count",
-        |it| (&it.stats.quorum.states_sent).into(),
+        |it| (&it.stats.quorum.snapshots_sent).into(),
         "snapshots sent to other servers",
     ),
     Metric::counter(
@@ -110,12 +110,12 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     ),
     Metric::counter(
         "learner_proposal_received_count",
-        |it| (&it.stats.quorum.proposals_heard).into(),
+        |it| (&it.stats.quorum.proposals_received).into(),
         "proposals received from the leader",
     ),
     Metric::counter(
         "learner_commit_received_count",
-        |it| (&it.stats.quorum.commits_heard).into(),
+        |it| (&it.stats.quorum.commits_received).into(),
         "commits received from the leader",
     ),
     Metric::percentiles(

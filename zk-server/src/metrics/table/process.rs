@@ -1,7 +1,7 @@
 //! The process and its memory, with the names that Prometheus's Java client gives them.
 //!
 //! Dashboards for Apache's server show the Java heap. Here, the memory of the process has its
-//! place, so that `jvm_memory_bytes_used / jvm_memory_bytes_max` still tells when memory runs out.
+//! place, so that `jvm_memory_bytes_used / jvm_memory_bytes_max` still shows when memory runs out.
 
 use super::never::NO_VALUES;
 use crate::metrics::{Metric, Number, Series};
