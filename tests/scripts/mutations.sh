@@ -75,5 +75,5 @@ for patch in "${patches[@]}"; do
     done < <(tests "$patch")
     git apply --reverse "$patch"
 done
-echo "${#patches[@]} mutations, $failures complaints"
+echo "${#patches[@]} mutations, $failures failures"
 [ "$failures" -eq 0 ]

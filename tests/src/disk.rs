@@ -39,9 +39,9 @@ impl FaultyDisk {
             .stderr(Stdio::piped())
             .spawn()
             .expect("strace starts");
-        let said = strace.stderr.as_mut().expect("it is piped");
+        let stderr = strace.stderr.as_mut().expect("it is piped");
         let mut line = String::new();
-        let read = BufReader::new(said).read_line(&mut line);
+        let read = BufReader::new(stderr).read_line(&mut line);
         read.expect("strace reports that it has attached");
         assert!(line.contains("attached"), "{line}");
         Self(strace)

@@ -130,8 +130,8 @@ fn mntr_contains_the_figures_of_each_role() {
         subject.assert_reached(subject.follower, &OF_FOLLOWER);
         subject.assert_reached(OBSERVER, &OF_OBSERVER);
         let figures = subject.ensemble.figures(subject.leader);
-        let brought_up = figures.number("snap_count") + figures.number("diff_count");
-        assert!(brought_up >= 3, "{flavour:?}: {brought_up}");
+        let synchronized = figures.number("snap_count") + figures.number("diff_count");
+        assert!(synchronized >= 3, "{flavour:?}: {synchronized}");
     }
 }
 

@@ -122,9 +122,9 @@ fn a_learner_that_receives_a_large_snapshot_delays_no_write() {
         ensemble.wait_for_all(SOON);
         ensemble.links().heal();
     });
-    let said = ensemble.output(learner);
+    let output = ensemble.output(learner);
     let expected = "replaced the history with the leader's snapshot";
-    assert!(said.contains(expected), "{said}");
+    assert!(output.contains(expected), "{output}");
 }
 
 fn create_large() -> Request {

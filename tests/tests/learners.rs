@@ -83,7 +83,7 @@ fn create(path: &str, mode: CreateMode) -> Request {
 }
 
 /// How often the logs of the servers show that the learner was synchronized in this way.
-fn said(ensemble: &Ensemble, way: Way) -> usize {
+fn count_logged(ensemble: &Ensemble, way: Way) -> usize {
     let count = |sid: u8, what: &str| ensemble.output(sid).matches(what).count();
     match (ensemble.flavour(LEARNER), way.said_under_apache()) {
         (Apache, _) => count(LEARNER, way.said_by_learner()),
@@ -96,13 +96,13 @@ fn said(ensemble: &Ensemble, way: Way) -> usize {
 }
 
 /// Starts the learner, and checks that it is synchronized in this way and no other.
-fn bring_up(ensemble: &mut Ensemble, way: Way) -> Tree {
+fn synchronize(ensemble: &mut Ensemble, way: Way) -> Tree {
     let ways = [Way::Diff, Way::Trunc, Way::Snap];
-    let before = ways.map(|way| said(ensemble, way));
+    let before = ways.map(|way| count_logged(ensemble, way));
     ensemble.spawn(LEARNER);
     let leader = ensemble.wait_for_all(SOON);
     assert_ne!(leader, LEARNER);
-    let now = ways.map(|way| said(ensemble, way));
+    let now = ways.map(|way| count_logged(ensemble, way));
     let expected = match way {
         Way::Diff => [1, 0, 0],
         // After a truncation, the leader may also send missing transactions.
@@ -178,22 +178,22 @@ fn every_way(test: &str, leader: Flavour, learner: Flavour) {
     ensemble.kill(LEARNER);
     ensemble.wait_until_serving(&[2, 3], SOON);
     write(ensemble.address(2), KEPT / 4);
-    bring_up(&mut ensemble, Way::Diff);
+    synchronize(&mut ensemble, Way::Diff);
 
     lead_and_lose(&mut ensemble);
-    let tree = bring_up(&mut ensemble, Way::Trunc);
+    let tree = synchronize(&mut ensemble, Way::Trunc);
     assert!(tree.contains_key("/kept") && !tree.contains_key("/lost"));
 
     ensemble.kill(LEARNER);
     ensemble.wait_until_serving(&[2, 3], SOON);
     write(ensemble.address(3), 2 * KEPT);
-    bring_up(&mut ensemble, Way::Snap);
+    synchronize(&mut ensemble, Way::Snap);
 
     // Now the learner has no data at all.
     ensemble.kill(LEARNER);
     ensemble.wipe(LEARNER);
     ensemble.wait_until_serving(&[2, 3], SOON);
-    let tree = bring_up(&mut ensemble, Way::Snap);
+    let tree = synchronize(&mut ensemble, Way::Snap);
     for sid in ensemble.sids() {
         _ = ensemble.stop(sid);
     }
@@ -212,7 +212,7 @@ fn from_the_log(test: &str, leader: Flavour, learner: Flavour) {
     ensemble.kill(LEARNER);
     ensemble.wait_until_serving(&[2, 3], SOON);
     write(ensemble.address(2), 2 * KEPT);
-    bring_up(&mut ensemble, Way::Diff);
+    synchronize(&mut ensemble, Way::Diff);
 }
 
 #[test]

@@ -369,10 +369,10 @@ fn a_server_that_cannot_save_a_membership_stops_and_the_others_continue() {
     let two = ask(&ensemble, other, incremental(&[line], &[])).unwrap();
     wait_for(&mut ensemble, &[leader, other], &two);
     assert_eq!(ensemble.wait_until_ended(broken, SOON), Some(1));
-    let said = ensemble.output(broken);
+    let output = ensemble.output(broken);
     assert!(
-        said.contains("cannot save the members of the ensemble: "),
-        "{said}"
+        output.contains("cannot save the members of the ensemble: "),
+        "{output}"
     );
     fs::remove_dir(&obstacle).unwrap();
     ensemble.spawn(broken);

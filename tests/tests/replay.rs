@@ -290,7 +290,7 @@ fn replay(flavour: Flavour, differences: &[Difference]) {
         .filter(|line| !line.starts_with('#'))
         .collect();
     let mut played = 0;
-    let mut complaints = Vec::new();
+    let mut mismatches = Vec::new();
     for part in lines.split(|line| line.is_empty()) {
         let folder = tempfile::tempdir().unwrap();
         let mut settings = ServerSettings::new(folder.path());
@@ -325,13 +325,13 @@ fn replay(flavour: Flavour, differences: &[Difference]) {
             stage.play(recording, meanwhile);
             played += 1;
         }
-        complaints.append(&mut stage.complaints);
+        mismatches.append(&mut stage.mismatches);
     }
     for difference in differences {
         println!("{} differs: {}", difference.recording, difference.reason);
     }
     println!("{played} recordings played to {flavour:?}");
-    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 /// One server, and the knowledge about both sides of the comparison.
@@ -343,7 +343,7 @@ struct Replayer<'a> {
     seen: Sessions,
     /// The server's answers to handshakes, by the recorded session.
     granted: BTreeMap<SessionId, ConnectResponse>,
-    complaints: Vec<String>,
+    mismatches: Vec<String>,
 }
 
 /// A recorded connection, and the connection that replays it.
@@ -361,7 +361,7 @@ impl<'a> Replayer<'a> {
             recorded: Sessions::default(),
             seen: Sessions::default(),
             granted: BTreeMap::new(),
-            complaints: Vec::new(),
+            mismatches: Vec::new(),
         };
         stage.open("s");
         stage
@@ -596,7 +596,7 @@ impl<'a> Replayer<'a> {
             }
         }
         if recorded != seen {
-            self.complaints.push(format!(
+            self.mismatches.push(format!(
                 "{recording} {connection}:\n  recorded {recorded}\n  seen     {seen}"
             ));
         }

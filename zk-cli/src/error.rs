@@ -158,11 +158,11 @@ impl CliError {
     /// Prints the error and its hint to standard error.
     pub(crate) fn report(&self, json: bool) {
         if json {
-            return say(format_args!("{}", self.to_json()));
+            return print_line(format_args!("{}", self.to_json()));
         }
-        say(format_args!("zk: {self}"));
+        print_line(format_args!("zk: {self}"));
         if let Some(hint) = self.hint() {
-            say(format_args!("    {hint}"));
+            print_line(format_args!("    {hint}"));
         }
     }
 }
@@ -170,14 +170,14 @@ impl CliError {
 /// Prints a message that is not an error to standard error.
 pub(crate) fn notice(json: bool, what: fmt::Arguments<'_>) {
     if json {
-        say(format_args!("{}", json!({ "message": what.to_string() })));
+        print_line(format_args!("{}", json!({ "message": what.to_string() })));
     } else {
-        say(format_args!("zk: {what}"));
+        print_line(format_args!("zk: {what}"));
     }
 }
 
 /// Prints a line to standard error. Unlike `eprintln`, it does not panic if nobody reads it.
-fn say(line: fmt::Arguments<'_>) {
+fn print_line(line: fmt::Arguments<'_>) {
     let _unread = writeln!(io::stderr(), "{line}");
 }
 

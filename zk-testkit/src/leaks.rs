@@ -48,7 +48,7 @@ impl TestServer {
         let mut lines = answer.lines().filter_map(|line| line.split_once('\t'));
         let count = lines.find_map(|(name, count)| (name == figure).then_some(count));
         let count = count.and_then(|count| count.trim().parse().ok());
-        count.ok_or_else(|| std::io::Error::other(format!("mntr says {answer:?}")).into())
+        count.ok_or_else(|| std::io::Error::other(format!("mntr returned {answer:?}")).into())
     }
 
     /// Waits up to 10 s until all clients have closed their sessions.

@@ -130,7 +130,7 @@ impl Client {
         if header.err.is_ok() {
             Ok(())
         } else {
-            Err(invalid(format!("the server says {}", header.err)))
+            Err(invalid(format!("the server returned {}", header.err)))
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!            ┌──────────────── relay i → j, one a port ────────────────┐
-//! member i ─►│ accept ─► (address told) ─► queue ─► delay, block ─► … │─► member j
+//! member i ─►│ accept ─► (address sent) ─► queue ─► delay, block ─► … │─► member j
 //!          ◄─│ …                ◄─ delay, block ◄─ queue ◄─            │◄─
 //!            └──────────────────────────────────────────────────────────┘
 //! ```

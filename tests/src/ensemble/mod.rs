@@ -561,7 +561,7 @@ impl Ensemble {
             let is_asked = |line: &&str| {
                 ["four-letter word", " command from "]
                     .iter()
-                    .any(|said| line.contains(said))
+                    .any(|text| line.contains(text))
             };
             let lines: Vec<_> = output.lines().filter(|line| !is_asked(line)).collect();
             let last = lines

@@ -70,7 +70,7 @@ async fn wait_for_turn(connection: &mut Connection, path: &str, own: &str) -> an
             // The znode was deleted in the meantime. This request leaves a watch on a missing
             // znode, but the watch never fires, because each name is used only once.
             Err(ErrorCode::NO_NODE) => {}
-            Err(code) => bail!("exists: the server says {code}"),
+            Err(code) => bail!("exists: the server returned {code}"),
         }
     }
 }

@@ -133,7 +133,7 @@ impl Window {
         );
         ensure!(
             header.err.is_ok(),
-            "{}: the server says {}",
+            "{}: the server returned {}",
             op.name(),
             header.err
         );
@@ -245,7 +245,7 @@ pub(crate) async fn clear(
         while let Some(frame) = connection.next_frame()? {
             let header = ReplyHeader::decode(&mut Reader::new(&frame))?;
             let gone = matches!(header.err, ErrorCode::OK | ErrorCode::NO_NODE);
-            ensure!(gone, "delete: the server says {}", header.err);
+            ensure!(gone, "delete: the server returned {}", header.err);
             on_the_way -= 1;
             session.progress(1);
         }

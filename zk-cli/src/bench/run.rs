@@ -381,7 +381,7 @@ async fn prepare(plan: &Plan) -> anyhow::Result<Made> {
         match connection.call(&create).await? {
             Ok(_) => made.parents.push(path),
             Err(ErrorCode::NODE_EXISTS) => {}
-            Err(code) => bail!("cannot create {path}: the server says {code}"),
+            Err(code) => bail!("cannot create {path}: the server returned {code}"),
         }
     }
     let needed = match plan.args.workload {
@@ -431,7 +431,7 @@ async fn clean(plan: &Plan, made: Made) -> anyhow::Result<()> {
         match connection.call(&delete).await? {
             // A znode that contains znodes of other clients remains.
             Ok(_) | Err(ErrorCode::NO_NODE | ErrorCode::NOT_EMPTY) => {}
-            Err(code) => bail!("cannot delete {path}: the server says {code}"),
+            Err(code) => bail!("cannot delete {path}: the server returned {code}"),
         }
     }
     connection.close().await

@@ -228,7 +228,7 @@ pub(crate) type Answer = Result<Response, ErrorCode>;
 
 /// Returns the response, or an error if the request failed.
 pub(crate) fn granted(answer: Answer, what: &str) -> anyhow::Result<Response> {
-    answer.map_err(|code| anyhow::anyhow!("{what}: the server says {code}"))
+    answer.map_err(|code| anyhow::anyhow!("{what}: the server returned {code}"))
 }
 
 fn hung_up() -> anyhow::Error {

@@ -435,14 +435,14 @@ mod tests {
 
     #[test]
     fn an_error_names_the_wrong_field_of_a_line() {
-        for (line, said) in [
+        for (line, expected) in [
             (r#"{"path":"/a","dta":"x"}"#, "unknown field `dta`"),
             (r#"{"pth":"/a"}"#, "unknown field `pth`"),
             (r#"{"data":"x"}"#, "missing field `path`"),
             (r#"{"path":"/a","kind":"odd"}"#, "unknown variant `odd`"),
         ] {
             let error = NodeLine::parse(line).unwrap_err().to_string();
-            assert!(error.contains(said), "{line}: {error}");
+            assert!(error.contains(expected), "{line}: {error}");
         }
         assert_eq!(NodeLine::parse(r#"{"session":1}"#).unwrap(), None);
     }

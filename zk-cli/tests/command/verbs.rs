@@ -373,8 +373,8 @@ async fn an_error_names_the_missing_path_after_the_servers() {
     for args in [&["ls", "/"][..], &["stat", "/"], &["create", "/a"]] {
         let refused = run(args).await;
         assert_eq!(refused.code, Some(1), "{args:?}");
-        let said = "Node does not exist: /none, the path of --server";
-        assert!(refused.err.contains(said), "{args:?}: {}", refused.err);
+        let expected = "Node does not exist: /none, the path of --server";
+        assert!(refused.err.contains(expected), "{args:?}: {}", refused.err);
     }
     zk(&server, &["create", "/none"]).await.text();
     assert_eq!(run(&["ls", "/"]).await.text(), "[]\n");
@@ -492,7 +492,7 @@ async fn settings_of_the_client_of_zkcli_are_applied() {
     let server = TestServer::start().await.unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
-    for (text, code, said) in [
+    for (text, code, expected) in [
         ("zookeeper.request.timeout=5000\n", 0, ""),
         ("zookeeper.kinit=x\n", 0, ":1: ignoring zookeeper.kinit"),
         (
@@ -509,7 +509,7 @@ async fn settings_of_the_client_of_zkcli_are_applied() {
             let options = ["-waitforconnection", "-client-configuration", path];
             let run = zk(&server, &[&options, verb].concat()).await;
             assert_eq!(run.code, Some(code), "{text}: {}", run.err);
-            assert!(run.err.contains(said), "{}", run.err);
+            assert!(run.err.contains(expected), "{}", run.err);
         }
     }
 }
