@@ -249,6 +249,7 @@ enum Phase {
 struct Looking {
     /// The first vote in each round: for this server, or [`Vote::NONE`] if it cannot lead.
     own: Vote,
+    /// The vote that this server sends now. It has nothing to do with a proposed membership.
     proposal: Vote,
     resend_wait: Duration,
     resend_at: Duration,
@@ -576,6 +577,8 @@ impl Election {
         &self.quorums
     }
 
+    /// The first vote of this server in a round. It is [`Vote::NONE`] if this server is no voter or
+    /// abstains.
     fn own_vote(&self) -> Vote {
         let me = self.config.me;
         if !self.quorums.current().is_voter(me) || self.is_excluded(me) {
@@ -588,6 +591,8 @@ impl Election {
         }
     }
 
+    /// The state that this server has if `leader` leads. A newer membership that peers report
+    /// decides whether this server follows or observes.
     fn state_under(&self, leader: ServerId) -> ServerState {
         let me = self.config.me;
         let ensemble = (self.announced.as_ref()).map_or(&self.ensemble, |(_, announced)| announced);
@@ -662,6 +667,7 @@ impl Election {
         true
     }
 
+    /// Stops using the membership that peers reported, and reports this to the caller.
     fn forget_announced(&mut self) {
         if self.announced.take().is_some() {
             self.quorums.set_announced(None);
@@ -858,6 +864,8 @@ impl Election {
                 || self.may_follow_by(proposal.leader, |id| self.supports(id, proposal)))
     }
 
+    /// Whether server `id` votes for `proposal` in the current round. `proposal` must be this
+    /// server's vote, so this server always counts.
     fn supports(&self, id: ServerId, proposal: &Vote) -> bool {
         let received = self.peers.last_vote(id);
         id == self.config.me
@@ -865,6 +873,9 @@ impl Election {
     }
 
     /// When the election ends, if a quorum has had the same vote since `since`.
+    ///
+    /// The election ends as soon as all voters without this vote are unreachable, and at the latest
+    /// after `finalize_wait`. If the chosen leader is unreachable, this server waits the full time.
     fn decide_at(&self, looking: &Looking, since: Duration) -> Duration {
         let absent_from = |id| self.peers.get(id).and_then(|peer| peer.absent_from());
         let proposal = &looking.proposal;
@@ -936,6 +947,8 @@ impl Election {
             let is_supporter = |id| id == me || settled.supporters.contains(&id);
             !self.quorums.has_all_by(is_supporter)
         } else {
+            // The leader may still be LOOKING for a moment, because it has not counted the quorum
+            // of this round yet.
             let may_not_know =
                 received.round == settled.round && received.at < settled.since + LEADING_WITHIN;
             let leads_still = received.vote.leader == from

@@ -95,6 +95,7 @@ struct Agreeing {
 }
 
 impl Leader {
+    /// Begins Discovery after this server has won an election.
     pub(crate) fn begin(member: &mut MemberState, replica: &mut Replica, now: Now) -> Self {
         let mut leader = Self {
             epoch: 0,
@@ -170,6 +171,7 @@ impl Leader {
         }
     }
 
+    /// Handles the end of a link. A learner that waits for the same server id can now continue.
     pub(crate) fn on_closed(
         &mut self,
         member: &mut MemberState,
@@ -181,6 +183,8 @@ impl Leader {
         self.settle_claims(member, replica, now);
     }
 
+    /// Removes the learner of a closed link. Its acknowledgements no longer count, because it may
+    /// discard transactions when it connects again.
     fn forget(&mut self, member: &MemberState, link: QuorumLink) {
         self.claims.remove(link);
         let Some(LearnerHandler {
@@ -201,6 +205,7 @@ impl Leader {
         }
     }
 
+    /// Closes a link and removes its learner.
     fn close(&mut self, member: &MemberState, replica: &mut Replica, link: QuorumLink) {
         push(replica, QuorumEffect::Close(link));
         self.forget(member, link);
@@ -230,6 +235,7 @@ impl Leader {
         self.commit(member, replica, now)
     }
 
+    /// Handles one packet. Closes the link if the packet is not allowed in the learner's stage.
     fn on_packet(
         &mut self,
         member: &mut MemberState,
@@ -246,6 +252,7 @@ impl Leader {
             learner.deadline = now.monotonic + member.settings.sync_timeout();
         }
         if let Some(server) = learner.server {
+            // This link is alive, so the leader refuses other links with the same server id.
             self.claims.refute(replica, server);
         }
         match (learner.stage, packet) {
@@ -267,6 +274,7 @@ impl Leader {
                 return self.on_synced(member, replica, link, now);
             }
             (LearnerStage::Syncing, FromLearner::Ack { zxid }) => {
+                // This ACK counts only after the ACK of NEWLEADER. See `on_synced`.
                 learner.early_ack = learner.early_ack.max(Some(zxid));
             }
             (LearnerStage::Acked | LearnerStage::Active, packet) => {
@@ -493,6 +501,8 @@ impl Leader {
         }
     }
 
+    /// Sends the new epoch to a learner (LEADERINFO). A follower that has accepted a newer epoch
+    /// must not acknowledge proposals of this one, so the leader treats it as an observer.
     fn send_epoch(&mut self, replica: &mut Replica, link: QuorumLink) {
         let (epoch, zxid) = (self.epoch, self.epoch_zxid());
         let learner = self.learners.get_mut(&link).expect("the link is open");
