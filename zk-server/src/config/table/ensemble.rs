@@ -403,7 +403,7 @@ pub(super) const KEYS: &[Key] = &[
         Property,
         Form::ANY_INT,
         &["1000"],
-        "acknowledgements are not logged",
+        "the leader times every batch of acknowledgements",
     ),
     Key::no_effect("leader.nodelay", Flag, Form::Bool, &["true"], NODELAY),
     Key::no_effect("follower.nodelay", Flag, Form::Bool, &["true"], NODELAY),
