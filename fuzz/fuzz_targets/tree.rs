@@ -19,7 +19,8 @@ use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use zk_core::tree::{Replay, TreeOptions};
 use zk_core::{ConnId, Core, CoreConfig, Effect, Incoming, Input, Now};
-use zk_fuzz::{Choices, Image, Model};
+use zk_fuzz::{Choices, Image};
+use zk_model::{Model, Place};
 use zk_proto::{
     Acl, ConnectRequest, Create, MultiOp, OpCode, Reader, Record, Request, RequestHeader, Response,
     SessionId, TxnRecord, Xid, Zxid,
@@ -64,7 +65,9 @@ struct Play {
     xid: i32,
     log: Vec<TxnRecord>,
     /// The expected tree after each transaction.
-    states: Vec<Model>,
+    model: Model,
+    /// The newest transaction that the core has made.
+    made: Zxid,
     expected: BTreeMap<(ConnId, Xid), Expected>,
     last_write: BTreeMap<SessionId, Zxid>,
     accepted: Option<SessionId>,
@@ -95,7 +98,8 @@ impl Play {
             conns: 0,
             xid: 0,
             log: Vec::new(),
-            states: vec![Model::new(extended_types)],
+            model: Model::new(),
+            made: Zxid::ZERO,
             expected: BTreeMap::new(),
             last_write: BTreeMap::new(),
             accepted: None,
@@ -157,7 +161,7 @@ impl Play {
                 self.connect(client);
             }
             71..=76 => {
-                let (flushed, made) = (self.core.last_zxid().0, self.states.len() as i64 - 1);
+                let (flushed, made) = (self.core.last_zxid().0, self.made.0);
                 self.handle(Input::Flushed {
                     zxid: Zxid(i64::midpoint(flushed, made)),
                 });
@@ -179,7 +183,7 @@ impl Play {
             read_only: Some(false),
             disconnect: None,
         };
-        self.states.push(self.states.last().unwrap().clone());
+        self.made = self.made.next();
         let peer = [127, 0, 0, 1].into();
         self.handle(Input::Connect {
             conn,
@@ -193,10 +197,21 @@ impl Play {
 
     fn write(&mut self, client: usize, request: Request) {
         let (_, session) = self.clients[client];
-        let zxid = Zxid(self.states.len() as i64);
-        let mut state = self.states.last().unwrap().clone();
-        let result = state.write(zxid, self.now.wall_ms, session, &request);
-        self.states.push(state);
+        self.made = self.made.next();
+        let zxid = self.made;
+        let place = Place {
+            zxid,
+            time_ms: self.now.wall_ms,
+            session,
+            extended_types: self.options.extended_types,
+            is_local: false,
+        };
+        let result = if request == Request::CloseSession {
+            self.model.close_session(place);
+            Ok(Response::Empty)
+        } else {
+            self.model.write(&request, place)
+        };
         self.last_write.insert(session, zxid);
         self.send(client, request, Expected::Write(zxid, result));
     }
@@ -230,12 +245,15 @@ impl Play {
     }
 
     fn flush(&mut self) {
-        let zxid = Zxid(self.states.len() as i64 - 1);
-        self.handle(Input::Flushed { zxid });
+        self.handle(Input::Flushed { zxid: self.made });
     }
 
     fn handle(&mut self, input: Input) {
         self.core.handle(self.now, input);
+        // The core does long work in portions, one for each tick.
+        while self.core.next_deadline() == Some(Duration::ZERO) {
+            self.core.handle(self.now, Input::Tick);
+        }
         let effects: Vec<Effect> = self.core.drain_effects().collect();
         for effect in effects {
             match effect {
@@ -289,12 +307,8 @@ impl Play {
                     "{request:?} at {zxid}, after {not_before}"
                 );
                 let client = self.clients.iter().find(|client| client.0 == conn).unwrap();
-                let state = &self.states[usize::try_from(zxid.0).unwrap()];
-                assert_eq!(
-                    result,
-                    state.read(client.1, &request).map(sorted),
-                    "{request:?}"
-                );
+                let expected = self.model.read(&request, client.1, zxid);
+                assert_eq!(result, expected, "{request:?}");
             }
         }
     }
@@ -309,11 +323,16 @@ impl Play {
         let recovered = replay.finish();
         assert_eq!(recovered.digest_mismatches, 0);
         assert_eq!(recovered.tree.digest(), self.core.tree().digest());
-        assert_eq!(recovered.last_zxid.0, self.states.len() as i64 - 1);
-        self.states
-            .last()
-            .unwrap()
-            .assert_is(&Image::of(&recovered));
+        assert_eq!(recovered.last_zxid, self.made);
+        let image = Image::of(&recovered);
+        for (path, (data, _, stat)) in &image.nodes {
+            let state = self.model.now(if path.is_empty() { "/" } else { path });
+            let expected = state.map(|state| (state.data.as_deref(), state.persisted()));
+            assert_eq!(Some((data.as_deref(), *stat)), expected, "{path}");
+        }
+        for (path, _) in self.model.all() {
+            assert!(image.nodes.contains_key(path), "{path} is missing");
+        }
     }
 }
 

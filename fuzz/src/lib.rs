@@ -5,12 +5,10 @@ mod choices;
 mod directory;
 mod heap;
 mod history;
-mod model;
 mod state;
 
 pub use choices::Choices;
 pub use directory::{DIR, Directory, sealed_snapshot};
 pub use heap::bounded;
 pub use history::{History, record};
-pub use model::Model;
 pub use state::{Image, Source, State};

@@ -260,7 +260,16 @@ impl<'a> Draft<'a> {
     fn op(&mut self, op: &MultiOp) -> Result<MultiResult, ErrorCode> {
         Ok(match op {
             MultiOp::Create(create) => {
-                let path = self.create(create)?;
+                // In a multi, the flags choose between a container, a TTL znode and another one.
+                let mut create = create.clone();
+                match create.mode() {
+                    Some(mode) if mode.is_container() => create.op = OpCode::CREATE_CONTAINER,
+                    Some(mode) if create.op == OpCode::CREATE_TTL && !mode.is_ttl() => {
+                        create.op = OpCode::CREATE;
+                    }
+                    _ => {}
+                }
+                let path = self.create(&create)?;
                 if create.op == OpCode::CREATE {
                     return Ok(MultiResult::Create(path));
                 }
