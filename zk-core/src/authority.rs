@@ -90,7 +90,7 @@ struct Preparing {
 
 /// The kind of session that sent a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum SessionScope {
     /// The whole ensemble knows the session.
     Global,
     /// Only the server to which the client is connected knows the session. It cannot own
@@ -205,7 +205,7 @@ impl Authority {
         session: SessionId,
         owner: Owner,
         ends: bool,
-    ) -> Result<Claim, ErrorCode> {
+    ) -> Result<SessionScope, ErrorCode> {
         if !self.tracker.is_open(session) {
             let is_local = match owner {
                 Owner::Here => replica.is_local(session),
@@ -214,7 +214,7 @@ impl Authority {
                 }
             };
             return if is_local {
-                Ok(Claim::Local)
+                Ok(SessionScope::Local)
             } else {
                 Err(ErrorCode::SESSION_EXPIRED)
             };
@@ -226,7 +226,7 @@ impl Authority {
                 self.tracker.set_owner(session, owner);
             }
         }
-        Ok(Claim::Global)
+        Ok(SessionScope::Global)
     }
 
     /// Resumes a session whose client has connected to `owner`. Returns whether the session is
@@ -286,16 +286,16 @@ impl Authority {
         now: Now,
     ) {
         let ends = matches!(write, Ok(Write::CloseSession));
-        let claim = self.claim(replica, from.session, from.owner(), ends);
-        match claim.and_then(|claim| Ok((claim, write?))) {
+        let scope = self.claim(replica, from.session, from.owner(), ends);
+        match scope.and_then(|scope| Ok((scope, write?))) {
             Ok((_, Write::CloseSession)) => {
                 self.close_session(replica, from.session, from.xid, now);
             }
-            Ok((claim, Write::Request(request))) => {
-                self.write(from.context(replica, claim, now), request);
+            Ok((scope, Write::Request(request))) => {
+                self.write(from.context(replica, scope, now), request);
             }
-            Ok((claim, Write::Reconfig(config))) => {
-                let context = from.context(replica, claim, now);
+            Ok((scope, Write::Reconfig(config))) => {
+                let context = from.context(replica, scope, now);
                 let prepared = self.prep.reconfig(&context, &config);
                 self.make(prepared);
             }
@@ -514,15 +514,15 @@ impl Authority {
     /// the one after which the replica [pauses](Replica::pause_after_many). `None` if all are
     /// applied.
     pub(crate) fn next_portion(&self, replica: &Replica, zxid: Zxid) -> Option<Zxid> {
-        let agreed = self.pending.iter();
-        let mut agreed = agreed.take_while(|pending| pending.header.zxid <= zxid);
+        let committed = self.pending.iter();
+        let mut committed = committed.take_while(|pending| pending.header.zxid <= zxid);
         let (mut last, mut steps) = (None, 0);
         let is_last = |pending: &&Unapplied| {
             last = Some(pending.header.zxid);
             steps += steps_of(pending);
             steps >= MANY_STEPS || is_long(pending, replica.config.turn_steps)
         };
-        agreed.find(is_last);
+        committed.find(is_last);
         last
     }
 
@@ -555,18 +555,18 @@ impl Authority {
     /// If the transaction had another result than the prepared one.
     pub(crate) fn on_applied(&mut self, completed: &Completed, now: Now) {
         let Completed {
-            agreed,
+            committed,
             is_expected,
         } = completed;
         assert!(
             is_expected,
-            "a transaction had another result than prepared: {agreed:?}"
+            "a transaction had another result than prepared: {committed:?}"
         );
-        let header = &agreed.header;
+        let header = &committed.header;
         if !self.prep.on_applied(header.zxid) {
             self.long = Some(Long::Forgetting(header.zxid));
         }
-        match agreed.txn {
+        match committed.txn {
             // The client has waited for this transaction. Its whole timeout begins now.
             Txn::CreateSession { timeout_ms } => {
                 let granted = timeout(timeout_ms);

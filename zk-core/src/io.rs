@@ -626,7 +626,7 @@ pub enum CloseReason {
     NotServing,
 }
 
-/// The whole state after one transaction, as a snapshot contains it.
+/// The tree and the sessions after one transaction, as a snapshot contains them.
 #[derive(Debug, Clone)]
 pub struct SnapshotView {
     /// The last transaction in the state.

@@ -3,7 +3,7 @@
 use zk_proto::{ErrorCode, SessionId, Xid};
 
 use crate::auth::Identities;
-use crate::authority::Claim;
+use crate::authority::SessionScope;
 use crate::prep::WriteContext;
 use crate::replica::Replica;
 use crate::tracker::Owner;
@@ -39,7 +39,7 @@ impl<'a> Requester<'a> {
     pub(crate) fn context(
         self,
         replica: &'a mut Replica,
-        claim: Claim,
+        scope: SessionScope,
         now: Now,
     ) -> WriteContext<'a> {
         let (who, refusal) = match self.origin {
@@ -58,9 +58,9 @@ impl<'a> Requester<'a> {
             effects: &mut replica.effects,
             who,
             session: self.session,
-            may_own: match claim {
-                Claim::Global => Ok(()),
-                Claim::Local => Err(refusal),
+            may_own: match scope {
+                SessionScope::Global => Ok(()),
+                SessionScope::Local => Err(refusal),
             },
             xid: self.xid,
             time_ms: now.wall_ms,

@@ -17,15 +17,15 @@ pub(crate) const BYTES_PER_STEP: usize = 256;
 pub(crate) const MANY_STEPS: usize = 1024;
 
 /// The steps that it takes to apply a transaction.
-pub(crate) fn steps_of(agreed: &Unapplied) -> usize {
-    let parts = match &agreed.txn {
+pub(crate) fn steps_of(committed: &Unapplied) -> usize {
+    let parts = match &committed.txn {
         Txn::Multi(parts) => parts.len(),
         Txn::CloseSession { paths: Some(paths) } => paths.len(),
         // The session may own any number of znodes.
         Txn::CloseSession { paths: None } => MANY_STEPS,
         _ => 1,
     };
-    parts + agreed.record.len() / BYTES_PER_STEP
+    parts + committed.record.len() / BYTES_PER_STEP
 }
 
 /// The steps that it takes to prepare or apply a change of the znode at `path`.
@@ -52,12 +52,12 @@ pub(crate) fn encoded_bytes(txn: &Txn) -> usize {
 }
 
 /// Whether a transaction is applied in portions.
-pub(crate) fn is_long(agreed: &Unapplied, turn_steps: usize) -> bool {
-    let has_parts = match &agreed.txn {
+pub(crate) fn is_long(committed: &Unapplied, turn_steps: usize) -> bool {
+    let has_parts = match &committed.txn {
         // If one part fails, all parts after it are errors too. Such a multi changes nothing.
         Txn::Multi(parts) => !matches!(parts.last(), Some((_, Txn::Error(_)))),
         Txn::CloseSession { .. } => true,
         _ => false,
     };
-    has_parts && steps_of(agreed) > turn_steps
+    has_parts && steps_of(committed) > turn_steps
 }

@@ -358,7 +358,7 @@ impl Restore for Restorer {
         }
     }
 
-    fn judges_holes(&self) -> bool {
+    fn detects_missing_txns(&self) -> bool {
         true
     }
 
@@ -397,7 +397,7 @@ pub(crate) fn log_damage(recovered: &Recovered) {
             "digest mismatch: from this transaction on, the tree differs from the digests on disk"
         );
     }
-    let shown = recovered.fuzzy.and_then(|fuzzy| fuzzy.said());
+    let shown = recovered.fuzzy.and_then(|fuzzy| fuzzy.trailer());
     if let Some((shown, _)) = shown.filter(|(shown, _)| *shown > recovered.last_zxid) {
         let last = recovered.last_zxid;
         error!(

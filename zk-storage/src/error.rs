@@ -165,7 +165,7 @@ pub enum RecoverError {
     #[error(
         "the logs contain two different transactions {zxid}; the second is in {}", path.display()
     )]
-    Taken {
+    Conflict {
         /// The zxid.
         zxid: Zxid,
         /// The log with the second transaction.

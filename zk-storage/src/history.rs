@@ -254,7 +254,7 @@ impl TxnsAfter {
             match self.contiguity.accept(step.zxid, &step.entry) {
                 Place::Next => {}
                 Place::Known => continue,
-                Place::Taken => return Err(self.walk.taken(&step).into()),
+                Place::Conflict => return Err(self.walk.conflict(&step).into()),
                 Place::BehindGap => {
                     return Err(HistoryError::Hole {
                         after: self.contiguity.last(),

@@ -5,7 +5,7 @@
 //! the successor of the one before, the first of a newer epoch, or a repetition of an earlier one.
 //! Learners of Apache's server write such repetitions. Apache's server also skips some zxids.
 //! Recovery accepts a skipped zxid only if the receiver of the state
-//! [detects missing transactions](Restore::judges_holes).
+//! [detects missing transactions](Restore::detects_missing_txns).
 //!
 //! A crash can interrupt the write of the newest batch. The part that is left in the log is a
 //! [tear](crate::log::scan). No transaction in it was acknowledged, so recovery can drop it. Other
@@ -119,7 +119,7 @@ pub trait Restore {
     /// that follows a missing zxid, and `txn` must reject it if something was lost. Recovery itself
     /// fails only if the files prove the loss, for example by the name of a snapshot. If this
     /// returns `false`, which is the default, recovery fails at every missing zxid.
-    fn judges_holes(&self) -> bool {
+    fn detects_missing_txns(&self) -> bool {
         false
     }
 
@@ -418,7 +418,7 @@ fn try_snapshot(
     })?;
     if let Some(last) = trailer.last_zxid.filter(|&last| last < snapshot.zxid) {
         return Err(invalid(format!(
-            "its content ends at {last}, its name says {}",
+            "its content ends at {last}, but its name has the zxid {}",
             snapshot.zxid
         )));
     }
@@ -456,6 +456,7 @@ fn take_unfinished(
             Some(Found::End { offset, .. }) => (None, offset),
             Some(Found::Entry(_) | Found::Header(_)) | None => break,
         };
+        // If a server continued after this log, its tear must pass the rules for older logs too.
         if let Some(unreadable) = &unreadable {
             let (fs, next) = (&*dirs.fs, continuation(&unfinished));
             let before = Zxid(log.zxid.0.wrapping_sub(1));
@@ -637,7 +638,7 @@ pub(crate) fn zxid_in(log: &DataFile, entry: &Entry) -> Result<Zxid, RecoverErro
     };
     if entry.offset == LOG_HEADER_BYTES as u64 && zxid != log.zxid {
         let what = format!(
-            "the first transaction is {zxid}, the name says {}",
+            "the first transaction is {zxid}, but the name has the zxid {}",
             log.zxid
         );
         return Err(damaged(log, entry.offset, what));
@@ -646,8 +647,8 @@ pub(crate) fn zxid_in(log: &DataFile, entry: &Entry) -> Result<Zxid, RecoverErro
 }
 
 /// The error for a second, different transaction with the same zxid.
-pub(crate) fn taken(log: &DataFile, zxid: Zxid) -> RecoverError {
-    RecoverError::Taken {
+pub(crate) fn conflict(log: &DataFile, zxid: Zxid) -> RecoverError {
+    RecoverError::Conflict {
         zxid,
         path: log.path.clone(),
     }
@@ -710,9 +711,9 @@ impl<R: Restore> Replay<'_, R> {
         match self.history.accept(zxid, entry) {
             Place::Next => {}
             Place::Known => return Ok(zxid),
-            Place::Taken => return Err(taken(log, zxid)),
+            Place::Conflict => return Err(conflict(log, zxid)),
             Place::BehindGap
-                if self.into.judges_holes() && self.history.accept_hole(zxid, entry) => {}
+                if self.into.detects_missing_txns() && self.history.accept_hole(zxid, entry) => {}
             Place::BehindGap => {
                 return Err(RecoverError::Gap {
                     after: self.history.last(),

@@ -97,8 +97,8 @@ fn last_log(
         }
         match history.accept(step.zxid, &step.entry) {
             Place::Next | Place::Known => {}
-            Place::Taken => {
-                let source = walk.taken(&step);
+            Place::Conflict => {
+                let source = walk.conflict(&step);
                 return Err(TruncateError::Damaged { target, source });
             }
             Place::BehindGap => {

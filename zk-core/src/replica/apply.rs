@@ -10,7 +10,7 @@ use crate::{CloseReason, DigestAt};
 /// An applied transaction.
 #[derive(Debug)]
 pub(crate) struct Completed {
-    pub(crate) agreed: Unapplied,
+    pub(crate) committed: Unapplied,
     /// Whether the result is the one that the server that made the transaction expected: it
     /// succeeded, and the tree has the expected digest.
     pub(crate) is_expected: bool,
@@ -19,13 +19,13 @@ pub(crate) struct Completed {
 impl Replica {
     /// Completes an applied transaction: sends events to the watchers of its changes, and answers
     /// the client that requested it.
-    pub(super) fn complete(&mut self, agreed: Unapplied, applied: Applied) -> Completed {
+    pub(super) fn complete(&mut self, committed: Unapplied, applied: Applied) -> Completed {
         let Unapplied {
             header,
             txn,
             digest,
             record,
-        } = &agreed;
+        } = &committed;
         let zxid = header.zxid;
         self.recent.push(zxid, record);
         let Applied {
@@ -48,20 +48,20 @@ impl Replica {
             _ => self.answer(header, txn, outcome),
         }
         Completed {
-            agreed,
+            committed,
             is_expected,
         }
     }
 
     /// Applies a transaction before the server accepts clients. The tree may already contain its
     /// changes, because a server sent its snapshot while it applied transactions.
-    pub(crate) fn catch_up(&mut self, agreed: &Unapplied) {
+    pub(crate) fn catch_up(&mut self, committed: &Unapplied) {
         let Unapplied {
             header,
             txn,
             digest,
             record,
-        } = agreed;
+        } = committed;
         let zxid = header.zxid;
         self.recent.push(zxid, record);
         let outcome = self.tree.replay(header, txn);
@@ -202,19 +202,19 @@ fn is_of_moved_session(result: &Result<Response, ErrorCode>) -> bool {
 /// Corrects the error for a local session that tried to create an ephemeral. The leader does not
 /// know the session and answers SESSIONEXPIRED.
 fn result_of_local_session(result: Result<Response, ErrorCode>) -> Result<Response, ErrorCode> {
-    let said = |code| match code {
+    let corrected = |code| match code {
         ErrorCode::SESSION_EXPIRED => ErrorCode::EPHEMERAL_ON_LOCAL_SESSION,
         code => code,
     };
     match result {
         Ok(Response::Multi(parts)) => {
             let parts = parts.into_iter().map(|part| match part {
-                MultiResult::Error(code) => MultiResult::Error(said(code)),
+                MultiResult::Error(code) => MultiResult::Error(corrected(code)),
                 part => part,
             });
             Ok(Response::Multi(parts.collect()))
         }
-        result => result.map_err(said),
+        result => result.map_err(corrected),
     }
 }
 

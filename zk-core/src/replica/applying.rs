@@ -19,7 +19,7 @@ use crate::unapplied::Unapplied;
 /// A long transaction that is applied in portions.
 #[derive(Debug)]
 pub(crate) struct Applying {
-    agreed: Unapplied,
+    committed: Unapplied,
     applied: PartlyApplied,
     /// Hashes of the paths of all znodes that a multi changes. This set is complete before the
     /// first part is applied.
@@ -34,21 +34,21 @@ impl Replica {
     ///
     /// # Panics
     /// If a long transaction is still partly applied.
-    pub(crate) fn apply(&mut self, agreed: Unapplied) -> Option<Completed> {
+    pub(crate) fn apply(&mut self, committed: Unapplied) -> Option<Completed> {
         assert!(!self.is_applying(), "one transaction is applied at a time");
         assert!(
             self.fuzzy.is_none(),
             "a tree that is not exact yet is served"
         );
-        self.steps_applied += steps_of(&agreed);
-        if !is_long(&agreed, self.config.turn_steps) {
+        self.steps_applied += steps_of(&committed);
+        if !is_long(&committed, self.config.turn_steps) {
             let is_watched = |path: &str| self.watches.may_trigger(path);
-            let (header, txn) = (&agreed.header, &agreed.txn);
+            let (header, txn) = (&committed.header, &committed.txn);
             let applied = self.tree.apply_watched(header, txn, &is_watched);
-            return Some(self.complete(agreed, applied));
+            return Some(self.complete(committed, applied));
         }
         self.applying = Some(Applying {
-            agreed,
+            committed,
             applied: PartlyApplied::default(),
             changed: HashSet::with_hasher(self.tree.hash_key().clone()),
             hashed: 0,
@@ -91,7 +91,7 @@ impl Replica {
             self.applying = Some(applying);
             return None;
         }
-        let Unapplied { header, txn, .. } = &applying.agreed;
+        let Unapplied { header, txn, .. } = &applying.committed;
         let is_watched = |path: &str| self.watches.may_trigger(path);
         let partly = &mut applying.applied;
         if !(self.tree).apply_parts(header, txn, steps_max, partly, &is_watched) {
@@ -99,7 +99,7 @@ impl Replica {
             return None;
         }
         let applied = self.tree.end_parts(header, txn, applying.applied);
-        Some(self.complete(applying.agreed, applied))
+        Some(self.complete(applying.committed, applied))
     }
 
     /// Whether clients can read the znode at `path` and its list of children. They cannot if the
@@ -112,11 +112,11 @@ impl Replica {
         if path.starts_with(QUOTA_PATH) {
             return false;
         }
-        match applying.agreed.txn {
+        match applying.committed.txn {
             // A closeSession only deletes znodes. The pzxid of a znode shows that it has lost a
             // child.
             Txn::CloseSession { .. } => (self.tree.get(path))
-                .is_some_and(|node| node.persisted().pzxid < applying.agreed.header.zxid),
+                .is_some_and(|node| node.persisted().pzxid < applying.committed.header.zxid),
             _ => {
                 let hash = self.tree.hash_key().hash_one(path);
                 !applying.changed.contains(&hash)
@@ -128,7 +128,7 @@ impl Replica {
 impl Applying {
     /// Adds the paths of the next parts of a multi to `changed`. Returns `false` if all are there.
     fn hash_some(&mut self, parts_max: usize) -> bool {
-        let Txn::Multi(parts) = &self.agreed.txn else {
+        let Txn::Multi(parts) = &self.committed.txn else {
             return false;
         };
         if self.hashed >= parts.len() {

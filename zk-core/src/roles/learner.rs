@@ -225,7 +225,7 @@ impl Learner {
         }
     }
 
-    /// Whether storage is replacing or truncating the whole state.
+    /// Whether storage is installing a snapshot or truncating the log.
     pub(crate) const fn is_reloading(&self) -> bool {
         match &self.phase {
             Phase::Syncing(syncing) => syncing.is_reloading(),

@@ -38,9 +38,9 @@ impl Fuzzy {
     /// Creates the check from the end of a snapshot: the last transaction that the snapshot may
     /// contain, and the digest after it. Zxid 0 counts as no information, as in Apache's snapshots
     /// of an empty tree.
-    pub(crate) fn new(said: Option<(Zxid, TxnDigest)>) -> Self {
-        let said = said.filter(|&(until, _)| until > Zxid::ZERO);
-        let (until, digest) = said.unzip();
+    pub(crate) fn new(trailer: Option<(Zxid, TxnDigest)>) -> Self {
+        let trailer = trailer.filter(|&(until, _)| until > Zxid::ZERO);
+        let (until, digest) = trailer.unzip();
         Self {
             until: until.unwrap_or(Zxid::ZERO),
             digest,
@@ -50,7 +50,7 @@ impl Fuzzy {
 
     /// The information for the end of a new snapshot of this tree, if there is any.
     #[must_use]
-    pub fn said(&self) -> Option<(Zxid, TxnDigest)> {
+    pub fn trailer(&self) -> Option<(Zxid, TxnDigest)> {
         self.digest.map(|digest| (self.until, digest))
     }
 

@@ -46,8 +46,8 @@ fn write_row(text: &mut String, key: &Key) -> fmt::Result {
     let (status, meaning) = match key.status {
         Status::Honoured => ("honoured", key.meaning.to_owned()),
         Status::Ensemble => ("ensemble", key.meaning.to_owned()),
-        Status::Refused { why, agreed } => ("refused", explained(why, agreed)),
-        Status::NoEffect { why, agreed } => ("no effect", explained(why, agreed)),
+        Status::Refused { why, accepted } => ("refused", explained(why, accepted)),
+        Status::NoEffect { why, accepted } => ("no effect", explained(why, accepted)),
     };
     let source = match key.source {
         Source::File => "file",
@@ -62,17 +62,17 @@ fn write_row(text: &mut String, key: &Key) -> fmt::Result {
     )
 }
 
-fn explained(why: &str, agreed: &[&str]) -> String {
+fn explained(why: &str, accepted: &[&str]) -> String {
     let mut characters = why.chars();
     let first = characters.next().map(|c| c.to_ascii_uppercase());
     let mut text: String = first.into_iter().chain(characters).chain(['.']).collect();
-    let agreed: Vec<_> = agreed
+    let accepted: Vec<_> = accepted
         .iter()
         .filter(|v| !v.is_empty())
         .map(|v| format!("`{v}`"))
         .collect();
-    if !agreed.is_empty() {
-        text = format!("{text} {} is accepted.", agreed.join(" or "));
+    if !accepted.is_empty() {
+        text = format!("{text} {} is accepted.", accepted.join(" or "));
     }
     text
 }

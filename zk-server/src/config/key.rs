@@ -56,19 +56,19 @@ pub(super) enum Status {
     Honoured,
     /// A member of an ensemble applies the value. A server that runs alone only checks its form.
     Ensemble,
-    /// The server rejects all values except `agreed`.
+    /// The server rejects all values except `accepted`.
     Refused {
         /// The missing feature.
         why: &'static str,
         /// Values that describe what the server does in any case.
-        agreed: &'static [&'static str],
+        accepted: &'static [&'static str],
     },
-    /// The server warns about all values except `agreed`.
+    /// The server warns about all values except `accepted`.
     NoEffect {
         /// Why the key has no effect.
         why: &'static str,
         /// Values that describe what the server does in any case.
-        agreed: &'static [&'static str],
+        accepted: &'static [&'static str],
     },
 }
 
@@ -119,11 +119,11 @@ impl Key {
         name: &'static str,
         source: Source,
         form: Form,
-        agreed: &'static [&'static str],
+        accepted: &'static [&'static str],
         why: &'static str,
     ) -> Self {
-        let default = agreed.first().copied();
-        let status = Status::Refused { why, agreed };
+        let default = accepted.first().copied();
+        let status = Status::Refused { why, accepted };
         Self {
             name,
             source,
@@ -139,10 +139,10 @@ impl Key {
         name: &'static str,
         source: Source,
         form: Form,
-        agreed: &'static [&'static str],
+        accepted: &'static [&'static str],
         why: &'static str,
     ) -> Self {
-        let status = Status::NoEffect { why, agreed };
+        let status = Status::NoEffect { why, accepted };
         Self {
             name,
             source,
@@ -190,7 +190,7 @@ impl Key {
     pub(super) fn agrees(&self, value: &Value) -> bool {
         match self.status {
             Status::Honoured | Status::Ensemble => true,
-            Status::Refused { agreed, .. } | Status::NoEffect { agreed, .. } => agreed
+            Status::Refused { accepted, .. } | Status::NoEffect { accepted, .. } => accepted
                 .iter()
                 .any(|text| self.read(text).as_ref() == Some(value)),
         }

@@ -126,7 +126,7 @@ impl Restore for Restorer {
         Ok(())
     }
 
-    fn judges_holes(&self) -> bool {
+    fn detects_missing_txns(&self) -> bool {
         true
     }
 

@@ -5,7 +5,7 @@ use zk_proto::Zxid;
 use super::follows;
 use super::scan::{Entry, Found, LogScanner};
 use crate::names::DataFile;
-use crate::recover::{damaged, older_end, taken, zxid_in};
+use crate::recover::{conflict, damaged, older_end, zxid_in};
 use crate::{FileSystem, IoError, RecoverError};
 
 /// The index of the oldest log that a reader of `zxid` and all later transactions needs. `logs` are
@@ -100,12 +100,12 @@ impl LogWalk {
     }
 
     /// The error for a transaction whose zxid belongs to a different transaction in the history.
-    pub(crate) fn taken(&self, step: &Step) -> RecoverError {
+    pub(crate) fn conflict(&self, step: &Step) -> RecoverError {
         let log = self
             .logs
             .get(step.log)
             .expect("the step came from one of these logs");
-        taken(log, step.zxid)
+        conflict(log, step.zxid)
     }
 
     fn go_on(&mut self) {
@@ -122,7 +122,7 @@ pub(crate) enum Place {
     /// It repeats a transaction of the history.
     Known,
     /// The history has a different transaction with this zxid.
-    Taken,
+    Conflict,
     /// Transactions are missing before it.
     BehindGap,
 }
@@ -180,7 +180,7 @@ impl Contiguity {
         if zxid <= self.last() {
             return match self.sum(zxid) {
                 Some(sum) if sum == entry.sum => Place::Known,
-                Some(_) => Place::Taken,
+                Some(_) => Place::Conflict,
                 None => Place::BehindGap,
             };
         }

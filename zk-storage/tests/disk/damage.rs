@@ -769,7 +769,7 @@ impl Restore for AcceptsHoles {
         self.0.txn(record)
     }
 
-    fn judges_holes(&self) -> bool {
+    fn detects_missing_txns(&self) -> bool {
         true
     }
 }

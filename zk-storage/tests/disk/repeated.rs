@@ -143,7 +143,7 @@ fn two_different_transactions_with_the_same_zxid_are_rejected() {
     encode_entry(&record(2, 21).to_bytes(), &mut log);
     disk.place(&path("log.1"), &log);
     match Server::start_with(&disk, config()) {
-        Err(NoStart::Recover(RecoverError::Taken { zxid, .. })) => assert_eq!(zxid, Zxid(2)),
+        Err(NoStart::Recover(RecoverError::Conflict { zxid, .. })) => assert_eq!(zxid, Zxid(2)),
         other => panic!("{:?}", other.map(|server| server.state)),
     }
 }

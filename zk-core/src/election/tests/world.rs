@@ -47,7 +47,7 @@ pub(super) struct World {
 
 pub(super) struct Server {
     pub(super) is_up: bool,
-    pub(super) role: Role,
+    pub(super) role: ElectedRole,
     pub(super) epoch: i64,
     pub(super) zxid: Zxid,
     /// The results of all its elections, including those before a crash.
@@ -61,7 +61,7 @@ pub(super) struct Server {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum ElectedRole {
     Looking,
     Leading {
         joined: BTreeSet<ServerId>,
@@ -157,7 +157,7 @@ impl World {
     fn fresh(&mut self, id: ServerId, epoch: i64, zxid: Zxid) -> Server {
         Server {
             is_up: false,
-            role: Role::Looking,
+            role: ElectedRole::Looking,
             epoch,
             zxid,
             decided: Vec::new(),
@@ -211,10 +211,10 @@ impl World {
 
     /// The leader that has begun its epoch, if there is one.
     pub(super) fn leader(&self) -> Option<ServerId> {
-        let is_established = |role: &Role| {
+        let is_established = |role: &ElectedRole| {
             matches!(
                 role,
-                Role::Leading {
+                ElectedRole::Leading {
                     is_established: true,
                     ..
                 }
@@ -230,9 +230,9 @@ impl World {
     /// The leader that all other servers follow, if there is one.
     pub(super) fn settled_on(&self) -> Option<ServerId> {
         let leader = self.leader()?;
-        let follows = |role: &Role| {
+        let follows = |role: &ElectedRole| {
             *role
-                == Role::Following {
+                == ElectedRole::Following {
                     leader,
                     has_joined: true,
                 }
@@ -356,7 +356,7 @@ impl World {
                 let it = self.server(server);
                 let is_waiting = matches!(
                     it.role,
-                    Role::Leading {
+                    ElectedRole::Leading {
                         is_established: false,
                         ..
                     }
@@ -384,7 +384,7 @@ impl World {
         let now = self.now;
         let server = self.server(id);
         server.generation += 1;
-        server.role = Role::Looking;
+        server.role = ElectedRole::Looking;
         let (zxid, epoch) = (server.zxid, server.epoch);
         let candidate = Candidate {
             zxid,
@@ -594,12 +594,12 @@ impl World {
         let server = self.server(id);
         let generation = server.generation;
         server.role = if decision.state == ServerState::Leading {
-            Role::Leading {
+            ElectedRole::Leading {
                 joined: BTreeSet::new(),
                 is_established: false,
             }
         } else {
-            Role::Following {
+            ElectedRole::Following {
                 leader,
                 has_joined: false,
             }
@@ -630,7 +630,7 @@ impl World {
     /// Lets a follower join its leader, or schedules the next attempt.
     fn join(&mut self, id: ServerId, generation: u64, until: Duration) {
         let it = &self.servers[&id];
-        let Role::Following {
+        let ElectedRole::Following {
             leader,
             has_joined: false,
         } = it.role
@@ -644,7 +644,7 @@ impl World {
         let can_reach = self.can_reach(id, leader);
         let is_voter = self.quorums.is_voter(id);
         let ahead = self.server(leader);
-        let leads = matches!(ahead.role, Role::Leading { .. });
+        let leads = matches!(ahead.role, ElectedRole::Leading { .. });
         if !can_reach || !leads {
             if self.now >= until {
                 self.look(id);
@@ -661,7 +661,7 @@ impl World {
             return;
         }
         let is_ahead = is_voter && log > (ahead.epoch, ahead.zxid);
-        if let Role::Leading {
+        if let ElectedRole::Leading {
             joined,
             is_established,
         } = &mut ahead.role
@@ -671,7 +671,7 @@ impl World {
             }
             joined.insert(id);
         }
-        self.server(id).role = Role::Following {
+        self.server(id).role = ElectedRole::Following {
             leader,
             has_joined: true,
         };
@@ -684,7 +684,7 @@ impl World {
         let (next_epoch, committed) = (self.last_epoch + 1, self.committed);
         let quorums = self.quorums.clone();
         let it = self.server(leader);
-        let Role::Leading {
+        let ElectedRole::Leading {
             joined,
             is_established,
         } = &mut it.role
@@ -703,7 +703,7 @@ impl World {
         let it = self.server(leader);
         let (epoch, zxid) = (it.epoch, it.zxid);
         it.election.on_synced(epoch);
-        let Role::Leading { joined, .. } = &it.role else {
+        let ElectedRole::Leading { joined, .. } = &it.role else {
             return;
         };
         for id in joined.clone() {
@@ -722,23 +722,25 @@ impl World {
         let ids: Vec<ServerId> = self.servers.keys().copied().collect();
         for &id in &ids {
             match self.servers[&id].role.clone() {
-                Role::Leading {
+                ElectedRole::Leading {
                     joined,
                     is_established: true,
                 } => self.lead(id, joined),
-                Role::Following {
+                ElectedRole::Following {
                     leader,
                     has_joined: true,
                 } => {
                     let is_joined = match &self.servers[&leader].role {
-                        Role::Leading { joined, .. } => joined.contains(&id),
-                        Role::Looking | Role::Following { .. } => false,
+                        ElectedRole::Leading { joined, .. } => joined.contains(&id),
+                        ElectedRole::Looking | ElectedRole::Following { .. } => false,
                     };
                     if !is_joined || !self.can_reach(id, leader) {
                         self.look(id);
                     }
                 }
-                Role::Looking | Role::Leading { .. } | Role::Following { .. } => {}
+                ElectedRole::Looking
+                | ElectedRole::Leading { .. }
+                | ElectedRole::Following { .. } => {}
             }
         }
         let wait = Duration::from_millis(20 + self.random.below(30));
@@ -746,7 +748,7 @@ impl World {
     }
 
     fn lead(&mut self, leader: ServerId, mut joined: BTreeSet<ServerId>) {
-        let follows = Role::Following {
+        let follows = ElectedRole::Following {
             leader,
             has_joined: true,
         };
@@ -771,7 +773,7 @@ impl World {
         if self.quorums.has_all(&acks) {
             self.committed = zxid;
         }
-        if let Role::Leading { joined: before, .. } = &mut self.server(leader).role {
+        if let ElectedRole::Leading { joined: before, .. } = &mut self.server(leader).role {
             *before = joined;
         }
     }

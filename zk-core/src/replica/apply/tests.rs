@@ -69,9 +69,9 @@ fn without_digests(mut log: Vec<TxnRecord>) -> Vec<TxnRecord> {
 /// Returns the number of digest mismatches after catching up.
 ///
 /// The replica starts with a snapshot with zxid 1 that contains the first `shown` transactions. The
-/// snapshot announces that it may contain those up to `said`, where zero announces nothing. The
+/// snapshot announces that it may contain those up to `announced`, where zero announces nothing. The
 /// replica then applies the transactions up to `last`.
-fn mismatches(log: &[TxnRecord], said: Zxid, shown: usize, last: usize) -> u64 {
+fn mismatches(log: &[TxnRecord], announced: Zxid, shown: usize, last: usize) -> u64 {
     let mut replay = Replay::empty(OPTIONS);
     for record in log.iter().take(shown) {
         replay.replay(record).unwrap();
@@ -85,9 +85,9 @@ fn mismatches(log: &[TxnRecord], said: Zxid, shown: usize, last: usize) -> u64 {
     while let Some(node) = nodes.next_node() {
         loader.node(&node).unwrap();
     }
-    let of_it = log.iter().find(|record| record.header.zxid == said);
+    let of_it = log.iter().find(|record| record.header.zxid == announced);
     let digest = of_it.and_then(|record| record.digest);
-    let loaded = loader.finish_snapshot(Zxid(1), digest.map(|digest| (said, digest)));
+    let loaded = loader.finish_snapshot(Zxid(1), digest.map(|digest| (announced, digest)));
     let now = Now {
         monotonic: Duration::ZERO,
         wall_ms: 1,
@@ -134,12 +134,12 @@ fn a_fuzzy_snapshot_may_contain_one_transaction_more_than_it_announces() {
 #[test]
 fn a_snapshot_that_announces_nothing_is_checked_before_clients_connect() {
     let log = log();
-    let said = Zxid(0);
-    assert_eq!(mismatches(&log, said, 5, 5), 0);
+    let announced = Zxid(0);
+    assert_eq!(mismatches(&log, announced, 5, 5), 0);
     assert_eq!(
-        mismatches(&log, said, 5, 3),
+        mismatches(&log, announced, 5, 3),
         1,
         "the last transactions are never applied"
     );
-    assert_eq!(mismatches(&without_digests(log), said, 4, 5), 0);
+    assert_eq!(mismatches(&without_digests(log), announced, 4, 5), 0);
 }

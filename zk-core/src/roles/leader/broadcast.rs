@@ -102,7 +102,7 @@ impl Broadcast {
     }
 
     /// The newest proposal that a quorum has on disk, or the last committed one.
-    fn agreed(&self, member: &MemberState) -> Zxid {
+    fn committable(&self, member: &MemberState) -> Zxid {
         let acked = |id| {
             if id == member.id {
                 member.flushed
@@ -180,13 +180,14 @@ impl Leader {
         while let LeaderStage::Broadcast(broadcast) = &mut self.stage
             && !broadcast.authority.is_busy()
         {
-            let agreed = broadcast.agreed(member);
-            let agreed = (broadcast.syncs.front()).map_or(agreed, |sync| agreed.min(sync.after));
-            if agreed <= broadcast.committed {
+            let committable = broadcast.committable(member);
+            let committable =
+                (broadcast.syncs.front()).map_or(committable, |sync| committable.min(sync.after));
+            if committable <= broadcast.committed {
                 break;
             }
             let next = broadcast.committed.next();
-            match broadcast.reconfig.take_if(|(zxid, _)| *zxid <= agreed) {
+            match broadcast.reconfig.take_if(|(zxid, _)| *zxid <= committable) {
                 Some((zxid, config)) if zxid == next => {
                     self.commit_reconfig(member, replica, zxid, config, now)?;
                 }
@@ -195,7 +196,7 @@ impl Leader {
                     broadcast.reconfig = Some(reconfig);
                     self.commit_to(replica, before, now);
                 }
-                None => self.commit_to(replica, agreed, now),
+                None => self.commit_to(replica, committable, now),
             }
             replica.snapshot_if_due();
             if replica.pause_after_many() {
@@ -206,18 +207,18 @@ impl Leader {
         Ok(())
     }
 
-    /// Commits the transactions up to `agreed`, or up to the first long one.
-    fn commit_to(&mut self, replica: &mut Replica, agreed: Zxid, now: Now) {
+    /// Commits the transactions up to `committable`, or up to the first long one.
+    fn commit_to(&mut self, replica: &mut Replica, committable: Zxid, now: Now) {
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("only a leader in Broadcast commits");
         };
-        let portion = broadcast.authority.next_portion(replica, agreed);
-        let agreed = portion.unwrap_or(agreed);
+        let portion = broadcast.authority.next_portion(replica, committable);
+        let committable = portion.unwrap_or(committable);
         let (mut commits, mut informs) = (BytesMut::new(), BytesMut::new());
         let has_observers = (self.learners.values())
             .any(|learner| learner.is_observer && learner.is_forwarded_to());
         for (zxid, record) in broadcast.authority.unapplied() {
-            if zxid > agreed {
+            if zxid > committable {
                 break;
             }
             FromLeader::Commit { zxid }.encode(&mut commits);
@@ -225,8 +226,8 @@ impl Leader {
                 put_inform(&mut informs, zxid, record);
             }
         }
-        broadcast.authority.commit(replica, agreed, now);
-        broadcast.committed = agreed;
+        broadcast.authority.commit(replica, committable, now);
+        broadcast.committed = committable;
         self.send_committed(replica, &commits.freeze(), &informs.freeze());
     }
 

@@ -176,7 +176,7 @@ impl Serving {
     pub(super) fn on_applied(&mut self, replica: &mut Replica, completed: &Completed) {
         if !completed.is_expected {
             replica.counters.digest_mismatches += 1;
-            let zxid = completed.agreed.header.zxid;
+            let zxid = completed.committed.header.zxid;
             self.differs_at.get_or_insert(zxid);
         }
         replica.snapshot_if_due();

@@ -46,11 +46,11 @@ fn has_a_setter_if_it_is_honoured_and_texts_of_its_form() {
             "{}",
             key.name
         );
-        let agreed = match key.status {
+        let accepted = match key.status {
             Status::Honoured | Status::Ensemble => &[],
-            Status::Refused { agreed, .. } | Status::NoEffect { agreed, .. } => agreed,
+            Status::Refused { accepted, .. } | Status::NoEffect { accepted, .. } => accepted,
         };
-        for text in key.default.iter().chain(agreed) {
+        for text in key.default.iter().chain(accepted) {
             assert!(key.read(text).is_some(), "{}={text}", key.name);
         }
     }

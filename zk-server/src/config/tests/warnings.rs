@@ -42,8 +42,8 @@ fn a_warning_names_each_key_without_effect() {
              compression, and read with it",
         ]
     );
-    let agreed = "jvm.pause.monitor=false\nadmin.enableServer=False\nmaxResponseCacheSize=0";
-    assert_eq!(warnings(agreed), [""; 0]);
+    let accepted = "jvm.pause.monitor=false\nadmin.enableServer=False\nmaxResponseCacheSize=0";
+    assert_eq!(warnings(accepted), [""; 0]);
 }
 
 #[test]
