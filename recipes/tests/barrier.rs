@@ -1,5 +1,6 @@
 //! Barriers make clients wait exactly as long as they should.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use zk_recipes::{Barrier, DoubleBarrier};
@@ -189,4 +190,48 @@ async fn a_removal_whose_reply_is_lost_keeps_the_next_barrier() {
     a.lose_reply_to(own.remove(), async { other.set().await.unwrap() })
         .await;
     assert!(other.is_set().await.unwrap());
+}
+
+/// Each request of a member that leaves is delayed in turn, while the next round tries to begin.
+#[tokio::test]
+async fn a_member_that_leaves_late_keeps_ready_of_the_next_round() {
+    let server = server().await;
+    let (zk, slow) = tokio::join!(server.client(), Faulty::lasting(&server));
+    let zk = zk.unwrap();
+    for steps in 0.. {
+        let path = format!("/{steps}");
+        let entered = within(DoubleBarrier::new(&slow.zk, &*path, 1).enter()).await;
+        let mut leave = pin!(entered.unwrap().leave());
+        let next = DoubleBarrier::new(&zk, &*path, 1);
+        let next = next.enter_timeout(5 * SOON);
+        let Some(next) = slow.delay_step(steps, leave.as_mut(), next).await else {
+            break;
+        };
+        within(leave).await.unwrap();
+        if let Some(_member) = next.unwrap() {
+            let ready = zk.exists(format!("{path}/ready")).await.unwrap();
+            assert!(ready.is_some(), "step {steps}");
+        }
+    }
+}
+
+/// Two clients find the "ready" of a round whose members have all failed.
+#[tokio::test]
+async fn a_client_that_ends_a_failed_round_late_keeps_ready_of_the_next_round() {
+    let server = server().await;
+    let (zk, slow) = tokio::join!(server.client(), Faulty::lasting(&server));
+    let zk = zk.unwrap();
+    for steps in 0..8 {
+        let (path, ready) = (format!("/{steps}"), format!("/{steps}/ready"));
+        zk.ensure(&*ready).await.unwrap();
+        let late = DoubleBarrier::new(&slow.zk, &*path, 3);
+        let mut enter = pin!(late.enter());
+        let next = DoubleBarrier::new(&zk, &*path, 1);
+        let next = next.enter_timeout(5 * SOON);
+        let next = slow.delay_step(steps, enter.as_mut(), next).await;
+        slow.catch_up().await;
+        if let Some(_member) = next.unwrap().unwrap() {
+            assert!(zk.exists(ready).await.unwrap().is_some(), "step {steps}");
+        }
+    }
 }

@@ -11,18 +11,22 @@
 //! protocol. If all members stop before that, "ready" stays. The next member then finds no other
 //! members and deletes it.
 //!
+//! A delete cannot name the round of "ready", so a late delete would hit the next round. Only one
+//! client at a time may therefore delete "ready", in one transaction with the znode that gives it
+//! this right. This is the znode of the first member, or `<path>-cleanup` after all members of the
+//! round are gone.
+//!
 //! A round consists of the members whose znodes are older than "ready". A member that leaves waits
 //! only for these, because newer members wait for the next round.
 
 use std::time::Duration;
 
-use zk_client::{Handle, Kind, WatchEvent, Zxid};
+use zk_client::{Handle, Kind, OwnedNode, WatchEvent, Zxid};
 
 use crate::core::contest::{Contest, list, wait_for_removal, within};
 use crate::core::guard::guard;
-use crate::core::holding::Holding;
+use crate::core::holding::{Holding, delete};
 use crate::core::lock_options::LockOptions;
-use crate::core::removal::remove_unless_newer;
 use crate::error::Result;
 use crate::layout::child;
 
@@ -169,14 +173,53 @@ impl Entered {
         others.remove(place);
         if place == 0 {
             wait_until_left(&contest, others, began).await?;
-            own.release().await?;
+            end_round(own.into_node(), &ready, began).await?;
         } else {
             own.release().await?;
             others.reverse();
             wait_until_left(&contest, others, began).await?;
         }
-        remove_unless_newer(&zk, &ready, began).await
+        clean_up(&contest, began).await
     }
+}
+
+/// Deletes `right`, and with it "ready" of the round that `began`. "ready" can remain if the
+/// connection or `right` is lost.
+async fn end_round(right: OwnedNode, ready: &str, began: Zxid) -> Result<()> {
+    let zk = right.session().patient();
+    let ending = async {
+        if is_ready(&zk, ready, began).await? {
+            zk.txn().release(&right).delete(ready).await?;
+        }
+        zk_client::Result::Ok(())
+    };
+    match ending.await {
+        Err(error) if error.kind() == Kind::NoNode || error.is_transient() => {}
+        Err(_) if right.session().end().is_some() => {}
+        ended => ended?,
+    }
+    delete(right).await
+}
+
+/// Deletes "ready" of the round that `began`. All members of this round must be gone.
+async fn clean_up(contest: &Contest, began: Zxid) -> Result<()> {
+    let (zk, directory) = (contest.zk.patient(), &contest.directory);
+    let (ready, right) = (child(directory, READY), format!("{directory}-cleanup"));
+    while is_ready(&zk, &ready, began).await? {
+        match zk.create(&*right, "").ephemeral().owned().await {
+            Ok(right) => end_round(right, &ready, began).await?,
+            Err(error) if error.kind() == Kind::NodeExists => wait_for_removal(&zk, &right).await?,
+            Err(error) if error.is_transient() => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// Whether "ready" of the round that `began` still exists.
+async fn is_ready(zk: &Handle, ready: &str, began: Zxid) -> zk_client::Result<bool> {
+    let stat = zk.exists(ready).await?;
+    Ok(stat.is_some_and(|stat| stat.czxid <= began))
 }
 
 /// Waits until these members have left, beginning with the last name. Ignores members that arrived
@@ -206,7 +249,7 @@ async fn wait_for_last_round(contest: &Contest) -> Result<()> {
     while let Some(stat) = zk.exists(&*ready).await? {
         let names = members(&zk, directory).await?;
         match names.first().map(|name| child(directory, name)) {
-            None => remove_unless_newer(&zk, &ready, stat.czxid).await?,
+            None => clean_up(contest, stat.czxid).await?,
             Some(first) => tokio::select! {
                 biased;
                 removed = wait_for_removal(&zk, &ready) => removed?,

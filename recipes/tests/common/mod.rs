@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a helper of tests")]
 #![allow(dead_code, reason = "not every test file uses all of it")]
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -112,6 +112,27 @@ impl Faulty {
         };
         let (written, ()) = within(futures::future::join(write, interfere)).await;
         written.unwrap();
+    }
+
+    /// Lets `work` make `steps` round trips, and delays its next request until `meanwhile` has run.
+    /// Returns `None` if the work needs fewer steps.
+    pub(crate) async fn delay_step<T>(
+        &self,
+        steps: usize,
+        mut work: Pin<&mut impl Future>,
+        meanwhile: impl Future<Output = T>,
+    ) -> Option<T> {
+        for _ in 0..steps {
+            if futures::poll!(&mut work).is_ready() {
+                return None;
+            }
+            self.catch_up().await;
+        }
+        let _delayed = self.proxy.hold(Direction::ToServer);
+        if futures::poll!(work).is_ready() {
+            return None;
+        }
+        Some(within(meanwhile).await)
     }
 
     /// Stops all traffic, so that the session times out on both sides.
