@@ -780,3 +780,28 @@ async fn a_member_gets_its_task_after_many_lost_connections() {
     let _faults = [(); 10].map(|()| faulty.proxy.drop_request(zk_testkit::OpCode::MULTI));
     drop(within(pool.join("a").next()).await.unwrap().unwrap());
 }
+
+/// Each request of `pause` is delayed in turn, while another client removes the task and publishes
+/// another one, whose znode has the same version.
+#[tokio::test]
+async fn a_late_pause_does_not_restore_a_removed_task() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let zk = server.client().await.unwrap();
+    let (own, other) = (TaskPool::new(&faulty.zk, "/p"), TaskPool::new(&zk, "/p"));
+    for steps in 0.. {
+        let name = steps.to_string();
+        other.publish(&name, &Task::new("old")).await.unwrap();
+        let replace = async {
+            other.remove(&name).await.unwrap();
+            other.publish(&name, &Task::new("new")).await.unwrap();
+        };
+        let mut pause = std::pin::pin!(own.pause(&name, true));
+        let Some(()) = faulty.delay_step(steps, pause.as_mut(), replace).await else {
+            break;
+        };
+        within(pause).await.unwrap();
+        let task = other.task(&name).await.unwrap().unwrap();
+        assert_eq!(task.paused(false), Task::new("new"), "step {steps}");
+    }
+}

@@ -155,13 +155,21 @@ impl TaskPool {
         let (zk, path) = (self.zk.patient(), self.places(name).task);
         loop {
             zk.sync(&*path).await?;
+            // The version of a task starts at zero again after a removal. The version of the
+            // directory counts the removals.
+            let Some(directory) = zk.exists(self.directory("tasks")).await? else {
+                return Ok(false);
+            };
             let node = zk.get(&*path).optional().await?;
             let task = node.and_then(|node| Some((Task::read(&path, &node.data)?, node.stat)));
             let Some((task, stat)) = task else {
                 return Ok(false);
             };
             let json = serde_json::to_vec(&task.paused(paused))?;
-            match zk.set(&*path, json).version(stat.version).await {
+            let txn = zk
+                .txn()
+                .check(self.directory("tasks"), Some(directory.version));
+            match txn.op(zk.set(&*path, json).version(stat.version)).await {
                 Ok(_) => return Ok(true),
                 // The next read shows the current state of the task.
                 Err(error) if matches!(error.kind(), Kind::BadVersion | Kind::NoNode) => {}
@@ -187,7 +195,8 @@ impl TaskPool {
             if zk.exists(&*places.task).await?.is_none() {
                 return Ok(());
             }
-            let mut txn = zk.txn().delete(&*places.task);
+            let txn = zk.txn().delete(&*places.task);
+            let mut txn = txn.set(self.directory("tasks"), "");
             if zk.exists(&*places.progress).await?.is_none() {
                 // This create fails if a worker saves the first position meanwhile.
                 zk.ensure(self.directory("progress")).await?;
