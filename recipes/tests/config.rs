@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 #![expect(clippy::disallowed_methods, reason = "looks at the local file")]
 
+use std::pin::pin;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -187,4 +188,35 @@ async fn a_value_whose_reply_is_lost_does_not_replace_a_later_one() {
     let later = async { other.publish(&3).await.unwrap() };
     faulty.lose_reply_to(own.publish(&2), later).await;
     assert_eq!(other.current().await.unwrap(), Some(3));
+}
+
+/// Each request of `promote` is delayed in turn, while another client stages the value 3. After a
+/// withdrawal, the staged znode has the same version again.
+#[tokio::test]
+async fn a_value_that_is_staged_during_a_promotion_is_not_lost() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let zk = server.client().await.unwrap();
+    for is_withdrawn in [false, true] {
+        for steps in 0.. {
+            let path = format!("/{is_withdrawn}-{steps}");
+            let own = ConfigStore::<u32>::new(&faulty.zk, &*path);
+            let other = ConfigStore::<u32>::new(&zk, &*path);
+            other.stage(&2, 0.5).await.unwrap();
+            let stage = async {
+                if is_withdrawn {
+                    other.withdraw().await.unwrap();
+                }
+                other.stage(&3, 0.5).await.unwrap();
+            };
+            let mut promote = pin!(own.promote());
+            let Some(()) = faulty.delay_step(steps, promote.as_mut(), stage).await else {
+                break;
+            };
+            within(promote).await.unwrap();
+            let is_staged = zk.exists(format!("{path}/staged")).await.unwrap().is_some();
+            let expected = if is_staged { 2 } else { 3 };
+            assert_eq!(other.current().await.unwrap(), Some(expected), "{path}");
+        }
+    }
 }

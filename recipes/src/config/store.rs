@@ -5,11 +5,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use zk_client::{Handle, Kind};
+use zk_client::{Handle, Kind, Txn};
 
 use super::{HISTORY, REVISION, STAGED, Staged};
 use crate::core::cell::Cell;
-use crate::core::removal::remove;
 use crate::core::stamps::Stamps;
 use crate::error::Result;
 use crate::layout::child;
@@ -76,11 +75,9 @@ impl<T> ConfigStore<T> {
         loop {
             self.zk.sync(&*self.path).await?;
             let staged = self.zk.exists(self.staged_path()).await?;
-            let revision = child(&self.history_path(), REVISION);
-            let revision = self.zk.create(revision, json.clone()).sequential();
-            let txn = self.zk.txn().set(&*self.path, json.clone()).op(revision);
+            let txn = self.publication(&json);
             let txn = match staged {
-                Some(_) => txn.delete(self.staged_path()),
+                Some(_) => self.end_rollout(txn),
                 None => txn,
             };
             let Err(error) = self.stamps.commit(txn).await else {
@@ -92,6 +89,19 @@ impl<T> ConfigStore<T> {
                 _ => return Err(error.into()),
             }
         }
+    }
+
+    /// The writes that make `json` the current value.
+    fn publication(&self, json: &[u8]) -> Txn {
+        let revision = child(&self.history_path(), REVISION);
+        let revision = self.zk.create(revision, json.to_vec()).sequential();
+        self.zk.txn().set(&*self.path, json.to_vec()).op(revision)
+    }
+
+    /// Adds the deletion of the staged value. The version of the staged znode starts at zero in
+    /// each rollout, so the version of the history counts the rollouts that have ended.
+    fn end_rollout(&self, txn: Txn) -> Txn {
+        txn.delete(self.staged_path()).set(self.history_path(), "")
     }
 
     async fn revisions(&self) -> Result<Vec<(i32, String)>> {
@@ -190,15 +200,32 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
             .await
     }
 
-    /// Publishes the staged value as the current value for all clients.
+    /// Publishes the staged value as the current value for all clients. If another client stages a
+    /// value at the same time, that value is either published or stays staged.
     ///
     /// # Errors
     /// [`Kind::NoNode`] if no value is staged. Otherwise as [`publish`](Self::publish).
     pub async fn promote(&self) -> Result<()> {
-        self.zk.sync(&*self.path).await?;
-        let node = self.zk.get(self.staged_path()).await?;
-        let staged = serde_json::from_slice::<Staged<T>>(&node.data)?;
-        self.publish(&staged.value).await
+        loop {
+            self.zk.sync(&*self.path).await?;
+            // Read the history first: its version must not belong to a later rollout.
+            let history = self.zk.exists(self.history_path()).await?;
+            let node = self.zk.get(self.staged_path()).await?;
+            let Some(history) = history else {
+                self.zk.ensure(self.history_path()).await?;
+                continue;
+            };
+            let staged = serde_json::from_slice::<Staged<T>>(&node.data)?;
+            let txn = self
+                .publication(&serde_json::to_vec(&staged.value)?)
+                .check(self.history_path(), Some(history.version))
+                .check(self.staged_path(), Some(node.stat.version));
+            match self.stamps.commit(self.end_rollout(txn)).await {
+                Ok(_) => return self.forget_old().await,
+                Err(error) if matches!(error.kind(), Kind::BadVersion | Kind::NoNode) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
     }
 
     /// Ends a staged rollout, so that all clients use the current value. If no value is staged,
@@ -207,6 +234,14 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn withdraw(&self) -> Result<()> {
-        remove(&self.zk, &self.staged_path()).await
+        self.zk.sync(&*self.path).await?;
+        while self.zk.exists(self.staged_path()).await?.is_some() {
+            self.zk.ensure(self.history_path()).await?;
+            match self.stamps.commit(self.end_rollout(self.zk.txn())).await {
+                Err(error) if error.kind() == Kind::NoNode => {}
+                withdrawn => return Ok(withdrawn.map(drop)?),
+            }
+        }
+        Ok(())
     }
 }
