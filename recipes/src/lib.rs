@@ -86,7 +86,8 @@ pub use lock::{
     UpgradableGuard, WriteGuard,
 };
 pub use queue::{
-    DelayQueue, Deliveries, Delivery, Items, PriorityQueue, Queue, QueueOptions, TypedQueue,
+    DelayQueue, Deliveries, Delivery, DeliveryBatches, ItemBatches, Items, PriorityQueue, Queue,
+    QueueOptions, TypedQueue,
 };
 pub use tasks::{
     CommitOptions, Decision, Partitioner, Proposal, Proposals, Share, Shares, Standby, Task,

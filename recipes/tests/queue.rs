@@ -463,3 +463,89 @@ async fn the_fence_of_a_former_consumer_fails_while_another_one_has_the_item() {
     assert!(former.fence(zk.txn()).await.is_err());
     current.fence(zk.txn()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_lost_reply_neither_loses_nor_doubles_a_batch() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let queue = TypedQueue::<u32>::new(&faulty.zk, "/q");
+    faulty.zk.ensure("/q").await.unwrap();
+    queue.put_all(&[]).await.unwrap();
+    let put = queue.put_all(&[1, 2, 3, 4, 5]);
+    faulty.lose_reply_to(put, async {}).await;
+    assert_eq!(queue.len().await.unwrap(), 5);
+
+    let lost = faulty.proxy.drop_reply(OpCode::MULTI);
+    let batch = within(queue.item_batches(3).next()).await;
+    assert_eq!(batch, Some(Ok(vec![1, 2, 3])));
+    within(lost.struck()).await;
+
+    let batch = within(queue.delivery_batches(3).next()).await;
+    let batch = batch.unwrap().unwrap();
+    assert!(batch.iter().map(Delivery::item).eq(&[4, 5]));
+    let ack = Delivery::ack_all(batch);
+    faulty.lose_reply_to(ack, async {}).await;
+    drop(queue);
+    let left = ["/q", "/q-claims", "/q-stamps"];
+    server.expect_left(&left).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_batch_with_a_lost_claim_is_not_acknowledged() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let queue = Queue::new(&zk, "/q");
+    queue.put_all(["1", "2"]).await.unwrap();
+    let batch = within(queue.delivery_batches(2).next()).await;
+    let batch = batch.unwrap().unwrap();
+    let claim = "/q-claims/queue-0000000001";
+    zk.delete(claim).await.unwrap();
+    let acked = within(Delivery::ack_all(batch)).await;
+    assert!(matches!(acked, Err(Error::Lost(_))), "{acked:?}");
+    assert_eq!(queue.len().await.unwrap(), 2);
+}
+
+#[tokio::test]
+async fn a_batch_waits_until_it_fits_and_skips_dead_items() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let queue = Queue::with(&zk, "/q", QueueOptions::default().items_max(4));
+    queue.put_all(["1", "not a number", "2"]).await.unwrap();
+    assert!(
+        poll_then_drop(99, queue.put_all(["3", "4"]))
+            .await
+            .is_none()
+    );
+    let batch = within(TypedQueue::<u32>::new(&zk, "/q").item_batches(9).next()).await;
+    assert_eq!(batch, Some(Ok(vec![1, 2])));
+    assert_eq!(names(&zk, "/q-dead").await.len(), 1);
+    within(queue.put_all(["0"; 5])).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumers_with_overlapping_batches_take_each_item_once() {
+    const ITEMS: u32 = 400;
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let (taken, mut all) = tokio::sync::mpsc::unbounded_channel();
+    let mut consumers = tokio::task::JoinSet::new();
+    for count in [1, 7, 20, 50] {
+        let (zk, taken) = (server.client().await.unwrap(), taken.clone());
+        consumers.spawn(async move {
+            let mut batches = TypedQueue::<u32>::new(&zk, "/q").item_batches(count);
+            while let Some(batch) = batches.next().await {
+                taken.send(batch.unwrap()).unwrap();
+            }
+        });
+    }
+    let (queue, items) = (TypedQueue::<u32>::new(&zk, "/q"), Vec::from_iter(0..ITEMS));
+    for batch in items.chunks(30) {
+        queue.put_all(batch).await.unwrap();
+    }
+    let mut seen = Vec::new();
+    while seen.len() < items.len() {
+        seen.extend(within(all.recv()).await.unwrap());
+    }
+    seen.sort_unstable();
+    assert_eq!(seen, items);
+}

@@ -11,16 +11,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::future::join_all;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::{Handle, Kind, Node, Parents, SessionRef};
 
-use super::Store;
 use super::shards::Shards;
 use super::typed::Decode;
+use super::{BATCH_MAX, Store};
 use crate::core::holding::Holding;
 use crate::core::stream::named_stream;
 use crate::core::term::{Term, now};
@@ -33,15 +34,37 @@ named_stream! {
     Deliveries<T = Bytes> => Result<Delivery<T>>
 }
 
+named_stream! {
+    /// The items of a [`Queue`](crate::Queue) in batches, each item claimed for this consumer. No
+    /// batch is empty. The stream ends only after an error. If you drop it, no item is lost.
+    DeliveryBatches<T = Bytes> => Result<Vec<Delivery<T>>>
+}
+
 pub(super) fn deliveries<T: Send + 'static>(shards: Shards, decode: Decode<T>) -> Deliveries<T> {
+    let batches = claim_all(shards, decode, 1).map_ok(|batch| stream::iter(batch).map(Ok));
+    Deliveries(batches.try_flatten().boxed())
+}
+
+pub(super) fn batches<T: Send + 'static>(
+    shards: Shards,
+    decode: Decode<T>,
+    count: usize,
+) -> DeliveryBatches<T> {
+    DeliveryBatches(claim_all(shards, decode, count.clamp(1, BATCH_MAX)).boxed())
+}
+
+fn claim_all<T: Send + 'static>(
+    shards: Shards,
+    decode: Decode<T>,
+    count: usize,
+) -> impl Stream<Item = Result<Vec<Delivery<T>>>> {
     let consumer = Consumer { shards, decode };
-    let deliveries = stream::unfold(Some(consumer), |consumer| async move {
+    stream::unfold(Some(consumer), move |consumer| async move {
         let mut consumer = consumer?;
-        let delivery = consumer.next().await;
-        let consumer = delivery.is_ok().then_some(consumer);
-        Some((delivery, consumer))
-    });
-    Deliveries(deliveries.boxed())
+        let batch = consumer.next(count).await;
+        let consumer = batch.is_ok().then_some(consumer);
+        Some((batch, consumer))
+    })
 }
 
 struct Consumer<T> {
@@ -50,31 +73,36 @@ struct Consumer<T> {
 }
 
 impl<T> Consumer<T> {
-    async fn next(&mut self) -> Result<Delivery<T>> {
-        loop {
-            let name = self.shards.next().await?;
+    async fn next(&mut self, count: usize) -> Result<Vec<Delivery<T>>> {
+        let mut batch = Vec::new();
+        while batch.is_empty() {
+            let names = self.shards.next(count).await?;
             let store = self.shards.store();
             let session = store.zk.live_session().await?;
-            let claimed = match store.claim(&session, &name, &self.decode).await {
-                Ok(claimed) => claimed,
-                // The claim disappears with its session, or the client deletes it in the
-                // background.
-                Err(Error::Client(error)) if error.is_transient() || session.end().is_some() => {
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
+            let claims = (names.iter()).map(|name| store.claim(&session, name, &self.decode));
+            let claims = join_all(claims).await;
             let shelf = self.shards.shelf().await?;
-            match claimed {
-                Claimed::Item(delivery) => {
-                    shelf.won();
-                    return Ok(delivery);
+            let is_taken = |claimed: &_| matches!(claimed, Ok(Claimed::ByAnother | Claimed::Gone));
+            if claims.iter().any(is_taken) {
+                shelf.lost();
+            } else {
+                shelf.won();
+            }
+            for (name, claimed) in names.iter().zip(claims) {
+                match claimed {
+                    Ok(Claimed::Item(delivery)) => batch.push(delivery),
+                    Ok(Claimed::ByAnother) => shelf.is_claimed(name),
+                    Ok(Claimed::Gone) => shelf.is_gone(name),
+                    Ok(Claimed::Dead) => {}
+                    // The claim disappears with its session, or the client deletes it in the
+                    // background.
+                    Err(Error::Client(error))
+                        if error.is_transient() || session.end().is_some() => {}
+                    Err(error) => return Err(error),
                 }
-                Claimed::ByAnother => shelf.is_claimed(&name),
-                Claimed::Gone => shelf.is_gone(&name),
-                Claimed::Dead => {}
             }
         }
+        Ok(batch)
     }
 }
 
@@ -251,18 +279,51 @@ impl<T> Delivery<T> {
     /// # Cancel safety
     /// If you drop the future, either the item is removed or another consumer gets it.
     pub async fn ack(self) -> Result<()> {
-        let Some(claim) = take(&self.claim) else {
-            return Err(self.term.loss_or_removal().into());
+        Self::ack_all(vec![self]).await
+    }
+
+    /// Acknowledges several deliveries in one transaction, which removes all of their items or
+    /// none. After an error, the items return to the queue.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if one of the claims is no longer valid. [`Error::Client`] with
+    /// [`Kind::RequestTooLong`] if thousands of deliveries do not fit into one request.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, either all items are removed or other consumers get them.
+    pub async fn ack_all(deliveries: Vec<Self>) -> Result<()> {
+        let claims = deliveries
+            .iter()
+            .map(|delivery| take(&delivery.claim).ok_or_else(|| delivery.term.loss_or_removal()));
+        let claims = claims.collect::<Result<Vec<_>, _>>()?;
+        let Some((first, claim)) = deliveries.first().zip(claims.first()) else {
+            return Ok(());
         };
-        let (session, path) = (claim.session(), self.store.item(&self.name));
+        let (session, path) = (claim.session(), first.store.item(&first.name));
+        let first_term = &first.term;
         let zk = session.patient();
+        let mut txn = zk.txn();
+        // The term to which each operation of the transaction belongs.
+        let mut terms = Vec::new();
+        for (
+            Self {
+                store, name, term, ..
+            },
+            claim,
+        ) in deliveries.iter().zip(&claims)
+        {
+            txn = claim.release_in(txn).op(store.zk.delete(store.item(name)));
+            terms.resize(txn.len(), term);
+        }
         loop {
-            let txn = claim.release_in(zk.txn()).delete(&*path);
-            let Err(error) = txn.await else {
+            let Err(error) = txn.clone().await else {
                 return Ok(());
             };
             if *error.kind() == Kind::NoNode || session.end().is_some() {
-                return Err(self.term.loss_or_removal().into());
+                let term = error
+                    .txn_index()
+                    .and_then(|index| terms.get(index).copied());
+                return Err(term.unwrap_or(first_term).loss_or_removal().into());
             }
             if !error.is_transient() {
                 return Err(error.into());

@@ -1,14 +1,13 @@
 //! Consumers that remove an item from the queue before they work on it.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::future::try_join_all;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use zk_client::Kind;
 
-use super::Store;
 use super::shards::Shards;
 use super::typed::Decode;
+use super::{BATCH_MAX, Store};
 use crate::core::stream::named_stream;
 use crate::error::Result;
 
@@ -19,69 +18,110 @@ named_stream! {
     Items<T = Bytes> => Result<T>
 }
 
+named_stream! {
+    /// The items of a [`Queue`](crate::Queue), in batches. One transaction removes a batch from the
+    /// queue before the stream returns it. No batch is empty. The stream ends only after an error.
+    /// If you drop it, at most one batch is lost.
+    ItemBatches<T = Bytes> => Result<Vec<T>>
+}
+
 pub(super) fn items<T: Send + 'static>(shards: Shards, decode: Decode<T>) -> Items<T> {
-    let taker = Taker {
-        shards,
-        decode,
-        unread: VecDeque::new(),
-    };
-    let items = stream::unfold(Some(taker), |taker| async move {
+    // Curator's `putMulti` writes several items into one znode.
+    let znodes = take_all(shards, decode, 1).map_ok(|items| stream::iter(items).map(Ok));
+    Items(znodes.try_flatten().boxed())
+}
+
+pub(super) fn batches<T: Send + 'static>(
+    shards: Shards,
+    decode: Decode<T>,
+    count: usize,
+) -> ItemBatches<T> {
+    ItemBatches(take_all(shards, decode, count.clamp(1, BATCH_MAX)).boxed())
+}
+
+fn take_all<T: Send + 'static>(
+    shards: Shards,
+    decode: Decode<T>,
+    count: usize,
+) -> impl Stream<Item = Result<Vec<T>>> {
+    stream::unfold(Some(Taker { shards, decode }), move |taker| async move {
         let mut taker = taker?;
-        let item = taker.next().await;
-        let taker = item.is_ok().then_some(taker);
-        Some((item, taker))
-    });
-    Items(items.boxed())
+        let items = taker.next(count).await;
+        let taker = items.is_ok().then_some(taker);
+        Some((items, taker))
+    })
 }
 
 struct Taker<T> {
     shards: Shards,
     decode: Decode<T>,
-    /// Curator's `putMulti` writes several items into one znode.
-    unread: VecDeque<T>,
 }
 
 impl<T> Taker<T> {
-    async fn next(&mut self) -> Result<T> {
+    async fn next(&mut self, count: usize) -> Result<Vec<T>> {
         loop {
-            if let Some(item) = self.unread.pop_front() {
-                return Ok(item);
-            }
-            let name = self.shards.next().await?;
-            let taken = self.shards.store().take(&name, &self.decode).await?;
+            let names = self.shards.next(count).await?;
+            let taken = self.shards.store().take(&names, &self.decode).await?;
             let shelf = self.shards.shelf().await?;
-            match taken {
-                Some(items) => {
-                    shelf.won();
-                    self.unread.extend(items);
-                }
-                None => shelf.is_gone(&name),
+            taken.gone.iter().for_each(|name| shelf.is_gone(name));
+            if taken.gone.is_empty() {
+                shelf.won();
+            } else {
+                shelf.lost();
+            }
+            if !taken.items.is_empty() {
+                return Ok(taken.items);
             }
         }
     }
 }
 
+/// The result of an attempt to remove some znodes.
+struct Taken<'a, T> {
+    /// The items of the znodes that this consumer has removed.
+    items: Vec<T>,
+    /// The names of znodes that another consumer has removed first.
+    gone: Vec<&'a str>,
+}
+
 impl Store {
-    /// Removes a znode and returns its items. If one of them cannot be decoded, the znode moves to
-    /// the dead items and the result is empty. Returns `None` if another consumer has removed the
-    /// znode first.
-    async fn take<T>(&self, name: &str, decode: &Decode<T>) -> Result<Option<Vec<T>>> {
-        let (zk, path) = (self.zk.patient(), self.item(name));
-        let Some(node) = zk.get(&*path).optional().await? else {
-            return Ok(None);
-        };
-        let items = self.decode(name, &node.data, decode);
-        let removed = if items.is_some() {
-            let delete = self.zk.delete(path).version(node.stat.version);
-            let removed = self.stamps.commit(self.zk.txn().op(delete)).await;
-            removed.map(drop)
-        } else {
-            self.bury(&zk, name, node).await
-        };
-        match removed {
-            Ok(()) => Ok(Some(items.unwrap_or_default())),
-            Err(error) if matches!(error.kind(), Kind::NoNode | Kind::BadVersion) => Ok(None),
-            Err(error) => Err(error.into()),
+    /// Removes znodes in one transaction. A znode with an item that cannot be decoded moves to the
+    /// dead items instead.
+    async fn take<'a, T>(&self, names: &'a [String], decode: &Decode<T>) -> Result<Taken<'a, T>> {
+        let zk = self.zk.patient();
+        let reads = names.iter().map(|name| zk.get(self.item(name)).optional());
+        let nodes = try_join_all(reads).await?;
+        let (mut txn, mut items, mut gone) = (self.zk.txn(), Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        for (name, node) in names.iter().map(String::as_str).zip(nodes) {
+            let Some(node) = node else {
+                gone.push(name);
+                continue;
+            };
+            if let Some(decoded) = self.decode(name, &node.data, decode) {
+                txn = txn.op(self.zk.delete(self.item(name)).version(node.stat.version));
+                items.extend(decoded);
+                deleted.push(name);
+                continue;
+            }
+            match self.bury(&zk, name, node).await {
+                Err(error) if error.kind() == Kind::NoNode => gone.push(name),
+                buried => buried?,
+            }
         }
+        if txn.is_empty() {
+            return Ok(Taken { items, gone });
+        }
+        match self.stamps.commit(txn).await {
+            Ok(_) => {}
+            // The other znodes of the transaction stay in the queue.
+            Err(error) if error.kind() == Kind::NoNode => {
+                gone.extend(error.txn_index().and_then(|index| deleted.get(index)));
+                items.clear();
+            }
+            Err(error) if error.kind() == Kind::BadVersion => items.clear(),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(Taken { items, gone })
     }
 }

@@ -17,8 +17,8 @@ mod shards;
 mod shelf;
 mod typed;
 
-pub use delivery::{Deliveries, Delivery};
-pub use items::Items;
+pub use delivery::{Deliveries, Delivery, DeliveryBatches};
+pub use items::{ItemBatches, Items};
 pub use ranked::{DelayQueue, PriorityQueue};
 pub use typed::TypedQueue;
 
@@ -38,6 +38,9 @@ use crate::core::options::options;
 use crate::core::stamps::Stamps;
 use crate::error::{Error, Result};
 use crate::layout::{QueueFormat, Rank, child};
+
+/// The most items that a consumer takes at once. Their removal must fit into one request.
+const BATCH_MAX: usize = 1000;
 
 options! {
     /// Options of a [`Queue`]. All clients of a queue must use the same format and the same paths.
@@ -182,7 +185,22 @@ impl Queue {
     /// # Cancel safety
     /// If you drop the future, the item may have been added.
     pub async fn put(&self, item: impl Into<Bytes>) -> Result<()> {
-        self.own.put(Rank::Arrival, item.into()).await
+        self.own.put(Rank::Arrival, vec![item.into()]).await
+    }
+
+    /// Adds several items in one transaction: all of them exactly once and in order, or none. Each
+    /// item gets its own znode, so all consumers can take it. With
+    /// [`items_max`](QueueOptions::items_max), this waits until all items fit or the queue is empty.
+    ///
+    /// # Errors
+    /// As [`put`](Self::put). The kind is [`Kind::RequestTooLong`] if the items do not fit into one
+    /// request, which has 1 MiB by default.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, all items may have been added.
+    pub async fn put_all(&self, items: impl IntoIterator<Item: Into<Bytes>>) -> Result<()> {
+        let items = items.into_iter().map(Into::into).collect();
+        self.own.put(Rank::Arrival, items).await
     }
 
     /// The number of items, including the items on which consumers work.
@@ -217,22 +235,40 @@ impl Queue {
         items::items(self.shards(), Arc::new(Ok))
     }
 
+    /// Like [`deliveries`](Self::deliveries), but claims up to `count` items at once, and at most
+    /// 1,000. It does not wait for a full batch. The items of a batch have the same priority.
+    /// [`Delivery::ack_all`] acknowledges them together.
+    pub fn delivery_batches(&self, count: usize) -> DeliveryBatches {
+        delivery::batches(self.shards(), Arc::new(Ok), count)
+    }
+
+    /// Like [`items`](Self::items), but removes up to `count` znodes at once, and at most 1,000. It
+    /// does not wait for a full batch. The items of a batch have the same priority.
+    pub fn item_batches(&self, count: usize) -> ItemBatches {
+        items::batches(self.shards(), Arc::new(Ok), count)
+    }
+
     fn shards(&self) -> Shards {
         Shards::new(&self.own, &self.others)
     }
 }
 
 impl Store {
-    async fn put(&self, rank: Rank, item: Bytes) -> Result<()> {
+    async fn put(&self, rank: Rank, items: Vec<Bytes>) -> Result<()> {
         let format = self.options.format;
         let prefix = format
             .prefix(rank)
             .ok_or(Error::QueueFormat { format, rank })?;
-        self.wait_for_room().await?;
-        let (path, data) = (child(&self.items, &prefix), format.encode(item));
+        if items.is_empty() {
+            return Ok(());
+        }
+        self.wait_for_room(items.len()).await?;
+        let path = child(&self.items, &prefix);
+        let txn = items.into_iter().fold(self.zk.txn(), |txn, item| {
+            txn.op(self.zk.create(&*path, format.encode(item)).sequential())
+        });
         loop {
-            let create = self.zk.create(&*path, data.clone()).sequential();
-            match self.stamps.commit(self.zk.txn().op(create)).await {
+            match self.stamps.commit(txn.clone()).await {
                 Err(error) if error.kind() == Kind::NoNode => {
                     self.zk.patient().ensure(&*self.items).await?;
                 }
@@ -241,15 +277,17 @@ impl Store {
         }
     }
 
-    async fn wait_for_room(&self) -> Result<()> {
+    async fn wait_for_room(&self, items: usize) -> Result<()> {
         let Some(items_max) = self.options.items_max else {
             return Ok(());
         };
+        // More items than the limit get an empty queue.
+        let others_max = items_max.saturating_sub(u32::try_from(items).unwrap_or(u32::MAX));
         let zk = self.zk.patient();
         let has_room = async || -> Result<bool> {
             let stat = zk.exists(&*self.items).await?;
             let count = stat.map_or(0, |stat| stat.num_children);
-            Ok(u32::try_from(count).is_ok_and(|count| count < items_max))
+            Ok(u32::try_from(count).is_ok_and(|count| count < items_max && count <= others_max))
         };
         if has_room().await? {
             return Ok(());

@@ -43,7 +43,10 @@ impl PriorityQueue {
     /// As [`Queue::put`], or [`Error::QueueFormat`](crate::Error::QueueFormat) if the format does
     /// not support the priority.
     pub async fn put(&self, priority: i32, item: impl Into<Bytes>) -> Result<()> {
-        self.0.own.put(Rank::Priority(priority), item.into()).await
+        self.0
+            .own
+            .put(Rank::Priority(priority), vec![item.into()])
+            .await
     }
 }
 
@@ -91,7 +94,7 @@ impl DelayQueue {
     pub async fn put_at(&self, time: SystemTime, item: impl Into<Bytes>) -> Result<()> {
         let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
         let ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
-        self.0.own.put(Rank::At(ms), item.into()).await
+        self.0.own.put(Rank::At(ms), vec![item.into()]).await
     }
 
     /// Adds an item that is delivered after `delay`.

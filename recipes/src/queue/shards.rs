@@ -22,17 +22,17 @@ use crate::error::Result;
 
 /// After this number of items without a wait, a consumer stops watching the other shards. Watching
 /// them again takes several requests, so this is useful only if the current shard has many items.
-const BUSY: u32 = 100;
+const BUSY: usize = 100;
 
 /// After this number of items without a wait, a consumer switches to the next shard. Otherwise it
 /// could neglect the other shards.
-const TURN: u32 = 200;
+const TURN: usize = 200;
 
 pub(super) struct Shards {
     current: Shard,
     others: VecDeque<Shard>,
     /// The number of items that the current shard had ready without a wait.
-    in_a_row: u32,
+    in_a_row: usize,
 }
 
 struct Shard {
@@ -59,33 +59,33 @@ impl Shards {
         shards
     }
 
-    /// Waits for an item that is due and returns its name. The item's shard becomes the current
-    /// shard.
+    /// Waits for items that are due and returns at most `count` names. Their shard becomes the
+    /// current shard.
     ///
     /// # Cancel safety
     /// Yes.
-    pub(super) async fn next(&mut self) -> Result<String> {
+    pub(super) async fn next(&mut self, count: usize) -> Result<Vec<String>> {
         if self.in_a_row >= TURN {
             self.go_on();
         }
-        if let Some(name) = self.shelf().await?.ready().await? {
-            self.in_a_row += 1;
+        if let Some(names) = self.shelf().await?.ready(count).await? {
+            self.in_a_row += names.len();
             if self.in_a_row >= BUSY {
                 self.others.iter_mut().for_each(|other| other.shelf = None);
             }
-            return Ok(name);
+            return Ok(names);
         }
         self.in_a_row = 0;
         // Open the other shards before the wait. Otherwise each arriving item would interrupt this
         // work.
         try_join_all(self.others.iter_mut().map(Shard::shelf)).await?;
         let shards = std::iter::once(&mut self.current).chain(&mut self.others);
-        let (name, at, _) = select_all(shards.map(|shard| Box::pin(shard.next()))).await;
+        let (names, at, _) = select_all(shards.map(|shard| Box::pin(shard.next(count)))).await;
         let other = at.checked_sub(1).and_then(|at| self.others.get_mut(at));
         if let Some(other) = other {
             std::mem::swap(&mut self.current, other);
         }
-        name
+        names
     }
 
     fn go_on(&mut self) {
@@ -116,7 +116,7 @@ impl Shard {
         Ok(self.shelf.insert(shelf))
     }
 
-    async fn next(&mut self) -> Result<String> {
-        self.shelf().await?.next().await
+    async fn next(&mut self, count: usize) -> Result<Vec<String>> {
+        self.shelf().await?.next(count).await
     }
 }

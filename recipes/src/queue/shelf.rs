@@ -14,7 +14,7 @@ use crate::core::nodes::parent_of;
 use crate::error::{Error, Result};
 use crate::layout::{ItemKey, QueueFormat, Rank};
 
-/// Consumers that compete choose among at most this number of items.
+/// Consumers that compete choose among at most this number of items, or of batches.
 const SPREAD_MAX: usize = 16;
 
 type Name = (ItemKey, String);
@@ -105,11 +105,12 @@ impl Shelf {
         })
     }
 
-    /// Returns the name of an item that is due, or `None` if no item is due.
+    /// Returns the names of at most `count` neighboring items that are due, or `None` if no item is
+    /// due.
     ///
     /// # Cancel safety
     /// Yes.
-    pub(super) async fn ready(&mut self) -> Result<Option<String>> {
+    pub(super) async fn ready(&mut self, count: usize) -> Result<Option<Vec<String>>> {
         let claimed = self.claims.newest().await?;
         let items = self.items.newest().await?;
         let now = now_ms();
@@ -121,18 +122,20 @@ impl Shelf {
             Rank::Priority(_) => Some(key.rank) == first,
             Rank::Arrival | Rank::At(_) => true,
         });
-        let chosen = urgent.take(self.spread).choose(&mut rand::rng());
-        Ok(chosen.map(|(_, name)| name.clone()))
+        let names = urgent.take(self.spread * count).map(|(_, name)| name);
+        let names = names.collect::<Vec<_>>();
+        let chosen = names.chunks(count).choose(&mut rand::rng());
+        Ok(chosen.map(|names| names.iter().copied().cloned().collect()))
     }
 
-    /// Waits for an item that is due and returns its name.
+    /// Waits until an item is due, and then acts as [`ready`](Self::ready).
     ///
     /// # Cancel safety
     /// Yes.
-    pub(super) async fn next(&mut self) -> Result<String> {
+    pub(super) async fn next(&mut self, count: usize) -> Result<Vec<String>> {
         loop {
-            if let Some(name) = self.ready().await? {
-                return Ok(name);
+            if let Some(names) = self.ready(count).await? {
+                return Ok(names);
             }
             let (items, claimed) = (&self.items.known, &self.claims.known);
             let first = items.iter().find(|item| !claimed.contains(item));
@@ -151,9 +154,14 @@ impl Shelf {
         }
     }
 
-    /// Records that this consumer got the item.
+    /// Records that this consumer got what it chose.
     pub(super) fn won(&mut self) {
         self.spread = (self.spread - 1).max(1);
+    }
+
+    /// Records that another consumer was faster.
+    pub(super) fn lost(&mut self) {
+        self.spread = (self.spread * 2).min(SPREAD_MAX);
     }
 
     /// Records that another consumer has removed the item.
@@ -161,7 +169,6 @@ impl Shelf {
         if let Some(key) = self.items.format.parse(name) {
             self.items.known.remove(&(key, name.to_owned()));
         }
-        self.spread = (self.spread * 2).min(SPREAD_MAX);
     }
 
     /// Records that another consumer has claimed the item.
@@ -169,7 +176,6 @@ impl Shelf {
         if let Some(key) = self.claims.format.parse(name) {
             self.claims.known.insert((key, name.to_owned()));
         }
-        self.spread = (self.spread * 2).min(SPREAD_MAX);
     }
 }
 

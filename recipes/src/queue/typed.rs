@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use zk_client::{Codec, CodecError, Handle, Json};
 
-use super::{Deliveries, Items, Queue};
+use super::{Deliveries, DeliveryBatches, ItemBatches, Items, Queue};
 use crate::error::Result;
 
 /// Decodes an item.
@@ -92,6 +92,20 @@ where
         self.queue.put(self.codec.encode(item)?).await
     }
 
+    /// Adds several items in one transaction, as [`Queue::put_all`] does.
+    ///
+    /// # Errors
+    /// [`Error::Codec`](crate::Error::Codec) if a value cannot be encoded. Otherwise as
+    /// [`Queue::put_all`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, all items may have been added.
+    pub async fn put_all(&self, items: &[T]) -> Result<()> {
+        let items = items.iter().map(|item| self.codec.encode(item));
+        let items = items.collect::<Result<Vec<_>, _>>()?;
+        self.queue.put_all(items).await
+    }
+
     /// Claims the items one after the other. The stream ends only after an error.
     pub fn deliveries(&self) -> Deliveries<T> {
         super::delivery::deliveries(self.queue.shards(), self.decode())
@@ -100,6 +114,16 @@ where
     /// Removes the items one after the other. The stream ends only after an error.
     pub fn items(&self) -> Items<T> {
         super::items::items(self.queue.shards(), self.decode())
+    }
+
+    /// Claims up to `count` items at once, as [`Queue::delivery_batches`] does.
+    pub fn delivery_batches(&self, count: usize) -> DeliveryBatches<T> {
+        super::delivery::batches(self.queue.shards(), self.decode(), count)
+    }
+
+    /// Removes up to `count` items at once, as [`Queue::item_batches`] does.
+    pub fn item_batches(&self, count: usize) -> ItemBatches<T> {
+        super::items::batches(self.queue.shards(), self.decode(), count)
     }
 
     fn decode(&self) -> Decode<T> {
