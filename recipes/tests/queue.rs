@@ -12,7 +12,7 @@ use zk_recipes::{
     DelayQueue, Deliveries, Delivery, Error, Items, PriorityQueue, Queue, QueueFormat,
     QueueOptions, TypedQueue,
 };
-use zk_testkit::{ErrorCode, OpCode};
+use zk_testkit::{ErrorCode, Frame, OpCode};
 
 use crate::common::{Faulty, next_session, poll_then_drop, server, within};
 
@@ -548,4 +548,84 @@ async fn consumers_with_overlapping_batches_take_each_item_once() {
     }
     seen.sort_unstable();
     assert_eq!(seen, items);
+}
+
+const IDLE: &str = "/q-stamps/idle";
+
+async fn wait_for_line(zk: &Client, length: i32) {
+    let is_shorter = async || {
+        let stat = zk.exists(IDLE).await.unwrap();
+        stat.is_none_or(|stat| stat.num_children < length)
+    };
+    within(async { while is_shorter().await {} }).await;
+}
+
+/// Returns a consumer that has lost the race for an item and waits at this place of the line.
+/// Nobody polls the consumer.
+async fn idle_consumer(client: &Faulty, place: i32) -> Items {
+    let queue = Queue::new(&client.zk, "/q");
+    let _race = client.proxy.answer(OpCode::GET_DATA, ErrorCode::NO_NODE);
+    let mut items = queue.items();
+    tokio::select! {
+        item = items.next() => panic!("{item:?}"),
+        () = wait_for_line(&client.zk, place) => items,
+    }
+}
+
+#[tokio::test]
+async fn an_item_wakes_only_a_few_of_many_idle_consumers() {
+    const CONSUMERS: usize = 12;
+    const ITEMS: usize = 20;
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let clients = (0..CONSUMERS).map(|_| Faulty::lasting(&server));
+    let clients = futures::future::join_all(clients).await;
+    let consumers = clients
+        .iter()
+        .map(|client| Queue::new(&client.zk, "/q").items());
+    let (taken, mut all) = tokio::sync::mpsc::unbounded_channel();
+    let mut tasks = tokio::task::JoinSet::new();
+    for mut items in consumers {
+        let taken = taken.clone();
+        tasks.spawn(async move { while taken.send(items.next().await).is_ok() {} });
+    }
+    let queue = Queue::new(&zk, "/q");
+    let mut pass_items = async || {
+        for _ in 0..ITEMS {
+            queue.put("item").await.unwrap();
+            within(all.recv()).await.unwrap().unwrap().unwrap();
+        }
+        let is_item =
+            |frame: &Frame| frame.is_event() && format!("{frame:?}").contains("/q/queue-");
+        let frames = clients.iter().flat_map(|client| client.proxy.frames());
+        frames.filter(is_item).count()
+    };
+    let before = pass_items().await;
+    let events = pass_items().await - before;
+    // A consumer that watches gets two events for an item: its creation and its deletion.
+    assert!(events <= 2 * ITEMS * CONSUMERS / 2, "{events} events");
+}
+
+/// The first consumer of the line is not polled, and the session of the second one expires.
+#[tokio::test]
+async fn an_idle_consumer_gets_the_item_that_those_before_it_do_not_take() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let [a, b, c] = [(); 3].map(|()| Faulty::lasting(&server));
+    let (a, b, c) = (a.await, b.await, c.await);
+    let queue = Queue::new(&zk, "/q");
+    queue.put("lost").await.unwrap();
+    // This znode keeps all consumers in the line until the item is gone.
+    zk.ensure(IDLE).await.unwrap();
+    let first = zk.create(format!("{IDLE}/lock-"), "").sequential();
+    let first = first.await.unwrap();
+    let _unpolled = idle_consumer(&a, 2).await;
+    let _expired = idle_consumer(&b, 3).await;
+    let mut last = idle_consumer(&c, 4).await;
+    zk.delete("/q/queue-0000000000").await.unwrap();
+    zk.delete(first.path()).await.unwrap();
+    let _isolated = b.isolate();
+    server.expire(b.zk.session().id()).await.unwrap();
+    queue.put("1").await.unwrap();
+    assert_eq!(take(&mut last).await, "1");
 }

@@ -81,13 +81,9 @@ impl<T> Consumer<T> {
             let session = store.zk.live_session().await?;
             let claims = (names.iter()).map(|name| store.claim(&session, name, &self.decode));
             let claims = join_all(claims).await;
-            let shelf = self.shards.shelf().await?;
             let is_taken = |claimed: &_| matches!(claimed, Ok(Claimed::ByAnother | Claimed::Gone));
-            if claims.iter().any(is_taken) {
-                shelf.lost();
-            } else {
-                shelf.won();
-            }
+            self.shards.on_attempt(!claims.iter().any(is_taken));
+            let shelf = self.shards.shelf().await?;
             for (name, claimed) in names.iter().zip(claims) {
                 match claimed {
                     Ok(Claimed::Item(delivery)) => batch.push(delivery),

@@ -64,11 +64,7 @@ impl<T> Taker<T> {
             let taken = self.shards.store().take(&names, &self.decode).await?;
             let shelf = self.shards.shelf().await?;
             taken.gone.iter().for_each(|name| shelf.is_gone(name));
-            if taken.gone.is_empty() {
-                shelf.won();
-            } else {
-                shelf.lost();
-            }
+            self.shards.on_attempt(taken.gone.is_empty());
             if !taken.items.is_empty() {
                 return Ok(taken.items);
             }

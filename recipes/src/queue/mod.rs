@@ -5,6 +5,7 @@
 //!  <path>-claims/queue-0000000017   the claim of the consumer that works on it; ephemeral
 //!  <path>-dead/queue-0000000017     an item that was delivered too often
 //!  <path>-stamps/…                  make each put and each removal happen once; ephemeral
+//!  <path>-stamps/idle/…             the line of the idle consumers; ephemeral
 //! ```
 //!
 //! In a queue with shards, the path of an item contains the number of the shard:
@@ -72,6 +73,11 @@ options! {
         /// same shard. So these items stay in order, but items of other producers may overtake
         /// them. Default: 1.
         shards(u16): u16 = 1;
+        /// Sets whether this consumer watches the items whenever it is idle. By default, idle
+        /// consumers wait in a line, and an item wakes only the first of them. If that consumer is
+        /// killed or paused, the others wait until its session ends. With this option, a consumer
+        /// depends on no other consumer, but each item wakes it. Default: `false`.
+        wake_all(bool): bool = false;
     }
 }
 

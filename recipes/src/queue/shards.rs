@@ -9,16 +9,29 @@
 //!
 //! A busy consumer therefore receives the events of only one shard and competes with few other
 //! consumers for its items.
+//!
+//! If all idle consumers watched the items, each item would wake all of them. So a consumer that
+//! loses the race for the last item stops watching and waits in the *line*, which is a lock. Only
+//! the holder of this lock watches. It releases the lock after its next attempt to take an item.
+//! The line only decides who watches: claims and removals do not depend on it, and consumers of
+//! other libraries ignore it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{select_all, try_join_all};
 use rand::RngExt;
+use tokio::sync::oneshot;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::debug;
 
 use super::Store;
 use super::shelf::Shelf;
-use crate::error::Result;
+use crate::core::contest::Contest;
+use crate::core::lock_options::LockOptions;
+use crate::error::{Error, Result};
+use crate::layout::{LockKind, child};
 
 /// After this number of items without a wait, a consumer stops watching the other shards. Watching
 /// them again takes several requests, so this is useful only if the current shard has many items.
@@ -28,11 +41,19 @@ const BUSY: usize = 100;
 /// could neglect the other shards.
 const TURN: usize = 200;
 
+/// How long the first consumer of the line keeps its place after it has seen an item. If nobody
+/// polls this consumer, the next one gets the item after this time.
+const ATTEMPT_MAX: Duration = Duration::from_millis(100);
+
 pub(super) struct Shards {
     current: Shard,
     others: VecDeque<Shard>,
     /// The number of items that the current shard had ready without a wait.
     in_a_row: usize,
+    /// Whether another consumer was faster in the last attempt.
+    has_lost: bool,
+    /// The task that holds this consumer's place in the line.
+    place: Option<AbortOnDropHandle<()>>,
 }
 
 struct Shard {
@@ -52,6 +73,8 @@ impl Shards {
             current: shard(first),
             others: others.iter().map(shard).collect(),
             in_a_row: 0,
+            has_lost: false,
+            place: None,
         };
         for _ in 0..rand::rng().random_range(0..=others.len()) {
             shards.go_on();
@@ -61,9 +84,6 @@ impl Shards {
 
     /// Waits for items that are due and returns at most `count` names. Their shard becomes the
     /// current shard.
-    ///
-    /// # Cancel safety
-    /// Yes.
     pub(super) async fn next(&mut self, count: usize) -> Result<Vec<String>> {
         if self.in_a_row >= TURN {
             self.go_on();
@@ -76,6 +96,50 @@ impl Shards {
             return Ok(names);
         }
         self.in_a_row = 0;
+        if self.has_lost && !self.store().options.wake_all {
+            self.wait_in_line().await?;
+        }
+        self.watch_all(count).await
+    }
+
+    /// Records whether this consumer got all items that it chose, and leaves the line.
+    pub(super) fn on_attempt(&mut self, has_won: bool) {
+        self.has_lost = !has_won;
+        self.place = None;
+        match &mut self.current.shelf {
+            Some(shelf) if has_won => shelf.won(),
+            Some(shelf) => shelf.lost(),
+            None => {}
+        }
+    }
+
+    /// Waits until this consumer is first in the line and an item is due. A task does this, because
+    /// a consumer that nobody polls would otherwise block the line.
+    async fn wait_in_line(&mut self) -> Result<()> {
+        self.current.shelf = None;
+        self.others.iter_mut().for_each(|other| other.shelf = None);
+        let others = self.others.iter().map(|other| Arc::clone(&other.store));
+        let mut shards = Self::new(self.store(), &others.collect::<Vec<_>>());
+        let (wake, woken) = oneshot::channel();
+        let place = AbortOnDropHandle::new(tokio::spawn(async move {
+            let store = shards.store();
+            let line = child(store.stamps.directory(), "idle");
+            let line = Contest::new(&store.zk, line, LockOptions::default());
+            let first = line.win_in_background(LockKind::Lock, None).await;
+            // A consumer without a place still watches, so that it misses no item.
+            let _first = first.inspect_err(|error| debug!(%error, "cannot wait in the line"));
+            let due = shards.watch_all(1).await;
+            if wake.send(due.map(|_| shards)).is_ok() {
+                tokio::time::sleep(ATTEMPT_MAX).await;
+            }
+        }));
+        *self = woken.await.map_err(|_| Error::Stopped)??;
+        self.place = Some(place);
+        Ok(())
+    }
+
+    /// Waits until any shard has an item that is due.
+    async fn watch_all(&mut self, count: usize) -> Result<Vec<String>> {
         // Open the other shards before the wait. Otherwise each arriving item would interrupt this
         // work.
         try_join_all(self.others.iter_mut().map(Shard::shelf)).await?;
