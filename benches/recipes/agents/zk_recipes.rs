@@ -13,6 +13,8 @@
 //! - `semaphore`: 50 clients acquire one of 5 permits and release it.
 //! - `queue-1`, `queue-4`: one or four producers put items of 100 bytes, and the same number of
 //!   consumers take them. At most 100 items wait.
+//! - `queue-1-batch`, `queue-4-batch`: the same, but each call puts 25 items or takes up to 25. Only
+//!   this program measures them.
 //! - `counter`: 10 clients increment a counter.
 //! - `cache`: the time in which a cache fills, and the resident memory of the process afterwards.
 //! - `barrier`: 49 members wait. The time from the entry of the last member until all members
@@ -42,6 +44,9 @@ use zk_recipes::{
 /// The highest number of items that can wait in a queue.
 const ITEMS_MAX: usize = 100;
 
+/// The number of items in a batch.
+const BATCH: u32 = 25;
+
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let arguments = std::env::args().skip(1).collect::<Vec<_>>();
@@ -62,6 +67,8 @@ async fn main() -> anyhow::Result<()> {
         "semaphore" => run.semaphore().await,
         "queue-1" => run.queue(1).await,
         "queue-4" => run.queue(4).await,
+        "queue-1-batch" => run.queue_batches(1).await,
+        "queue-4-batch" => run.queue_batches(4).await,
         "counter" => run.counter().await,
         "cache" => run.cache().await,
         "barrier" => run.barrier().await,
@@ -219,6 +226,36 @@ impl Run {
                     items.next().await.context("the queue has ended")??;
                     done.add();
                     room.add_permits(1);
+                }
+                Ok(())
+            }));
+        }
+        self.rate(&done, loops).await
+    }
+
+    async fn queue_batches(&self, count: usize) -> anyhow::Result<()> {
+        let done = Arc::new(Tally::default());
+        let room = Arc::new(Room::new(ITEMS_MAX));
+        let mut loops = Vec::new();
+        for zk in self.clients(count).await? {
+            let (path, room, done) = (self.path.clone(), Arc::clone(&room), Arc::clone(&done));
+            loops.push(Box::pin(async move {
+                let queue = Queue::new(&zk, path);
+                while !done.is_over() {
+                    room.acquire_many(BATCH).await?.forget();
+                    queue.put_all(vec![vec![0; 100]; BATCH as usize]).await?;
+                }
+                Ok(())
+            }) as Loop);
+        }
+        for zk in self.clients(count).await? {
+            let (path, room, done) = (self.path.clone(), Arc::clone(&room), Arc::clone(&done));
+            loops.push(Box::pin(async move {
+                let mut batches = Queue::new(&zk, path).item_batches(BATCH as usize);
+                while !done.is_over() {
+                    let items = batches.next().await.context("the queue has ended")??;
+                    items.iter().for_each(|_| done.add());
+                    room.add_permits(items.len());
                 }
                 Ok(())
             }));

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use crate::agent::Agent;
+use crate::agent::{Agent, Library};
 use crate::ensemble::Ensemble;
 use crate::table::{ROWS, Table};
 
@@ -72,6 +72,9 @@ fn run(options: &Options) -> anyhow::Result<()> {
     for round in 0..options.rounds {
         for recipe in &recipes {
             for agent in &agents {
+                if recipe.ends_with("-batch") && agent.library() != Library::Ours {
+                    continue;
+                }
                 let path = format!("/{recipe}-{}-{round}", agent.library());
                 if *recipe == "cache" {
                     ensemble.fill(&path)?;

@@ -83,6 +83,20 @@ pub(crate) const ROWS: &[Row] = &[
         0,
     ),
     row(
+        "queue with 25 items per call, 1 producer, 1 consumer: items/s",
+        "queue-1-batch",
+        "per_second",
+        Better::More,
+        0,
+    ),
+    row(
+        "queue with 25 items per call, 4 producers, 4 consumers: items/s",
+        "queue-4-batch",
+        "per_second",
+        Better::More,
+        0,
+    ),
+    row(
         "counter, 10 clients: increments/s",
         "counter",
         "per_second",
