@@ -215,3 +215,21 @@ async fn the_fence_of_a_former_worker_fails_while_another_one_has_its_number() {
     other.create(former.path(), "").ephemeral().await.unwrap();
     assert!(former.fence(other.txn()).await.is_err());
 }
+
+#[tokio::test]
+async fn clients_that_compete_for_a_counter_waste_few_writes() {
+    const CLIENTS: usize = 10;
+    const ROUNDS: usize = 40;
+    let server = server().await;
+    let clients = join_all((0..CLIENTS).map(|_| Faulty::lasting(&server))).await;
+    let count = async |client: &Faulty| {
+        let counter = AtomicLong::new(&client.zk, "/counter");
+        for _ in 0..ROUNDS {
+            counter.add(1).await.unwrap();
+        }
+        client.requests(OpCode::MULTI)
+    };
+    let writes = within(join_all(clients.iter().map(count))).await;
+    let writes = writes.into_iter().sum::<usize>();
+    assert!(writes < 3 * CLIENTS * ROUNDS, "{writes} writes");
+}

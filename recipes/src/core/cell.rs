@@ -1,19 +1,35 @@
 //! A znode that holds one value. The first write creates it.
+//!
+//! Of all clients that write the same version, one succeeds. The servers still log the rejected
+//! writes, which delays the successful ones. So a client pauses after a rejected write. The pause
+//! grows with each conflict, and shrinks with each success.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use zk_client::{Handle, Kind, Node};
 
 use crate::core::nodes::parent_of;
 use crate::core::stamps::Stamps;
+use crate::core::term::now;
 use crate::error::Result;
+
+/// The longest pause after a conflict, as a multiple of the time that the rejected write took.
+const SPREAD_MAX: u32 = 64;
+
+/// Limits the pause after a write that was slow, for example because the client reconnected.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Cell {
     zk: Handle,
     path: String,
     stamps: Arc<Stamps>,
+    /// The next pause is shorter than this number of writes.
+    spread: Arc<AtomicU32>,
 }
 
 impl Cell {
@@ -34,6 +50,7 @@ impl Cell {
             zk: zk.patient(),
             path,
             stamps: Arc::new(stamps),
+            spread: Arc::new(AtomicU32::new(1)),
         }
     }
 
@@ -58,7 +75,7 @@ impl Cell {
         mut change: impl FnMut(Option<&Node>) -> Result<(Option<Bytes>, T)>,
     ) -> Result<T> {
         let mut node = self.zk.get(&*self.path).optional().await?;
-        let mut is_synced = false;
+        let (mut is_synced, mut has_paused) = (false, false);
         loop {
             let (data, result) = change(node.as_ref())?;
             let Some(data) = data else {
@@ -79,9 +96,13 @@ impl Cell {
             // The client sends the read directly behind the write, so the read costs no extra round
             // trip. If another client wrote first, the read returns its value.
             let next = self.zk.get(&*self.path).optional();
+            let sent = now();
             let (written, next) = tokio::join!(self.stamps.commit(txn), next);
             match written {
-                Ok(_) => return Ok(result),
+                Ok(_) => {
+                    self.change_spread(|spread| spread - 1);
+                    return Ok(result);
+                }
                 Err(error) => match error.kind() {
                     Kind::BadVersion | Kind::NodeExists => {}
                     Kind::NoNode if node.is_some() => {}
@@ -90,6 +111,33 @@ impl Cell {
                 },
             }
             node = next?;
+            // The first write after a pause usually loses against a client that writes all the
+            // time. The second one follows at once, so that no client waits forever.
+            has_paused = !has_paused && self.pause(now() - sent, node.as_ref()).await;
+            if has_paused {
+                node = self.zk.get(&*self.path).optional().await?;
+            }
         }
+    }
+
+    /// Pauses after a conflict with the write of `winner`. Returns `false` if it has not paused.
+    async fn pause(&self, write: Duration, winner: Option<&Node>) -> bool {
+        let spread = self.change_spread(|spread| spread * 2);
+        // A hash instead of a random number keeps simulated worlds repeatable.
+        let mut hasher = DefaultHasher::new();
+        (self.zk.session().id(), winner.map(|node| node.stat.mzxid)).hash(&mut hasher);
+        let writes = (hasher.finish() >> 32) as u32 % spread;
+        if writes > 0 {
+            tokio::time::sleep((write * writes).min(PAUSE_MAX)).await;
+        }
+        writes > 0
+    }
+
+    /// Returns the spread before the change. Concurrent changes may overwrite each other.
+    fn change_spread(&self, change: fn(u32) -> u32) -> u32 {
+        let spread = self.spread.load(Ordering::Relaxed);
+        let changed = change(spread).clamp(1, SPREAD_MAX);
+        self.spread.store(changed, Ordering::Relaxed);
+        spread
     }
 }
