@@ -502,3 +502,41 @@ async fn a_writer_that_has_lost_the_lock_does_not_become_a_reader() {
     let _next = within(lock.write()).await.unwrap();
     assert!(matches!(former.downgrade().await, Err(Error::Lost(_))));
 }
+
+/// The client lists the permits before the reply to the list of the queue. It takes a permit only
+/// if one is free.
+#[tokio::test]
+async fn a_client_counts_the_permits_while_it_checks_its_turn() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let client = Faulty::lasting(&server).await;
+    let _other = Semaphore::new(&zk, DIR, 2).acquire().await.unwrap();
+    for limit in [2, 1] {
+        let turn = Mutex::new(&zk, format!("{DIR}/locks"));
+        let turn = turn.lock().await.unwrap();
+        let semaphore = Semaphore::new(&client.zk, DIR, limit);
+        let mut acquire = std::pin::pin!(semaphore.acquire());
+        let waits = client
+            .proxy
+            .wait_for_frame(|frame| frame.is_reply(OpCode::GET_DATA));
+        tokio::select! {
+            _ = &mut acquire => panic!("a permit before the turn"),
+            _ = within(waits) => {}
+        }
+        turn.release().await.unwrap();
+        client.catch_up().await;
+        let replies = client.proxy.hold(zk_testkit::Direction::ToClient);
+        let counts = client.proxy.wait_for_frame(|frame| {
+            frame.is_request(OpCode::GET_CHILDREN2) && format!("{frame:?}").contains("leases")
+        });
+        tokio::select! {
+            _ = &mut acquire => panic!("a permit without a reply"),
+            _ = within(counts) => drop(replies),
+        }
+        if limit == 2 {
+            within(acquire).await.unwrap().release().await.unwrap();
+        } else {
+            assert!(poll_then_drop(99, acquire).await.is_none());
+        }
+    }
+}

@@ -20,6 +20,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::{Either, Ready, ready};
 use tracing::{Instrument, Span, debug_span, warn};
 use zk_client::{
     Children, Create, CreateOwned, Handle, Kind, Lease, OwnedNode, Pending, Txn, Zxid,
@@ -192,7 +194,7 @@ impl Contest {
             match created.await {
                 Ok(node) => {
                     return Ok(Candidate {
-                        listed: Some(listed),
+                        listed: Some(listed.left_future()),
                         ..Candidate::of(self, node)
                     });
                 }
@@ -312,8 +314,8 @@ pub(crate) struct Candidate<'a> {
     /// Keeps the session's validity renewed, so that the client may hold the lock as soon as it is
     /// first.
     lease: Lease,
-    /// The reply to the list that was sent directly behind the create.
-    listed: Option<Pending<Children>>,
+    /// The reply to a list that was sent ahead, such as the one directly behind the create.
+    listed: Option<Either<Pending<Children>, Ready<zk_client::Result<Children>>>>,
     is_warned: bool,
 }
 
@@ -339,10 +341,21 @@ impl<'a> Candidate<'a> {
 
     /// Waits until this contender is first. Returns `None` if it loses its place, because another
     /// client deleted the znode or the session has ended.
-    pub(crate) async fn win(mut self) -> Result<Option<Holding>> {
+    pub(crate) async fn win(self) -> Result<Option<Holding>> {
+        Ok(self.win_and_count(None).await?.map(|(won, _)| won))
+    }
+
+    /// Like [`win`](Self::win). If the contender had to wait, this can also return the number of
+    /// children that the directory `counted` had when the contender was already first. That takes
+    /// no further round trip.
+    pub(crate) async fn win_and_count(
+        mut self,
+        counted: Option<&str>,
+    ) -> Result<Option<(Holding, Option<usize>)>> {
+        let mut count = None;
         loop {
             match self.standing().await? {
-                Standing::First => return Ok(Some(self.into_holding())),
+                Standing::First => return Ok(Some((self.into_holding(), count))),
                 Standing::Gone => return Ok(None),
                 Standing::Behind(path) => {
                     let session = self.node.session();
@@ -352,7 +365,24 @@ impl<'a> Candidate<'a> {
                     }
                 }
             }
+            if let Some(counted) = counted {
+                count = self.list_and_count(counted).await;
+            }
         }
+    }
+
+    /// Requests the list for the next look, and counts the children of `counted` directly behind
+    /// it. Returns `None` unless the count is at least as new as that list.
+    async fn list_and_count(&mut self, counted: &str) -> Option<usize> {
+        let session = self.node.session();
+        let contenders = session.children(&*self.contest.directory).with_zxid();
+        let children = session.children(counted).with_zxid();
+        let (contenders, listed_zxid) = contenders.await.ok()?;
+        let (children, counted_zxid) = children.await.ok()?;
+        // Otherwise the place depends on reads that are newer than the count.
+        let is_certain = Queue::new(&contenders.names).is_certain();
+        self.listed = Some(ready(Ok(contenders)).right_future());
+        (is_certain && listed_zxid <= counted_zxid).then_some(children.names.len())
     }
 
     pub(crate) fn into_holding(self) -> Holding {
@@ -403,7 +433,7 @@ impl<'a> Candidate<'a> {
         })
     }
 
-    /// Returns the list that was sent with the create. Returns `None` if the list does not contain
+    /// Returns the list that was sent ahead. Returns `None` if the list does not contain
     /// this client's znode yet.
     async fn first_list(&mut self) -> Option<Vec<String>> {
         let names = self.listed.take()?.await.ok()?.names;

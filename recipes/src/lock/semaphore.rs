@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{select_all, try_join_all};
 use serde::{Deserialize, Serialize};
+use tracing::Instrument;
 use zk_client::{Handle, Kind, OneShot};
 
 use crate::core::contest::{Contest, Participant, create_if_held, list, within};
@@ -112,12 +113,17 @@ impl Semaphore {
     pub async fn acquire_many(&self, count: u32) -> Result<Permit> {
         let taking = async {
             loop {
-                let turn = self.queue.win(LockKind::Lock).await?;
-                if let Some(taken) = self.take(turn, count).await? {
+                let candidate = self.queue.enter(LockKind::Lock).await?;
+                let won = candidate.win_and_count(Some(&self.leases.directory));
+                let Some((turn, leases)) = won.await? else {
+                    continue;
+                };
+                if let Some(taken) = self.take(turn, count, leases).await? {
                     return Ok(taken);
                 }
             }
         };
+        let taking = taking.instrument(self.queue.wait_span());
         timed("semaphore", taking).await.map(Permit)
     }
 
@@ -140,7 +146,7 @@ impl Semaphore {
             if self.look(false).await?.0 == 0 {
                 return turn.release().await.map(|()| None);
             }
-            if let Some(taken) = self.take(turn, 1).await? {
+            if let Some(taken) = self.take(turn, 1, None).await? {
                 return Ok(Some(Permit(taken.timed("semaphore"))));
             }
         }
@@ -186,13 +192,29 @@ impl Semaphore {
     }
 
     /// Waits for free permits and takes them. Returns `None` if this client loses its turn
-    /// meanwhile.
-    async fn take(&self, turn: Holding, count: u32) -> Result<Option<Holding>> {
+    /// meanwhile. `leases` is a number of taken permits that the client saw during its turn. Only
+    /// the client whose turn it is takes permits, so this number has not grown since.
+    async fn take(
+        &self,
+        turn: Holding,
+        count: u32,
+        leases: Option<usize>,
+    ) -> Result<Option<Holding>> {
         if count == 0 {
             return Err(Error::Nothing);
         }
         let session = turn.session().clone();
-        let taken = match turn.term().run(self.wait_for(|free| free >= count)).await {
+        let room = async {
+            match (&self.limit, leases) {
+                (Limit::Fixed(limit), Some(leases))
+                    if leases + count as usize <= *limit as usize =>
+                {
+                    Ok(())
+                }
+                _ => self.wait_for(|free| free >= count).await,
+            }
+        };
+        let taken = match turn.term().run(room).await {
             Ok(Ok(())) => self.exchange(turn, count).await,
             Ok(Err(error)) => Err(error),
             Err(_lost) => Ok(None),
