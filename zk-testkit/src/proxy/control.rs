@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use zk_proto::{ErrorCode, OpCode, PASSWORD_BYTES, Record, ReplyHeader, SessionId, Xid};
+use zk_proto::{
+    ErrorCode, MultiOp, OpCode, PASSWORD_BYTES, Record, ReplyHeader, Request, SessionId, Xid,
+};
 
 use super::frames::{self, Content, Direction, Frame};
 
@@ -41,6 +43,8 @@ pub(super) struct Control {
     pub(super) open: usize,
     pub(super) refusals: usize,
     pub(super) silences: usize,
+    /// The operations that the server seems not to know.
+    pub(super) lacking: Vec<OpCode>,
     holds: [usize; 2],
     delays: [Duration; 2],
     plans: Vec<Plan>,
@@ -56,6 +60,7 @@ impl Control {
             open: 0,
             refusals: 0,
             silences: 0,
+            lacking: Vec::new(),
             holds: [0; 2],
             delays: [Duration::ZERO; 2],
             plans: Vec::new(),
@@ -161,6 +166,8 @@ pub(super) struct Exchange {
     doomed: BTreeMap<Xid, oneshot::Sender<()>>,
     /// The errors for requests that the server does not receive. They replace the server's replies.
     answers: BTreeMap<Xid, ErrorCode>,
+    /// The first request for a lacking operation. The connection ends with its reply.
+    last: Option<Xid>,
 }
 
 impl Exchange {
@@ -192,6 +199,12 @@ impl Exchange {
         Some(frame)
     }
 
+    /// Whether the last reply of the connection has passed.
+    pub(super) fn is_over(&self) -> bool {
+        self.last
+            .is_some_and(|last| !self.outstanding.contains_key(&last))
+    }
+
     fn on_request(&mut self, control: &mut Control, frame: Bytes) -> Option<(Content, Bytes)> {
         let Ok((xid, request)) = frames::decode_request(&frame) else {
             return Some((Content::Unknown(frame.clone()), frame));
@@ -205,7 +218,21 @@ impl Exchange {
             self.doomed.insert(xid, struck);
         }
         self.outstanding.insert(xid, op);
-        let frame = match control.take_answer(op) {
+        let is_lacking = |op| control.lacking.contains(&op);
+        if is_lacking(op) {
+            self.last.get_or_insert(xid);
+        }
+        let has_lacking =
+            |part: &_| matches!(part, MultiOp::Create(create) if is_lacking(create.op));
+        let answer = match &request {
+            // The server must not receive the requests behind the last one either.
+            _ if self.last.is_some() => Some(ErrorCode::UNIMPLEMENTED),
+            Request::Multi(parts) if parts.iter().any(has_lacking) => {
+                Some(ErrorCode::MARSHALLING_ERROR)
+            }
+            _ => control.take_answer(op),
+        };
+        let frame = match answer {
             None => frame,
             Some(code) => {
                 self.answers.insert(xid, code);

@@ -124,6 +124,21 @@ impl FaultProxy {
         self.arm(Trigger::Answer(op, error))
     }
 
+    /// Acts as an older server that lacks these operations. It answers each request for one of
+    /// them with UNIMPLEMENTED and closes the connection, as Apache's servers do. It refuses a multi
+    /// that contains one with MARSHALLINGERROR.
+    ///
+    /// ```
+    /// # fn doc(proxy: zk_testkit::FaultProxy) {
+    /// use zk_testkit::OpCode;
+    /// proxy.lack([OpCode::ADD_WATCH, OpCode::SET_WATCHES2]);
+    /// # }
+    /// ```
+    pub fn lack(&self, ops: impl IntoIterator<Item = OpCode>) {
+        self.control
+            .send_modify(|control| control.lacking.extend(ops));
+    }
+
     /// Counts the bytes in `direction` from now on, and cuts the connection immediately after byte
     /// number `bytes`.
     pub fn cut_after(&self, direction: Direction, bytes: usize) -> Fault {
@@ -380,6 +395,7 @@ async fn pump(
                     None => cut = true,
                     Some(frame) => {
                         zk_proto::write_frame(&mut output, |out| out.extend_from_slice(&frame));
+                        cut = exchange.is_over();
                         if let Some(bytes) = control.spend(direction, output.len()) {
                             output.truncate(bytes);
                             cut = true;
