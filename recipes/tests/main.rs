@@ -11,6 +11,7 @@ mod group;
 mod latch;
 mod locks;
 mod mutex;
+mod older;
 mod queue;
 mod value;
 mod work;

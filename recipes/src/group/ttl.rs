@@ -7,7 +7,8 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::{Handle, Kind, Parents};
 
-use crate::error::Result;
+use super::PersistentNode;
+use crate::error::{Error, Result};
 use crate::layout::child;
 
 /// The name of a child. Servers do not delete a znode that has children, so the child keeps its
@@ -36,14 +37,21 @@ const TOUCHED: &str = "touch";
 #[must_use = "the znode is no longer renewed when this is dropped"]
 pub struct TtlNode {
     path: String,
-    _renewal: AbortOnDropHandle<()>,
+    keeper: Keeper,
+}
+
+/// Keeps the znode until it is dropped.
+#[derive(Debug)]
+enum Keeper {
+    Renewed { _task: AbortOnDropHandle<()> },
+    Ephemeral { _node: PersistentNode },
 }
 
 impl TtlNode {
     /// Creates the znode. If it exists, this replaces its data.
     ///
     /// # Errors
-    /// [`Error::Client`](crate::Error::Client) if a server refuses the znode. Its kind is
+    /// [`Error::Client`] if a server refuses the znode. Its kind is
     /// [`Kind::Unimplemented`](zk_client::Kind::Unimplemented) if the server does not support such
     /// znodes.
     pub async fn create(
@@ -61,8 +69,39 @@ impl TtlNode {
         node.create().await?;
         Ok(Self {
             path: node.path.clone(),
-            _renewal: AbortOnDropHandle::new(tokio::spawn(node.keep())),
+            keeper: Keeper::Renewed {
+                _task: AbortOnDropHandle::new(tokio::spawn(node.keep())),
+            },
         })
+    }
+
+    /// Like [`create`](Self::create), but keeps a [`PersistentNode`] if the server has no znodes
+    /// with a TTL. That znode is ephemeral: it is missing between an expired session and the next
+    /// one, and the client deletes it as soon as this value is dropped.
+    ///
+    /// # Errors
+    /// [`Error::Client`] if a server refuses the znode.
+    pub async fn create_or_ephemeral(
+        zk: &Handle,
+        path: impl Into<String>,
+        data: impl Into<Bytes>,
+        ttl: Duration,
+    ) -> Result<Self> {
+        let (path, data) = (path.into(), data.into());
+        match Self::create(zk, &*path, data.clone(), ttl).await {
+            Err(Error::Client(error)) if error.kind() == Kind::Unimplemented => {}
+            created => return created,
+        }
+        let node = PersistentNode::new(zk, &*path, data);
+        node.present().await?;
+        let keeper = Keeper::Ephemeral { _node: node };
+        Ok(Self { path, keeper })
+    }
+
+    /// Whether the znode is ephemeral, because the server has no znodes with a TTL.
+    #[must_use]
+    pub const fn is_ephemeral(&self) -> bool {
+        matches!(self.keeper, Keeper::Ephemeral { .. })
     }
 
     /// The path.

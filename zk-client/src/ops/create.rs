@@ -65,7 +65,8 @@ impl Created {
     }
 
     /// The znode's Stat. Its `czxid` is unique and grows with every transaction, so you can use it
-    /// as a fencing token.
+    /// as a fencing token. If the server has no `create2`, as Apache's before 3.5, `ctime` and
+    /// `mtime` are zero.
     #[must_use]
     pub const fn stat(&self) -> &Stat {
         &self.stat
@@ -324,7 +325,12 @@ impl Prepared {
         self.0.path
     }
 
-    pub(crate) fn into_op(self) -> MultiOp {
+    /// A multi gets a create instead of a create2, as in Apache's client. Older servers cannot
+    /// decode a create2 there, and newer ones do not always return its Stat.
+    pub(crate) fn into_op(mut self) -> MultiOp {
+        if self.0.op == OpCode::CREATE2 {
+            self.0.op = OpCode::CREATE;
+        }
         MultiOp::Create(self.0)
     }
 }

@@ -73,8 +73,8 @@ pub enum TxnResult {
         path: String,
         /// The sequence number of a sequential znode.
         seq: Option<i32>,
-        /// The Stat, if the server returns it. Apache's server returns it only for containers and
-        /// znodes with a TTL.
+        /// The Stat, if the server returns it. Servers return it only for containers and znodes
+        /// with a TTL.
         stat: Option<Stat>,
     },
     /// The result of a set.

@@ -62,6 +62,10 @@ pub(super) struct Entry<T> {
     pub(super) cost: u32,
     /// Set for a create that the caller may want to undo.
     pub(super) attempt: Option<Attempt>,
+    /// Whether the server of the present link lacks the operation, and so has not applied it.
+    pub(super) is_refused: bool,
+    /// Whether the request is a create that has replaced a create2.
+    pub(super) needs_stat: bool,
 }
 
 /// The receiver of the reply to a request.
@@ -88,6 +92,8 @@ impl<T> Entry<T> {
             tries: 0,
             cost: 0,
             attempt: None,
+            is_refused: false,
+            needs_stat: false,
         }
     }
 
@@ -104,6 +110,8 @@ impl<T> Entry<T> {
             tries: self.tries,
             cost: self.cost,
             attempt: None,
+            is_refused: false,
+            needs_stat: false,
         }
     }
 
@@ -143,6 +151,13 @@ impl<T> Link<T> {
     /// How long the server has answered since it confirmed all watches.
     pub(super) fn served(&self) -> Duration {
         self.last_received.saturating_sub(self.restored)
+    }
+
+    /// The request with this number, and how many earlier requests have no reply yet.
+    pub(super) fn find(&mut self, xid: Xid) -> Option<(usize, &mut Entry<T>)> {
+        let mut flights = self.in_flight.iter_mut().enumerate();
+        let (place, flight) = flights.find(|(_, flight)| flight.xid == xid)?;
+        Some((place, &mut flight.entry))
     }
 
     pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = &mut Entry<T>> {
@@ -192,6 +207,10 @@ impl<T> Session<T> {
 
     /// Sends a request on the link. Drops it if there is no link.
     pub(super) fn send(&mut self, now: Duration, mut entry: Entry<T>) {
+        if !self.adapt(&mut entry) {
+            let (zxid, kind) = (self.last_zxid, Kind::Unimplemented);
+            return self.fail_at(zxid, &mut entry, kind, Outcome::NotApplied);
+        }
         let Phase::Linked(link) = &mut self.phase else {
             return;
         };
@@ -403,6 +422,9 @@ impl<T> Session<T> {
 
     /// Assigns a reply to its request, and passes it on.
     fn on_answer(&mut self, now: Duration, header: ReplyHeader, mut reader: Reader<'_>) {
+        if header.err == ErrorCode::UNIMPLEMENTED && self.on_unimplemented(now, header.xid) {
+            return;
+        }
         let Phase::Linked(link) = &mut self.phase else {
             return;
         };
@@ -433,7 +455,7 @@ impl<T> Session<T> {
         self.notified(header.zxid);
         let result = if header.err.is_ok() {
             match Response::decode(entry.request.op(), &mut reader) {
-                Ok(response) => Ok(response),
+                Ok(response) => Ok(self.with_stat(&entry, response, header.zxid)),
                 Err(error) => {
                     let outcome = entry.outcome_unanswered();
                     self.fail(&mut entry, Kind::Protocol(error), outcome);
@@ -575,6 +597,10 @@ impl<T> Session<T> {
         };
         let mut again = Vec::new();
         for mut entry in link.into_entries() {
+            if std::mem::take(&mut entry.is_refused) {
+                again.push(entry);
+                continue;
+            }
             entry.tries += 1;
             let repeatable = repeat == Repeat::Allowed
                 && entry.has_caller()

@@ -33,6 +33,7 @@ mod cleanup;
 mod ending;
 mod history;
 mod link;
+mod older;
 mod predecessor;
 mod request;
 #[cfg(test)]
@@ -46,7 +47,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
-    ConnectRequest, ConnectResponse, DisconnectTimeout, Reader, Record, Request, Response,
+    ConnectRequest, ConnectResponse, DisconnectTimeout, OpCode, Reader, Record, Request, Response,
     SessionId, Xid, Zxid, write_frame,
 };
 
@@ -291,6 +292,8 @@ struct Open {
     leases: usize,
     /// Whether a read-only server opened the session. Other servers do not know such a session.
     is_read_only: bool,
+    /// The operations that a server has refused as unknown.
+    lacking: BTreeSet<OpCode>,
 }
 
 /// An identity that the client proves on every link.
@@ -451,6 +454,8 @@ impl<T> Session<T> {
             tries: 0,
             cost,
             attempt,
+            is_refused: false,
+            needs_stat: false,
         };
         if self.closing.is_some() || self.is_over() {
             return self.fail(&mut entry, Kind::Closed, Outcome::NotApplied);
@@ -472,7 +477,7 @@ impl<T> Session<T> {
     /// when a server has accepted or rejected the identity.
     pub fn add_auth(&mut self, now: Duration, scheme: String, auth: Bytes, token: T) {
         if self.closing.is_some() || self.is_over() {
-            let error = Error::not_applied(zk_proto::OpCode::AUTH, None, Kind::Closed);
+            let error = Error::not_applied(OpCode::AUTH, None, Kind::Closed);
             return self.push_result(token, Err(error));
         }
         let id = self.remember_auth(scheme, auth, Some(token));
@@ -656,6 +661,7 @@ impl<T> Session<T> {
                     leader_epoch: 0,
                     leases: 0,
                     is_read_only: read_only,
+                    lacking: BTreeSet::new(),
                 });
                 self.actions.push_back(Action::Opened {
                     epoch: self.epoch,

@@ -1,0 +1,112 @@
+//! The recipes work with a server that has only the operations of Apache ZooKeeper 3.4.
+
+use std::time::Duration;
+
+use zk_client::{Kind, Stat};
+use zk_recipes::{AtomicLong, Queue, TreeCache};
+use zk_testkit::{OpCode, TestServer};
+
+use crate::common::{DIR, Faulty, server, within};
+
+const NEWER: [OpCode; 7] = [
+    OpCode::CREATE2,
+    OpCode::CREATE_CONTAINER,
+    OpCode::CREATE_TTL,
+    OpCode::ADD_WATCH,
+    OpCode::REMOVE_WATCHES,
+    OpCode::SET_WATCHES2,
+    OpCode::MULTI_READ,
+];
+
+async fn client(server: &TestServer) -> Faulty {
+    let client = Faulty::lasting(server).await;
+    client.proxy.lack(NEWER);
+    client
+}
+
+#[tokio::test]
+async fn a_create_without_create2_returns_the_stat_except_its_times() {
+    let server = server().await;
+    let old = client(&server).await;
+    let (before, create) = (
+        old.zk.exists("/a").submit(),
+        old.zk.create("/a", "1").submit(),
+    );
+    let after = old.zk.exists("/a").submit();
+    assert_eq!(within(before).await.unwrap(), None);
+    let first = within(create).await.unwrap();
+    assert!(within(after).await.unwrap().is_some());
+    let second = old.zk.create("/a/b-", "22").ephemeral().sequential();
+    let second = within(second).await.unwrap();
+    assert_eq!(second.seq(), Some(0));
+    let stat = old.zk.exists(second.path()).await.unwrap().unwrap();
+    let (ctime, mtime) = (0, 0);
+    assert_eq!(
+        second.stat(),
+        &Stat {
+            ctime,
+            mtime,
+            ..stat
+        }
+    );
+    assert_eq!(first.stat().ephemeral_owner, 0);
+    assert_eq!(old.requests(OpCode::CREATE2), 1);
+}
+
+#[tokio::test]
+async fn locks_work_without_containers_and_without_the_removal_of_watches() {
+    let server = server().await;
+    let (a, b) = tokio::join!(client(&server), client(&server));
+    let first = a.lock().await;
+    for _ in 0..3 {
+        let waited = within(b.mutex().lock_timeout(Duration::from_millis(100))).await;
+        assert!(waited.unwrap().is_none());
+    }
+    let token = first.token();
+    first.release().await.unwrap();
+    let second = b.lock().await;
+    assert!(token < second.token());
+    second.release().await.unwrap();
+    for op in NEWER {
+        assert!(a.requests(op) <= 1 && b.requests(op) <= 1, "{op:?}");
+    }
+    assert!(a.zk.children(DIR).await.unwrap().names.is_empty());
+}
+
+#[tokio::test]
+async fn counters_queues_and_caches_work() {
+    let server = server().await;
+    let old = client(&server).await;
+    let counter = AtomicLong::new(&old.zk, "/a/b/counter");
+    assert_eq!(within(counter.add(2)).await.unwrap(), 2);
+    let queue = Queue::new(&old.zk, "/q");
+    let mut deliveries = queue.deliveries();
+    for item in ["1", "2"] {
+        let both = futures::future::join(deliveries.next(), queue.put(item));
+        let (delivery, put) = within(both).await;
+        put.unwrap();
+        let delivery = delivery.unwrap().unwrap();
+        assert_eq!(delivery.data(), item.as_bytes());
+        within(delivery.ack()).await.unwrap();
+    }
+    let cache = TreeCache::new(&old.zk, "/a");
+    let snapshot = within(cache.synced()).await.unwrap();
+    assert!(snapshot.get("/a/b/counter").is_some());
+}
+
+#[tokio::test]
+async fn a_ttl_node_can_be_ephemeral_instead() {
+    use zk_recipes::{Error, TtlNode};
+    let server = server().await;
+    let old = client(&server).await;
+    let ttl = Duration::from_secs(60);
+    let refused = within(TtlNode::create(&old.zk, "/a", "1", ttl)).await;
+    assert!(matches!(refused, Err(Error::Client(error)) if error.kind() == Kind::Unimplemented));
+    old.catch_up().await;
+    let node = within(TtlNode::create_or_ephemeral(&old.zk, "/a", "1", ttl)).await;
+    let node = node.unwrap();
+    assert!(node.is_ephemeral());
+    assert_eq!(old.zk.get("/a").await.unwrap().data, "1");
+    drop(node);
+    server.expect_left(&[]).await.unwrap();
+}

@@ -1,0 +1,99 @@
+//! Servers that lack operations, such as Apache ZooKeeper 3.4 and ClickHouse Keeper.
+//!
+//! Apache's servers answer an unknown operation with UNIMPLEMENTED, even ahead of the replies to
+//! earlier requests, and then close the connection (`UnimplementedRequestProcessor`). So a session
+//! remembers these operations and does not send them again:
+//!
+//! ```text
+//!   create2                                   the session sends create, and derives the Stat
+//!   createContainer, addWatch, removeWatches  the request fails at once; the caller falls back
+//! ```
+//!
+//! The next session tries all operations again, because the servers may have been upgraded.
+
+use std::time::Duration;
+
+use zk_proto::{CreateMode, OpCode, Request, Response, Stat, Xid, Zxid};
+
+use super::link::Entry;
+use super::{Action, Phase, Repeat, Session};
+
+impl<T> Session<T> {
+    /// Records that the server lacks the operation of a request. Returns `true` if the session has
+    /// dropped the link and sends the request again on the next one.
+    pub(super) fn on_unimplemented(&mut self, now: Duration, xid: Xid) -> bool {
+        let (Phase::Linked(link), Some(open)) = (&mut self.phase, &mut self.open) else {
+            return false;
+        };
+        let Some((place, entry)) = link.find(xid) else {
+            return false;
+        };
+        if !has_fallback(&entry.request) {
+            return false;
+        }
+        let op = entry.request.op();
+        open.lacking.insert(op);
+        if place == 0 && op != OpCode::CREATE2 {
+            return false;
+        }
+        // On this link, the request would be sent behind later ones, and the server may close it.
+        entry.is_refused = entry.has_caller();
+        self.actions.push_back(Action::Disconnect);
+        self.lost(now, Repeat::Allowed);
+        true
+    }
+
+    /// Replaces a create2 if the server lacks it. Returns whether the server can get the request.
+    pub(super) fn adapt(&self, entry: &mut Entry<T>) -> bool {
+        let op = entry.request.op();
+        let is_lacking = (self.open.as_ref()).is_some_and(|open| open.lacking.contains(&op));
+        if !is_lacking || !has_fallback(&entry.request) {
+            return true;
+        }
+        if let Request::Create(create) = &mut entry.request
+            && op == OpCode::CREATE2
+        {
+            create.op = OpCode::CREATE;
+            entry.needs_stat = true;
+            return true;
+        }
+        false
+    }
+
+    /// Adds the Stat to the reply to a create that has replaced a create2. `zxid` is from the header
+    /// of the reply, and names the transaction of the create. The times are unknown.
+    pub(super) fn with_stat(&self, entry: &Entry<T>, response: Response, zxid: Zxid) -> Response {
+        match (&entry.request, response) {
+            (Request::Create(create), Response::Path(path)) if entry.needs_stat => {
+                let is_ephemeral = create.mode().is_some_and(CreateMode::is_ephemeral);
+                let owner = self.open.as_ref().filter(|_| is_ephemeral);
+                let data_bytes = create.data.as_ref().map_or(0, |data| data.len());
+                let stat = Stat {
+                    czxid: zxid,
+                    mzxid: zxid,
+                    pzxid: zxid,
+                    ephemeral_owner: owner.map_or(0, |open| open.id.0),
+                    data_length: i32::try_from(data_bytes).unwrap_or(i32::MAX),
+                    ..Stat::default()
+                };
+                Response::PathAndStat(path, stat)
+            }
+            (_, response) => response,
+        }
+    }
+}
+
+/// Whether UNIMPLEMENTED means that the server lacks the operation, and the client can do without.
+/// Servers that know TTLs also answer with this code while TTLs are switched off.
+fn has_fallback(request: &Request) -> bool {
+    match request {
+        Request::Create(create) => match create.mode() {
+            Some(CreateMode::Container) => create.op == OpCode::CREATE_CONTAINER,
+            Some(CreateMode::PersistentWithTtl | CreateMode::PersistentSequentialWithTtl)
+            | None => false,
+            Some(_) => create.op == OpCode::CREATE2,
+        },
+        Request::AddWatch(_) | Request::RemoveWatches { .. } => true,
+        _ => false,
+    }
+}
