@@ -13,8 +13,8 @@
 //! - `semaphore`: 50 clients acquire one of 5 permits and release it.
 //! - `queue-1`, `queue-4`: one or four producers put items of 100 bytes, and the same number of
 //!   consumers take them. At most 100 items wait.
-//! - `queue-1-batch`, `queue-4-batch`: the same, but each call puts 25 items or takes up to 25. Only
-//!   this program measures them.
+//! - `queue-1-batch`, `queue-4-batch`: the same, but each call puts 25 items or takes up to 25.
+//!   Only this program measures them.
 //! - `counter`: 10 clients increment a counter.
 //! - `cache`: the time in which a cache fills, and the resident memory of the process afterwards.
 //! - `barrier`: 49 members wait. The time from the entry of the last member until all members

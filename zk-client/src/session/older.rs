@@ -60,8 +60,8 @@ impl<T> Session<T> {
         false
     }
 
-    /// Adds the Stat to the reply to a create that has replaced a create2. `zxid` is from the header
-    /// of the reply, and names the transaction of the create. The times are unknown.
+    /// Adds the Stat to the reply to a create that has replaced a create2. `zxid` is from the
+    /// header of the reply, and names the transaction of the create. The times are unknown.
     pub(super) fn with_stat(&self, entry: &Entry<T>, response: Response, zxid: Zxid) -> Response {
         match (&entry.request, response) {
             (Request::Create(create), Response::Path(path)) if entry.needs_stat => {

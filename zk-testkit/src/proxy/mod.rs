@@ -125,8 +125,8 @@ impl FaultProxy {
     }
 
     /// Acts as an older server that lacks these operations. It answers each request for one of
-    /// them with UNIMPLEMENTED and closes the connection, as Apache's servers do. It refuses a multi
-    /// that contains one with MARSHALLINGERROR.
+    /// them with UNIMPLEMENTED and closes the connection, as Apache's servers do. It refuses a
+    /// multi that contains one with MARSHALLINGERROR.
     ///
     /// ```
     /// # fn doc(proxy: zk_testkit::FaultProxy) {
