@@ -6,6 +6,16 @@ use crate::core::term::{FencingToken, LossReason};
 use crate::layout::{QueueFormat, Rank};
 
 /// Why a recipe failed.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(job: Delivery) -> Result<()> {
+/// match job.ack().await {
+///     Err(Error::Lost(_)) => println!("another consumer may have the item"),
+///     acknowledged => acknowledged?,
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -49,6 +59,15 @@ pub enum Error {
     #[error("{0:?} does not contain the limit of a semaphore")]
     InvalidLimit(String),
     /// The client has lost the claim, the lock or the leadership.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// if let Err(Lost { reason, token, .. }) = guard.run(async { /* work */ }).await {
+    ///     println!("the lock with token {token} is lost: {reason:?}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[error(transparent)]
     Lost(#[from] Lost),
     /// The runtime was shut down.
@@ -58,6 +77,16 @@ pub enum Error {
 
 impl Error {
     /// Whether a later attempt can succeed. See [`zk_client::Error::is_transient`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(counter: AtomicLong) -> Result<()> {
+    /// match counter.get().await {
+    ///     Err(error) if error.is_transient() => println!("try again later"),
+    ///     value => println!("{:?}", value?),
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Client(error) if error.is_transient())
@@ -77,6 +106,15 @@ impl From<CodecError> for Error {
 }
 
 /// The result of a recipe.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc() -> Result<()> {
+/// async fn visit(counter: &AtomicLong) -> zk_recipes::Result<i64> {
+///     counter.add(1).await
+/// }
+/// # Ok(()) }
+/// ```
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The client has lost the lock or the leadership.

@@ -76,6 +76,14 @@ impl DoubleBarrier {
     /// Waits until all members have entered. If the session expires meanwhile, the client enters
     /// again.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(barrier: DoubleBarrier) -> Result<()> {
+    /// let entered = barrier.enter().await?;
+    /// entered.run(async { /* all members work */ }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -108,6 +116,17 @@ impl DoubleBarrier {
 
     /// Waits until all members have entered, but at most for `timeout`. Returns `None` if that time
     /// has passed.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(barrier: DoubleBarrier) -> Result<()> {
+    /// match barrier.enter_timeout(Duration::from_secs(60)).await? {
+    ///     Some(entered) => entered.leave().await?,
+    ///     None => println!("some members are missing"),
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`enter`](Self::enter).
@@ -146,11 +165,27 @@ impl DoubleBarrier {
 guard! {
     /// The place of a member behind a [`DoubleBarrier`]. Releasing it means leaving without waiting
     /// for the others.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(barrier: DoubleBarrier) -> Result<()> {
+    /// let entered = barrier.enter().await?;
+    /// entered.release().await?; // does not wait for the others
+    /// # Ok(()) }
+    /// ```
     Entered(Contest)
 }
 
 impl Entered {
     /// Leaves, and waits until all members have left.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(entered: Entered) -> Result<()> {
+    /// entered.leave().await?;
+    /// println!("all members are done");
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).

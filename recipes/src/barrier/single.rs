@@ -40,6 +40,14 @@ impl Barrier {
     /// Sets the barrier. The barrier stays set after this client stops. If it is already set, this
     /// is not an error.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(barrier: Barrier) -> Result<()> {
+    /// barrier.set().await?;
+    /// assert!(barrier.is_set().await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if the client or its session has ended, or if a
     /// server refuses a request permanently.
@@ -50,6 +58,13 @@ impl Barrier {
 
     /// Removes the barrier, so that all clients continue. If there is no barrier, this is not an
     /// error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(barrier: Barrier) -> Result<()> {
+    /// barrier.remove().await?; // all waiting clients continue
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`set`](Self::set).
@@ -68,6 +83,14 @@ impl Barrier {
 
     /// Waits until there is no barrier.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(barrier: Barrier) -> Result<()> {
+    /// barrier.wait().await?;
+    /// println!("the maintenance is over");
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`set`](Self::set).
     ///
@@ -83,6 +106,16 @@ impl Barrier {
 
     /// Waits until there is no barrier, but at most for `timeout`. Returns whether the barrier is
     /// gone.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(barrier: Barrier) -> Result<()> {
+    /// if !barrier.wait_timeout(Duration::from_secs(5)).await? {
+    ///     println!("the barrier is still set");
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`set`](Self::set).

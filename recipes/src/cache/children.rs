@@ -46,6 +46,13 @@ impl ChildrenCache {
 
     /// Waits until the cache is complete for the first time, and returns its contents.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: ChildrenCache) -> Result<()> {
+    /// println!("{} children", cache.synced().await?.len());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the cache has ended.
     ///
@@ -59,6 +66,14 @@ impl ChildrenCache {
     /// znode of the cache. To wait for a write of this client, pass the `mzxid` of the Stat that
     /// the write returned.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client, cache: ChildrenCache) -> Result<()> {
+    /// let (_, zxid) = zk.create("/workers/a", "").with_zxid().await?;
+    /// assert!(cache.reached(zxid).await?.zxid() >= zxid);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the cache has ended.
     ///
@@ -69,6 +84,15 @@ impl ChildrenCache {
     }
 
     /// The contents. They are empty before the cache is complete for the first time.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: ChildrenCache) -> Result<()> {
+    /// for child in cache.borrow().iter() {
+    ///     println!("{}", child.name());
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn borrow(&self) -> Snapshot {
         self.0.snapshot()
@@ -76,6 +100,14 @@ impl ChildrenCache {
 
     /// Waits for a change that this clone has not seen. The cache also reports a change when it
     /// becomes complete for the first time and after each lost connection.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mut cache: ChildrenCache) -> Result<()> {
+    /// cache.changed().await?;
+    /// println!("{} children", cache.borrow().len());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The reason why the cache has ended.
@@ -87,6 +119,16 @@ impl ChildrenCache {
     }
 
     /// Returns a stream of all changes.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: ChildrenCache) -> Result<()> {
+    /// let mut changes = cache.changes();
+    /// while let Some(change) = changes.next().await {
+    ///     println!("{:?}", change?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn changes(&self) -> Changes {
         self.0.changes()
     }

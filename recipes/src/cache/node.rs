@@ -58,6 +58,15 @@ impl NodeCache {
 
     /// Waits until the cache has read the znode for the first time, and returns it.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: NodeCache) -> Result<()> {
+    /// if let Some(node) = cache.synced().await? {
+    ///     println!("{:?}", node.data());
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the cache has ended.
     ///
@@ -72,6 +81,14 @@ impl NodeCache {
     /// the znode. To wait for a write of this client, pass the `mzxid` of the Stat that the write
     /// returned.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client, cache: NodeCache) -> Result<()> {
+    /// let (_, zxid) = zk.set("/mode", "fast").with_zxid().await?;
+    /// let node = cache.reached(zxid).await?; // shows this write or a later one
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the cache has ended.
     ///
@@ -84,6 +101,13 @@ impl NodeCache {
 
     /// The local copy of the znode. `None` if the znode does not exist, or if the cache has not
     /// read it yet.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: NodeCache) -> Result<()> {
+    /// let is_fast = cache.borrow().is_some_and(|node| node.data() == "fast");
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn borrow(&self) -> Option<Arc<CachedNode>> {
         self.mirror.snapshot().get(&self.path).cloned()
@@ -91,6 +115,15 @@ impl NodeCache {
 
     /// Waits for a change that this clone has not seen. The first read and each lost connection
     /// also count as changes.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mut cache: NodeCache) -> Result<()> {
+    /// while cache.borrow().is_none() {
+    ///     cache.changed().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The reason why the cache has ended.
@@ -102,6 +135,16 @@ impl NodeCache {
     }
 
     /// Returns a stream of all changes.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: NodeCache) -> Result<()> {
+    /// let mut changes = cache.changes();
+    /// while let Some(change) = changes.next().await {
+    ///     println!("{:?}", change?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn changes(&self) -> Changes {
         self.mirror.changes()
     }

@@ -57,6 +57,13 @@ impl TreeCache {
 
     /// Waits until the cache is complete for the first time, and returns its contents.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: TreeCache) -> Result<()> {
+    /// println!("{} znodes", cache.synced().await?.len());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the cache has ended.
     ///
@@ -70,6 +77,14 @@ impl TreeCache {
     /// znode of the cache. To wait for a write of this client, pass the `mzxid` of the Stat that
     /// the write returned.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client, cache: TreeCache) -> Result<()> {
+    /// let (_, zxid) = zk.set("/config/mode", "fast").with_zxid().await?;
+    /// let snapshot = cache.reached(zxid).await?; // shows this write or a later one
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the cache has ended.
     ///
@@ -80,6 +95,15 @@ impl TreeCache {
     }
 
     /// The contents. They are empty before the cache is complete for the first time.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: TreeCache) -> Result<()> {
+    /// if let Some(node) = cache.borrow().get("/config/mode") {
+    ///     println!("{:?}", node.data());
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn borrow(&self) -> Snapshot {
         self.0.snapshot()
@@ -87,6 +111,14 @@ impl TreeCache {
 
     /// Waits for a change that this clone has not seen. The cache also reports a change when it
     /// becomes complete for the first time and after each lost connection.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mut cache: TreeCache) -> Result<()> {
+    /// cache.changed().await?;
+    /// println!("complete up to {}", cache.borrow().zxid());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The reason why the cache has ended.
@@ -98,6 +130,16 @@ impl TreeCache {
     }
 
     /// Returns a stream of all changes.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: TreeCache) -> Result<()> {
+    /// let mut changes = cache.changes();
+    /// while let Some(change) = changes.next().await {
+    ///     println!("{:?}", change?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn changes(&self) -> Changes {
         self.0.changes()
     }

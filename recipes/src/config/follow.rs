@@ -24,6 +24,14 @@ use crate::layout::child;
 
 options! {
     /// Options of a [`Config`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let options = ConfigOptions::default().client("host-1").file("limit.json".into());
+    /// let limit = Config::<u32>::with(&zk, "/config/limit", options);
+    /// # Ok(()) }
+    /// ```
     ConfigOptions {
         /// Sets a local file for the last valid value. If a program starts while no server is
         /// reachable, it uses this value until it reaches one. Default: none.
@@ -35,6 +43,14 @@ options! {
 }
 
 /// The client that a [`Config`] uses.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc() -> Result<()> {
+/// let source = ConfigSource::from(zk_client::Client::builder().connect("zk1,zk2,zk3"));
+/// let limit = Config::<u32>::new(source, "/config/limit"); // connects in the background
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub enum ConfigSource {
     /// A connected client.
@@ -124,6 +140,14 @@ impl<T> fmt::Debug for Config<T> {
 named_stream! {
     /// The values of a [`Config`], beginning with the current value. Several quick changes may
     /// appear as one. The stream ends after an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(config: Config<u32>) -> Result<()> {
+    /// let mut values: ConfigValues<u32> = config.values();
+    /// let first = values.next().await.transpose()?;
+    /// # Ok(()) }
+    /// ```
     ConfigValues<T> => Result<Arc<T>>
 }
 
@@ -154,6 +178,15 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Config
     /// Like [`with`](Self::with), with a check for each value. If the check rejects a value, it
     /// returns the reason.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let limit = Config::checked(&zk, "/limit", ConfigOptions::default(), |limit: &u32| {
+    ///     if *limit > 0 { Ok(()) } else { Err("the limit must be positive".to_owned()) }
+    /// });
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     #[must_use]
@@ -182,6 +215,13 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Config
 
     /// Waits until there is a valid value, and returns it.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(config: Config<u32>) -> Result<()> {
+    /// println!("starting with {}", config.ready().await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the client can no longer follow the configuration.
     ///
@@ -198,12 +238,27 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Config
     }
 
     /// The last valid value. `None` if there was no valid value yet.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(config: Config<u32>) -> Result<()> {
+    /// let limit = config.borrow().map_or(100, |limit| *limit);
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn borrow(&self) -> Option<Arc<T>> {
         self.states.borrow().value.clone()
     }
 
     /// Waits for a value that this clone has not seen.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mut config: Config<u32>) -> Result<()> {
+    /// config.changed().await?;
+    /// println!("now {:?}", config.borrow());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`ready`](Self::ready).
@@ -220,6 +275,16 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Config
     }
 
     /// Returns the values as a stream.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(config: Config<u32>) -> Result<()> {
+    /// let mut values = config.values();
+    /// while let Some(value) = values.next().await {
+    ///     println!("now {}", value?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn values(&self) -> ConfigValues<T> {
         let mut config = self.clone();
         config.states.mark_changed();

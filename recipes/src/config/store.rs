@@ -39,6 +39,15 @@ pub struct ConfigStore<T> {
 }
 
 /// A value that was published.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(store: ConfigStore<u32>) -> Result<()> {
+/// if let Some(Revision { number, value, .. }) = store.history().await?.pop() {
+///     println!("revision {number} is {value}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Revision<T> {
     /// The number of the revision. It grows with each revision.
@@ -129,6 +138,13 @@ impl<T> ConfigStore<T> {
 impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     /// Publishes a value as the current value for all clients. This ends a staged rollout.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(store: ConfigStore<u32>) -> Result<()> {
+    /// store.publish(&100).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the value cannot be encoded as JSON.
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
@@ -140,6 +156,13 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     }
 
     /// Reads the current value. Returns `None` if no value has been published.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(store: ConfigStore<u32>) -> Result<()> {
+    /// let limit = store.current().await?.unwrap_or(100);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the data cannot be decoded as `T`.
@@ -156,6 +179,15 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     }
 
     /// Reads the newest 100 published values, beginning with the oldest.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(store: ConfigStore<u32>) -> Result<()> {
+    /// for revision in store.history().await? {
+    ///     println!("{:?}: {}", revision.time, revision.value);
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`current`](Self::current).
@@ -176,6 +208,15 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
 
     /// Publishes an earlier value again.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(store: ConfigStore<u32>) -> Result<()> {
+    /// if let [.., previous, _current] = &store.history().await?[..] {
+    ///     store.rollback(previous.number).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Kind::NoNode`] if the history does not contain this number. Otherwise as
     /// [`publish`](Self::publish).
@@ -191,6 +232,14 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
     /// [`promote`](Self::promote) publishes the value to all clients, and
     /// [`withdraw`](Self::withdraw) ends the rollout.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(store: ConfigStore<u32>) -> Result<()> {
+    /// store.stage(&200, 0.1).await?; // a tenth of the clients
+    /// store.stage(&200, 0.5).await?; // half of them
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`publish`](Self::publish).
     pub async fn stage(&self, value: &T, share: f64) -> Result<()> {
@@ -202,6 +251,14 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
 
     /// Publishes the staged value as the current value for all clients. If another client stages a
     /// value at the same time, that value is either published or stays staged.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(store: ConfigStore<u32>) -> Result<()> {
+    /// store.stage(&200, 0.1).await?;
+    /// store.promote().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Kind::NoNode`] if no value is staged. Otherwise as [`publish`](Self::publish).
@@ -230,6 +287,14 @@ impl<T: Serialize + DeserializeOwned> ConfigStore<T> {
 
     /// Ends a staged rollout, so that all clients use the current value. If no value is staged,
     /// this is not an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(store: ConfigStore<u32>) -> Result<()> {
+    /// store.stage(&200, 0.1).await?;
+    /// store.withdraw().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.

@@ -35,6 +35,15 @@ use crate::error::Result;
 use crate::layout::{Contender, LockKind, Place, Queue, child};
 
 /// A client that holds a lock, leads an election, or waits.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(mutex: Mutex) -> Result<()> {
+/// for Participant { id, is_holder, .. } in mutex.participants().await? {
+///     println!("{id:?} {}", if is_holder { "holds the lock" } else { "waits" });
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Participant {
     /// The path of its znode.

@@ -24,6 +24,14 @@ macro_rules! guard {
             /// Releases the guard and waits until its znodes are deleted. If the client lost the
             /// lock earlier, this is not an error.
             ///
+            /// ```no_run
+            #[doc = concat!("# async fn doc(guard: zk_recipes::", stringify!($name), ")")]
+            /// # -> zk_recipes::Result<()> {
+            /// guard.run(async { /* work */ }).await?;
+            /// guard.release().await
+            /// # }
+            /// ```
+            ///
             /// # Errors
             /// A server refuses to delete a znode.
             ///

@@ -79,6 +79,14 @@ options! {
 }
 
 /// One version of a cache. Clones are cheap.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(cache: TreeCache) -> Result<()> {
+/// let snapshot: Snapshot = cache.synced().await?;
+/// println!("{} znodes as of {}", snapshot.len(), snapshot.zxid());
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot(Arc<Version>);
 
@@ -90,17 +98,38 @@ struct Version {
 
 impl Snapshot {
     /// The znode at `path`, if it exists and belongs to the cache.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(snapshot: Snapshot) -> Result<()> {
+    /// let mode = snapshot.get("/config/mode").map(|node| node.data());
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn get(&self, path: &str) -> Option<&Arc<CachedNode>> {
         self.0.nodes.get(path)
     }
 
     /// The children of `parent`, ordered by name.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(snapshot: Snapshot) -> Result<()> {
+    /// let names = Vec::from_iter(snapshot.children("/config").map(|node| node.name()));
+    /// # Ok(()) }
+    /// ```
     pub fn children<'a>(&'a self, parent: &'a str) -> impl Iterator<Item = &'a Arc<CachedNode>> {
         self.0.nodes.children(parent)
     }
 
     /// All znodes. A parent comes directly before its descendants.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(snapshot: Snapshot) -> Result<()> {
+    /// let bytes = snapshot.iter().map(|node| node.data().len()).sum::<usize>();
+    /// # Ok(()) }
+    /// ```
     pub fn iter(&self) -> impl Iterator<Item = &Arc<CachedNode>> {
         self.0.nodes.tree("/")
     }
@@ -130,6 +159,17 @@ impl Snapshot {
 }
 
 /// A change of a cache.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(change: Change) -> Result<()> {
+/// match change {
+///     Change::Created(node) | Change::Changed { new: node, .. } => println!("{}", node.path()),
+///     Change::Deleted(node) => println!("{} is gone", node.path()),
+///     _ => {}
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
@@ -167,6 +207,16 @@ named_stream! {
     /// znode. Several quick changes of one znode may appear as one change, so a slow reader costs
     /// no memory. A znode that was deleted and created again appears as a deletion and a creation.
     /// The stream ends after an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(cache: TreeCache) -> Result<()> {
+    /// let mut changes: Changes = cache.changes();
+    /// while let Some(change) = changes.next().await {
+    ///     println!("{:?}", change?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     Changes => Result<Change>
 }
 

@@ -20,6 +20,15 @@ use zk_client::{Node, Stat};
 const CHUNK_MAX: usize = 128;
 
 /// A znode in a cache.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(cache: NodeCache) -> Result<()> {
+/// if let Some(node) = cache.borrow() {
+///     println!("{} has version {}: {:?}", node.path(), node.stat().version, node.data());
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CachedNode {
     path: Box<str>,

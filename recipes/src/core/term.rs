@@ -32,6 +32,14 @@ pub(crate) const REVOKE: &[u8] = b"__REVOKE__";
 /// The token is the `czxid` of the holder's znode, so it grows even if the directory is deleted.
 /// For a [`TimeLease`](crate::TimeLease), it is the `mzxid` of the record. If the data of the
 /// ensemble is deleted or restored from a backup, tokens start again at a lower number.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(guard: LockGuard, highest: FencingToken) -> Result<()> {
+/// // A service refuses the writes of former holders.
+/// let is_allowed = guard.token() >= highest;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct FencingToken(i64);
@@ -57,6 +65,14 @@ impl fmt::Display for FencingToken {
 }
 
 /// Determines when a holder without a connection has lost the lock.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(zk: zk_client::Client) -> Result<()> {
+/// let options = LockOptions::default().loss(LossPolicy::OnSuspend);
+/// let mutex = Mutex::with(&zk, "/locks/report", options);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LossPolicy {
@@ -74,6 +90,15 @@ pub enum LossPolicy {
 }
 
 /// Why a client has lost the lock or the leadership.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(guard: LockGuard) -> Result<()> {
+/// if let LossReason::Removed = guard.lost().await.reason {
+///     println!("another client has deleted the znode");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LossReason {
@@ -165,6 +190,14 @@ impl Term {
 
     /// Returns another value with the same information, for example for a task or a struct. The
     /// other value does not keep the lock. Only the guard does.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// let term = guard.observe();
+    /// tokio::spawn(async move { println!("{}", term.ended().await) });
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn observe(&self) -> Self {
         Self {
@@ -175,6 +208,13 @@ impl Term {
 
     /// Returns a term that ends when either of the two terms ends. Its token is the larger of the
     /// two tokens. A service that only one of the locks protects needs the token of that lock.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(printer: LockGuard, scanner: LockGuard) -> Result<()> {
+    /// printer.and(&scanner).run(async { /* stops when one of the locks is lost */ }).await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
         Self {
@@ -190,6 +230,13 @@ impl Term {
     }
 
     /// The fencing token. Send it with each write to another system.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// let header = format!("Fencing-Token: {}", guard.token());
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn token(&self) -> FencingToken {
         let tokens = self.others.iter().map(|part| part.token);
@@ -205,6 +252,13 @@ impl Term {
 
     /// Whether the client still holds the lock. If this returns `true`, no other client can get the
     /// lock before [`valid_until`](Self::valid_until).
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// while guard.is_held() { /* one short step */ }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.check().is_none()
@@ -212,6 +266,15 @@ impl Term {
 
     /// Why the client has lost the lock. `None` if the client still holds the lock or has released
     /// it.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// if let Some(lost) = guard.loss() {
+    ///     println!("{:?}", lost.reason);
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn loss(&self) -> Option<Lost> {
         self.check()
@@ -221,6 +284,13 @@ impl Term {
     /// Waits until the lock is lost, and returns the reason. If the holder releases the lock, this
     /// waits forever. A paused process notices a loss late. Protect effects that must not happen
     /// twice with the fencing token.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// println!("{}", guard.lost().await);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Cancel safety
     /// Yes.
@@ -235,6 +305,13 @@ impl Term {
     /// Waits until the lock is lost or released, and returns the reason. After a release, the
     /// reason is [`LossReason::Released`].
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(term: Term) -> Result<()> {
+    /// term.ended().await; // also returns after a release
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Cancel safety
     /// Yes.
     pub async fn ended(&self) -> Lost {
@@ -246,6 +323,14 @@ impl Term {
     /// Waits until another client requests a release through `revoke` of a recipe or through
     /// Curator's `Revoker`. Also returns if the lock is lost or released.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// guard.revoked().await;
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Cancel safety
     /// Yes.
     pub async fn revoked(&self) {
@@ -255,6 +340,14 @@ impl Term {
     /// No other client can get the lock before this time. See [`SessionRef::valid_until`]. The time
     /// advances while the session is alive. After a loss or a release, it is at most the time of
     /// that event.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// let request = async { /* must end while no other client can have the lock */ };
+    /// let in_time = tokio::time::timeout_at(guard.valid_until(), request).await.is_ok();
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn valid_until(&self) -> Instant {
         let times = self.others.iter().map(|part| part.valid_until());
@@ -265,6 +358,13 @@ impl Term {
     /// dropped at its current await. The work does not start or continue after
     /// [`valid_until`](Self::valid_until), except with [`LossPolicy::OnExpiry`]. For work that can
     /// fail, use [`try_run`](Self::try_run).
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// let sum = guard.run(async { 1 + 1 }).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Lost`] if the lock was lost. The work may be partly done.

@@ -31,6 +31,13 @@ const LABEL_BYTES_MAX: usize = 63;
 
 options! {
     /// Options of a [`Ddns`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let names = Ddns::with(&zk, "/ddns", DdnsOptions::default().records_max(1));
+    /// # Ok(()) }
+    /// ```
     #[derive(Copy)]
     DdnsOptions {
         /// Sets the maximum number of records in an answer. With 1, each answer contains one host,
@@ -45,6 +52,13 @@ options! {
 }
 
 /// A type of record.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(names: Ddns) -> Result<()> {
+/// let addresses = names.lookup("web.example.com", RecordType::Aaaa);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RecordType {
@@ -57,6 +71,15 @@ pub enum RecordType {
 }
 
 /// A DNS record.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(record: Record) -> Result<()> {
+/// if let Record::Srv { target, port, .. } = record {
+///     println!("{target}:{port}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Record {
@@ -153,6 +176,13 @@ impl Ddns {
 
     /// Waits until the names are complete. Before that, [`lookup`](Self::lookup) returns `None`.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(names: Ddns) -> Result<()> {
+    /// names.synced().await?; // from now on, a missing name does not exist
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why this value can no longer follow the names.
     ///
@@ -163,6 +193,14 @@ impl Ddns {
     }
 
     /// Waits until a service or an instance is added, removed or changed.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mut names: Ddns) -> Result<()> {
+    /// names.changed().await?;
+    /// println!("{:?}", names.lookup("web.example.com", RecordType::A));
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`synced`](Self::synced).
@@ -177,6 +215,16 @@ impl Ddns {
     /// often. Returns `None` if the name does not exist. DNS calls this `NXDOMAIN`.
     ///
     /// The name is not case-sensitive. Prefixes of a service such as `_http._tcp.` are ignored.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(names: Ddns) -> Result<()> {
+    /// match names.lookup("web.example.com", RecordType::A) {
+    ///     Some(records) => println!("{records:?}"),
+    ///     None => println!("no such name"),
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn lookup(&self, name: &str, record_type: RecordType) -> Option<Vec<Record>> {
         let name = name.trim_end_matches('.').to_ascii_lowercase();

@@ -15,6 +15,14 @@ named_stream! {
     /// The instances of a service as [`tower::discover::Discover`], for example for
     /// [`Balance`](https://docs.rs/tower/latest/tower/balance/p2c/struct.Balance.html). The keys
     /// are the ids of the instances. The stream ends only after an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(provider: Provider) -> Result<()> {
+    /// let mut addresses = provider.discover(|instance| instance.address);
+    /// let first = addresses.next().await.transpose()?;
+    /// # Ok(()) }
+    /// ```
     Discovery<S> => Result<Discovered<String, S>>
 }
 

@@ -22,6 +22,15 @@ use crate::layout::ServiceInstance;
 
 options! {
     /// Options of a [`Provider`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(registry: Registry) -> Result<()> {
+    /// let options = ProviderOptions::default().failures_max(5).rest(Duration::from_secs(10));
+    /// let provider = registry.provider_with("web", Random, options);
+    /// # Ok(()) }
+    /// ```
     #[derive(Copy)]
     ProviderOptions {
         /// Sets the number of failures after which an instance is not used for a while. Default: 2.
@@ -116,6 +125,14 @@ impl<P: DeserializeOwned> Provider<P> {
 
     /// Waits until the provider has read the instances.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(provider: Provider) -> Result<()> {
+    /// provider.synced().await?;
+    /// let is_available = provider.choose().is_some();
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the provider can no longer follow the instances.
     ///
@@ -127,6 +144,15 @@ impl<P: DeserializeOwned> Provider<P> {
 
     /// Waits until an instance is added, removed or changed.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mut provider: Provider) -> Result<()> {
+    /// while provider.borrow().is_empty() {
+    ///     provider.changed().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`synced`](Self::synced).
     ///
@@ -137,6 +163,15 @@ impl<P: DeserializeOwned> Provider<P> {
     }
 
     /// All instances, ordered by id.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(provider: Provider) -> Result<()> {
+    /// for instance in provider.borrow() {
+    ///     println!("{}: {:?}", instance.id, instance.address);
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn borrow(&self) -> Vec<Arc<ServiceInstance<P>>> {
         let known = self.known();
@@ -145,6 +180,15 @@ impl<P: DeserializeOwned> Provider<P> {
     }
 
     /// Chooses an instance. Returns `None` if there is no instance.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(provider: Provider) -> Result<()> {
+    /// if let Some(instance) = provider.choose() {
+    ///     println!("{:?}:{:?}", instance.address, instance.port);
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn choose(&self) -> Option<Chosen<P>> {
         let known = self.known();
@@ -238,6 +282,14 @@ impl<P> fmt::Debug for Provider<P> {
 }
 
 /// An instance that a [`Provider`] has chosen. It counts as in use until you drop this value.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(chosen: Chosen) -> Result<()> {
+/// println!("sending a request to {:?}", chosen.address);
+/// drop(chosen); // the instance has one user less
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "the instance counts as in use while this exists"]
 pub struct Chosen<P = Value> {
@@ -248,6 +300,15 @@ pub struct Chosen<P = Value> {
 
 impl<P> Chosen<P> {
     /// Reports that the use of the instance has failed.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(chosen: Chosen, response: std::io::Result<()>) -> Result<()> {
+    /// if response.is_err() {
+    ///     chosen.failed();
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn failed(&self) {
         let now = now();
         let mut failures = lock(&self.health.failures);

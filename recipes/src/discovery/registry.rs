@@ -51,6 +51,14 @@ impl<P> Clone for Registry<P> {
 
 /// The registration of an instance. The instance stays registered until you drop this value. If
 /// another client registers an instance with the same name and id, the newest client wins.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(registry: Registry) -> Result<()> {
+/// let registration: Registration = registry.register(ServiceInstance::new("web", "host-1"))?;
+/// registration.leave().await?;
+/// # Ok(()) }
+/// ```
 pub type Registration = PersistentNode;
 
 impl<P> Registry<P> {
@@ -73,6 +81,15 @@ impl<P: Serialize> Registry<P> {
     /// Registers an instance. After an expired session, a task registers it again. If the name or
     /// id is invalid, the first wait returns an error.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(registry: Registry) -> Result<()> {
+    /// let web = ServiceInstance::new("web", "host-1").address("10.0.0.1").port(80);
+    /// let registration = registry.register(web)?;
+    /// registration.present().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the payload cannot be encoded as JSON.
     ///
@@ -86,6 +103,13 @@ impl<P: Serialize> Registry<P> {
 
     /// Registers an instance until a client [removes](Self::remove) it, even if its process stops.
     /// This replaces an earlier instance with the same name and id.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(registry: Registry) -> Result<()> {
+    /// registry.publish(ServiceInstance::new("db", "main").address("10.0.0.9")).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`register`](Self::register), or [`Error::Client`](crate::Error::Client) if a server
@@ -122,6 +146,13 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     /// it again.
     ///
     /// If another client writes first or a reply is lost, this calls `change` again.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(registry: Registry) -> Result<()> {
+    /// registry.update("web", "host-1", |web| web.enabled = false).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the instance cannot be decoded or encoded.
@@ -165,6 +196,13 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
 impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     /// Removes an instance. If it is not registered, this is not an error.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(registry: Registry) -> Result<()> {
+    /// registry.remove("db", "main").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn remove(&self, service: &str, id: &str) -> Result<()> {
@@ -173,6 +211,13 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     }
 
     /// Reads the names of all services.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(registry: Registry) -> Result<()> {
+    /// println!("{}", registry.services().await?.join(", "));
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
@@ -187,6 +232,14 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
 
     /// Follows the instances of a service and uses them in turn.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(registry: Registry) -> Result<()> {
+    /// let provider = registry.provider("web");
+    /// provider.synced().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     #[must_use]
@@ -195,6 +248,13 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     }
 
     /// Follows the instances of a service and uses a strategy to choose among them.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(registry: Registry) -> Result<()> {
+    /// let provider = registry.provider_with("web", LeastLoaded, ProviderOptions::default());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.

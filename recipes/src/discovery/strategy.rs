@@ -9,6 +9,13 @@ use rand::seq::{IndexedRandom, IteratorRandom};
 use crate::layout::ServiceInstance;
 
 /// An instance that a strategy can choose.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(candidates: &[&Candidate<()>]) -> Result<()> {
+/// let idle = candidates.iter().find(|candidate| candidate.in_use == 0);
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Candidate<P> {
     /// The instance.
@@ -19,6 +26,19 @@ pub struct Candidate<P> {
 }
 
 /// Chooses an instance of a service.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc() -> Result<()> {
+/// struct LowestId;
+///
+/// impl<P> Strategy<P> for LowestId {
+///     fn choose<'a>(&self, candidates: &[&'a Candidate<P>]) -> Option<&'a Candidate<P>> {
+///         candidates.iter().copied().min_by_key(|candidate| &candidate.instance.id)
+///     }
+/// }
+/// # Ok(()) }
+/// ```
 pub trait Strategy<P>: Send + Sync {
     /// Returns one of the candidates, or `None` if there are none. The candidates are ordered by
     /// id.
@@ -26,6 +46,13 @@ pub trait Strategy<P>: Send + Sync {
 }
 
 /// Uses the instances in turn.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(registry: Registry) -> Result<()> {
+/// let web = registry.provider_with("web", RoundRobin::default(), ProviderOptions::default());
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Default)]
 pub struct RoundRobin {
     next: AtomicUsize,
@@ -39,6 +66,13 @@ impl<P> Strategy<P> for RoundRobin {
 }
 
 /// Uses a random instance.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(registry: Registry) -> Result<()> {
+/// let web = registry.provider_with("web", Random, ProviderOptions::default());
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Random;
 
@@ -50,6 +84,13 @@ impl<P> Strategy<P> for Random {
 
 /// Uses the instance with the fewest users in this process. If several instances have the fewest
 /// users, it chooses one of them at random.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(registry: Registry) -> Result<()> {
+/// let web = registry.provider_with("web", LeastLoaded, ProviderOptions::default());
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LeastLoaded;
 
@@ -63,6 +104,13 @@ impl<P> Strategy<P> for LeastLoaded {
 }
 
 /// Uses the same instance as long as it exists.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(registry: Registry) -> Result<()> {
+/// let web = registry.provider_with("web", Sticky::new(Random), ProviderOptions::default());
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Default)]
 pub struct Sticky<S> {
     strategy: S,
@@ -129,6 +177,15 @@ impl<P, F: Fn(&ServiceInstance<P>) -> f64 + Send + Sync> Strategy<P> for Weighte
 
 /// Uses the instances of the client's own zone. If there are none, it uses the instances of the
 /// other zones.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(registry: Registry) -> Result<()> {
+/// let is_near = |web: &ServiceInstance| web.id.starts_with("eu-");
+/// let strategy = ByZone::new(is_near, Random);
+/// let web = registry.provider_with("web", strategy, ProviderOptions::default());
+/// # Ok(()) }
+/// ```
 pub struct ByZone<F, S> {
     is_near: F,
     strategy: S,

@@ -43,6 +43,15 @@ use crate::layout::LockKind;
 pub struct LeaderLatch(Contest);
 
 /// The role of a candidate in an election.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(role: Role) -> Result<()> {
+/// if let Role::Leader(term) = role {
+///     term.run(async { /* lead */ }).await?;
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub enum Role {
     /// The candidate does not lead.
@@ -67,6 +76,14 @@ impl LeaderLatch {
 
     /// Waits until this candidate is the leader.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(latch: LeaderLatch) -> Result<()> {
+    /// let leader = latch.campaign().await?;
+    /// leader.run(async { /* lead */ }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -78,6 +95,15 @@ impl LeaderLatch {
     }
 
     /// Becomes the leader if there are no other candidates. Otherwise returns `None`.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(latch: LeaderLatch) -> Result<()> {
+    /// if let Some(leader) = latch.try_campaign().await? {
+    ///     leader.run(async { /* lead */ }).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -91,6 +117,14 @@ impl LeaderLatch {
 
     /// Waits until this candidate is the leader, but at most for `timeout`. Returns `None` if that
     /// time has passed.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(latch: LeaderLatch) -> Result<()> {
+    /// let leader = latch.campaign_timeout(Duration::from_secs(5)).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -107,6 +141,16 @@ impl LeaderLatch {
     ///
     /// If a leader loses its connection but not its session, it keeps its znode. When the servers
     /// confirm the session, the candidate leads again with the same token.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(latch: LeaderLatch) -> Result<()> {
+    /// let mut roles = latch.roles();
+    /// while let Some(role) = roles.next().await {
+    ///     println!("{:?}", role?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
@@ -136,6 +180,13 @@ impl LeaderLatch {
     /// Returns all candidates in order. The first one leads. This reads the znode of each
     /// candidate.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(latch: LeaderLatch) -> Result<()> {
+    /// println!("{} candidates", latch.participants().await?.len());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
@@ -143,6 +194,13 @@ impl LeaderLatch {
     }
 
     /// Returns a view that shows the current leader.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(latch: LeaderLatch) -> Result<()> {
+    /// let leader = latch.view().current().await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn view(&self) -> LeaderView {
         LeaderView::new(&self.0.zk, &*self.0.directory)
@@ -222,6 +280,13 @@ pub struct Roles {
 impl Roles {
     /// Waits for the next role. Returns `None` after an error.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mut roles: Roles) -> Result<()> {
+    /// while let Some(Role::Follower) = roles.next().await.transpose()? {}
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Cancel safety
     /// If you drop the future, the next call returns the role.
     pub async fn next(&mut self) -> Option<Result<Role>> {
@@ -229,6 +294,13 @@ impl Roles {
     }
 
     /// The current role.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(roles: Roles) -> Result<()> {
+    /// let is_leader = matches!(roles.current()?, Role::Leader(_));
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`LeaderLatch::campaign`]. After an error, the candidate no longer takes part.
@@ -239,6 +311,15 @@ impl Roles {
     /// Gives up the leadership in the background. The candidate then queues behind the other
     /// candidates. If the candidate does not lead, it gives up the leadership as soon as it gets
     /// it.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(roles: Roles) -> Result<()> {
+    /// if let Role::Leader(_) = roles.current()? {
+    ///     roles.release(); // the next candidate leads
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn release(&self) {
         self.release.notify_one();
     }
@@ -263,12 +344,28 @@ impl fmt::Debug for Roles {
 guard! {
     /// The leadership of a [`LeaderLatch`]. Its [`Term`](crate::Term) contains the fencing token
     /// and reports a loss.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(latch: LeaderLatch) -> Result<()> {
+    /// let leader: LeaderGuard = latch.campaign().await?;
+    /// println!("leading with token {}", leader.token());
+    /// leader.release().await?;
+    /// # Ok(()) }
+    /// ```
     LeaderGuard()
 }
 
 impl LeaderGuard {
     /// Publishes a value that replaces the candidate's id. Other clients can read it with
     /// [`LeaderView`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(leader: LeaderGuard) -> Result<()> {
+    /// leader.proclaim("10.0.0.1:8080").await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Lost`] if the leadership is lost. [`Error::Client`] if a server refuses the write.

@@ -64,6 +64,14 @@ impl LeaderSelector {
     /// [`ControlFlow::Break`]. If the leadership is lost, the work is dropped at its current await,
     /// and this client becomes a candidate again.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(selector: LeaderSelector) -> Result<()> {
+    /// let once = selector.run(|term| async move { std::ops::ControlFlow::Break(term.token()) });
+    /// println!("has led with token {}", once.await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -87,6 +95,13 @@ impl LeaderSelector {
 
     /// Returns all candidates in order. The first one leads. This reads the znode of each
     /// candidate.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(selector: LeaderSelector) -> Result<()> {
+    /// println!("{} candidates", selector.participants().await?.len());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).

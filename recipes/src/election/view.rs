@@ -30,6 +30,14 @@ named_stream! {
     /// The current leader and every change, including a changed id. Several quick changes may
     /// appear as one. The stream watches only the leader's znode, so other candidates cause no
     /// traffic. The stream ends after an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(view: LeaderView) -> Result<()> {
+    /// let mut leaders: Leaders = view.leaders();
+    /// while let Some(None) = leaders.next().await.transpose()? {} // waits for a leader
+    /// # Ok(()) }
+    /// ```
     Leaders => Result<Option<Participant>>
 }
 
@@ -47,6 +55,15 @@ impl LeaderView {
     /// Returns the current leader, or `None`. The connected server answers from its own state,
     /// which may be slightly old. This takes two requests.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(view: LeaderView) -> Result<()> {
+    /// if let Some(leader) = view.current().await? {
+    ///     println!("{:?} leads", leader.id);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The errors of [`zk_client::Handle::children`] and [`zk_client::Handle::get`]. If the
     /// directory does not exist, the result is `None`.
@@ -55,6 +72,16 @@ impl LeaderView {
     }
 
     /// Returns the current leader and all changes as a stream.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(view: LeaderView) -> Result<()> {
+    /// let mut leaders = view.leaders();
+    /// while let Some(leader) = leaders.next().await {
+    ///     println!("{:?} leads", leader?.map(|leader| leader.id));
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn leaders(&self) -> Leaders {
         let start = (self.clone(), Watching::Nothing);
         let leaders = stream::unfold(start, |(view, watching)| async move {

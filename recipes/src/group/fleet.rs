@@ -26,6 +26,15 @@ use crate::layout::child;
 
 options! {
     /// Options of a [`Fleet`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let options = FleetOptions::default().grace(Duration::from_secs(30));
+    /// let fleet = Fleet::with(&zk, "/fleet", options);
+    /// # Ok(()) }
+    /// ```
     #[derive(Copy)]
     FleetOptions {
         /// Sets how long an agent may be missing before it counts as offline. An agent whose
@@ -82,6 +91,14 @@ impl Fleet {
     /// Starts an agent. Its id must be unique. If two clients use the same id, the newest client
     /// replaces the other one.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(fleet: Fleet) -> Result<()> {
+    /// let agent = fleet.start("host-1", "starting");
+    /// agent.online().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     pub fn start(&self, id: &str, state: impl Into<Bytes>) -> Agent {
@@ -94,6 +111,15 @@ impl Fleet {
 
     /// Follows the agents that are online and their states.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(fleet: Fleet) -> Result<()> {
+    /// for agent in fleet.agents().synced().await?.iter() {
+    ///     println!("{}: {:?}", agent.name(), agent.data());
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     #[must_use]
@@ -103,6 +129,16 @@ impl Fleet {
 
     /// Returns the events of the agents as a stream. It begins with the agents that are already
     /// online.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(fleet: Fleet) -> Result<()> {
+    /// let mut events = fleet.events();
+    /// while let Some(event) = events.next().await {
+    ///     println!("{:?}", event?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
@@ -133,6 +169,15 @@ const LEFT: &str = "left";
 
 /// An agent of a [`Fleet`]. If you drop it, it counts as failed. To stop it on purpose, call
 /// [`leave`](Self::leave).
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(fleet: Fleet) -> Result<()> {
+/// let agent: Agent = fleet.start("host-1", "starting");
+/// agent.update("serving").await?;
+/// agent.leave().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "the agent is offline when this is dropped"]
 pub struct Agent {
@@ -142,6 +187,13 @@ pub struct Agent {
 
 impl Agent {
     /// Reports a new state and waits until it is written.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(agent: Agent) -> Result<()> {
+    /// agent.update("draining").await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The reason why the agent has ended, such as [`Error::Replaced`](crate::Error::Replaced).
@@ -154,6 +206,13 @@ impl Agent {
 
     /// Waits until the agent is online.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(agent: Agent) -> Result<()> {
+    /// agent.online().await?; // other clients can see the agent
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`update`](Self::update).
     pub async fn online(&self) -> Result<()> {
@@ -161,6 +220,13 @@ impl Agent {
     }
 
     /// Stops the agent on purpose.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(agent: Agent) -> Result<()> {
+    /// agent.leave().await?; // other clients see a clean exit
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`update`](Self::update).
@@ -176,6 +242,15 @@ impl Agent {
 }
 
 /// An event of an agent.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(event: FleetEvent) -> Result<()> {
+/// if let FleetEvent::Offline { id, has_left: false, .. } = event {
+///     println!("{id} has failed");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FleetEvent {
@@ -208,6 +283,14 @@ pub enum FleetEvent {
 named_stream! {
     /// The events of the agents of a [`Fleet`]. Several quick changes may appear as one. The stream
     /// ends after an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(fleet: Fleet) -> Result<()> {
+    /// let mut events: FleetEvents = fleet.events();
+    /// let first = events.next().await.transpose()?;
+    /// # Ok(()) }
+    /// ```
     FleetEvents => Result<FleetEvent>
 }
 

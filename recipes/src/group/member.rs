@@ -30,6 +30,14 @@ pub struct Group {
 }
 
 /// The membership of a client in a [`Group`]. It ends when this value is dropped.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(group: Group) -> Result<()> {
+/// let member: Member = group.join("host-1", "10.0.0.1:80");
+/// member.leave().await?;
+/// # Ok(()) }
+/// ```
 pub type Member = PersistentNode;
 
 impl Group {
@@ -45,6 +53,14 @@ impl Group {
     /// Joins the group. The id must be unique. If two clients use the same id, the newest client
     /// replaces the other one.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(group: Group) -> Result<()> {
+    /// let member = group.join("host-1", "10.0.0.1:80");
+    /// member.present().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     pub fn join(&self, id: &str, data: impl Into<Bytes>) -> Member {
@@ -52,6 +68,15 @@ impl Group {
     }
 
     /// Follows the members of the group.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(group: Group) -> Result<()> {
+    /// for member in group.members().synced().await?.iter() {
+    ///     println!("{} is at {:?}", member.name(), member.data());
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.

@@ -9,6 +9,14 @@ use crate::error::{Error, Result};
 
 options! {
     /// Options of a [`PersistentNode`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let options = PersistentNodeOptions::default().wait(true);
+    /// let node = PersistentNode::with(&zk, "/primary", "host-1", options);
+    /// # Ok(()) }
+    /// ```
     #[derive(Copy)]
     PersistentNodeOptions {
         /// Sets whether to wait while another client has a znode at the same path. Otherwise the
@@ -87,6 +95,13 @@ impl PersistentNode {
 
     /// Waits until the znode exists. Returns its Stat at its creation.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(node: PersistentNode) -> Result<()> {
+    /// println!("created in {}", node.present().await?.czxid);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// The reason why the task no longer keeps the znode alive.
     ///
@@ -99,6 +114,13 @@ impl PersistentNode {
     /// Replaces the data and waits until it is written to the znode. If the znode does not exist at
     /// this moment, the task creates it with the new data.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(node: PersistentNode) -> Result<()> {
+    /// node.set("draining").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`present`](Self::present).
     ///
@@ -110,6 +132,15 @@ impl PersistentNode {
 
     /// Waits until the task stops keeping the znode alive, and returns the reason.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(node: PersistentNode) -> Result<()> {
+    /// if let Error::Replaced { path } = node.ended().await {
+    ///     println!("another process has taken {path}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Cancel safety
     /// Yes.
     pub async fn ended(&self) -> Error {
@@ -117,6 +148,13 @@ impl PersistentNode {
     }
 
     /// Deletes the znode and waits until it is gone.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(node: PersistentNode) -> Result<()> {
+    /// node.leave().await?; // the znode is gone
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`present`](Self::present), or [`Error::Client`] if a server refuses the deletion.

@@ -50,6 +50,14 @@ enum Keeper {
 impl TtlNode {
     /// Creates the znode. If it exists, this replaces its data.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let node = TtlNode::create(&zk, "/busy", "host-1", Duration::from_secs(60)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`] if a server refuses the znode. Its kind is
     /// [`Kind::Unimplemented`](zk_client::Kind::Unimplemented) if the server does not support such
@@ -78,6 +86,16 @@ impl TtlNode {
     /// Like [`create`](Self::create), but keeps a [`PersistentNode`] if the server has no znodes
     /// with a TTL. That znode is ephemeral: it is missing between an expired session and the next
     /// one, and the client deletes it as soon as this value is dropped.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let ttl = Duration::from_secs(60);
+    /// let node = TtlNode::create_or_ephemeral(&zk, "/busy", "host-1", ttl).await?;
+    /// println!("survives an expired session: {}", !node.is_ephemeral());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`] if a server refuses the znode.

@@ -26,6 +26,14 @@ pub(crate) const LEASE_HOLDER: &str = "lease_holder";
 
 /// The library whose names this crate's contenders use. All clients of a lock or election must use
 /// the same layout, because Curator and kazoo do not recognise each other's names.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(zk: zk_client::Client) -> Result<()> {
+/// let options = LockOptions::default().layout(layout::Layout::Kazoo);
+/// let mutex = Mutex::with(&zk, "/locks/report", options);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Layout {
@@ -37,6 +45,11 @@ pub enum Layout {
 }
 
 /// The kind of lock or election that a contender takes part in.
+///
+/// ```
+/// use zk_recipes::layout::{Layout, LockKind};
+/// assert_eq!(Layout::Curator.marker(LockKind::Read), "__READ__");
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockKind {
     /// Curator's `InterProcessMutex` and `LeaderSelector`; kazoo's `Lock` and `Election`.
@@ -71,6 +84,12 @@ pub(crate) fn child(directory: &str, name: &str) -> String {
 }
 
 /// The libraries that share a form of names.
+///
+/// ```
+/// use zk_recipes::layout::{Contender, Family};
+/// let family = Contender::parse("x-5-0000000017").map(|contender| contender.family());
+/// assert_eq!(family, Some(Family::WriteLock));
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Family {
@@ -87,6 +106,12 @@ pub enum Family {
 }
 
 /// Whether several contenders can hold the lock at the same time.
+///
+/// ```
+/// use zk_recipes::layout::{Access, Contender};
+/// let access = Contender::parse("__READ__0000000017").map(|contender| contender.access());
+/// assert_eq!(access, Some(Access::Shared));
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Access {
     /// No other contender can hold the lock. Mutexes, write locks and leaders use this.
@@ -96,6 +121,12 @@ pub enum Access {
 }
 
 /// The parsed name of a contender.
+///
+/// ```
+/// use zk_recipes::layout::Contender;
+/// assert_eq!(Contender::parse("lock-0000000017").map(|lock| lock.seq()), Some(17));
+/// assert_eq!(Contender::parse("config"), None);
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Contender<'a> {
     name: &'a str,
@@ -199,6 +230,12 @@ fn split_protection(head: &str) -> (Family, &str) {
 }
 
 /// The place of a contender in the queue.
+///
+/// ```
+/// use zk_recipes::layout::{Place, Queue};
+/// let queue = Queue::new(["lock-0000000002", "lock-0000000001"]);
+/// assert_eq!(queue.place("lock-0000000002"), Place::Behind("lock-0000000001"));
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place<'a> {
     /// The contender is not among the children.
@@ -210,6 +247,11 @@ pub enum Place<'a> {
 }
 
 /// The contenders of one directory in order, and the number of foreign names.
+///
+/// ```
+/// let queue = zk_recipes::layout::Queue::new(["lock-0000000002", "config", "lock-0000000001"]);
+/// assert_eq!((queue.first(), queue.foreign()), (Some("lock-0000000001"), 1));
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Queue<'a> {
     contenders: Vec<Contender<'a>>,

@@ -56,6 +56,13 @@ pub struct ServiceInstance<P = Value> {
 }
 
 /// How long an instance stays registered.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(instance: ServiceInstance) -> Result<()> {
+/// let outlives_its_process = instance.service_type == ServiceType::Static;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[non_exhaustive]
@@ -72,6 +79,15 @@ pub enum ServiceType {
 }
 
 /// How to build a URI from fixed text and variables such as `scheme`, `address` and `port`.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(mut instance: ServiceInstance) -> Result<()> {
+/// use zk_recipes::layout::{UriPart, UriSpec};
+/// let parts = vec![UriPart { value: "address".to_owned(), variable: true }];
+/// instance.uri_spec = Some(UriSpec { parts });
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct UriSpec {
     /// The parts in order.
@@ -79,6 +95,13 @@ pub struct UriSpec {
 }
 
 /// A part of a [`UriSpec`].
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc() -> Result<()> {
+/// let port = layout::UriPart { value: "port".to_owned(), variable: true };
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct UriPart {
     /// The text, or the name of the variable.

@@ -15,6 +15,14 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 /// The format of the names and the data of a queue's items.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(zk: zk_client::Client) -> Result<()> {
+/// let options = QueueOptions::default().format(QueueFormat::KazooLocking);
+/// let queue = Queue::with(&zk, "/jobs", options);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueFormat {
@@ -32,6 +40,11 @@ pub enum QueueFormat {
 }
 
 /// The property that orders an item among the others of its queue.
+///
+/// ```
+/// use zk_recipes::layout::{QueueFormat, Rank};
+/// assert_eq!(QueueFormat::Kazoo.prefix(Rank::Priority(7)).as_deref(), Some("entry-007-"));
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rank {
     /// Items are delivered in the order of arrival.
@@ -43,6 +56,12 @@ pub enum Rank {
 }
 
 /// The place of an item in its queue. The item with the smallest key is next.
+///
+/// ```
+/// use zk_recipes::layout::{ItemKey, QueueFormat, Rank};
+/// let key = QueueFormat::Curator.parse("queue-0000000017");
+/// assert_eq!(key, Some(ItemKey { rank: Rank::Arrival, seq: 17 }));
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ItemKey {
     /// The order by arrival, priority or time.

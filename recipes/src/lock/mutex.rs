@@ -51,6 +51,14 @@ impl Mutex {
 
     /// Waits for the lock. A free lock takes one round trip.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mutex: Mutex) -> Result<()> {
+    /// let guard = mutex.lock().await?;
+    /// guard.run(async { /* work */ }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if the client or its session has ended, or if a
     /// server refuses a request permanently. The wait continues after a lost connection and after
@@ -67,6 +75,16 @@ impl Mutex {
 
     /// Takes the lock if it is free and no client waits for it. Otherwise returns `None`.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mutex: Mutex) -> Result<()> {
+    /// match mutex.try_lock().await? {
+    ///     Some(guard) => guard.run(async { /* work */ }).await?,
+    ///     None => println!("another client does the work"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`lock`](Self::lock).
     ///
@@ -79,6 +97,16 @@ impl Mutex {
 
     /// Waits for the lock, but at most for `timeout`. Returns `None` if that time has passed.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(mutex: Mutex) -> Result<()> {
+    /// if let Some(guard) = mutex.lock_timeout(Duration::from_secs(5)).await? {
+    ///     guard.run(async { /* work */ }).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`lock`](Self::lock).
     ///
@@ -90,6 +118,13 @@ impl Mutex {
 
     /// Returns the holder and all waiting clients, in order. This reads the znode of each client.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mutex: Mutex) -> Result<()> {
+    /// let holder = mutex.participants().await?.into_iter().find(|client| client.is_holder);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`lock`](Self::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
@@ -100,6 +135,14 @@ impl Mutex {
     /// [`Term::revoked`](crate::Term::revoked), or if it is a revocable `InterProcessMutex` of
     /// Curator.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mutex: Mutex) -> Result<()> {
+    /// mutex.revoke().await?;
+    /// let guard = mutex.lock().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`lock`](Self::lock).
     pub async fn revoke(&self) -> Result<()> {
@@ -109,5 +152,14 @@ impl Mutex {
 
 guard! {
     /// A held [`Mutex`]. Its [`Term`](crate::Term) contains the fencing token and reports a loss.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mutex: Mutex) -> Result<()> {
+    /// let guard: LockGuard = mutex.lock().await?;
+    /// println!("token {}", guard.token());
+    /// guard.release().await?;
+    /// # Ok(()) }
+    /// ```
     LockGuard()
 }

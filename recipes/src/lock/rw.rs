@@ -54,6 +54,14 @@ impl RwLock {
 
     /// Waits until no writer holds the lock or waits before this client.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let reader = lock.read().await?;
+    /// reader.run(async { /* other clients may read too */ }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -67,6 +75,13 @@ impl RwLock {
 
     /// Takes the lock for reading if no writer holds it or waits for it. Otherwise returns `None`.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let is_readable = lock.try_read().await?.is_some();
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -79,6 +94,14 @@ impl RwLock {
 
     /// Waits to read, but at most for `timeout`. Returns `None` if that time has passed.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let reader = lock.read_timeout(Duration::from_secs(5)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -89,6 +112,14 @@ impl RwLock {
     }
 
     /// Waits until this client is the only one that holds the lock.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let writer = lock.write().await?;
+    /// writer.run(async { /* no other client reads or writes */ }).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -102,6 +133,13 @@ impl RwLock {
 
     /// Takes the lock for writing if it is free. Otherwise returns `None`.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let is_free = lock.try_write().await?.is_some();
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -113,6 +151,14 @@ impl RwLock {
     }
 
     /// Waits to write, but at most for `timeout`. Returns `None` if that time has passed.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let writer = lock.write_timeout(Duration::from_secs(5)).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -127,6 +173,14 @@ impl RwLock {
     /// same time, but only one client can have this right. The client waits like a writer until all
     /// earlier readers have released the lock.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let reader = lock.upgradable().await?;
+    /// let writer = reader.upgrade().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -137,6 +191,13 @@ impl RwLock {
     }
 
     /// Like [`upgradable`](Self::upgradable) if the lock is free. Otherwise returns `None`.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let reader = lock.try_upgradable().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -153,6 +214,14 @@ impl RwLock {
     /// Like [`upgradable`](Self::upgradable), but waits at most for `timeout`. Returns `None` if
     /// that time has passed.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let reader = lock.upgradable_timeout(Duration::from_secs(5)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     ///
@@ -164,6 +233,13 @@ impl RwLock {
 
     /// Returns the holders and all waiting clients, in order. This reads the znode of each client.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let holders = lock.participants().await?.iter().filter(|client| client.is_holder).count();
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
@@ -171,6 +247,14 @@ impl RwLock {
     }
 
     /// Requests that all holders release the lock. See [`Mutex::revoke`](crate::Mutex::revoke).
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// lock.revoke().await?;
+    /// let writer = lock.write().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -181,22 +265,55 @@ impl RwLock {
 
 guard! {
     /// An [`RwLock`] held for reading.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock) -> Result<()> {
+    /// let reader: ReadGuard = lock.read().await?;
+    /// reader.release().await?;
+    /// # Ok(()) }
+    /// ```
     ReadGuard()
 }
 
 guard! {
     /// An [`RwLock`] held for writing.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client, lock: RwLock) -> Result<()> {
+    /// let writer: WriteGuard = lock.write().await?;
+    /// writer.fence(zk.txn()).set("/catalog", "2").await?;
+    /// # Ok(()) }
+    /// ```
     WriteGuard(Contest)
 }
 
 guard! {
     /// An [`RwLock`] held for reading, with the right to write later.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(lock: RwLock, is_outdated: bool) -> Result<()> {
+    /// let reader: UpgradableGuard = lock.upgradable().await?;
+    /// if is_outdated {
+    ///     reader.upgrade().await?.run(async { /* write */ }).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     UpgradableGuard(Contest)
 }
 
 impl WriteGuard {
     /// Continues as a reader. Other readers can get the lock, but no writer gets it in between. The
     /// token stays the same.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(writer: WriteGuard) -> Result<()> {
+    /// let reader = writer.downgrade().await?; // no writer comes in between
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Lost`](crate::Error::Lost) if another client has deleted the writer's znode.
@@ -224,6 +341,13 @@ impl UpgradableGuard {
     /// Waits until the other readers have released the lock. Later readers wait behind this client,
     /// and no other writer gets the lock in between. The token stays the same.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(reader: UpgradableGuard) -> Result<()> {
+    /// let writer = reader.upgrade().await?; // waits for the other readers
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Lost`](crate::Error::Lost) if the client loses the lock while it waits.
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request permanently. The lock
@@ -245,6 +369,13 @@ impl UpgradableGuard {
     }
 
     /// Gives up the right to write and continues as a reader.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(upgradable: UpgradableGuard) -> Result<()> {
+    /// let reader: ReadGuard = upgradable.downgrade();
+    /// # Ok(()) }
+    /// ```
     pub fn downgrade(self) -> ReadGuard {
         ReadGuard(self.0)
     }

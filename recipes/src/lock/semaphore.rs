@@ -18,6 +18,15 @@ use crate::error::{Error, Result};
 use crate::layout::{Layout, LockKind};
 
 /// Where the number of permits of a [`Semaphore`] is defined.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(zk: zk_client::Client) -> Result<()> {
+/// SharedCount::new(&zk, "/limits/count").set(&5).await?;
+/// let limit = Limit::Shared("/limits/count".to_owned());
+/// let semaphore = Semaphore::new(&zk, "/limits/downloads", limit);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Limit {
@@ -92,6 +101,14 @@ impl Semaphore {
 
     /// Waits for a permit.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(semaphore: Semaphore) -> Result<()> {
+    /// let permit = semaphore.acquire().await?;
+    /// permit.run(async { /* download */ }).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::InvalidLimit`] if the znode that [`Limit`] names contains no valid limit. Otherwise
     /// as [`Mutex::lock`](crate::Mutex::lock).
@@ -104,6 +121,14 @@ impl Semaphore {
 
     /// Waits until `count` permits are free at the same time, and takes them together. If the limit
     /// stays below `count`, this waits forever.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(semaphore: Semaphore) -> Result<()> {
+    /// let permits = semaphore.acquire_many(3).await?;
+    /// permits.release().await?; // releases all three
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire).
@@ -128,6 +153,15 @@ impl Semaphore {
     }
 
     /// Takes a permit if one is free and no client waits for it. Otherwise returns `None`.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(semaphore: Semaphore) -> Result<()> {
+    /// let Some(permit) = semaphore.try_acquire().await? else {
+    ///     return Ok(()); // all permits are taken
+    /// };
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`acquire`](Self::acquire).
@@ -154,6 +188,14 @@ impl Semaphore {
 
     /// Waits for a permit, but at most for `timeout`. Returns `None` if that time has passed.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(semaphore: Semaphore) -> Result<()> {
+    /// let permit = semaphore.acquire_timeout(Duration::from_secs(5)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`acquire`](Self::acquire).
     ///
@@ -165,6 +207,14 @@ impl Semaphore {
 
     /// Returns the clients that have a permit, and then the waiting clients. This reads the znode
     /// of each client.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(semaphore: Semaphore) -> Result<()> {
+    /// let clients = semaphore.participants().await?;
+    /// println!("{} wait", clients.iter().filter(|client| !client.is_holder).count());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -184,6 +234,14 @@ impl Semaphore {
 
     /// Requests that all holders release their permits. See
     /// [`Mutex::revoke`](crate::Mutex::revoke).
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(semaphore: Semaphore) -> Result<()> {
+    /// semaphore.revoke().await?;
+    /// let permit = semaphore.acquire().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -316,5 +374,13 @@ async fn read(
 guard! {
     /// One or more permits of a [`Semaphore`]. Its [`Term`](crate::Term) ends when the client loses
     /// one of them.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(semaphore: Semaphore) -> Result<()> {
+    /// let permit: Permit = semaphore.acquire().await?;
+    /// permit.release().await?;
+    /// # Ok(()) }
+    /// ```
     Permit()
 }

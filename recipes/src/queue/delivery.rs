@@ -31,12 +31,32 @@ use crate::layout::child;
 named_stream! {
     /// The items of a [`Queue`](crate::Queue), each claimed for this consumer. The stream ends only
     /// after an error. If you drop it, no item is lost.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// let mut jobs: Deliveries = queue.deliveries();
+    /// while let Some(job) = jobs.next().await {
+    ///     job?.ack().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     Deliveries<T = Bytes> => Result<Delivery<T>>
 }
 
 named_stream! {
     /// The items of a [`Queue`](crate::Queue) in batches, each item claimed for this consumer. No
     /// batch is empty. The stream ends only after an error. If you drop it, no item is lost.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// let mut batches: DeliveryBatches = queue.delivery_batches(100);
+    /// while let Some(jobs) = batches.next().await {
+    ///     Delivery::ack_all(jobs?).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     DeliveryBatches<T = Bytes> => Result<Vec<Delivery<T>>>
 }
 
@@ -193,6 +213,14 @@ impl Store {
 
 /// An item that this consumer has claimed. It dereferences to a [`Term`], which shows whether the
 /// claim is still valid. If you drop the delivery, another consumer gets the item.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(job: Delivery) -> Result<()> {
+/// job.run(async { println!("{:?}", job.data()) }).await?;
+/// job.ack().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "another consumer gets the item when this is dropped"]
 pub struct Delivery<T = Bytes> {
@@ -259,6 +287,15 @@ impl<T> Delivery<T> {
 
     /// Allows this consumer to work on the item for another `time`, starting now. Without
     /// [`work_max`](crate::QueueOptions::work_max) there is no limit, and this has no effect.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(job: Delivery) -> Result<()> {
+    /// job.extend(Duration::from_secs(60));
+    /// job.run(async { /* a long step */ }).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn extend(&self, time: Duration) {
         let extended = now() + time;
         self.deadline.send_modify(|deadline| {
@@ -267,6 +304,14 @@ impl<T> Delivery<T> {
     }
 
     /// Acknowledges that the work is done, and removes the item from the queue.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(job: Delivery) -> Result<()> {
+    /// job.run(async { /* work */ }).await?;
+    /// job.ack().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Lost`] if the claim is no longer valid. Another consumer may work on the item or
@@ -280,6 +325,16 @@ impl<T> Delivery<T> {
 
     /// Acknowledges several deliveries in one transaction, which removes all of their items or
     /// none. After an error, the items return to the queue.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(jobs: Vec<Delivery>) -> Result<()> {
+    /// for job in &jobs {
+    ///     job.run(async { /* work */ }).await?;
+    /// }
+    /// Delivery::ack_all(jobs).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Lost`] if one of the claims is no longer valid. [`Error::Client`] with
@@ -334,6 +389,15 @@ impl<T> Delivery<T> {
     }
 
     /// Returns the item to the queue. Any consumer can get it again.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(job: Delivery, has_failed: bool) -> Result<()> {
+    /// if has_failed {
+    ///     job.nack().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`] if a server refuses the deletion of the claim.

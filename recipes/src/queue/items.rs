@@ -15,6 +15,14 @@ named_stream! {
     /// The items of a [`Queue`](crate::Queue). Each item is removed from the queue before the
     /// stream returns it. The stream ends only after an error. If you drop it, at most one znode
     /// with its items is lost.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// let mut items: Items = queue.items();
+    /// let oldest = items.next().await.transpose()?;
+    /// # Ok(()) }
+    /// ```
     Items<T = Bytes> => Result<T>
 }
 
@@ -22,6 +30,14 @@ named_stream! {
     /// The items of a [`Queue`](crate::Queue), in batches. One transaction removes a batch from the
     /// queue before the stream returns it. No batch is empty. The stream ends only after an error.
     /// If you drop it, at most one batch is lost.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// let mut batches: ItemBatches = queue.item_batches(100);
+    /// let oldest = batches.next().await.transpose()?;
+    /// # Ok(()) }
+    /// ```
     ItemBatches<T = Bytes> => Result<Vec<T>>
 }
 

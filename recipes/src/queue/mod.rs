@@ -45,6 +45,15 @@ const BATCH_MAX: usize = 1000;
 
 options! {
     /// Options of a [`Queue`]. All clients of a queue must use the same format and the same paths.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let options = QueueOptions::default().deliveries_max(5).work_max(Duration::from_secs(60));
+    /// let queue = Queue::with(&zk, "/jobs", options);
+    /// # Ok(()) }
+    /// ```
     QueueOptions {
         /// Sets the format of the names and the data of the items. Default: the format of Curator's
         /// `DistributedQueue`.
@@ -184,6 +193,13 @@ impl Queue {
 
     /// Adds an item exactly once, even if a reply is lost.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// queue.put("resize 17").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`] if a server refuses the item. The outcome is
     /// [unknown](zk_client::Outcome::Unknown) only if the session ends before a server has replied.
@@ -196,7 +212,15 @@ impl Queue {
 
     /// Adds several items in one transaction: all of them exactly once and in order, or none. Each
     /// item gets its own znode, so all consumers can take it. With
-    /// [`items_max`](QueueOptions::items_max), this waits until all items fit or the queue is empty.
+    /// [`items_max`](QueueOptions::items_max), this waits until all items fit or the queue is
+    /// empty.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// queue.put_all((0..100).map(|image| format!("resize {image}"))).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`put`](Self::put). The kind is [`Kind::RequestTooLong`] if the items do not fit into one
@@ -210,6 +234,13 @@ impl Queue {
     }
 
     /// The number of items, including the items on which consumers work.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// println!("{} jobs are not done", queue.len().await?);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`] if a server refuses a request.
@@ -232,11 +263,32 @@ impl Queue {
     }
 
     /// Claims the items one after the other. The stream ends only after an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// let mut jobs = queue.deliveries();
+    /// while let Some(job) = jobs.next().await.transpose()? {
+    ///     println!("{:?}", job.data());
+    ///     job.ack().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn deliveries(&self) -> Deliveries {
         delivery::deliveries(self.shards(), Arc::new(Ok))
     }
 
     /// Removes the items one after the other. The stream ends only after an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// let mut items = queue.items();
+    /// while let Some(item) = items.next().await {
+    ///     println!("{:?}", item?);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn items(&self) -> Items {
         items::items(self.shards(), Arc::new(Ok))
     }
@@ -244,12 +296,33 @@ impl Queue {
     /// Like [`deliveries`](Self::deliveries), but claims up to `count` items at once, and at most
     /// 1,000. It does not wait for a full batch. The items of a batch have the same priority.
     /// [`Delivery::ack_all`] acknowledges them together.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// let mut batches = queue.delivery_batches(100);
+    /// while let Some(jobs) = batches.next().await.transpose()? {
+    ///     println!("{} jobs", jobs.len());
+    ///     Delivery::ack_all(jobs).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn delivery_batches(&self, count: usize) -> DeliveryBatches {
         delivery::batches(self.shards(), Arc::new(Ok), count)
     }
 
     /// Like [`items`](Self::items), but removes up to `count` znodes at once, and at most 1,000. It
     /// does not wait for a full batch. The items of a batch have the same priority.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// let mut batches = queue.item_batches(100);
+    /// while let Some(items) = batches.next().await {
+    ///     println!("{} items", items?.len());
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn item_batches(&self, count: usize) -> ItemBatches {
         items::batches(self.shards(), Arc::new(Ok), count)
     }

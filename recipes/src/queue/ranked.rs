@@ -39,6 +39,13 @@ impl PriorityQueue {
 
     /// Adds an item.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: PriorityQueue) -> Result<()> {
+    /// queue.put(1, "urgent").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Queue::put`], or [`Error::QueueFormat`](crate::Error::QueueFormat) if the format does
     /// not support the priority.
@@ -88,6 +95,13 @@ impl DelayQueue {
     /// Adds an item that is delivered at `time`. If `time` is in the past, the item is delivered at
     /// once.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: DelayQueue, midnight: std::time::SystemTime) -> Result<()> {
+    /// queue.put_at(midnight, "make a backup").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`Queue::put`], or [`Error::QueueFormat`](crate::Error::QueueFormat) if the format does
     /// not support delays.
@@ -98,6 +112,14 @@ impl DelayQueue {
     }
 
     /// Adds an item that is delivered after `delay`.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(queue: DelayQueue) -> Result<()> {
+    /// queue.put_after(Duration::from_secs(60), "try again").await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`put_at`](Self::put_at).

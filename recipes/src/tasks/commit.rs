@@ -61,6 +61,16 @@ options! {
 }
 
 /// The outcome of a proposal.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(decision: Decision) -> Result<()> {
+/// match decision {
+///     Decision::Commit => println!("move the money"),
+///     Decision::Abort => println!("unlock the money"),
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Decision {
@@ -140,6 +150,13 @@ impl TwoPhaseCommit {
 
     /// Proposes a change to all `sites` and waits for the decision.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(transfers: TwoPhaseCommit) -> Result<()> {
+    /// let decision = transfers.propose("5 EUR from a to b", ["bank-a", "bank-b"]).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Nothing`] if there are no sites. [`Error::Client`] if a server refuses a request.
     /// After an error, the sites decide without this client if they have received the proposal.
@@ -179,6 +196,17 @@ impl TwoPhaseCommit {
 
     /// Votes for a site until the returned value is dropped. If several clients join for the same
     /// site, one of them votes and the others stand by.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(transfers: TwoPhaseCommit) -> Result<()> {
+    /// let mut proposals = transfers.join("bank-a");
+    /// while let Some(proposal) = proposals.next().await.transpose()? {
+    ///     println!("{:?}", proposal.vote(true).await?);
+    ///     proposal.done().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
@@ -273,12 +301,29 @@ named_stream! {
     ///
     /// If you drop the stream, the client no longer votes for the site, and the terms of its
     /// proposals end. The next client that joins for the site gets these proposals again.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(transfers: TwoPhaseCommit) -> Result<()> {
+    /// let mut proposals: Proposals = transfers.join("bank-a");
+    /// let oldest = proposals.next().await.transpose()?;
+    /// # Ok(()) }
+    /// ```
     Proposals => Result<Proposal>
 }
 
 /// A change on which a site should vote. It dereferences to a [`Term`], which ends when another
 /// client may vote for the site. That client gets the proposal again, unless it is
 /// [`done`](Self::done). Use [`Term::run`] for work that two clients must not do at the same time.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(proposal: Proposal) -> Result<()> {
+/// println!("{}: {}", proposal.id(), proposal.data());
+/// proposal.vote(false).await?;
+/// proposal.done().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "the other sites wait for the vote"]
 pub struct Proposal {
@@ -306,6 +351,15 @@ impl Proposal {
     /// Votes for or against the change and waits for the decision. Vote for the change only after
     /// the site has saved everything that it needs to apply the change, even after a failure. If
     /// the site has already voted before a failure, the earlier vote counts.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(proposal: Proposal) -> Result<()> {
+    /// if proposal.vote(true).await? == Decision::Commit {
+    ///     proposal.run(async { /* apply the change */ }).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Lost`] if another client may vote for the site. The vote may still count.
@@ -347,6 +401,14 @@ impl Proposal {
 
     /// Removes the proposal from the site's inbox. Call this after the site has acted on the
     /// decision.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(proposal: Proposal) -> Result<()> {
+    /// proposal.vote(true).await?;
+    /// proposal.done().await?; // the site does not get the proposal again
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Lost`] if another client votes for the site and has this proposal.

@@ -144,6 +144,16 @@ impl TimeLease {
     /// other clients have the lease. An earlier guard of this client keeps its own end, so a
     /// renewal never frees the lease earlier.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(lease: TimeLease) -> Result<()> {
+    /// if let Some(guard) = lease.obtain(Duration::from_secs(3600)).await? {
+    ///     guard.run(async { /* clean up */ }).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Codec`] if the record of the lease cannot be decoded. Otherwise as
     /// [`Mutex::lock`](crate::Mutex::lock).
@@ -257,6 +267,13 @@ fn is_outdated(error: &zk_client::Error) -> bool {
 /// lease is renewed, released or given to another client.
 ///
 /// If you drop the guard, its term ends. The lease remains reserved for this client until its end.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(zk: zk_client::Client, guard: TimeLeaseGuard) -> Result<()> {
+/// guard.fence(zk.txn()).set("/cleanup/state", "done").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct TimeLeaseGuard {
     lease: TimeLease,
@@ -289,6 +306,13 @@ impl TimeLeaseGuard {
     ///
     /// If this client has renewed the lease, only the newest guard can release it. Stop the work
     /// that uses an older guard first, because the older guard does not notice the release.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: TimeLeaseGuard) -> Result<()> {
+    /// guard.release().await?; // other clients can obtain the lease
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`] if a server refuses the request.

@@ -88,6 +88,16 @@ impl Partitioner {
     /// use the same id, the newest client replaces the other one. If the path or an item is
     /// invalid, the stream returns an error.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(partitioner: Partitioner) -> Result<()> {
+    /// let mut shares = partitioner.join("host-1");
+    /// while let Some(share) = shares.next().await.transpose()? {
+    ///     tokio::spawn(async move { share.run(async { /* work on share.item() */ }).await });
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     pub fn join(&self, id: &str) -> Shares {
@@ -112,6 +122,14 @@ named_stream! {
     /// earlier member has released it. The stream ends only after an error.
     ///
     /// If you drop the stream, the client is no longer a member, and all its shares are recalled.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(partitioner: Partitioner) -> Result<()> {
+    /// let mut shares: Shares = partitioner.join("host-1");
+    /// let first = shares.next().await.transpose()?;
+    /// # Ok(()) }
+    /// ```
     Shares => Result<Share>
 }
 
@@ -122,6 +140,13 @@ guard! {
     /// and save its state. Until then, [`Term::fence`](crate::Term::fence) still succeeds.
     ///
     /// If you drop the share before it is recalled, this member gets the item again.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(share: Share) -> Result<()> {
+    /// share.run(async { println!("importing {}", share.item()) }).await?;
+    /// # Ok(()) }
+    /// ```
     Share(String)
 }
 

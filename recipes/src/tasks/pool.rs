@@ -83,6 +83,14 @@ pub struct TaskPool {
 }
 
 /// A task and the members that work on it or stand by.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(pool: TaskPool) -> Result<()> {
+/// let is_orphan = |task: &TaskStatus| task.worker.is_none();
+/// println!("{} tasks have no worker", pool.status().await?.into_iter().filter(is_orphan).count());
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TaskStatus {
@@ -121,6 +129,13 @@ impl TaskPool {
     /// Adds a task or replaces the task with the same name. A replaced task starts again from the
     /// last saved position.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(pool: TaskPool) -> Result<()> {
+    /// pool.publish("orders", &Task::new("from A to B")).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`] if a server refuses the request.
     ///
@@ -135,6 +150,13 @@ impl TaskPool {
 
     /// Reads a task. Returns `None` if it does not exist or cannot be decoded.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(pool: TaskPool) -> Result<()> {
+    /// println!("{:?}", pool.task("orders").await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`] if a server refuses the request.
     pub async fn task(&self, name: &str) -> Result<Option<Task>> {
@@ -145,6 +167,14 @@ impl TaskPool {
 
     /// Pauses a task, or lets the members continue it from the last saved position. Returns `false`
     /// if the task does not exist.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(pool: TaskPool) -> Result<()> {
+    /// pool.pause("orders", true).await?;
+    /// pool.pause("orders", false).await?; // continues from the saved position
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`] if a server refuses a request.
@@ -182,6 +212,13 @@ impl TaskPool {
     /// Removes a task and its position. The worker's guard is recalled. If the task does not exist,
     /// this is not an error.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(pool: TaskPool) -> Result<()> {
+    /// pool.remove("orders").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`] if a server refuses a request.
     ///
@@ -210,6 +247,15 @@ impl TaskPool {
     }
 
     /// Reads all tasks and their members.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(pool: TaskPool) -> Result<()> {
+    /// for task in pool.status().await? {
+    ///     println!("{}: {:?} works on it", task.name, task.worker);
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`] if a server refuses a request.
@@ -249,6 +295,16 @@ impl TaskPool {
     /// Joins as a member until the returned value is dropped. The id must be unique. If two clients
     /// use the same id, the newest client replaces the other one. If the path is invalid, the
     /// stream returns an error.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(pool: TaskPool) -> Result<()> {
+    /// let mut tasks = pool.join("host-1");
+    /// while let Some(task) = tasks.next().await.transpose()? {
+    ///     tokio::spawn(async move { task.run(async { /* work */ }).await });
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
@@ -294,6 +350,14 @@ named_stream! {
     /// after any earlier worker has stopped. The stream ends only after an error.
     ///
     /// If you drop the stream, the client is no longer a member, and all its tasks are recalled.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(pool: TaskPool) -> Result<()> {
+    /// let mut tasks: Tasks = pool.join("host-1");
+    /// let first = tasks.next().await.transpose()?;
+    /// # Ok(()) }
+    /// ```
     Tasks => Result<TaskGuard>
 }
 

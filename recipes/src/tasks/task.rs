@@ -17,6 +17,13 @@ const LOSSES_MAX: u32 = 4;
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
 /// can take it over.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(pool: TaskPool) -> Result<()> {
+/// pool.publish("orders", &Task::new("from A to B").standby(Standby::Hot)).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Standby {
@@ -99,6 +106,13 @@ guard! {
     /// is dropped, so stop the work first. Until then, [`save`](Self::save) still succeeds.
     ///
     /// If you drop the guard before it is recalled, this member gets the task again.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(task: TaskGuard) -> Result<()> {
+    /// println!("{} continues after {:?}", task.name(), task.position());
+    /// # Ok(()) }
+    /// ```
     TaskGuard(Details)
 }
 
@@ -166,6 +180,14 @@ impl TaskGuard {
     ///
     /// If the worker fails after a step and before it has saved the position, the next worker
     /// repeats the step. For effects within ZooKeeper, use [`record`](Self::record).
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(task: TaskGuard) -> Result<()> {
+    /// task.run(async { /* copy the rows up to 41 */ }).await?;
+    /// task.save("41").await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Lost`] if another member may work on the task, or if the task was removed. The

@@ -70,6 +70,13 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
 
     /// Reads the newest value. Returns `None` if there is no value.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mode: AtomicValue<String>) -> Result<()> {
+    /// println!("{:?}", mode.get().await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the data cannot be decoded as `T`.
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
@@ -79,6 +86,13 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
 
     /// Replaces the value without checking the old value.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mode: AtomicValue<String>) -> Result<()> {
+    /// mode.set(&"fast".to_owned()).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the value cannot be encoded.
     /// [`Error::Client`](crate::Error::Client) as for [`update`](Self::update).
@@ -87,6 +101,13 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     }
 
     /// Replaces the value if it equals `expected`. Returns whether it did.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mode: AtomicValue<String>) -> Result<()> {
+    /// let is_first = mode.compare_and_set(None, &"fast".to_owned()).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`get`](Self::get), and as [`update`](Self::update).
@@ -104,6 +125,13 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
 
     /// Replaces the value with the result of `change`, and returns the new value. If another client
     /// writes first, this calls `change` again with the other client's value.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(highest: AtomicValue<u32>) -> Result<()> {
+    /// let highest = highest.update(|highest| highest.unwrap_or(0).max(17)).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`get`](Self::get). The outcome is [unknown](zk_client::Outcome::Unknown) only if the
@@ -130,6 +158,13 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
 impl AtomicLong {
     /// Adds a number and returns the sum.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(stock: AtomicLong) -> Result<()> {
+    /// println!("{} are left", stock.add(-1).await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`update`](Self::update).
     pub async fn add(&self, number: i64) -> Result<i64> {
@@ -138,6 +173,15 @@ impl AtomicLong {
     }
 
     /// Reserves the next `count` numbers for this client.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(tickets: AtomicLong) -> Result<()> {
+    /// for ticket in tickets.reserve(10).await? {
+    ///     println!("ticket {ticket}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`update`](Self::update).

@@ -11,6 +11,13 @@ use crate::error::Result;
 
 options! {
     /// Options of an [`IdAllocator`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let ids = IdAllocator::with(&zk, "/ids/orders", IdOptions::default().block(1000));
+    /// # Ok(()) }
+    /// ```
     #[derive(Copy)]
     IdOptions {
         /// Sets how many ids a client reserves at a time. When the client stops, its unused ids are
@@ -57,6 +64,13 @@ impl IdAllocator {
     }
 
     /// Returns an id that no other caller gets.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(ids: IdAllocator) -> Result<()> {
+    /// println!("order {}", ids.next().await?);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`AtomicValue::update`](crate::AtomicValue::update).

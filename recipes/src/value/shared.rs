@@ -29,6 +29,14 @@ pub struct SharedValue<T, C = Json> {
 }
 
 /// A 32-bit number with a local copy, compatible with Curator's `SharedCount`.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(zk: zk_client::Client) -> Result<()> {
+/// let limit = SharedCount::new(&zk, "/limit");
+/// limit.set(&5).await?;
+/// # Ok(()) }
+/// ```
 pub type SharedCount = SharedValue<i32, BigEndian>;
 
 impl<T, C: Codec<T> + Default> SharedValue<T, C> {
@@ -59,6 +67,13 @@ impl<T, C: Codec<T>> SharedValue<T, C> {
     /// The local copy of the value, which may be slightly old. `None` if there is no value, or if
     /// the client has not read it yet.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mode: SharedValue<String>) -> Result<()> {
+    /// println!("{:?}", mode.borrow()?); // sends no request
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the data cannot be decoded as `T`.
     pub fn borrow(&self) -> Result<Option<T>> {
@@ -67,6 +82,13 @@ impl<T, C: Codec<T>> SharedValue<T, C> {
     }
 
     /// Waits until the client has read the value for the first time, and returns it.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mode: SharedValue<String>) -> Result<()> {
+    /// println!("starting with {:?}", mode.synced().await?);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`borrow`](Self::borrow), or the reason why the client can no longer follow the value.
@@ -80,6 +102,14 @@ impl<T, C: Codec<T>> SharedValue<T, C> {
 
     /// Waits for the next change that this value has not reported yet. The first read and each lost
     /// connection also count as changes.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(mut mode: SharedValue<String>) -> Result<()> {
+    /// mode.changed().await?;
+    /// println!("now {:?}", mode.borrow()?);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The reason why the client can no longer follow the value.

@@ -42,6 +42,14 @@ impl WorkerIds {
 
     /// Leases a free number. If no number is free, this waits for one.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(ids: WorkerIds) -> Result<()> {
+    /// let worker = ids.lease().await?;
+    /// println!("worker {}", worker.id());
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if the client or its session has ended, or if a
     /// server refuses a request.
@@ -82,6 +90,13 @@ impl WorkerIds {
 }
 
 /// The number of a worker. It dereferences to a [`Term`]. Stop creating ids when the term is lost.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(worker: WorkerId, ms: u64, count: u64) -> Result<()> {
+/// let snowflake = worker.is_held().then(|| ms << 22 | u64::from(worker.id()) << 12 | count);
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "another client can get the number when this is dropped"]
 pub struct WorkerId {
@@ -97,6 +112,13 @@ impl WorkerId {
     }
 
     /// Returns the number and waits until its znode is deleted.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(worker: WorkerId) -> Result<()> {
+    /// worker.release().await?; // another client can lease the id
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the deletion.
