@@ -297,3 +297,27 @@ async fn a_published_instance_outlives_the_registration_that_it_replaces() {
         .unwrap();
     assert_eq!(zk.get("/s/web/a").await.unwrap().stat.ephemeral_owner, 0);
 }
+
+/// Each request of `update` is delayed in turn, while another client publishes the instance again.
+#[tokio::test]
+async fn a_late_update_keeps_an_instance_that_was_published_again() {
+    let server = server().await;
+    let faulty = Faulty::lasting(&server).await;
+    let zk = server.client().await.unwrap();
+    let own = Registry::<()>::new(&faulty.zk, "/s");
+    let other = Registry::<()>::new(&zk, "/s");
+    for steps in 0.. {
+        let id = steps.to_string();
+        let publish = |port| other.publish(ServiceInstance::new("db", &*id).port(port));
+        publish(1).await.unwrap();
+        let mut update = std::pin::pin!(own.update("db", &id, |db| db.enabled = false));
+        let Some(published) = faulty.delay_step(steps, update.as_mut(), publish(2)).await else {
+            break;
+        };
+        published.unwrap();
+        within(update).await.unwrap();
+        let node = zk.get(format!("/s/db/{id}")).await.unwrap();
+        let instance = serde_json::from_slice::<ServiceInstance<()>>(&node.data).unwrap();
+        assert_eq!(instance.port, Some(2), "step {steps}");
+    }
+}

@@ -11,7 +11,7 @@ use zk_client::{Handle, Kind, Parents};
 
 use super::{Provider, ProviderOptions, RoundRobin, Strategy};
 use crate::core::nodes::CachedNode;
-use crate::core::removal::remove;
+use crate::core::removal::{remove, remove_unless_newer};
 use crate::error::Result;
 use crate::group::PersistentNode;
 use crate::layout::{ServiceInstance, ServiceType, child};
@@ -125,7 +125,19 @@ impl<P: Serialize> Registry<P> {
                 Err(error) if error.kind() == Kind::NodeExists => {}
                 created => return Ok(created.map(drop)?),
             }
-            // An earlier instance may be ephemeral, so replacing its data is not enough.
+            // A new znode would have version zero again, and accept a late `update` with old data.
+            let earlier = zk.exists(&*path).await?;
+            if let Some(earlier) = earlier.filter(|stat| stat.ephemeral_owner == 0) {
+                match zk.set(&*path, json.clone()).version(earlier.version).await {
+                    Ok(stat) if stat.ephemeral_owner == 0 => return Ok(()),
+                    Ok(_) => {}
+                    Err(error) if matches!(error.kind(), Kind::NoNode | Kind::BadVersion) => {
+                        continue;
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            // The earlier instance is ephemeral, so replacing its data is not enough.
             match zk.txn().delete(&*path).op(create).await {
                 Err(error) if error.kind() == Kind::NoNode => {}
                 published => return Ok(published.map(drop)?),
@@ -145,7 +157,9 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     /// whether the instance is registered. The change lasts until the instance's process registers
     /// it again.
     ///
-    /// If another client writes first or a reply is lost, this calls `change` again.
+    /// If another client writes first or a reply is lost, this calls `change` again. One race
+    /// remains: if the instance's znode is deleted and the instance is [published](Self::publish)
+    /// again during this call, the changed old data can replace the new data.
     ///
     /// ```no_run
     /// # use zk_recipes::*;
@@ -188,7 +202,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
             // The instance was registered again in the meantime, and this write replaced its data
             // with older data. After the znode is deleted, the instance's process registers it once
             // more.
-            zk.delete(&*path).optional().await?;
+            remove_unless_newer(&zk, &path, stat.czxid).await?;
         }
     }
 }
