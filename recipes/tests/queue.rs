@@ -629,3 +629,35 @@ async fn an_idle_consumer_gets_the_item_that_those_before_it_do_not_take() {
     queue.put("1").await.unwrap();
     assert_eq!(take(&mut last).await, "1");
 }
+
+#[tokio::test]
+async fn a_free_place_wakes_one_of_the_waiting_producers() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let options = QueueOptions::default().items_max(1);
+    let queue = Queue::with(&zk, "/q", options.clone());
+    queue.put("first").await.unwrap();
+    let clients = futures::future::join_all((0..5).map(|_| Faulty::lasting(&server))).await;
+    let mut producers = tokio::task::JoinSet::new();
+    for client in &clients {
+        let waits = client.proxy.wait_for_frame(|frame| {
+            frame.is_reply(OpCode::ADD_WATCH) || frame.is_reply(OpCode::GET_DATA)
+        });
+        let queue = Queue::with(&client.zk, "/q", options.clone());
+        producers.spawn(async move { queue.put("next").await });
+        within(waits).await;
+    }
+    let mut items = queue.items();
+    while !producers.is_empty() {
+        take(&mut items).await;
+        within(producers.join_next())
+            .await
+            .unwrap()
+            .unwrap()
+            .unwrap();
+        for client in &clients {
+            client.catch_up().await;
+        }
+        assert_eq!(queue.len().await.unwrap(), 1);
+    }
+}

@@ -6,6 +6,7 @@
 //!  <path>-dead/queue-0000000017     an item that was delivered too often
 //!  <path>-stamps/…                  make each put and each removal happen once; ephemeral
 //!  <path>-stamps/idle/…             the line of the idle consumers; ephemeral
+//!  <path>-stamps/full/…             the line of the producers of a full queue; ephemeral
 //! ```
 //!
 //! In a queue with shards, the path of an item contains the number of the shard:
@@ -35,10 +36,13 @@ use zk_client::{Handle, Kind};
 use self::shards::Shards;
 use self::shelf::Shelf;
 use self::typed::Decode;
+use crate::core::contest::Contest;
+use crate::core::holding::Holding;
+use crate::core::lock_options::LockOptions;
 use crate::core::options::options;
 use crate::core::stamps::Stamps;
 use crate::error::{Error, Result};
-use crate::layout::{QueueFormat, Rank, child};
+use crate::layout::{LockKind, QueueFormat, Rank, child};
 
 /// The most items that a consumer takes at once. Their removal must fit into one request.
 const BATCH_MAX: usize = 1000;
@@ -82,10 +86,11 @@ options! {
         /// same shard. So these items stay in order, but items of other producers may overtake
         /// them. Default: 1.
         shards(u16): u16 = 1;
-        /// Sets whether this consumer watches the items whenever it is idle. By default, idle
-        /// consumers wait in a line, and an item wakes only the first of them. If that consumer is
-        /// killed or paused, the others wait until its session ends. With this option, a consumer
-        /// depends on no other consumer, but each item wakes it. Default: `false`.
+        /// Sets whether this client watches the items whenever it waits. By default, idle consumers
+        /// wait in a line, and so do the producers of a full queue. A change then wakes only the
+        /// first of them. If that client is killed or paused, the others wait until its session
+        /// ends. With this option, a client depends on no other one, but each change wakes it.
+        /// Default: `false`.
         wake_all(bool): bool = false;
     }
 }
@@ -138,6 +143,8 @@ struct Store {
     items: String,
     claims: String,
     dead: String,
+    /// The lock at which producers wait while the shard is full.
+    full: String,
     options: Arc<QueueOptions>,
     stamps: Arc<Stamps>,
 }
@@ -179,6 +186,7 @@ impl Queue {
                 items: place(&items),
                 claims: place(&claims),
                 dead: place(&dead),
+                full: place(&child(stamps.directory(), "full")),
                 options: Arc::clone(&options),
                 stamps: Arc::clone(&stamps),
             })
@@ -341,7 +349,7 @@ impl Store {
         if items.is_empty() {
             return Ok(());
         }
-        self.wait_for_room(items.len()).await?;
+        let _turn = self.wait_for_room(items.len()).await?;
         let path = child(&self.items, &prefix);
         let txn = items.into_iter().fold(self.zk.txn(), |txn, item| {
             txn.op(self.zk.create(&*path, format.encode(item)).sequential())
@@ -356,9 +364,11 @@ impl Store {
         }
     }
 
-    async fn wait_for_room(&self, items: usize) -> Result<()> {
+    /// Waits until the items fit. Producers wait at a lock, so a free place wakes only its holder.
+    /// Keep the lock until the items are added, or the next producer sees the same place.
+    async fn wait_for_room(&self, items: usize) -> Result<Option<Holding>> {
         let Some(items_max) = self.options.items_max else {
-            return Ok(());
+            return Ok(None);
         };
         // More items than the limit get an empty queue.
         let others_max = items_max.saturating_sub(u32::try_from(items).unwrap_or(u32::MAX));
@@ -369,13 +379,19 @@ impl Store {
             Ok(u32::try_from(count).is_ok_and(|count| count < items_max && count <= others_max))
         };
         if has_room().await? {
-            return Ok(());
+            return Ok(None);
         }
+        let turn = if self.options.wake_all {
+            None
+        } else {
+            let line = Contest::new(&self.zk, &*self.full, LockOptions::default());
+            Some(line.win(LockKind::Lock).await?)
+        };
         let mut changes = zk.watch(&*self.items).children().await?;
         while !has_room().await? {
             changes.next().await.ok_or(Error::Stopped)??;
         }
-        Ok(())
+        Ok(turn)
     }
 
     fn item(&self, name: &str) -> String {
