@@ -841,3 +841,21 @@ async fn every_request_gets_a_result_when_the_client_ends() {
         }
     }
 }
+
+/// Apache's servers refuse an unknown operation before they answer earlier requests.
+#[tokio::test]
+async fn a_create2_that_is_refused_ahead_of_a_read_keeps_its_place() {
+    let fake = Fake::start().await;
+    let (zk, mut link) = fake.client().await;
+    let (read, create) = (zk.exists("/a").submit(), zk.create("/a", "").submit());
+    link.expect(OpCode::EXISTS).await;
+    let (xid, _) = link.expect(OpCode::CREATE2).await;
+    link.reply(xid, Err(ErrorCode::UNIMPLEMENTED)).await;
+    let mut link = fake.accept(SESSION).await;
+    let (xid, _) = link.expect(OpCode::EXISTS).await;
+    link.reply(xid, Err(ErrorCode::NO_NODE)).await;
+    let (xid, _) = link.expect(OpCode::CREATE).await;
+    link.reply(xid, Ok(Response::Path("/a".to_owned()))).await;
+    assert_eq!(read.await.unwrap(), None);
+    assert_eq!(create.await.unwrap().path(), "/a");
+}
