@@ -59,15 +59,6 @@ pub enum Error {
     #[error("{0:?} does not contain the limit of a semaphore")]
     InvalidLimit(String),
     /// The client has lost the claim, the lock or the leadership.
-    ///
-    /// ```no_run
-    /// # use zk_recipes::*;
-    /// # async fn doc(guard: LockGuard) -> Result<()> {
-    /// if let Err(Lost { reason, token, .. }) = guard.run(async { /* work */ }).await {
-    ///     println!("the lock with token {token} is lost: {reason:?}");
-    /// }
-    /// # Ok(()) }
-    /// ```
     #[error(transparent)]
     Lost(#[from] Lost),
     /// The runtime was shut down.
@@ -118,6 +109,15 @@ impl From<CodecError> for Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The client has lost the lock or the leadership.
+///
+/// ```no_run
+/// # use zk_recipes::*;
+/// # async fn doc(guard: LockGuard) -> Result<()> {
+/// if let Err(Lost { reason, token, .. }) = guard.run(async { /* work */ }).await {
+///     println!("the lock with token {token} is lost: {reason:?}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("lost the lock or leadership with token {token}: {reason}")]
 pub struct Lost {

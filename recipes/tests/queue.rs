@@ -661,3 +661,8 @@ async fn a_free_place_wakes_one_of_the_waiting_producers() {
         assert_eq!(queue.len().await.unwrap(), 1);
     }
 }
+
+#[test]
+fn an_acknowledgement_can_be_spawned_although_its_item_is_not_sync() {
+    let _spawn = |job: Delivery<std::cell::Cell<u32>>| tokio::spawn(job.ack());
+}
