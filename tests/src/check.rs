@@ -68,7 +68,7 @@ pub fn check_members(ensemble: &Ensemble, ledgers: &[Ledger]) -> Tree {
 /// The tree of a member, once the member has all committed transactions.
 ///
 /// # Panics
-/// If the member does not serve, or has another super user than that of [`SUPER_DIGEST`].
+/// If the member does not serve, or if its super user differs from [`SUPER_DIGEST`].
 #[must_use]
 pub fn tree_at(member: SocketAddr) -> Tree {
     let tree = || -> io::Result<Tree> {

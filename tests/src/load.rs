@@ -47,7 +47,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// How long a writer tries to close its session at the end.
 const CLOSE_WITHIN: Duration = Duration::from_secs(30);
 
-/// The knowledge of one writer.
+/// The record of one writer's requests and their acknowledgements.
 #[derive(Debug, Default)]
 pub struct Ledger {
     writer: usize,

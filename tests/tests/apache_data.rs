@@ -1,4 +1,4 @@
-//! Data directories change hands. Our server serves the data of Apache's server with equal znodes,
+//! The servers exchange data directories. Our server serves Apache's data with equal znodes,
 //! Stats and ACLs, and Apache's server serves ours.
 #![expect(clippy::unwrap_used, reason = "a test")]
 

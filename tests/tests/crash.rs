@@ -24,7 +24,7 @@ const WINDOW: usize = 16;
 const LOAD_MS: std::ops::Range<u64> = 5..80;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The knowledge of one writer.
+/// The record of one writer's requests and their acknowledgements.
 #[derive(Debug, Default)]
 struct Ledger {
     /// The highest number that was sent.

@@ -506,7 +506,7 @@ impl<'a> Replayer<'a> {
         differences.map(|difference| &difference.kind).collect()
     }
 
-    /// Returns the recorded answer, and that of the server.
+    /// Returns the recorded answer and the server's answer.
     fn answer(
         &mut self,
         wire: &mut Wire,

@@ -379,7 +379,7 @@ pub(crate) enum Verb {
         #[arg(default_value = "/")]
         path: String,
     },
-    /// Be a member of a group, or see who is
+    /// Join a group, or print its members
     #[command(subcommand)]
     Group(GroupVerb),
     /// Print the quotas of a znode and how much of them is used

@@ -42,7 +42,7 @@ use clap::Parser;
 #[derive(Debug, Parser)]
 #[command(about = "Measures zk-server and Apache ZooKeeper in one run", long_about = None)]
 struct Options {
-    /// Where data directories are made; on a real disk
+    /// The folder for the data directories. It must be on a real disk
     #[arg(long, default_value = ".")]
     data: PathBuf,
     /// How long a server is loaded before it is measured
@@ -54,13 +54,13 @@ struct Options {
     /// Sessions that read and write
     #[arg(long, default_value_t = 30)]
     sessions: usize,
-    /// Requests that each has on the way
+    /// Requests that each session has in flight
     #[arg(long, default_value_t = 16)]
     in_flight: usize,
     /// Length of a value in bytes
     #[arg(long, default_value_t = 1024)]
     value_bytes: usize,
-    /// Znodes of 100 bytes
+    /// The number of znodes, with 100 bytes each
     #[arg(long, default_value_t = 1_000_000)]
     znodes: usize,
     /// Sessions that only ping

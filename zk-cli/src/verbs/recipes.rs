@@ -125,7 +125,7 @@ pub(crate) enum GroupVerb {
         /// The group
         path: String,
     },
-    /// Print the members, and who comes and goes
+    /// Print the members, and each member that joins or leaves
     Watch {
         /// The group
         path: String,
@@ -140,7 +140,7 @@ pub(crate) enum TaskVerb {
         /// How many members stand by: none, one or all
         #[arg(long, default_value = "cold")]
         standby: StandbyArg,
-        /// Let nobody work on it before `task resume`
+        /// Keep the task paused until `task resume`
         #[arg(long)]
         paused: bool,
         /// The pool
@@ -163,7 +163,7 @@ pub(crate) enum TaskVerb {
         /// The name of the task
         name: String,
     },
-    /// Go on with a task from its last position
+    /// Continue a task from its last position
     Resume {
         /// The pool
         path: String,
