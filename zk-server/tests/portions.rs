@@ -1,18 +1,15 @@
 //! A client that sends many or long requests does not delay others, and receives its replies in
 //! order.
 
-use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::common::gated::Gated;
 use crate::common::{RawClient, create, get, start};
 use tempfile::tempdir;
 use tokio::io::AsyncWriteExt;
 use zk_proto::{CreateMode, ErrorCode, MultiOp, Request, Xid};
-use zk_server::{Config, Running, Server};
-use zk_storage::memory::MemoryFileSystem;
+use zk_server::Running;
 
 /// The number of requests that a connection passes to the loop in one message.
 const MESSAGE: usize = 64;
@@ -176,39 +173,6 @@ async fn server_with_clients(dir: &Path, clients: usize) -> (Running, Vec<RawCli
         all.push(RawClient::log_in(server.local_addr()).await.0);
     }
     (server, all)
-}
-
-/// The zxids show the order in which the server made the transactions.
-#[tokio::test]
-async fn a_short_write_waits_for_only_one_long_write() {
-    let dir = tempdir().unwrap();
-    let disk = Gated::new(MemoryFileSystem::new(), "log.");
-    let mut config = Config::dev(dir.path(), 0);
-    config.storage.snap_count = NonZeroU32::MIN;
-    config.storage.pre_alloc_bytes = None;
-    let builder = Server::builder().config(config).file_system(disk.clone());
-    let server = builder.start().await.unwrap();
-    let address = server.local_addr();
-    let (mut stalled, _) = RawClient::log_in(address).await;
-    let (mut greedy, _) = RawClient::log_in(address).await;
-    let (mut good, _) = RawClient::log_in(address).await;
-    disk.close_gate();
-    // The log that is already open accepts some writes.
-    tokio::select! {
-        () = disk.somebody_waits() => {}
-        () = async { loop { stalled.call(set("/")).await; } } => {}
-    }
-    // The reply to the read shows that the server has reached the write behind it.
-    let long = || multi("/", 600);
-    greedy.send(&[get("/"), long(), long()]).await;
-    greedy.reply().await;
-    good.send(&[get("/"), set("/")]).await;
-    good.reply().await;
-    disk.open_gate();
-    greedy.reply().await;
-    let (short, second_long) = (good.reply().await.0, greedy.reply().await.0);
-    assert!(short.zxid < second_long.zxid, "{short:?} {second_long:?}");
-    server.shutdown().await.unwrap();
 }
 
 #[tokio::test]

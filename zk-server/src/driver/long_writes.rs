@@ -4,12 +4,16 @@
 //! received before it. So the loop holds long writes back until the earlier ones are answered, and
 //! short writes of other clients pass them.
 
+use std::time::Duration;
+
 use zk_core::ConnId;
 use zk_proto::Xid;
 
 /// The loop passes another long write to the core only while the unanswered ones have fewer steps.
-/// They take about a millisecond.
 const STEPS_MAX: usize = 512;
+/// A write counts for at most this time for each step, which is several times the core's work on
+/// it. After that time the write waits for a disk, and further writes can share the next sync.
+const COUNTS_PER_STEP: Duration = Duration::from_micros(8);
 
 /// The long writes of this server's clients that the core has received and not answered. There are
 /// only a few, because each has many steps.
@@ -21,6 +25,7 @@ struct LongWrite {
     conn: ConnId,
     xid: Xid,
     steps: usize,
+    counts_until: Duration,
 }
 
 impl LongWrites {
@@ -29,16 +34,26 @@ impl LongWrites {
         self.0.iter().map(|write| write.steps).sum::<usize>() < STEPS_MAX
     }
 
-    pub(super) fn add(&mut self, conn: ConnId, xid: Xid, steps: usize) {
-        self.0.push(LongWrite { conn, xid, steps });
+    pub(super) fn add(&mut self, now: Duration, conn: ConnId, xid: Xid, steps: usize) {
+        let counts_for = COUNTS_PER_STEP * u32::try_from(steps).unwrap_or(u32::MAX);
+        self.0.push(LongWrite {
+            conn,
+            xid,
+            steps,
+            counts_until: now + counts_for,
+        });
     }
 
     pub(super) fn on_reply(&mut self, conn: ConnId, xid: Xid) {
         (self.0).retain(|write| (write.conn, write.xid) != (conn, xid));
     }
 
-    /// Forgets the writes of a connection that gets no more replies.
-    pub(super) fn on_closed(&mut self, conn: ConnId) {
-        self.0.retain(|write| write.conn != conn);
+    /// When the next write stops counting, even without a reply.
+    pub(super) fn next_deadline(&self) -> Option<Duration> {
+        self.0.iter().map(|write| write.counts_until).min()
+    }
+
+    pub(super) fn on_time(&mut self, now: Duration) {
+        self.0.retain(|write| now < write.counts_until);
     }
 }

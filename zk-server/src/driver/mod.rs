@@ -11,7 +11,8 @@
 //! server needs few wake-ups. Long requests are the exception: the [`turn_budget`] limits how many
 //! of them a turn takes, so that other clients get their answers in between.
 //!
-//! The loop makes no decisions. The core makes them, and the loop has one handler for each effect.
+//! The loop only decides whose requests come next. The core makes all other decisions, and the loop
+//! has one handler for each effect.
 
 mod ensemble;
 mod long_writes;
@@ -98,6 +99,15 @@ pub(crate) enum ToCore {
     },
 }
 
+impl ToCore {
+    fn conn(&self) -> ConnId {
+        match self {
+            Self::Connect { link, .. } => link.id,
+            Self::Requests { conn, .. } | Self::Disconnected { conn, .. } => *conn,
+        }
+    }
+}
+
 /// A question about the core's state. The loop answers it even while clients wait for the disk.
 pub(crate) type Question = Box<dyn FnOnce(&Core) + Send>;
 
@@ -151,19 +161,7 @@ impl Driver {
             }
             None => (None, PeerMessages::none()),
         };
-        let id = server.config.membership.as_ref().map(|member| member.id);
-        let mut turn = Turn {
-            outbound: Outbound::new(Arc::clone(&server), storage, ensemble),
-            core,
-            server,
-            under_way: UnderWay::new(id),
-            steps: StepTimer::default(),
-            later: VecDeque::new(),
-            held: VecDeque::new(),
-            had_long_work: false,
-            retires_until: None,
-            has_logged_mismatch: false,
-        };
+        let mut turn = Turn::new(core, server, storage, ensemble);
         let mut stop = pin!(stop.cancelled());
         let mut waiting = Vec::with_capacity(MESSAGES_PER_TURN);
         // On a single-threaded runtime, connections and links can run only while the loop yields.
@@ -278,11 +276,34 @@ struct Turn {
 }
 
 impl Turn {
+    fn new(
+        core: Core,
+        server: Arc<Shared>,
+        storage: StorageThread,
+        ensemble: Option<Ensemble>,
+    ) -> Self {
+        let id = server.config.membership.as_ref().map(|member| member.id);
+        Self {
+            outbound: Outbound::new(Arc::clone(&server), storage, ensemble),
+            core,
+            server,
+            under_way: UnderWay::new(id),
+            steps: StepTimer::default(),
+            later: VecDeque::new(),
+            held: VecDeque::new(),
+            had_long_work: false,
+            retires_until: None,
+            has_logged_mismatch: false,
+        }
+    }
+
     fn next_deadline(&self) -> Option<Duration> {
         let election = self.outbound.ensemble.as_ref();
         let election = election.and_then(Ensemble::next_deadline);
         let retires = self.retires_until;
-        [self.core.next_deadline(), election, retires]
+        let release = self.outbound.long_writes.next_deadline();
+        let release = release.filter(|_| !self.held.is_empty());
+        [self.core.next_deadline(), election, retires, release]
             .into_iter()
             .flatten()
             .min()
@@ -433,6 +454,7 @@ impl Turn {
 
     /// Handles all deadlines that have passed.
     fn on_time(&mut self, now: Now) {
+        self.outbound.long_writes.on_time(now.monotonic);
         let due = self.core.next_deadline();
         if due.is_some_and(|at| at <= now.monotonic) {
             self.handle(now, Input::Tick);
@@ -490,13 +512,20 @@ impl Turn {
                 self.handle(now, input);
             }
             // Process the connection's postponed requests first, because one of them may end the
-            // session. They may be held, and a message in `later` would keep the loop busy.
+            // session. If they may be held, wait behind them, so that the loop can sleep.
             ToCore::Disconnected { conn, .. }
-                if !is_stopping && self.outbound.has_postponed(conn) =>
+                if !is_stopping
+                    && self.outbound.has_postponed(conn)
+                    && !self.outbound.is_closing(conn) =>
             {
                 self.postpone(message, !self.held.is_empty());
             }
             ToCore::Disconnected { conn, by_client } => {
+                if self.outbound.has_postponed(conn) {
+                    // The core accepts no more requests of it, and each can take a megabyte.
+                    self.held.retain(|held| held.conn() != conn);
+                    self.later.retain(|later| later.conn() != conn);
+                }
                 if self.outbound.remove_client(conn) {
                     self.handle(now, Input::Disconnected { conn, by_client });
                 }
@@ -532,7 +561,7 @@ impl Turn {
             }
             let rest = requests.split_off(part.requests);
             if let (Work::LongWrite { steps }, Some(write)) = (part.work, requests.last()) {
-                (self.outbound.long_writes).add(conn, write.header.xid, steps);
+                (self.outbound.long_writes).add(now.monotonic, conn, write.header.xid, steps);
             }
             let prep = &self.server.stats.prep;
             prep.requests.fetch_add(part.requests as u64, Relaxed);

@@ -43,7 +43,8 @@ pub(super) struct Outbound {
     clients: HashMap<ConnId, Client>,
     /// The clients that receive something at the end of this turn.
     touched: Vec<ConnId>,
-    /// The clients for which events wait, oldest first. A reply takes the events before it along.
+    /// The clients for which events wait, oldest first. Posting a reply also posts the earlier
+    /// events of its connection.
     notified: VecDeque<ConnId>,
     pub(super) long_writes: LongWrites,
     storage: StorageThread,
@@ -61,7 +62,7 @@ pub(super) struct Outbound {
     pub(super) work: StepWork,
 }
 
-/// A client connection and what this turn has for it.
+/// A client connection, with the replies and events that are not posted yet.
 struct Client {
     link: Arc<ClientLink>,
     queue: SessionQueue,
@@ -191,13 +192,12 @@ impl Outbound {
         self.clients.get(&conn).is_some_and(|client| client.closes)
     }
 
-    /// Approximate size of the replies that this turn has for a client.
+    /// Approximate size of the replies and events that are not posted to a client yet.
     pub(super) fn reply_bytes(&self, conn: ConnId) -> usize {
         self.clients.get(&conn).map_or(0, |client| client.weight)
     }
 
     pub(super) fn remove_client(&mut self, conn: ConnId) -> bool {
-        self.long_writes.on_closed(conn);
         let Some(client) = self.clients.remove(&conn) else {
             return false;
         };
@@ -352,7 +352,6 @@ impl Outbound {
     }
 
     fn close(&mut self, conn: ConnId, reason: &CloseReason) {
-        self.long_writes.on_closed(conn);
         let Some(client) = self.touch(conn) else {
             return;
         };

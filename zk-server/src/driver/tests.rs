@@ -5,7 +5,8 @@ use std::path::Path;
 
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use zk_proto::{Request, RequestHeader, SessionId, Xid, Zxid};
+use zk_core::{CloseReason, Effect};
+use zk_proto::{MultiOp, Request, RequestHeader, SessionId, Xid, Zxid};
 use zk_storage::memory::MemoryFileSystem;
 
 use super::*;
@@ -40,6 +41,35 @@ async fn driver(clock: Clock) -> Driver {
     }
 }
 
+fn connect(conn: ConnId) -> ToCore {
+    let link = Arc::new(ClientLink::new(conn, ([127, 0, 0, 1], 1).into(), 0));
+    let request = ConnectRequest {
+        protocol_version: 0,
+        last_zxid_seen: Zxid::ZERO,
+        timeout_ms: 30_000,
+        session_id: SessionId(0),
+        password: vec![0; 16].into(),
+        read_only: None,
+        disconnect: None,
+    };
+    ToCore::Connect { link, request }
+}
+
+fn requests(conn: ConnId, requests: impl IntoIterator<Item = Request>) -> ToCore {
+    let incoming = |(xid, request): (i32, Request)| Incoming {
+        header: RequestHeader {
+            xid: Xid(xid),
+            op: request.op(),
+        },
+        request: Ok(request),
+    };
+    ToCore::Requests {
+        conn,
+        requests: (1..).zip(requests).map(incoming).collect(),
+        sent_ms: 0,
+    }
+}
+
 #[tokio::test]
 async fn an_idle_loop_does_not_wake_up_after_years() {
     const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
@@ -70,36 +100,14 @@ async fn the_cost_of_a_long_request_does_not_grow_with_the_number_of_clients() {
     let ids = || (1..=CLIENTS).map(ConnId);
     let all = async {
         for id in ids() {
-            let link = Arc::new(ClientLink::new(id, ([127, 0, 0, 1], 1).into(), 0));
-            let request = ConnectRequest {
-                protocol_version: 0,
-                last_zxid_seen: Zxid::ZERO,
-                timeout_ms: 30_000,
-                session_id: SessionId(0),
-                password: vec![0; 16].into(),
-                read_only: None,
-                disconnect: None,
-            };
-            let connect = ToCore::Connect { link, request };
-            server.core.send(connect).await.unwrap();
+            server.core.send(connect(id)).await.unwrap();
         }
         wait_until(&server, |core| core.sessions().count() as u64 == CLIENTS).await;
         let long = Request::GetAllChildrenNumber {
             path: "/".to_owned(),
         };
         for conn in ids() {
-            let incoming = |xid| Incoming {
-                header: RequestHeader {
-                    xid: Xid(xid),
-                    op: long.op(),
-                },
-                request: Ok(long.clone()),
-            };
-            let asked = ToCore::Requests {
-                conn,
-                requests: vec![incoming(1), incoming(2)],
-                sent_ms: 0,
-            };
+            let asked = requests(conn, [long.clone(), long.clone()]);
             server.core.send(asked).await.unwrap();
             let gone = ToCore::Disconnected {
                 conn,
@@ -114,4 +122,89 @@ async fn the_cost_of_a_long_request_does_not_grow_with_the_number_of_clients() {
         .expect("the loop processes all requests in time");
     server.stop.cancel();
     running.await.unwrap().unwrap();
+}
+
+const GREEDY: ConnId = ConnId(1);
+const GOOD: ConnId = ConnId(2);
+
+/// A loop with two sessions. Its clock stands still, and its disk syncs only when a test says so.
+struct Stepped {
+    turn: Turn,
+    now: Now,
+}
+
+impl Stepped {
+    /// Starts the loop. The client `GREEDY` has sent three long writes.
+    async fn with_long_writes() -> Self {
+        let clock = Clock::start();
+        let driver = driver(clock).await;
+        let mut stepped = Self {
+            turn: Turn::new(driver.core, driver.server, driver.storage, None),
+            now: clock.now(),
+        };
+        stepped.run(vec![connect(GREEDY), connect(GOOD)]);
+        stepped.flush(Zxid(2));
+        stepped.run(vec![requests(GREEDY, [(); 3].map(|()| multi(600)))]);
+        stepped
+    }
+
+    /// Runs turns until the loop would sleep.
+    fn run(&mut self, mut messages: Vec<ToCore>) {
+        for _ in 0..100 {
+            self.turn.on_time(self.now);
+            self.turn.on_clients(self.now, &mut messages);
+            if !self.turn.has_later() {
+                return;
+            }
+        }
+        panic!("the loop does not sleep");
+    }
+
+    fn flush(&mut self, zxid: Zxid) {
+        self.turn.handle(self.now, Input::Flushed { zxid });
+        self.run(Vec::new());
+    }
+}
+
+fn multi(ops: usize) -> Request {
+    let (path, version) = ("/".to_owned(), -1);
+    Request::Multi(vec![MultiOp::Check { path, version }; ops])
+}
+
+#[tokio::test]
+async fn a_short_write_waits_for_only_one_long_write() {
+    let mut stepped = Stepped::with_long_writes().await;
+    assert_eq!(stepped.turn.core.outstanding(), 1);
+    stepped.run(vec![requests(GOOD, [multi(1), multi(600)])]);
+    assert_eq!(stepped.turn.core.outstanding(), 2);
+    stepped.flush(Zxid(4));
+    assert_eq!(stepped.turn.core.last_zxid(), Zxid(4));
+    assert_eq!(stepped.turn.core.outstanding(), 1, "the next long write");
+}
+
+#[tokio::test]
+async fn long_writes_do_not_wait_for_a_disk_that_hangs() {
+    let mut stepped = Stepped::with_long_writes().await;
+    let gone = ToCore::Disconnected {
+        conn: GREEDY,
+        by_client: true,
+    };
+    stepped.run(vec![gone]);
+    for made in [2, 3] {
+        let due = stepped.turn.next_deadline().unwrap();
+        assert!(due < stepped.now.monotonic + Duration::from_millis(10));
+        stepped.now.monotonic = due;
+        stepped.run(Vec::new());
+        assert_eq!(stepped.turn.core.outstanding(), made);
+    }
+}
+
+#[tokio::test]
+async fn the_loop_drops_the_held_writes_of_a_connection_that_the_core_has_closed() {
+    let mut stepped = Stepped::with_long_writes().await;
+    let (conn, reason) = (GREEDY, CloseReason::SessionMoved);
+    (stepped.turn.outbound).take([Effect::Close { conn, reason }].into_iter());
+    let by_client = false;
+    stepped.run(vec![ToCore::Disconnected { conn, by_client }]);
+    assert!(stepped.turn.held.is_empty());
 }

@@ -33,6 +33,13 @@ pub(super) fn next(requests: &[Incoming]) -> Part {
     let first = requests.iter().take(REQUESTS_MAX);
     let works = first.map(|incoming| incoming.request.as_ref().map_or(Work::Little, work));
     for (before, work) in works.enumerate() {
+        // A long write may have to wait. The requests before it must not wait with it.
+        if matches!(work, Work::LongWrite { .. }) && before > 0 {
+            return Part {
+                requests: before,
+                work: Work::Little,
+            };
+        }
         if work != Work::Little {
             return Part {
                 requests: before + 1,
@@ -174,7 +181,11 @@ mod tests {
         assert_eq!(part([Request::Ping, long(), list()]), (2, Work::LongRead));
         assert_eq!(
             part([multi(OPS_MAX), multi(OPS_MAX + 1), list()]),
-            (2, Work::LongWrite { steps: OPS_MAX + 1 })
+            (1, Work::Little)
+        );
+        assert_eq!(
+            part([multi(OPS_MAX + 1), list()]),
+            (1, Work::LongWrite { steps: OPS_MAX + 1 })
         );
     }
 
