@@ -27,6 +27,7 @@ impl Replica {
             record,
         } = &committed;
         let zxid = header.zxid;
+        self.last_txn = Some(*header);
         self.recent.push(zxid, record);
         let Applied {
             outcome,
@@ -63,6 +64,7 @@ impl Replica {
             record,
         } = committed;
         let zxid = header.zxid;
+        self.last_txn = Some(*header);
         self.recent.push(zxid, record);
         let outcome = self.tree.replay(header, txn);
         match txn {

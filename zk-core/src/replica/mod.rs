@@ -77,7 +77,7 @@ pub(crate) struct Replica {
     /// Whether the server is about to stop. It then accepts no requests and expires no sessions.
     pub(crate) is_retiring: bool,
     pub(crate) recent: Recent,
-    /// The header of the last transaction. `None` if only a snapshot holds that transaction.
+    /// The header of the last applied transaction. `None` if only a snapshot holds it.
     last_txn: Option<TxnHeader>,
     session_ids: SessionIds,
     snapshots: Snapshots,
@@ -163,19 +163,15 @@ impl Replica {
         last.or_else(|| header(self.recent.get(zxid)?))
     }
 
-    /// Whether the last transaction here differs from `theirs` although both have the same zxid. A
-    /// leader assigns each zxid once, so the two servers then have different histories.
-    pub(crate) fn has_parted_from(&self, theirs: Option<TxnHeader>) -> bool {
-        let ours = self.last_txn;
-        theirs.is_some_and(|theirs| {
-            ours.is_some_and(|ours| ours.zxid == theirs.zxid && ours != theirs)
-        })
+    /// Whether the last applied transaction is known to have this header. Its zxid alone does not
+    /// identify a transaction: an ensemble that has lost most of its disks uses zxids again.
+    pub(crate) fn ends_with(&self, header: TxnHeader) -> bool {
+        self.last_txn == Some(header)
     }
 
     /// Appends a transaction to the log.
     pub(crate) fn append(&mut self, zxid: Zxid, record: Bytes) {
         self.snapshots.on_append(record.len());
-        self.last_txn = header(&record);
         self.effects.push(Effect::Append { zxid, record });
     }
 

@@ -174,7 +174,8 @@ impl Learner {
         let until = self
             .deadline
             .saturating_sub(member.settings.answer_timeout() / 2);
-        if !is_observer || !member.settings.has_observer_masters || ctx.now.monotonic >= until {
+        let may_use_follower = member.settings.has_observer_masters && !member.avoids_followers;
+        if !is_observer || !may_use_follower || ctx.now.monotonic >= until {
             return None;
         }
         let voters = member.ensemble.participants().map(|(id, _)| id);
@@ -260,6 +261,8 @@ impl Learner {
     pub(crate) fn on_tick(&mut self, ctx: &mut Context<'_>) -> Step {
         let now = ctx.now.monotonic;
         if now >= self.deadline && !self.is_reloading() {
+            ctx.member.avoids_followers =
+                self.master != self.role.leader && matches!(self.phase, Phase::Syncing(_));
             return Err(LeaveReason::LeaderSilent);
         }
         match &mut self.phase {
@@ -474,6 +477,7 @@ impl Learner {
             unreachable!("the phase has not changed");
         };
         self.phase = Phase::Serving(syncing.serve(ctx));
+        ctx.member.avoids_followers = false;
         Ok(())
     }
 

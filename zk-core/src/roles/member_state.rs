@@ -116,6 +116,9 @@ pub(crate) struct MemberState {
     /// Whether this server needs a snapshot, because its history is incomplete or differs from its
     /// leader's.
     pub(crate) needs_snapshot: bool,
+    /// Whether this observer connects to the leader itself, because a follower has not synchronized
+    /// it. A follower lets an observer wait whose history is longer than its own.
+    pub(crate) avoids_followers: bool,
     /// Leaders whose digests differed from this server's.
     contradicted_by: BTreeSet<ServerId>,
 }
@@ -149,6 +152,7 @@ impl MemberState {
             flushed: last_zxid,
             promising: None,
             attempts: 0,
+            avoids_followers: false,
             needs_snapshot: false,
             contradicted_by: BTreeSet::new(),
         }

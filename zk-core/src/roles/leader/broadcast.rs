@@ -459,6 +459,7 @@ impl Leader {
             }
             FromLearner::Ping { zxid, touched } => {
                 learner.on_ping_answered(zxid);
+                let is_voter = learner.server.is_some_and(|id| member.quorums.is_voter(id));
                 for (session, timeout_ms) in touched {
                     let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
                     if timeout_ms < 0 {
@@ -468,7 +469,9 @@ impl Leader {
                     }
                 }
                 self.answer_syncs(member, replica);
-                self.send_confirmed_epochs(member, replica);
+                if is_voter {
+                    self.send_confirmed_epochs(member, replica);
+                }
             }
             FromLearner::Revalidate {
                 session,

@@ -677,6 +677,10 @@ impl Leader {
                 learner.deadline = now.monotonic + member.settings.sync_timeout();
                 send(replica, link, FromLeader::UpToDate.to_bytes());
             }
+            // Only active learners answer the pings for which a follower with a newer epoch waits.
+            if (self.learners.values()).any(|learner| learner.awaited_round.is_some()) {
+                self.ping(replica);
+            }
         }
         Ok(())
     }

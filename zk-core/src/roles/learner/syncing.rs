@@ -166,13 +166,13 @@ impl Syncing {
         Ok(Progress::Continues)
     }
 
-    /// Begins to receive transactions after the last one that both servers should have. Requests a
-    /// snapshot if this server and the leader have different transactions under its zxid. Then the
-    /// histories differ although the zxids fit: an ensemble that lost most of its disks, or
-    /// restored old copies, uses the same zxids again.
+    /// Begins to receive transactions after the last one that both servers should have. `common` is
+    /// the leader's header of that transaction; Apache's leaders send none. Requests a snapshot if
+    /// this server has another header, or does not know its own. The histories may then differ
+    /// although the zxids fit.
     fn receive_after(&mut self, ctx: &mut Context<'_>, common: Option<TxnHeader>) -> Progress {
         self.stage = SyncStage::Receiving;
-        if ctx.replica.has_parted_from(common) {
+        if common.is_some_and(|header| !ctx.replica.ends_with(header)) {
             ctx.member.needs_snapshot = true;
             Progress::NeedsSnapshot
         } else {

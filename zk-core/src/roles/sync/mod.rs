@@ -23,7 +23,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{FromLeader, put_proposal};
-use zk_proto::{Record as _, Zxid};
+use zk_proto::{Record as _, TxnHeader, Zxid};
 
 use super::member_state::MemberState;
 use crate::authority::Authority;
@@ -58,6 +58,10 @@ impl Source<'_> {
             plan(peer, last, &replica.recent)
         };
         match plan {
+            Plan::Diff if !is_comparable(peer, replica.header_of(peer)) => {
+                send_snapshot(replica, link);
+            }
+            Plan::Trunc(to) if replica.header_of(to).is_none() => send_snapshot(replica, link),
             Plan::Diff => {
                 let (zxid, common) = (last, replica.header_of(peer));
                 let start = FromLeader::Diff { zxid, common };
@@ -134,17 +138,16 @@ impl Source<'_> {
         let from_memory = core::mem::take(&mut learner.from_memory);
         let held = learner.take_held();
         learner.stage = LearnerStage::Syncing;
-        if let Some(txns) = txns {
+        let peer = learner.last_zxid;
+        let first = txns.as_ref().and_then(|txns| txns.first());
+        let common = first.filter(|(zxid, _)| *zxid == peer);
+        let common = common.and_then(|(_, record)| header(record));
+        if let Some(txns) = txns.filter(|_| is_comparable(peer, common)) {
             let last = from_memory.last().or(txns.last());
-            let zxid = last.map_or(learner.last_zxid, |last| last.0);
-            let (common, lacking) = match txns.split_first() {
-                Some(((first, record), rest)) if *first == learner.last_zxid => {
-                    (header(record), rest)
-                }
-                _ => (None, &txns[..]),
-            };
+            let zxid = last.map_or(peer, |last| last.0);
+            let lacking = txns.iter().filter(|(zxid, _)| *zxid != peer);
             let start = FromLeader::Diff { zxid, common };
-            let lacking = lacking.iter().chain(&from_memory);
+            let lacking = lacking.chain(&from_memory);
             send_diff(replica, link, diff(&start, lacking));
             for packets in held {
                 send(replica, link, packets);
@@ -157,6 +160,12 @@ impl Source<'_> {
             self.finish(learner, member, replica, link);
         }
     }
+}
+
+/// Whether a learner can check that its last transaction is the one that this server has under the
+/// same zxid. It needs this server's header for that. A zxid with counter 0 is no transaction.
+const fn is_comparable(peer: Zxid, header: Option<TxnHeader>) -> bool {
+    header.is_some() || peer.counter() == 0
 }
 
 /// The first packet of a synchronization, and committed transactions.

@@ -47,7 +47,7 @@ pub(super) fn plan(peer: Zxid, last: Zxid, recent: &Recent) -> Plan {
                 trunc(peer, before)
             }
         }
-        Some(first) if peer.next() == first => Plan::Diff,
+        Some(first) if peer.next() == first && peer.counter() == 0 => Plan::Diff,
         Some(_) | None => Plan::Log,
     }
 }
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn a_learner_that_lacks_only_recent_transactions_receives_a_diff() {
-        for peer in [zxid(5, 2), zxid(5, 1), zxid(3, 5), zxid(3, 4), zxid(3, 3)] {
+        for peer in [zxid(5, 2), zxid(5, 1), zxid(3, 5), zxid(3, 4)] {
             assert_eq!(planned(peer), Plan::Diff, "{peer}");
         }
     }
@@ -112,6 +112,11 @@ mod tests {
     #[test]
     fn a_learner_far_behind_is_served_from_the_log() {
         assert_eq!(planned(zxid(3, 1)), Plan::Log);
+        assert_eq!(
+            planned(zxid(3, 3)),
+            Plan::Log,
+            "only the log has its header"
+        );
         assert_eq!(planned(Zxid::ZERO), Plan::Log);
         assert_eq!(planned(Zxid(-1)), Plan::Snapshot);
         assert_eq!(plan(zxid(1, 1), zxid(1, 2), &Recent::new(5)), Plan::Log);

@@ -50,7 +50,10 @@ impl Disk {
                 replay.doubt();
             }
         }
-        replay.finish()
+        let mut recovered = replay.finish();
+        // A real snapshot contains no headers of transactions.
+        recovered.last_txn = recovered.last_txn.filter(|_| !self.log.is_empty());
+        recovered
     }
 
     /// Checks that a server which logs a reconfig already has the new membership on disk. After

@@ -359,9 +359,12 @@ fn a_member_that_has_met_a_quorum_with_an_older_epoch_stays_out_when_the_quorum_
 }
 
 /// An ensemble that starts again without data numbers its epochs and transactions from 1 again.
+/// The member that returns has its old transactions in a log, or only in a snapshot.
 #[test]
 fn a_member_with_other_transactions_under_the_same_zxids_takes_a_snapshot() {
-    for (old_writes, recent_txns) in [(1, 500), (3, 500), (5, 500), (1, 0), (3, 0)] {
+    let cases = [(1, 500), (3, 500), (5, 500), (1, 0), (3, 0), (2, 1)];
+    let cases = [false, true].map(|has_log| cases.map(|case| (has_log, case)));
+    for (has_log, (old_writes, recent_txns)) in cases.into_iter().flatten() {
         let mut ensemble = Ensemble::elected(3, 0);
         let write = |ensemble: &mut Ensemble, name: &str, count: usize| {
             let mut client = ensemble.connect(ensemble.leader());
@@ -377,10 +380,14 @@ fn a_member_with_other_transactions_under_the_same_zxids_takes_a_snapshot() {
         ensemble.run(Duration::from_secs(1));
         write(&mut ensemble, "new", 3);
         let returning = ServerId(3);
+        if !has_log {
+            let disk = ensemble.disk_mut(returning);
+            disk.snapshot = Some(core::mem::take(&mut disk.log));
+        }
         ensemble.start(returning);
         ensemble.run(Duration::from_secs(1));
         let has = ensemble.has(returning, ["/new0", "/old0"]);
-        assert_eq!(has, [true, false], "{old_writes} {recent_txns}");
+        assert_eq!(has, [true, false], "{has_log} {old_writes} {recent_txns}");
         ensemble.assert_agreed();
     }
 }

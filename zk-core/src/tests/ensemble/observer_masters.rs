@@ -291,3 +291,25 @@ fn a_reconfig_reaches_observers_through_followers() {
     assert_eq!(ensemble.core(leader).learners().len(), 3);
     ensemble.assert_agreed();
 }
+
+/// The voters have lost their disks, and are in the same epoch again with a shorter history.
+#[test]
+fn an_observer_that_is_ahead_of_all_followers_turns_to_the_leader() {
+    let mut ensemble = with_observer_masters(1);
+    let mut client = ensemble.connect(ensemble.leader());
+    ensemble.create_many(&mut client, "old", 5);
+    let observer = ServerId(4);
+    let epoch = ensemble.disk(observer).current;
+    ensemble.lose_power();
+    for id in ensemble.all_but(observer) {
+        let disk = ensemble.disk_mut(id);
+        *disk = Disk::default();
+        (disk.accepted, disk.current) = (epoch - 1, epoch - 1);
+        ensemble.start(id);
+    }
+    ensemble.run(Duration::from_secs(1));
+    ensemble.start(observer);
+    ensemble.run(Duration::from_secs(5));
+    assert!(ensemble.core(observer).is_serving());
+    assert_eq!(ensemble.has(observer, ["/old0"]), [false]);
+}
