@@ -859,3 +859,47 @@ async fn a_create2_that_is_refused_ahead_of_a_read_keeps_its_place() {
     assert_eq!(read.await.unwrap(), None);
     assert_eq!(create.await.unwrap().path(), "/a");
 }
+
+/// The server may have applied the set, so the first create must not be applied after it.
+#[tokio::test]
+async fn a_refused_create2_is_sent_again_only_if_no_write_has_followed_it() {
+    let fake = Fake::start().await;
+    let (zk, mut link) = fake.client().await;
+    let (data, flag) = (
+        zk.create("/data", "").submit(),
+        zk.set("/flag", "").submit(),
+    );
+    let later = ["/b", "/c"].map(|path| zk.create(path, "").submit());
+    let (xid, _) = link.expect(OpCode::CREATE2).await;
+    for op in [OpCode::SET_DATA, OpCode::CREATE2, OpCode::CREATE2] {
+        link.expect(op).await;
+    }
+    link.reply(xid, Err(ErrorCode::UNIMPLEMENTED)).await;
+    let mut link = fake.accept(SESSION).await;
+    for (create, path) in later.into_iter().zip(["/b", "/c"]) {
+        let (xid, request) = link.expect(OpCode::CREATE).await;
+        assert_eq!(request.path(), Some(path));
+        link.reply(xid, Ok(Response::Path(path.to_owned()))).await;
+        create.await.unwrap();
+    }
+    assert!(data.await.unwrap_err().is_retryable());
+    assert_eq!(flag.await.unwrap_err().outcome(), Outcome::Unknown);
+}
+
+#[tokio::test]
+async fn a_create_ttl_that_is_refused_ahead_of_a_read_fails_as_unimplemented() {
+    let fake = Fake::start().await;
+    let (zk, mut link) = fake.client().await;
+    let read = zk.exists("/a").submit();
+    let create = zk.create("/a", "").ttl(SOON).submit();
+    link.expect(OpCode::EXISTS).await;
+    let (xid, _) = link.expect(OpCode::CREATE_TTL).await;
+    link.reply(xid, Err(ErrorCode::UNIMPLEMENTED)).await;
+    let error = create.await.unwrap_err();
+    assert_eq!(error.kind(), Kind::Unimplemented);
+    assert_eq!(error.outcome(), Outcome::NotApplied);
+    let mut link = fake.accept(SESSION).await;
+    let (xid, _) = link.expect(OpCode::EXISTS).await;
+    link.reply(xid, Err(ErrorCode::NO_NODE)).await;
+    assert_eq!(read.await.unwrap(), None);
+}

@@ -10,6 +10,7 @@ use zk_proto::{
 };
 
 use super::cleanup::CleanupStep;
+use super::older::Refusal;
 use super::request::is_answered_by_leader;
 use super::validity::{Answered, AnsweredBy};
 use super::{
@@ -62,8 +63,8 @@ pub(super) struct Entry<T> {
     pub(super) cost: u32,
     /// Set for a create that the caller may want to undo.
     pub(super) attempt: Option<Attempt>,
-    /// Whether the server of the present link lacks the operation, and so has not applied it.
-    pub(super) is_refused: bool,
+    /// Set if the server of the present link lacks the operation, and so has not applied it.
+    pub(super) refusal: Option<Refusal>,
     /// Whether the request is a create that has replaced a create2.
     pub(super) needs_stat: bool,
 }
@@ -92,7 +93,7 @@ impl<T> Entry<T> {
             tries: 0,
             cost: 0,
             attempt: None,
-            is_refused: false,
+            refusal: None,
             needs_stat: false,
         }
     }
@@ -110,7 +111,7 @@ impl<T> Entry<T> {
             tries: self.tries,
             cost: self.cost,
             attempt: None,
-            is_refused: false,
+            refusal: None,
             needs_stat: false,
         }
     }
@@ -160,7 +161,7 @@ impl<T> Link<T> {
         Some((place, &mut flight.entry))
     }
 
-    pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = &mut Entry<T>> {
+    pub(super) fn entries_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut Entry<T>> {
         self.in_flight.iter_mut().map(|flight| &mut flight.entry)
     }
 
@@ -597,8 +598,13 @@ impl<T> Session<T> {
         };
         let mut again = Vec::new();
         for mut entry in link.into_entries() {
-            if std::mem::take(&mut entry.is_refused) {
-                again.push(entry);
+            if let Some(refusal) = entry.refusal.take() {
+                match refusal {
+                    Refusal::Resend => again.push(entry),
+                    Refusal::Fail(kind) => {
+                        self.fail_at(self.last_zxid, &mut entry, kind, Outcome::NotApplied);
+                    }
+                }
                 continue;
             }
             entry.tries += 1;

@@ -454,7 +454,7 @@ impl<T> Session<T> {
             tries: 0,
             cost,
             attempt,
-            is_refused: false,
+            refusal: None,
             needs_stat: false,
         };
         if self.closing.is_some() || self.is_over() {

@@ -9,18 +9,30 @@
 //!   createContainer, addWatch, removeWatches  the request fails at once; the caller falls back
 //! ```
 //!
+//! The server may apply requests that follow a refused one. So the session repeats a refused
+//! create2 only if no other write has followed it. Otherwise the create fails as not applied.
+//!
 //! The next session tries all operations again, because the servers may have been upgraded.
 
 use std::time::Duration;
 
 use zk_proto::{CreateMode, OpCode, Request, Response, Stat, Xid, Zxid};
 
-use super::link::Entry;
+use super::link::{Entry, Link};
+use super::request::is_repeatable;
 use super::{Action, Phase, Repeat, Session};
+use crate::error::Kind;
+
+/// What happens to a request that the server has certainly not applied, when the link ends.
+#[derive(Debug)]
+pub(super) enum Refusal {
+    Resend,
+    Fail(Kind),
+}
 
 impl<T> Session<T> {
-    /// Records that the server lacks the operation of a request. Returns `true` if the session has
-    /// dropped the link and sends the request again on the next one.
+    /// Handles the reply UNIMPLEMENTED. Returns `true` if the session has dropped the link, which
+    /// fails or repeats the request. Otherwise the caller processes the reply like any other.
     pub(super) fn on_unimplemented(&mut self, now: Duration, xid: Xid) -> bool {
         let (Phase::Linked(link), Some(open)) = (&mut self.phase, &mut self.open) else {
             return false;
@@ -28,22 +40,26 @@ impl<T> Session<T> {
         let Some((place, entry)) = link.find(xid) else {
             return false;
         };
-        if !has_fallback(&entry.request) {
+        let (op, has_fallback) = (entry.request.op(), has_fallback(&entry.request));
+        if has_fallback {
+            open.lacking.insert(op);
+        }
+        if has_fallback && op == OpCode::CREATE2 {
+            refuse_every_create2(link);
+        } else if place > 0 {
+            entry.refusal = Some(Refusal::Fail(Kind::Unimplemented));
+        } else {
             return false;
         }
-        let op = entry.request.op();
-        open.lacking.insert(op);
-        if place == 0 && op != OpCode::CREATE2 {
-            return false;
-        }
-        // On this link, the request would be sent behind later ones, and the server may close it.
-        entry.is_refused = entry.has_caller();
+        // The link is useless. Either this reply has overtaken earlier replies, or a create must
+        // be repeated ahead of requests that the client has already sent.
         self.actions.push_back(Action::Disconnect);
         self.lost(now, Repeat::Allowed);
         true
     }
 
-    /// Replaces a create2 if the server lacks it. Returns whether the server can get the request.
+    /// Replaces a create2 with a create if the server lacks create2. Returns `false` if the server
+    /// lacks the operation and there is no replacement, so the request must fail.
     pub(super) fn adapt(&self, entry: &mut Entry<T>) -> bool {
         let op = entry.request.op();
         let is_lacking = (self.open.as_ref()).is_some_and(|open| open.lacking.contains(&op));
@@ -79,6 +95,20 @@ impl<T> Session<T> {
                 Response::PathAndStat(path, stat)
             }
             (_, response) => response,
+        }
+    }
+}
+
+/// Marks each create2 in flight as refused, because the server can apply none of them.
+fn refuse_every_create2<T>(link: &mut Link<T>) {
+    let mut has_later_write = false;
+    for entry in link.entries_mut().rev() {
+        if entry.request.op() != OpCode::CREATE2 {
+            has_later_write |= !is_repeatable(&entry.request);
+        } else if has_later_write || !entry.has_caller() {
+            entry.refusal = Some(Refusal::Fail(Kind::ConnectionLoss));
+        } else {
+            entry.refusal = Some(Refusal::Resend);
         }
     }
 }
