@@ -3,6 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use zk_client::{Acl, Id, Perms};
 use zk_recipes::{Barrier, DoubleBarrier};
 use zk_testkit::{Direction, OpCode};
 
@@ -233,5 +234,34 @@ async fn a_client_that_ends_a_failed_round_late_keeps_ready_of_the_next_round() 
         if let Some(_member) = next.unwrap().unwrap() {
             assert!(zk.exists(ready).await.unwrap().is_some(), "step {steps}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_failed_round_ends_without_the_cleanup_lock_if_the_lock_is_unusable() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    for path in ["/closed", "/undeletable", "/taken", "/root"] {
+        zk.ensure(format!("{path}/b")).await.unwrap();
+    }
+    for (path, perms) in [("/closed", Perms::READ), ("/undeletable", Perms::CREATE)] {
+        let acl = Acl::new(perms, Id::anyone());
+        zk.set_acl(path, [acl]).await.unwrap();
+    }
+    zk.ensure("/taken/b.zk-ready-lock").await.unwrap();
+    let cases = [
+        ("/closed", "/b"),
+        ("/undeletable", "/b"),
+        // The lock of the round before still exists.
+        ("/undeletable", "/b"),
+        ("/taken", "/b"),
+        ("/root/b", "/"),
+    ];
+    for (root, path) in cases {
+        let zk = zk.chroot(root).unwrap();
+        let ready = format!("{}/ready", path.trim_end_matches('/'));
+        zk.create(ready, "").await.unwrap();
+        let entered = within(DoubleBarrier::new(&zk, path, 1).enter()).await;
+        within(entered.unwrap().leave()).await.unwrap();
     }
 }

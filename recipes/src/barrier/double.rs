@@ -11,10 +11,10 @@
 //! protocol. If all members stop before that, "ready" stays. The next member then finds no other
 //! members and deletes it.
 //!
-//! A delete cannot name the round of "ready", so a late delete would hit the next round. Only one
-//! client at a time may therefore delete "ready", in one transaction with the znode that gives it
-//! this right. This is the znode of the first member, or `<path>-cleanup` after all members of the
-//! round are gone.
+//! A delete cannot name the round of "ready", so a late delete would hit the next round. A client
+//! therefore deletes "ready" only in one transaction with a znode that serves as a lock. This is
+//! the znode of the first member, or `<path>.zk-ready-lock` after all members of the round are
+//! gone. If a client cannot use that lock, it deletes "ready" without a lock, as Curator does.
 //!
 //! A round consists of the members whose znodes are older than "ready". A member that leaves waits
 //! only for these, because newer members wait for the next round.
@@ -27,10 +27,14 @@ use crate::core::contest::{Contest, list, wait_for_removal, within};
 use crate::core::guard::guard;
 use crate::core::holding::{Holding, delete};
 use crate::core::lock_options::LockOptions;
-use crate::error::Result;
+use crate::core::removal::remove_unless_newer;
+use crate::error::{Error, Result};
 use crate::layout::child;
 
 const READY: &str = "ready";
+
+/// The lock is beside the directory, because other libraries count each child as a member.
+const LOCK_SUFFIX: &str = ".zk-ready-lock";
 
 /// A barrier for clients that begin and end some work together. It is compatible with Curator's
 /// `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`.
@@ -218,37 +222,71 @@ impl Entered {
     }
 }
 
-/// Deletes `right`, and with it "ready" of the round that `began`. "ready" can remain if the
-/// connection or `right` is lost.
-async fn end_round(right: OwnedNode, ready: &str, began: Zxid) -> Result<()> {
-    let zk = right.session().patient();
+/// Deletes `lock`, and with it "ready" of the round that `began`. "ready" can remain if the
+/// connection or `lock` is lost.
+async fn end_round(lock: OwnedNode, ready: &str, began: Zxid) -> Result<()> {
+    let zk = lock.session().patient();
     let ending = async {
         if is_ready(&zk, ready, began).await? {
-            zk.txn().release(&right).delete(ready).await?;
+            zk.txn().release(&lock).delete(ready).await?;
         }
         zk_client::Result::Ok(())
     };
     match ending.await {
         Err(error) if error.kind() == Kind::NoNode || error.is_transient() => {}
-        Err(_) if right.session().end().is_some() => {}
+        Err(_) if lock.session().end().is_some() => {}
         ended => ended?,
     }
-    delete(right).await
+    delete(lock).await
 }
 
 /// Deletes "ready" of the round that `began`. All members of this round must be gone.
 async fn clean_up(contest: &Contest, began: Zxid) -> Result<()> {
-    let (zk, directory) = (contest.zk.patient(), &contest.directory);
-    let (ready, right) = (child(directory, READY), format!("{directory}-cleanup"));
-    while is_ready(&zk, &ready, began).await? {
-        match zk.create(&*right, "").ephemeral().owned().await {
-            Ok(right) => end_round(right, &ready, began).await?,
-            Err(error) if error.kind() == Kind::NodeExists => wait_for_removal(&zk, &right).await?,
+    let ready = child(&contest.directory, READY);
+    match clean_up_with_lock(contest, &ready, began).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => {}
+        Err(Error::Client(error)) if error.kind() == Kind::NoAuth => {}
+        Err(error) => return Err(error),
+    }
+    remove_unless_newer(&contest.zk, &ready, began).await
+}
+
+/// Like [`clean_up`], but returns `false` if the lock is unusable.
+async fn clean_up_with_lock(contest: &Contest, ready: &str, began: Zxid) -> Result<bool> {
+    // Nothing is beside the root, so the lock would count as a member.
+    if contest.directory == "/" {
+        return Ok(false);
+    }
+    let (zk, path) = (
+        contest.zk.patient(),
+        format!("{}{LOCK_SUFFIX}", contest.directory),
+    );
+    while is_ready(&zk, ready, began).await? {
+        let mut create = zk.create(&*path, "").ephemeral();
+        if let Some(acl) = &contest.options.acl {
+            create = create.acl(acl.clone());
+        }
+        match create.owned().await {
+            Ok(lock) => end_round(lock, ready, began).await?,
+            Err(error) if error.kind() == Kind::NodeExists => {
+                // A persistent znode is not a lock. A lock from an earlier round remains if its
+                // owner may not delete it.
+                let stat = zk.exists(&*path).await?;
+                if stat.is_some_and(|stat| stat.ephemeral_owner == 0 || stat.czxid < began) {
+                    return Ok(false);
+                }
+                tokio::select! {
+                    biased;
+                    removed = wait_for_removal(&zk, &path) => removed?,
+                    removed = wait_for_removal(&zk, ready) => removed?,
+                }
+            }
             Err(error) if error.is_transient() => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Whether "ready" of the round that `began` still exists.
