@@ -14,6 +14,7 @@
 
 mod delivery;
 mod items;
+mod line;
 mod ranked;
 mod shards;
 mod shelf;
@@ -36,13 +37,11 @@ use zk_client::{Handle, Kind};
 use self::shards::Shards;
 use self::shelf::Shelf;
 use self::typed::Decode;
-use crate::core::contest::Contest;
 use crate::core::holding::Holding;
-use crate::core::lock_options::LockOptions;
 use crate::core::options::options;
 use crate::core::stamps::Stamps;
 use crate::error::{Error, Result};
-use crate::layout::{LockKind, QueueFormat, Rank, child};
+use crate::layout::{QueueFormat, Rank, child};
 
 /// The most items that a consumer takes at once. Their removal must fit into one request.
 const BATCH_MAX: usize = 1000;
@@ -86,12 +85,6 @@ options! {
         /// same shard. So these items stay in order, but items of other producers may overtake
         /// them. Default: 1.
         shards(u16): u16 = 1;
-        /// Sets whether this client watches the items whenever it waits. By default, idle consumers
-        /// wait in a line, and so do the producers of a full queue. A change then wakes only the
-        /// first of them. If that client is killed or paused, the others wait until its session
-        /// ends. With this option, a client depends on no other one, but each change wakes it.
-        /// Default: `false`.
-        wake_all(bool): bool = false;
     }
 }
 
@@ -364,13 +357,13 @@ impl Store {
         }
     }
 
-    /// Waits until the items fit. Producers wait at a lock, so a free place wakes only its holder.
-    /// Keep the lock until the items are added, or the next producer sees the same place.
+    /// Waits until the items fit. Returns the first place in the line, if this producer got it.
+    /// Keep the place until the items are added, or the next producer sees the same free room.
     async fn wait_for_room(&self, items: usize) -> Result<Option<Holding>> {
         let Some(items_max) = self.options.items_max else {
             return Ok(None);
         };
-        // More items than the limit get an empty queue.
+        // A batch that is larger than the limit never fits, so it waits until the queue is empty.
         let others_max = items_max.saturating_sub(u32::try_from(items).unwrap_or(u32::MAX));
         let zk = self.zk.patient();
         let has_room = async || -> Result<bool> {
@@ -381,12 +374,7 @@ impl Store {
         if has_room().await? {
             return Ok(None);
         }
-        let turn = if self.options.wake_all {
-            None
-        } else {
-            let line = Contest::new(&self.zk, &*self.full, LockOptions::default());
-            Some(line.win(LockKind::Lock).await?)
-        };
+        let turn = line::wait_until_first(&self.zk, &self.full).await;
         let mut changes = zk.watch(&*self.items).children().await?;
         while !has_room().await? {
             changes.next().await.ok_or(Error::Stopped)??;

@@ -14,7 +14,7 @@
 //! loses the race for the last item stops watching and waits in the *line*, which is a lock. Only
 //! the holder of this lock watches. It releases the lock after its next attempt to take an item.
 //! The line only decides who watches: claims and removals do not depend on it, and consumers of
-//! other libraries ignore it.
+//! other libraries ignore it. A consumer that waits too long leaves the line and watches again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,14 +24,11 @@ use futures::future::{select_all, try_join_all};
 use rand::RngExt;
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::debug;
 
-use super::Store;
 use super::shelf::Shelf;
-use crate::core::contest::Contest;
-use crate::core::lock_options::LockOptions;
+use super::{Store, line};
 use crate::error::{Error, Result};
-use crate::layout::{LockKind, child};
+use crate::layout::child;
 
 /// After this number of items without a wait, a consumer stops watching the other shards. Watching
 /// them again takes several requests, so this is useful only if the current shard has many items.
@@ -96,7 +93,7 @@ impl Shards {
             return Ok(names);
         }
         self.in_a_row = 0;
-        if self.has_lost && !self.store().options.wake_all {
+        if self.has_lost {
             self.wait_in_line().await?;
         }
         self.watch_all(count).await
@@ -113,8 +110,8 @@ impl Shards {
         }
     }
 
-    /// Waits until this consumer is first in the line and an item is due. A task does this, because
-    /// a consumer that nobody polls would otherwise block the line.
+    /// Waits in the line, and then until an item is due. A task does this, because a consumer that
+    /// nobody polls would otherwise delay the others.
     async fn wait_in_line(&mut self) -> Result<()> {
         self.current.shelf = None;
         self.others.iter_mut().for_each(|other| other.shelf = None);
@@ -123,11 +120,8 @@ impl Shards {
         let (wake, woken) = oneshot::channel();
         let place = AbortOnDropHandle::new(tokio::spawn(async move {
             let store = shards.store();
-            let line = child(store.stamps.directory(), "idle");
-            let line = Contest::new(&store.zk, line, LockOptions::default());
-            let first = line.win_in_background(LockKind::Lock, None).await;
-            // A consumer without a place still watches, so that it misses no item.
-            let _first = first.inspect_err(|error| debug!(%error, "cannot wait in the line"));
+            let path = child(store.stamps.directory(), "idle");
+            let _first = line::wait_until_first(&store.zk, &path).await;
             let due = shards.watch_all(1).await;
             if wake.send(due.map(|_| shards)).is_ok() {
                 tokio::time::sleep(ATTEMPT_MAX).await;
