@@ -714,3 +714,14 @@ async fn a_producer_that_may_not_join_the_line_gets_a_free_place() {
     take(&mut queue.items()).await;
     within(put).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_batch_with_long_paths_can_be_acknowledged() {
+    let server = server().await;
+    let zk = server.client().await.unwrap();
+    let queue = Queue::new(&zk, format!("/{}", "q".repeat(10_000)));
+    queue.put_all([""; 40]).await.unwrap();
+    let batch = within(queue.delivery_batches(40).next()).await;
+    let ack = Delivery::ack_all(batch.unwrap().unwrap());
+    within(ack).await.unwrap();
+}

@@ -43,8 +43,11 @@ use crate::core::stamps::Stamps;
 use crate::error::{Error, Result};
 use crate::layout::{QueueFormat, Rank, child};
 
-/// The most items that a consumer takes at once. Their removal must fit into one request.
+/// The most items that a consumer takes at once.
 const BATCH_MAX: usize = 1000;
+
+/// The size limit for the request that removes a batch. It is half of the default request limit.
+const BATCH_BYTES_MAX: usize = 512 * 1024;
 
 options! {
     /// Options of a [`Queue`]. All clients of a queue must use the same format and the same paths.
@@ -89,7 +92,7 @@ options! {
 }
 
 /// A queue. Each item goes to one of many consumers, and the oldest item goes first. Consumers
-/// that compete for the same item choose among the 16 oldest items instead.
+/// that compete for the same item choose among the 16 oldest items or batches instead.
 ///
 /// A queue can be consumed in two ways. All consumers of a queue must use the same way:
 ///
@@ -296,7 +299,12 @@ impl Queue {
 
     /// Like [`deliveries`](Self::deliveries), but claims up to `count` items at once, and at most
     /// 1,000. It does not wait for a full batch. The items of a batch have the same priority.
-    /// [`Delivery::ack_all`] acknowledges them together.
+    /// [`Delivery::ack_all`] acknowledges them together. With long paths, batches are smaller, so
+    /// that this request stays below 512 KiB.
+    ///
+    /// [`work_max`](QueueOptions::work_max) starts for all items of a batch at once. Each batch
+    /// counts as a delivery of all its items. So one item that always fails can move its whole
+    /// batch to the dead items; see [`deliveries_max`](QueueOptions::deliveries_max).
     ///
     /// ```no_run
     /// # use zk_recipes::*;
@@ -380,6 +388,18 @@ impl Store {
             changes.next().await.ok_or(Error::Stopped)??;
         }
         Ok(turn)
+    }
+
+    /// Shortens a batch until one request can remove it. Keeps at least one item.
+    fn limit_batch(&self, mut names: Vec<String>) -> Vec<String> {
+        // An acknowledgement deletes three znodes: the item, its claim, and a marker beside the
+        // stamps. The overhead covers the encoding and the name of the marker.
+        const OVERHEAD_BYTES: usize = 128;
+        let directories = self.items.len() + self.claims.len() + self.stamps.directory().len();
+        let name = names.iter().map(String::len).max().unwrap_or(0);
+        let item_bytes = 3 * self.zk.root().len() + directories + 2 * name + OVERHEAD_BYTES;
+        names.truncate((BATCH_BYTES_MAX / item_bytes).max(1));
+        names
     }
 
     fn item(&self, name: &str) -> String {

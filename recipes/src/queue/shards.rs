@@ -86,6 +86,7 @@ impl Shards {
             self.go_on();
         }
         if let Some(names) = self.shelf().await?.ready(count).await? {
+            let names = self.store().limit_batch(names);
             self.in_a_row += names.len();
             if self.in_a_row >= BUSY {
                 self.others.iter_mut().for_each(|other| other.shelf = None);
@@ -96,7 +97,8 @@ impl Shards {
         if self.has_lost {
             self.wait_in_line().await?;
         }
-        self.watch_all(count).await
+        let names = self.watch_all(count).await?;
+        Ok(self.store().limit_batch(names))
     }
 
     /// Records whether this consumer got all items that it chose, and leaves the line.
