@@ -19,6 +19,8 @@ const HISTORY_MAX: usize = 100;
 /// Publishes values of type `T` and keeps their history. A [`Config`](crate::Config) follows these
 /// values.
 ///
+/// A client that ends a staged rollout also needs the permission WRITE on `<path>/history`.
+///
 /// ```no_run
 /// # async fn doc(zk: zk_client::Client) -> zk_recipes::Result<()> {
 /// use zk_recipes::ConfigStore;

@@ -212,6 +212,9 @@ impl TaskPool {
     /// Removes a task and its position. The worker's guard is recalled. If the task does not exist,
     /// this is not an error.
     ///
+    /// The client needs the permission WRITE on `<path>/tasks`, and CREATE on `<path>/progress`, in
+    /// addition to DELETE on both.
+    ///
     /// ```no_run
     /// # use zk_recipes::*;
     /// # async fn doc(pool: TaskPool) -> Result<()> {

@@ -326,7 +326,7 @@ impl Prepared {
     }
 
     /// A multi gets a create instead of a create2, as in Apache's client. Older servers cannot
-    /// decode a create2 there, and newer ones do not always return its Stat.
+    /// decode a create2 there, and the session may not know yet that its server is that old.
     pub(crate) fn into_op(mut self) -> MultiOp {
         if self.0.op == OpCode::CREATE2 {
             self.0.op = OpCode::CREATE;

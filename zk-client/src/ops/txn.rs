@@ -74,7 +74,8 @@ pub enum TxnResult {
         /// The sequence number of a sequential znode.
         seq: Option<i32>,
         /// The Stat, if the server returns it. Servers return it only for containers and znodes
-        /// with a TTL.
+        /// with a TTL. For other znodes the client sends `create` instead of `create2`: servers
+        /// before 3.5 cannot decode `create2` in a transaction, and followers omit its Stat.
         stat: Option<Stat>,
     },
     /// The result of a set.
