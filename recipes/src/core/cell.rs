@@ -28,7 +28,7 @@ pub(crate) struct Cell {
     zk: Handle,
     path: String,
     stamps: Arc<Stamps>,
-    /// The next pause is shorter than this number of writes.
+    /// The upper limit of the next pause, as a multiple of the time that the rejected write took.
     spread: Arc<AtomicU32>,
 }
 
@@ -123,7 +123,7 @@ impl Cell {
     /// Pauses after a conflict with the write of `winner`. Returns `false` if it has not paused.
     async fn pause(&self, write: Duration, winner: Option<&Node>) -> bool {
         let spread = self.change_spread(|spread| spread * 2);
-        // A hash instead of a random number keeps simulated worlds repeatable.
+        // A hash replaces a random number, so that a simulation with the same seed repeats exactly.
         let mut hasher = DefaultHasher::new();
         (self.zk.session().id(), winner.map(|node| node.stat.mzxid)).hash(&mut hasher);
         let writes = (hasher.finish() >> 32) as u32 % spread;

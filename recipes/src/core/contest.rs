@@ -380,15 +380,17 @@ impl<'a> Candidate<'a> {
         }
     }
 
-    /// Requests the list for the next look, and counts the children of `counted` directly behind
-    /// it. Returns `None` unless the count is at least as new as that list.
+    /// Lists the contenders and the children of `counted` in one round trip. Keeps the contenders
+    /// for the next check of the place. Returns the number of children, or `None` if this number
+    /// may be older than the list of contenders.
     async fn list_and_count(&mut self, counted: &str) -> Option<usize> {
         let session = self.node.session();
         let contenders = session.children(&*self.contest.directory).with_zxid();
         let children = session.children(counted).with_zxid();
         let (contenders, listed_zxid) = contenders.await.ok()?;
         let (children, counted_zxid) = children.await.ok()?;
-        // Otherwise the place depends on reads that are newer than the count.
+        // If the names do not determine the order, the client reads each contender's czxid later.
+        // The count would be older than these reads, so it is not used.
         let is_certain = Queue::new(&contenders.names).is_certain();
         self.listed = Some(ready(Ok(contenders)).right_future());
         (is_certain && listed_zxid <= counted_zxid).then_some(children.names.len())

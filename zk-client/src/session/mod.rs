@@ -119,7 +119,8 @@ pub struct Submission<T> {
     /// The share of this request in the caller's limit for unanswered requests. See
     /// [`Session::late`].
     pub cost: u32,
-    /// Set for a create that the caller may want to undo.
+    /// Set for a create whose znode must be deleted if the caller stops waiting. The session
+    /// records the outcome of the create in the [`Attempt`], and so knows which znode to delete.
     pub attempt: Option<Attempt>,
 }
 
@@ -374,11 +375,15 @@ impl<T> Session<T> {
 
     /// The servers do not expire the session before this time. `None` without a session.
     ///
-    /// A handshake guarantees 7/10 of the session timeout. The reply to a write or sync proves that
-    /// the leader knows of requests answered at least 3/10 of a timeout before it was sent. The
-    /// session then lasts one timeout from when the last of those was sent. Call
-    /// [`lease`](Self::lease) to extend it regularly. If the server has granted a disconnect
-    /// timeout, the validity ends at most that long after the last answered request was sent.
+    /// A handshake guarantees 7/10 of the session timeout. The other 3/10 are a margin: a server
+    /// needs up to that time to report a session to the leader, and a replaced leader still resumes
+    /// sessions until it steps down.
+    ///
+    /// The reply to a write or sync proves that the leader knows of requests answered at least 3/10
+    /// of a timeout before it was sent. The session then lasts one timeout from when the last of
+    /// those was sent. Call [`lease`](Self::lease) to extend it regularly. If the server has
+    /// granted a disconnect timeout, the validity ends at most that long after the last answered
+    /// request was sent.
     #[must_use]
     pub fn valid_until(&self) -> Option<Duration> {
         let open = self.open.as_ref()?;

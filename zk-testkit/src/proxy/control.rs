@@ -225,7 +225,8 @@ impl Exchange {
         let has_lacking =
             |part: &_| matches!(part, MultiOp::Create(create) if is_lacking(create.op));
         let answer = match &request {
-            // The server must not receive the requests behind the last one either.
+            // The connection ends with the reply to the first refused request, so the proxy also
+            // withholds all later requests. A real server may still apply them.
             _ if self.last.is_some() => Some(ErrorCode::UNIMPLEMENTED),
             Request::Multi(parts) if parts.iter().any(has_lacking) => {
                 Some(ErrorCode::MARSHALLING_ERROR)
