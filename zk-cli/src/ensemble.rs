@@ -33,10 +33,10 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 /// Queries every server of `--server` and prints a row for each.
 pub(crate) async fn show(options: &Options) -> Result {
     let servers = options.servers()?;
-    let patience = options.timeout.min(PATIENCE_MAX);
+    let wait_max = options.timeout.min(PATIENCE_MAX);
     let asked = servers.hosts().iter().map(|host| {
         let server = host.to_string();
-        ask(server, (host.host.clone(), host.port), patience)
+        ask(server, (host.host.clone(), host.port), wait_max)
     });
     let mut members = join_all(asked).await;
     compare(&mut members);
@@ -135,19 +135,19 @@ fn compare(members: &mut [Member]) {
     }
 }
 
-async fn ask(server: String, address: (String, u16), patience: Duration) -> Member {
+async fn ask(server: String, address: (String, u16), wait_max: Duration) -> Member {
     let unanswered = |role: String| Member {
         server: server.clone(),
         role,
         ..Member::default()
     };
-    let srvr = match timeout(patience, word(&address, b"srvr")).await {
+    let srvr = match timeout(wait_max, word(&address, b"srvr")).await {
         Ok(Ok(text)) => text,
         Ok(Err(error)) => return unanswered(error.to_string()),
-        Err(_) => return unanswered(format!("no answer within {patience:?}")),
+        Err(_) => return unanswered(format!("no answer within {wait_max:?}")),
     };
     // The whitelist often does not contain this word. The row then has fewer values.
-    let mntr = timeout(patience, word(&address, b"mntr")).await;
+    let mntr = timeout(wait_max, word(&address, b"mntr")).await;
     let mntr = mntr.ok().and_then(io::Result::ok).unwrap_or_default();
     read(server, &srvr, &mntr)
 }

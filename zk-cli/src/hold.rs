@@ -85,7 +85,7 @@ pub(crate) enum Recipe {
 pub(crate) async fn run(options: &Options, args: &HoldArgs, recipe: Recipe) -> Result<u8> {
     let mut signals = Signals::listen()?;
     let (sender, _events) = mpsc::channel(session::EVENTS_MAX);
-    let mut patience = pin!(patience(args));
+    let mut deadline = pin!(wait_out(args));
     // A scheduled job must also run if the servers are just restarting.
     let patient = Options {
         waitforconnection: true,
@@ -94,7 +94,7 @@ pub(crate) async fn run(options: &Options, args: &HoldArgs, recipe: Recipe) -> R
     };
     let session = tokio::select! {
         session = Session::open(&patient, sender) => session?,
-        wait = &mut patience => {
+        wait = &mut deadline => {
             notice(
                 options.json, format_args!("no server reached at {} within {wait}", options.server)
             );
@@ -111,7 +111,7 @@ pub(crate) async fn run(options: &Options, args: &HoldArgs, recipe: Recipe) -> R
             }
             Err(error) => Err(error.into()),
         },
-        wait = &mut patience => {
+        wait = &mut deadline => {
             notice(
                 options.json, format_args!("another client still holds {} after {wait}", args.path)
             );
@@ -134,7 +134,7 @@ pub(crate) async fn run(options: &Options, args: &HoldArgs, recipe: Recipe) -> R
 }
 
 /// Waits until the time in `--wait` is over, and returns this time.
-async fn patience(args: &HoldArgs) -> FormattedDuration {
+async fn wait_out(args: &HoldArgs) -> FormattedDuration {
     match args.wait {
         Some(wait) => {
             tokio::time::sleep(wait).await;

@@ -14,7 +14,7 @@ use crate::driver::{Command, Sink, Ticket};
 use crate::error::{Error, Kind, Outcome, Result};
 use crate::handle::Handle;
 use crate::meter::Timer;
-use crate::patience::{self, Deadline};
+use crate::retry::{self, Deadline};
 use crate::session::{Attempt, Reply, Submission, WatcherId};
 
 /// Converts the content of a reply into the result of an operation. The handle translates the
@@ -204,7 +204,7 @@ impl Outgoing {
         convert: Convert<T>,
     ) -> Pending<T> {
         if handle.is_patient() {
-            patience::send(self, handle, convert)
+            retry::send(self, handle, convert)
         } else {
             self.send_once(handle, full, convert)
         }

@@ -4,4 +4,4 @@ mod connecting;
 mod fake;
 mod lost_replies;
 mod owned;
-mod patience;
+mod retry;

@@ -84,7 +84,7 @@ impl TestServer {
     /// The same errors as [`expect_left`](Self::expect_left).
     pub async fn expect_left_within(
         &self,
-        patience: Duration,
+        timeout: Duration,
         expected: &[&str],
     ) -> Result<(), Error> {
         let expected = expected
@@ -92,7 +92,7 @@ impl TestServer {
             .map(|&path| path.to_owned())
             .collect::<BTreeSet<_>>();
         let mut raw = RawSession::open(self.address(), SESSION_TIMEOUT).await?;
-        let deadline = tokio::time::sleep(patience);
+        let deadline = tokio::time::sleep(timeout);
         tokio::pin!(deadline);
         let mut ticks = tokio::time::interval(LOOK_EVERY);
         loop {

@@ -324,7 +324,7 @@ impl Watcher {
                 return Some(Ok(event));
             }
             let deadline = self.missing.values().map(|(_, since)| *since + self.grace);
-            let patience = async {
+            let timeout = async {
                 match deadline.min() {
                     Some(deadline) => tokio::time::sleep_until(deadline).await,
                     None => std::future::pending().await,
@@ -335,7 +335,7 @@ impl Watcher {
                     Ok(change) => self.on_change(change),
                     Err(error) => return Some(Err(error)),
                 },
-                () = patience => {}
+                () = timeout => {}
             }
         }
     }

@@ -179,7 +179,7 @@ impl TwoPhaseCommit {
         let id = format!("{:032x}", rand::random::<u128>());
         self.announce(&id, &record).await?;
         let mut changes = self.zk.watch(self.txn(&id)).recursive().await?;
-        let mut patience = pin!(tokio::time::sleep(self.options.timeout));
+        let mut deadline = pin!(tokio::time::sleep(self.options.timeout));
         let mut is_over = false;
         loop {
             if let Some(decision) = self.decide(&id, is_over).await? {
@@ -189,7 +189,7 @@ impl TwoPhaseCommit {
                 change = changes.next() => {
                     change.ok_or(Error::Stopped)??;
                 }
-                () = &mut patience, if !is_over => is_over = true,
+                () = &mut deadline, if !is_over => is_over = true,
             }
         }
     }

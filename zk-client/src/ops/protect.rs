@@ -30,8 +30,8 @@ use crate::driver::Command;
 use crate::error::{Error, Kind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
 use crate::owned::{OwnedNode, Undo};
-use crate::patience::Patience;
 use crate::pending::{Pending, WhenFull};
+use crate::retry::Retry;
 use crate::session::{Attempt, CleanupTarget};
 
 /// How often the client creates missing parents again if they disappear before the znode is
@@ -54,7 +54,7 @@ pub(crate) struct Run {
     /// Whether a reply was lost, so that there may be several znodes with this name.
     was_lost: bool,
     undo: Undo,
-    patience: Patience,
+    retry: Retry,
 }
 
 /// Creates the result of the operation from the created znode.
@@ -74,7 +74,7 @@ pub(crate) fn start<T: Send + 'static>(
         Ok(first) => first,
         Err(error) => return Pending::failed(error),
     };
-    let deadline = run.patience.deadline;
+    let deadline = run.retry.deadline;
     let steps = async move {
         let ((created, others), zxid) = run.finish(first).await?;
         Ok((finish(run, created, others), zxid))
@@ -90,7 +90,7 @@ impl Run {
                 .protection
                 .map(|_| create.handle.shared().random.uuid()),
             undo: Undo::idle(&create.handle, &session, create.is_ephemeral()),
-            patience: Patience::new(&create.handle, create.timeout),
+            retry: Retry::new(&create.handle, create.timeout),
             create,
             txn,
             session,
@@ -113,7 +113,7 @@ impl Run {
     /// must not repeat the request itself.
     fn send(&mut self, full: WhenFull) -> Result<Pending<(Created, Others)>> {
         let prepared = self.create.prepare(self.uuid.as_ref())?;
-        let timeout = self.patience.deadline.left();
+        let timeout = self.retry.deadline.left();
         let handle = self.handle().impatient();
         if let Some(txn) = &self.txn {
             self.undo.target = Some(CleanupTarget::begins_with(prepared.path()));
@@ -177,7 +177,7 @@ impl Run {
     async fn wait_after(&mut self, error: Error) -> Result<()> {
         self.undo.disarm();
         let error = error.with_outcome(Outcome::NotApplied);
-        self.patience.wait_after(error).await
+        self.retry.wait_after(error).await
     }
 
     /// Whether the create failed because a parent is missing that the client must create.

@@ -17,8 +17,8 @@ use super::txn::{Txn, TxnResult};
 use crate::error::{Error, Kind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
 use crate::owned::OwnedNode;
-use crate::patience::Patience;
 use crate::pending::WhenFull;
+use crate::retry::Retry;
 
 /// Makes the outcome of transactions certain as long as the session exists. It repeats them after
 /// lost replies, and the servers apply each one exactly once. Create it with [`Handle::stamp`].
@@ -80,7 +80,7 @@ impl Stamp {
         };
         let stamp = self.session().unrooted().set(self.path(), Bytes::new());
         let txn = txn.on(handle.impatient()).first(stamp.version(version));
-        let mut patience = Patience::new(&handle, None);
+        let mut retry = Retry::new(&handle, None);
         let mut outcome = Outcome::NotApplied;
         loop {
             let error = match txn.clone().start(WhenFull::Wait).await {
@@ -99,8 +99,8 @@ impl Stamp {
             if error.outcome() == Outcome::Unknown {
                 outcome = Outcome::Unknown;
             }
-            let retry = patience.wait_after(error.with_outcome(outcome)).await;
-            if let Err(error) = retry {
+            let waited = retry.wait_after(error.with_outcome(outcome)).await;
+            if let Err(error) = waited {
                 // The version is still valid only if nothing was applied and no one else has
                 // changed the stamp. Otherwise, the next transaction reads it first.
                 self.version =

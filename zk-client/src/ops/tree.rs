@@ -9,7 +9,7 @@ use zk_proto::OpCode;
 use super::create::Parents;
 use crate::error::{Kind, Outcome, Result};
 use crate::handle::Handle;
-use crate::patience::Patience;
+use crate::retry::Retry;
 
 /// The maximal number of unanswered requests of one operation.
 const AHEAD_MAX: usize = 64;
@@ -176,7 +176,7 @@ impl Handle {
     /// As [`create`](Self::create), but never [`Kind::NodeExists`].
     pub async fn ensure(&self, path: impl Into<String>) -> Result<()> {
         let path = path.into();
-        let mut patience = Patience::new(self, None);
+        let mut retry = Retry::new(self, None);
         loop {
             if self.exists(&path).await?.is_some() {
                 return Ok(());
@@ -186,7 +186,7 @@ impl Handle {
                 Err(error) if error.kind() == Kind::NodeExists => return Ok(()),
                 // The next iteration shows whether the znode exists.
                 Err(error) if error.outcome() == Outcome::Unknown && self.is_patient() => {
-                    patience.wait_after(error).await?;
+                    retry.wait_after(error).await?;
                 }
                 Err(error) => return Err(error),
             }

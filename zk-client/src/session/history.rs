@@ -69,8 +69,8 @@ impl<T> Session<T> {
     /// Starts a check if it is due, after a server has refused the handshake. The client then
     /// connects to the same server again at once. Every server must have been tried before.
     pub(super) fn check_history_if_due(&mut self, now: Duration) {
-        let patience = REFUSED_BEFORE_CHECK.min(self.timeout() / 4);
-        let is_due = self.refused_since + patience <= now
+        let wait_max = REFUSED_BEFORE_CHECK.min(self.timeout() / 4);
+        let is_due = self.refused_since + wait_max <= now
             && usize::try_from(self.refusals).unwrap_or(usize::MAX) >= self.config.servers;
         if is_due && self.last_zxid > Zxid::ZERO && self.closing.is_none() {
             self.phase = Phase::Waiting { until: now };

@@ -160,14 +160,14 @@ impl Actor {
         let latch = LeaderLatch::new(&self.zk, ELECTION, self.app.to_string());
         while self.think().await {
             // Sometimes the application gives up before its turn comes, and leaves the queue.
-            let patience = if self.random.chance(700) {
+            let wait_max = if self.random.chance(700) {
                 Duration::MAX
             } else {
                 self.random.wait(self.think * 2)
             };
             let is_dropped = self.random.chance(300);
             match self.random.index(4) {
-                0 => match timeout(patience, semaphore.acquire()).await {
+                0 => match timeout(wait_max, semaphore.acquire()).await {
                     Ok(Ok(permit)) => {
                         self.act(SEMAPHORE, PERMITS as usize, &permit).await;
                         if !is_dropped && let Err(error) = permit.release().await {
@@ -177,7 +177,7 @@ impl Actor {
                     Ok(Err(error)) => self.fail("semaphore", &error),
                     Err(_) => {}
                 },
-                1 => match timeout(patience, latch.campaign()).await {
+                1 => match timeout(wait_max, latch.campaign()).await {
                     Ok(Ok(leader)) => {
                         self.act(ELECTION, 1, &leader).await;
                         if !is_dropped && let Err(error) = leader.release().await {
@@ -187,7 +187,7 @@ impl Actor {
                     Ok(Err(error)) => self.fail("election", &error),
                     Err(_) => {}
                 },
-                _ => match timeout(patience, mutex.lock()).await {
+                _ => match timeout(wait_max, mutex.lock()).await {
                     Ok(Ok(guard)) => {
                         self.write_fenced(&guard).await;
                         self.act(MUTEX, 1, &guard).await;

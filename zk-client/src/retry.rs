@@ -41,14 +41,14 @@ impl Deadline {
 
 /// Decides whether and when an operation is repeated.
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Retry {
     handle: Handle,
     pub(crate) deadline: Deadline,
     wait: Duration,
     losses: u32,
 }
 
-impl Patience {
+impl Retry {
     /// Uses `timeout`, or that of the handle, from now on.
     pub(crate) fn new(handle: &Handle, timeout: Option<Duration>) -> Self {
         Self {
@@ -88,7 +88,7 @@ pub(crate) fn send<T: Send + 'static>(
     handle: Handle,
     convert: Convert<T>,
 ) -> Pending<T> {
-    let mut patience = Patience::new(&handle, outgoing.timeout);
+    let mut retry = Retry::new(&handle, outgoing.timeout);
     let (request, watcher) = (outgoing.request.clone(), outgoing.watcher);
     let mut reply = outgoing.send_once(handle.clone(), WhenFull::Wait, convert);
     Pending::steps(async move {
@@ -111,8 +111,8 @@ pub(crate) fn send<T: Send + 'static>(
             if outcome == Outcome::Unknown && !is_idempotent(&request) {
                 return Err(error);
             }
-            patience.wait_after(error).await?;
-            let mut outgoing = Outgoing::new(request.clone(), patience.deadline.left());
+            retry.wait_after(error).await?;
+            let mut outgoing = Outgoing::new(request.clone(), retry.deadline.left());
             outgoing.watcher = watcher;
             reply = outgoing.send_once(handle.clone(), WhenFull::Wait, convert);
         }
