@@ -421,7 +421,7 @@ impl Request {
         })
     }
 
-    /// The path of the znode that this request reads or changes. `None` if there are several or none.
+    /// The path of the znode that this request reads or changes. `None` if it has several or none.
     #[must_use]
     pub fn path(&self) -> Option<&str> {
         match self {

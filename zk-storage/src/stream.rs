@@ -177,7 +177,7 @@ impl ByteStream {
         Self::open(fs, path, None, false)
     }
 
-    /// Opens a snapshot. Decompresses it if its name has the suffix of a compression, and computes the
+    /// Opens a snapshot. Decompresses it if its name ends like a compressed file, and computes the
     /// [`checksum`](Self::checksum).
     pub(crate) fn snapshot(fs: &dyn FileSystem, path: &Path) -> Result<Self, IoError> {
         Self::open(fs, path, Compression::of(path), true)

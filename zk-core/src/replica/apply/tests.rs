@@ -69,7 +69,7 @@ fn without_digests(mut log: Vec<TxnRecord>) -> Vec<TxnRecord> {
 /// Returns the number of digest mismatches after catching up.
 ///
 /// The replica starts with a snapshot with zxid 1 that contains the first `shown` transactions. The
-/// snapshot announces that it may contain those up to `announced`, where zero announces nothing. The
+/// snapshot announces that it may contain those up to `announced`; zero announces nothing. The
 /// replica then applies the transactions up to `last`.
 fn mismatches(log: &[TxnRecord], announced: Zxid, shown: usize, last: usize) -> u64 {
     let mut replay = Replay::empty(OPTIONS);
