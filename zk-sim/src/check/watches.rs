@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use zk_model::{ChangeKind, Model, is_at_or_below, parent_of};
+use zk_model::{ChangeKind, MEMBERS, Model, is_at_or_below, parent_of};
 use zk_proto::{
     ErrorCode, EventType, Perms, Request, Response, SetWatches, WatcherEvent, WatcherType, Zxid,
 };
@@ -173,6 +173,15 @@ impl Expected {
         for path in &restored.data {
             match model.at(path, zxid) {
                 None => add(EventType::NodeDeleted, path),
+                // Servers write the first membership without a transaction. Its mzxid is the
+                // beginning of an epoch, which can be newer than all that the client has seen.
+                Some(state)
+                    if path == MEMBERS
+                        && state.mzxid == Zxid::ZERO
+                        && self.caught_up.iter().any(|(_, changed)| changed == path) =>
+                {
+                    add(EventType::NodeDataChanged, path);
+                }
                 Some(state) if state.mzxid > since && state.permits(Perms::READ) => {
                     add(EventType::NodeDataChanged, path);
                 }
