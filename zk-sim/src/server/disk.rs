@@ -341,7 +341,7 @@ impl Disk {
     /// The transactions in the log after `after`, up to `to`; `None` if the learner needs a
     /// snapshot.
     fn read_log(&self, after: Zxid, to: Zxid) -> Option<Vec<(Zxid, Bytes)>> {
-        let after = match self.planted {
+        let from = match self.planted {
             Some(Planted::DiffWithHole) => self.history.after(after, to).ok()?.start(),
             _ => after,
         };
@@ -351,8 +351,13 @@ impl Disk {
             snapshot_share: Some(f64::INFINITY),
             bytes_max: self.plan.log_read_bytes_max,
         };
-        let read = self.history.read_for_learner(after, to, limits);
-        read.unwrap_or_else(|_: HistoryError| None)
+        let read = self.history.read_for_learner(from, to, limits);
+        let mut txns = read.unwrap_or_else(|_: HistoryError| None)?;
+        // With the planted bug, an earlier transaction passes for the learner's last one.
+        if let Some((first, _)) = txns.first_mut().filter(|(first, _)| *first == from) {
+            *first = after;
+        }
+        Some(txns)
     }
 
     /// Takes a part of the leader's snapshot. Once the snapshot is complete, returns the bytes that

@@ -52,6 +52,20 @@ impl Process {
             ) if !self.core.is_serving() => {
                 *packets = forget(planted, std::mem::take(packets));
             }
+            // The learner would notice these bugs by the leader's header, and take a snapshot.
+            // Apache's leaders send no header.
+            (
+                Planted::DiffWithHole | Planted::TruncForgotten,
+                Input::Quorum(QuorumInput::FromLeader { packets, .. }),
+            ) => {
+                for packet in packets {
+                    if let FromLeader::Diff { common, .. } | FromLeader::Trunc { common, .. } =
+                        packet
+                    {
+                        *common = None;
+                    }
+                }
+            }
             (Planted::DeafToVotes, Input::Quorum(QuorumInput::VoterDisconnected(_))) => {
                 self.is_deaf = true;
             }
