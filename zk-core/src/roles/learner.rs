@@ -174,7 +174,11 @@ impl Learner {
         let until = self
             .deadline
             .saturating_sub(member.settings.answer_timeout() / 2);
-        let may_use_follower = member.settings.has_observer_masters && !member.avoids_followers;
+        // If a reconfig makes this observer a voter, the leader may need it for a quorum. Followers
+        // accept no observers until then.
+        let may_use_follower = member.settings.has_observer_masters
+            && !member.avoids_followers
+            && !member.quorums.is_voter(member.id);
         if !is_observer || !may_use_follower || ctx.now.monotonic >= until {
             return None;
         }
@@ -464,6 +468,7 @@ impl Learner {
         if let Some(link) = self.link() {
             ctx.push(QuorumEffect::Close(link));
         }
+        ctx.member.avoids_followers = self.master == self.role.leader;
         self.dial(ctx);
     }
 

@@ -116,8 +116,9 @@ pub(crate) struct MemberState {
     /// Whether this server needs a snapshot, because its history is incomplete or differs from its
     /// leader's.
     pub(crate) needs_snapshot: bool,
-    /// Whether this observer connects to the leader itself, because a follower has not synchronized
-    /// it. A follower lets an observer wait whose history is longer than its own.
+    /// Whether this observer connects to the leader itself until it serves clients. It does so if
+    /// the leader is to send it a snapshot, or if a follower has not synchronized it in time. A
+    /// follower lets an observer wait whose history is longer than its own.
     pub(crate) avoids_followers: bool,
     /// Leaders whose digests differed from this server's.
     contradicted_by: BTreeSet<ServerId>,
