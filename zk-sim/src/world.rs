@@ -220,7 +220,7 @@ impl World {
         ctx.after(plan.faults.time, Event::Heal);
     }
 
-    /// Handles the next event. Returns `false` after a violation.
+    /// Handles the next event. Returns `false` if the world must end early.
     fn step(&mut self) -> bool {
         let Some((at, event)) = self.ctx.schedule.next() else {
             let what = "no event is scheduled".into();
@@ -230,7 +230,7 @@ impl World {
         self.ctx.now = at;
         self.ctx.trace.mix(at.0);
         self.on_event(event);
-        self.ctx.checks.violation.is_none()
+        self.ctx.checks.violation.is_none() && !self.ctx.checks.has_no_verdict
     }
 
     fn on_event(&mut self, event: Event) {

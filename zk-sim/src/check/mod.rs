@@ -92,6 +92,10 @@ pub(crate) struct Checks {
     leaders: BTreeMap<u32, ServerNo>,
     /// Since when no fault is active. From then on, no session may end that its client keeps alive.
     pub(crate) calm_since: Option<Time>,
+    /// When a server last started with data that most others have lost.
+    returned_at: Option<Time>,
+    /// Whether the world must end without a verdict. See [`Checks::on_zxids_used_up`].
+    pub(crate) has_no_verdict: bool,
     tick: Duration,
     leader_serves: bool,
     sync_asks_quorum: bool,
@@ -122,6 +126,8 @@ impl Checks {
             on_disk: vec![Zxid::ZERO; plan.servers()],
             leaders: BTreeMap::new(),
             calm_since: None,
+            returned_at: None,
+            has_no_verdict: false,
             tick: plan.tick,
             leader_serves: plan.leader_serves,
             sync_asks_quorum: plan.sync_asks_quorum,

@@ -15,6 +15,9 @@ use crate::plan::id_of;
 use crate::schedule::{ServerNo, Time};
 use crate::server::{ReadBack, leads};
 
+/// Without faults, a server that starts has its first answer from the leader within this time.
+const FIRST_CONTACT: Duration = Duration::from_millis(500);
+
 /// A transaction that a server has logged. All servers must log the same record for a zxid, after
 /// the same transaction.
 #[derive(Debug, Clone)]
@@ -83,13 +86,21 @@ impl Checks {
 
     /// Notes that a server returns with data that most others have lost. Its transactions are no
     /// longer part of the history.
-    pub(crate) fn on_returned(&mut self, no: ServerNo, read: &ReadBack) {
+    pub(crate) fn on_returned(&mut self, now: Time, no: ServerNo, read: &ReadBack) {
+        self.returned_at = Some(now);
         let end = read.txns.last().map_or(read.base, |&(zxid, _)| zxid);
         *self.witness(no) = Witness {
             logged: end,
             ..Witness::default()
         };
         *self.on_disk(no) = Zxid::ZERO;
+    }
+
+    /// Notes that a leader steps down because its zxids are used up. A server that has just
+    /// returned with old data may not have reached this leader yet. It then wins the election, and
+    /// no server can prevent that (`docs/adr/0014-a-leader-that-serves-stays.md`).
+    pub(crate) fn on_zxids_used_up(&mut self, now: Time) {
+        self.has_no_verdict |= (self.returned_at).is_some_and(|at| now.since(at) < FIRST_CONTACT);
     }
 
     /// Forgets the transactions that a standalone server has lost. No other server has them, and

@@ -137,7 +137,7 @@ impl Server {
                     format!("starts life {} with {last}, epochs {epochs:?}", self.life)
                 });
                 if self.has_lost_data {
-                    ctx.checks.on_returned(self.no, &read);
+                    ctx.checks.on_returned(ctx.now, self.no, &read);
                 } else {
                     ctx.checks.on_started(ctx.now, self.no, &read);
                 }

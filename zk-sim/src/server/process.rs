@@ -359,7 +359,10 @@ impl Server {
                     LeaveReason::QuorumLost => Sometimes::LeaderLostQuorum,
                     LeaveReason::FollowerAhead { .. } => Sometimes::LeaderFoundFollowerAhead,
                     LeaveReason::SupportLost => Sometimes::LeaderLostSupport,
-                    LeaveReason::ZxidsRunOut => Sometimes::EpochRolledOver,
+                    LeaveReason::ZxidsRunOut => {
+                        ctx.checks.on_zxids_used_up(ctx.now);
+                        Sometimes::EpochRolledOver
+                    }
                     // Only a mixed ensemble with Apache's servers, or an old copy of a disk, leads
                     // to this.
                     LeaveReason::NotNext { .. } | LeaveReason::OtherTree { .. }
@@ -591,7 +594,7 @@ impl Server {
                 if self.has_lost_data {
                     // The server has only truncated its log. The rest may still differ from the
                     // leader's history.
-                    ctx.checks.on_returned(self.no, &read);
+                    ctx.checks.on_returned(ctx.now, self.no, &read);
                 } else {
                     ctx.checks.on_reloaded(ctx.now, self.no, &read);
                 }
