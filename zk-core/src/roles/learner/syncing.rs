@@ -313,7 +313,12 @@ impl Syncing {
             let version = config.version();
             version <= applied || version.epoch() < epoch || version.counter() == 0
         };
-        let config = self.config.take().filter(is_committed);
+        // Until then, the last membership of the history is in force. This server may have received
+        // that reconfig with a plain COMMIT, which activates nothing.
+        let config = match self.config.take() {
+            Some(config) if !is_committed(&config) => ctx.replica.tree.config(),
+            config => config,
+        };
         self.role.activate(ctx, config, self.role.leader)?;
         ctx.member.show_config(ctx.replica, ctx.now);
         Ok(())
