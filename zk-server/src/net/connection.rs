@@ -741,13 +741,13 @@ impl Connection {
         // When the client sees the end of the connection, the server must no longer list it.
         self.server.registry.retire(&self.link);
         let stop = self.server.stop.clone();
-        let patience = if self.is_leaving {
+        let wait_max = if self.is_leaving {
             FINISH
         } else {
             Duration::ZERO
         };
         let time_is_up = async {
-            _ = timeout(patience, stop.cancelled()).await;
+            _ = timeout(wait_max, stop.cancelled()).await;
             sleep(LINGER).await;
         };
         tokio::select! {
