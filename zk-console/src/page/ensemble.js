@@ -81,7 +81,8 @@ const CHARTS = [
 
 function pointsOf(id, figure) {
   const points = (samples.get(id) ?? []).map((sample) => [sample.time, sample[figure]]);
-  return points.filter(([, value]) => value !== undefined);
+  // A server that does not answer has no counters, so its rates are not numbers.
+  return points.filter(([, value]) => Number.isFinite(value));
 }
 
 function charts({ id }) {
