@@ -1,6 +1,6 @@
 //! A znode that holds one value. The first write creates it.
 //!
-//! Of all clients that write the same version, one succeeds. The servers still log the rejected
+//! If several clients write the same version, one succeeds. The servers still log the rejected
 //! writes, which delays the successful ones. So a client pauses after a rejected write. The pause
 //! grows with each conflict, and shrinks with each success.
 
