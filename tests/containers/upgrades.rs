@@ -29,7 +29,7 @@ async fn a_rolling_restart_loses_no_session_and_no_write() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolling_upgrade_from_apache_zookeeper_loses_no_session_and_no_write() {
     let test = "a_rolling_upgrade_from_apache_zookeeper_loses_no_session_and_no_write";
-    if Needs::image(test).is_none() || Needs::javac(test, false).is_none() {
+    if Needs::image(test).is_none() || Needs::apache(test).is_none() {
         return;
     }
     let apache = std::env::var_os("ZK_TESTS_IMAGE")

@@ -1,6 +1,9 @@
 //! Java programs.
 
+use std::path::Path;
 use std::process::Command;
+
+use tempfile::TempDir;
 
 /// Options for programs that run for a few seconds, many of them at the same time.
 const QUICK_START: [&str; 4] = [
@@ -17,4 +20,19 @@ pub fn java(class_path: &str) -> Command {
     let mut command = Command::new("java");
     command.args(QUICK_START).args(["-cp", class_path]);
     command
+}
+
+/// Compiles a Java source file. Returns the folder that contains its classes.
+///
+/// # Panics
+/// If the source does not compile.
+#[must_use]
+pub fn compile_java(source: &Path, class_path: &str) -> TempDir {
+    let classes = tempfile::tempdir().expect("a temporary folder");
+    let mut javac = Command::new("javac");
+    javac.args(["-cp", class_path, "-d"]).arg(classes.path());
+    let output = javac.arg(source).output().expect("javac starts");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{errors}");
+    classes
 }

@@ -30,7 +30,7 @@ pub use ensemble::{
     Ensemble, EnsembleSettings, Figures, Links, Mode, PeerType, Status, leave_ensemble,
 };
 pub use golden::{GoldenAcl, GoldenNode, GoldenStat, golden_folder, golden_nodes};
-pub use java::java;
+pub use java::{compile_java, java};
 pub use load::{Ledger, Load, LoadSettings, prepare_load};
 pub use needs::Needs;
 pub use process::{Flavour, ServerProcess, ServerSettings, program};

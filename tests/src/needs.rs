@@ -11,41 +11,39 @@ use std::sync::Mutex;
 pub struct Needs;
 
 impl Needs {
-    /// Finds Java and Apache ZooKeeper's jars. Returns the class path, or `None` after it has
-    /// printed which test is skipped.
+    /// Finds a Java compiler and Apache ZooKeeper's jars. Returns the class path, or `None` after
+    /// it has printed which test is skipped.
     ///
     /// # Panics
     /// If they are missing and `ZK_TESTS_REQUIRE_ALL` is `1`.
     #[must_use]
     pub fn apache(test: &str) -> Option<&'static str> {
         let jars = Path::new("/usr/share/java/zookeeper.jar").exists();
-        let java = Command::new("java").arg("-version").output().is_ok();
-        if jars && java {
+        let javac = Command::new("javac").arg("-version").output().is_ok();
+        if jars && javac {
             return Some("/usr/share/java/*");
         }
         skip(
             test,
-            "Java and Apache ZooKeeper (Debian: zookeeper libzookeeper-java default-jre-headless)",
+            "Java and Apache ZooKeeper (Debian: zookeeper libzookeeper-java default-jdk-headless)",
         )
     }
 
-    /// Finds a Java compiler with Apache's jars, and with Curator's if `curator` is set. Returns
-    /// the class path, or `None` after it has printed which test is skipped.
+    /// Finds a Java compiler with Apache's and Curator's jars. Returns the class path, or `None`
+    /// after it has printed which test is skipped.
     ///
     /// # Panics
     /// If they are missing and `ZK_TESTS_REQUIRE_ALL` is `1`.
     #[must_use]
-    pub fn javac(test: &str, curator: bool) -> Option<&'static str> {
+    pub fn curator(test: &str) -> Option<&'static str> {
         let classpath = Self::apache(test)?;
-        let javac = Command::new("javac").arg("-version").output().is_ok();
         let has_jar = |name| Path::new(&format!("/usr/share/java/curator-{name}.jar")).exists();
-        if javac && (!curator || has_jar("recipes") && has_jar("x-discovery")) {
+        if has_jar("recipes") && has_jar("x-discovery") {
             return Some(classpath);
         }
         skip(
             test,
-            "a Java compiler, maybe Curator (Debian: default-jdk-headless libcurator-recipes-java \
-             libcurator-discovery-java)",
+            "Curator (Debian: libcurator-recipes-java libcurator-discovery-java)",
         )
     }
 

@@ -5,11 +5,13 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
 
-use crate::java::java;
+use crate::agent::script;
+use crate::java::{compile_java, java};
 
 const START_WITHIN: Duration = Duration::from_secs(60);
 const STOP_WITHIN: Duration = Duration::from_secs(30);
@@ -395,13 +397,28 @@ fn ours(config: &Path) -> Command {
 const CLASSPATH: &str = "/usr/share/java/slf4j-simple.jar:/usr/share/java/*";
 
 fn apache(settings: &ServerSettings, config: &Path) -> Command {
-    let mut command = java(CLASSPATH);
+    let mut command = java(&format!("{CLASSPATH}:{}", apache_launcher().display()));
     command
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
         .args(flags(settings))
-        .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
+        .arg("ApacheServer")
         .arg(config);
     command
+}
+
+/// Compiles `scripts/ApacheServer.java` once, and returns the folder of its class.
+fn apache_launcher() -> &'static Path {
+    static FOLDER: OnceLock<PathBuf> = OnceLock::new();
+    FOLDER.get_or_init(|| {
+        // Nobody removes a temporary folder in a static, so the class goes to the build folder.
+        let test = std::env::current_exe().expect("a test runs from a file");
+        let folder = test.with_extension("classes");
+        fs::create_dir_all(&folder).expect("the build folder is writable");
+        let compiled = compile_java(&script("ApacheServer.java"), CLASSPATH);
+        let class = "ApacheServer.class";
+        fs::copy(compiled.path().join(class), folder.join(class)).expect("the class is compiled");
+        folder
+    })
 }
 
 /// The path of a program of this workspace, which is built next to the running test.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use zk_client::Client;
 use zk_recipes::Mutex;
-use zk_tests::{Flavour, Needs, ServerProcess, ServerSettings, java, script};
+use zk_tests::{Flavour, Needs, ServerProcess, ServerSettings, compile_java, java, script};
 
 const ROUNDS: usize = 40;
 
@@ -117,16 +117,8 @@ pub(crate) struct Curator {
 
 impl Curator {
     pub(crate) fn new(test: &str, program: &'static str) -> Option<Self> {
-        let classpath = Needs::javac(test, true)?;
-        let classes = tempfile::tempdir().unwrap();
-        let output = Command::new("javac")
-            .args(["-cp", classpath, "-d"])
-            .arg(classes.path())
-            .arg(script(&format!("{program}.java")))
-            .output()
-            .unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{errors}");
+        let classpath = Needs::curator(test)?;
+        let classes = compile_java(&script(&format!("{program}.java")), classpath);
         Some(Self {
             program,
             classes,

@@ -1,7 +1,6 @@
 //! Queues, counters and groups that our recipes share with Curator and kazoo.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use zk_recipes::{
     AtomicLong, DelayQueue, Group, PriorityQueue, Queue, QueueFormat, QueueOptions, SharedCount,
 };
 use zk_testkit::TestServer;
-use zk_tests::{Needs, java};
+use zk_tests::{Needs, compile_java, java, script};
 
 async fn next(items: &mut zk_recipes::Items) -> String {
     let item = items.next().await.unwrap().unwrap();
@@ -25,17 +24,10 @@ fn in_format(zk: &Client, path: &str, format: QueueFormat) -> PriorityQueue {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn curator_and_our_recipes_read_the_same_data() {
-    let Some(classpath) = Needs::javac("curator_and_our_recipes_read_the_same_data", true) else {
+    let Some(classpath) = Needs::curator("curator_and_our_recipes_read_the_same_data") else {
         return;
     };
-    let classes = tempfile::tempdir().unwrap();
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/CuratorState.java");
-    let mut compiler = Command::new("javac");
-    compiler
-        .args(["-cp", classpath, "-d"])
-        .arg(classes.path())
-        .arg(source);
-    assert!(compiler.status().await.unwrap().success());
+    let classes = compile_java(&script("CuratorState.java"), classpath);
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
     let curator = |verb: &str| {
@@ -126,7 +118,7 @@ async fn kazoo_and_our_recipes_read_the_same_data() {
     };
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/kazoo_state.py");
+    let script = script("kazoo_state.py");
     let kazoo = async |verb: &str| {
         let mut command = Command::new(&python);
         command

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use zk_tests::{Flavour, Needs, ServerProcess, ServerSettings, golden_folder, java};
+use zk_tests::{Flavour, Needs, ServerProcess, ServerSettings, compile_java, golden_folder, java};
 
 const ZKCLI: &str = "/usr/share/zookeeper/bin/zkCli.sh";
 
@@ -37,17 +37,10 @@ fn zkcli_prints_the_same_at_either_server() {
 #[test]
 fn the_java_client_answers_the_same_at_either_server() {
     let name = "the_java_client_answers_the_same_at_either_server";
-    let Some(classpath) = Needs::javac(name, false) else {
+    let Some(classpath) = Needs::apache(name) else {
         return;
     };
-    let classes = tempfile::tempdir().unwrap();
-    let source = golden_folder().join("make/InteropClient.java");
-    let mut javac = Command::new("javac");
-    javac
-        .args(["-cp", classpath, "-d"])
-        .arg(classes.path())
-        .arg(source);
-    run(&mut javac, "");
+    let classes = compile_java(&golden_folder().join("make/InteropClient.java"), classpath);
     let script = include_str!("../scripts/interop_client.txt");
     let asked: Vec<_> = script.lines().collect();
     let [ours, apache] = at_either(script, |_, script| {
