@@ -16,6 +16,7 @@
 //! The learner always writes to its disk before it acknowledges: first the transactions, then the
 //! epoch. Otherwise a crash could lose a transaction that the leader counted as acknowledged.
 
+mod connecting;
 mod observers;
 mod proposals;
 mod serving;
@@ -26,28 +27,19 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::quorum::{
-    EnsembleConfig, FromLeader, FromLearner, LearnerInfo, PROTOCOL_VERSION, ServerState,
-};
-use zk_proto::{Record as _, ServerId, Zxid};
+use zk_proto::quorum::{EnsembleConfig, FromLeader, FromLearner};
+use zk_proto::{Record as _, ServerId};
 
 use super::member_state::{MemberState, Step};
 use super::sync::{push, send};
 use crate::blocks::Blocks;
 use crate::replica::{Completed, Replica};
 use crate::unapplied::Unapplied;
-use crate::{
-    Input, LearnerPort, LearnerStatus, LeaveReason, Now, QuorumEffect, QuorumInput, QuorumLink,
-};
+use crate::{Input, LearnerStatus, LeaveReason, Now, QuorumEffect, QuorumInput, QuorumLink};
+use connecting::{Connecting, Dialler, EpochOffer};
 pub(super) use serving::{Serving, UNASKED};
 use syncing::{Progress, Syncing};
 
-/// The most attempts to connect to one leader.
-const DIALS_MAX: u32 = 8;
-/// The wait after the first failed attempt. It doubles up to
-/// [`dial_delay`](crate::MemberSettings::dial_delay). This server may end the election slightly
-/// earlier than the leader. A short first wait finds the leader soon after that.
-const DIAL_DELAY_MIN: Duration = Duration::from_millis(10);
 /// An elected leader that works can be reached within this time.
 const REACHED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -79,10 +71,7 @@ impl<'a> Context<'a> {
 #[derive(Debug)]
 pub(crate) struct Learner {
     role: LearnerRole,
-    /// The server that this learner connects to: the leader, or for some observers a follower.
-    master: ServerId,
-    /// The number of attempts to connect.
-    dials: u32,
+    dialler: Dialler,
     /// When this learner leaves the leader if no packet arrives.
     deadline: Duration,
     phase: Phase,
@@ -102,16 +91,6 @@ enum Phase {
     Connecting(Connecting),
     Syncing(Syncing),
     Serving(Serving),
-}
-
-#[derive(Debug)]
-enum Connecting {
-    /// An attempt to connect is under way.
-    Dialling { attempt: u64 },
-    /// Waits until this time before the next attempt.
-    Pausing { until: Duration },
-    /// Has sent its id, and waits for LEADERINFO.
-    Registering(Uplink),
 }
 
 /// The connection to the [master](Learner::master).
@@ -134,59 +113,30 @@ impl Uplink {
 
 impl Learner {
     pub(crate) fn new(ctx: &mut Context<'_>, leader: ServerId, is_observer: bool) -> Self {
-        let now = ctx.now.monotonic;
-        let mut learner = Self {
-            role: LearnerRole {
-                leader,
-                is_observer,
-            },
-            master: leader,
-            dials: 0,
-            deadline: now + ctx.member.settings.answer_timeout(),
-            phase: Phase::Connecting(Connecting::Pausing { until: now }),
+        let role = LearnerRole {
+            leader,
+            is_observer,
         };
-        learner.dial(ctx);
-        learner
+        let deadline = ctx.now.monotonic + ctx.member.settings.answer_timeout();
+        let mut dialler = Dialler::new(leader);
+        let phase = Phase::Connecting(dialler.dial(ctx, role, deadline));
+        Self {
+            role,
+            dialler,
+            deadline,
+            phase,
+        }
     }
 
     /// Begins another attempt to connect.
     fn dial(&mut self, ctx: &mut Context<'_>) {
-        self.dials += 1;
-        let attempt = ctx.member.next_attempt();
-        let (to, port) = match self.observer_master(ctx, attempt) {
-            Some(follower) => (follower, LearnerPort::Observers),
-            None => (self.role.leader, LearnerPort::Quorum),
-        };
-        self.master = to;
-        self.phase = Phase::Connecting(Connecting::Dialling { attempt });
-        ctx.push(QuorumEffect::Dial { to, port, attempt });
+        self.phase = Phase::Connecting(self.dialler.dial(ctx, self.role, self.deadline));
     }
 
-    /// The follower that an observer connects to, or `None` for the leader. The choice spreads the
-    /// observers over the followers, and changes with each attempt. After half of the time limit,
-    /// the observer connects to the leader instead.
-    fn observer_master(&self, ctx: &Context<'_>, attempt: u64) -> Option<ServerId> {
-        let LearnerRole {
-            leader,
-            is_observer,
-        } = self.role;
-        let member = &ctx.member;
-        let until = self
-            .deadline
-            .saturating_sub(member.settings.answer_timeout() / 2);
-        // If a reconfig makes this observer a voter, the leader may need it for a quorum. Followers
-        // accept no observers until then.
-        let may_use_follower = member.settings.has_observer_masters
-            && !member.avoids_followers
-            && !member.quorums.is_voter(member.id);
-        if !is_observer || !may_use_follower || ctx.now.monotonic >= until {
-            return None;
-        }
-        let voters = member.ensemble.participants().map(|(id, _)| id);
-        let followers: Vec<_> = voters.filter(|&id| id != leader).collect();
-        let turn = member.id.0.unsigned_abs().wrapping_add(attempt);
-        let index = turn.checked_rem(followers.len() as u64)?;
-        followers.get(usize::try_from(index).ok()?).copied()
+    /// Schedules another attempt to connect, or leaves the role after too many.
+    fn dial_later(&mut self, ctx: &Context<'_>) -> Step {
+        self.phase = Phase::Connecting(self.dialler.dial_later(ctx, self.role)?);
+        Ok(())
     }
 
     pub(crate) const fn is_observer(&self) -> bool {
@@ -199,7 +149,7 @@ impl Learner {
 
     /// The server that this learner is connected to.
     pub(crate) const fn master(&self) -> ServerId {
-        self.master
+        self.dialler.master()
     }
 
     /// Whether this follower has waited so long that the leader seems unreachable. It has no
@@ -207,7 +157,7 @@ impl Learner {
     pub(crate) fn misses_leader(&self, member: &MemberState, now: Now) -> bool {
         let waits_for =
             (now.monotonic + member.settings.answer_timeout()).saturating_sub(self.deadline);
-        let is_late = self.dials >= DIALS_MAX || waits_for >= REACHED_WITHIN;
+        let is_late = self.dialler.is_exhausted() || waits_for >= REACHED_WITHIN;
         !self.role.is_observer && matches!(self.phase, Phase::Connecting(_)) && is_late
     }
 
@@ -266,7 +216,7 @@ impl Learner {
         let now = ctx.now.monotonic;
         if now >= self.deadline && !self.is_reloading() {
             ctx.member.avoids_followers =
-                self.master != self.role.leader && matches!(self.phase, Phase::Syncing(_));
+                self.master() != self.role.leader && matches!(self.phase, Phase::Syncing(_));
             return Err(LeaveReason::LeaderSilent);
         }
         match &mut self.phase {
@@ -280,7 +230,10 @@ impl Learner {
     /// Handles an input from the leader or from an observer. Ignores those of closed links.
     pub(crate) fn on_input(&mut self, ctx: &mut Context<'_>, input: QuorumInput) -> Step {
         match input {
-            QuorumInput::Dialled { attempt, link } => self.on_dialled(ctx, attempt, link),
+            QuorumInput::Dialled { attempt, link } if self.is_dialling(attempt) => {
+                self.phase = Phase::Connecting(Connecting::register(ctx, self.role, link));
+            }
+            QuorumInput::Dialled { link, .. } => ctx.push(QuorumEffect::Close(link)),
             QuorumInput::DialFailed { attempt } if self.is_dialling(attempt) => {
                 return self.dial_later(ctx);
             }
@@ -298,51 +251,14 @@ impl Learner {
         Ok(())
     }
 
-    const fn is_dialling(&self, number: u64) -> bool {
-        match self.phase {
-            Phase::Connecting(Connecting::Dialling { attempt }) => attempt == number,
-            _ => false,
-        }
-    }
-
-    /// Schedules another attempt to connect, or leaves the role after too many.
-    fn dial_later(&mut self, ctx: &Context<'_>) -> Step {
-        if self.dials >= DIALS_MAX && self.master == self.role.leader {
-            return Err(LeaveReason::LeaderUnreachable);
-        }
-        let wait = DIAL_DELAY_MIN * 2_u32.saturating_pow(self.dials - 1);
-        let until = ctx.now.monotonic + wait.min(ctx.member.settings.dial_delay);
-        self.phase = Phase::Connecting(Connecting::Pausing { until });
-        Ok(())
-    }
-
-    fn on_dialled(&mut self, ctx: &mut Context<'_>, attempt: u64, link: QuorumLink) {
-        if !self.is_dialling(attempt) {
-            ctx.push(QuorumEffect::Close(link));
-            return;
-        }
-        let accepted = Zxid::of_epoch(ctx.member.accepted);
-        let info = Some(LearnerInfo {
-            server: ctx.member.id,
-            protocol_version: PROTOCOL_VERSION,
-            config_version: ctx.member.ensemble.version(),
-        });
-        let packet = if self.role.is_observer {
-            FromLearner::ObserverInfo { accepted, info }
-        } else {
-            FromLearner::FollowerInfo { accepted, info }
-        };
-        let packets = Blocks::default();
-        let mut uplink = Uplink { link, packets };
-        uplink.send(ctx.replica, &packet);
-        self.phase = Phase::Connecting(Connecting::Registering(uplink));
+    const fn is_dialling(&self, attempt: u64) -> bool {
+        matches!(&self.phase, Phase::Connecting(connecting) if connecting.is_dialling(attempt))
     }
 
     /// The link to the master, once it is connected.
     const fn link(&self) -> Option<QuorumLink> {
         match &self.phase {
-            Phase::Connecting(Connecting::Dialling { .. } | Connecting::Pausing { .. }) => None,
-            Phase::Connecting(Connecting::Registering(uplink)) => Some(uplink.link),
+            Phase::Connecting(connecting) => connecting.link(),
             Phase::Syncing(syncing) => Some(syncing.link()),
             Phase::Serving(serving) => Some(serving.link()),
         }
@@ -403,39 +319,11 @@ impl Learner {
 
     /// Handles the leader's first packet, and begins the synchronization.
     fn on_leader_info(&mut self, ctx: &mut Context<'_>, packet: &FromLeader) -> Step {
-        let &FromLeader::LeaderInfo {
-            zxid,
-            protocol_version: PROTOCOL_VERSION..,
-            without_vote,
-            accepts_disconnects,
-        } = packet
-        else {
-            return Err(LeaveReason::UnexpectedPacket);
+        let offer = EpochOffer::check(ctx, &mut self.role, packet)?;
+        let Phase::Connecting(connecting) = self.take_phase() else {
+            unreachable!("LEADERINFO is the first packet");
         };
-        let (seen, member) = (zxid.epoch(), &ctx.member);
-        let (accepted, current) = (member.accepted, member.current);
-        if seen < current {
-            return Err(LeaveReason::OlderThanHistory {
-                seen,
-                current,
-                is_confirmed: without_vote,
-            });
-        }
-        // A voter that accepted an epoch has promised not to acknowledge transactions of older
-        // ones. An observer's promise does not count.
-        let has_promised = !self.role.is_observer || member.quorums.is_voter(member.id);
-        if has_promised && seen < accepted {
-            if !without_vote {
-                return Err(LeaveReason::OldEpoch { seen, accepted });
-            }
-            self.role.is_observer = true;
-            ctx.push(QuorumEffect::Role(ServerState::Observing));
-        }
-        let Phase::Connecting(Connecting::Registering(uplink)) = self.take_phase() else {
-            unreachable!("a learner without a link receives no packets");
-        };
-        let syncing = Syncing::begin(ctx, self.role, uplink, seen, accepts_disconnects);
-        self.phase = Phase::Syncing(syncing);
+        self.phase = Phase::Syncing(connecting.sync(ctx, self.role, offer));
         Ok(())
     }
 
@@ -468,7 +356,7 @@ impl Learner {
         if let Some(link) = self.link() {
             ctx.push(QuorumEffect::Close(link));
         }
-        ctx.member.avoids_followers = self.master == self.role.leader;
+        ctx.member.avoids_followers = self.master() == self.role.leader;
         self.dial(ctx);
     }
 

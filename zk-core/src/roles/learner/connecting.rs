@@ -1,0 +1,219 @@
+//! The learner connects to its master, and receives the leader's epoch.
+//!
+//! ```text
+//! Dialling ── connected, FOLLOWERINFO or OBSERVERINFO ──> Registering ── LEADERINFO ──> (Syncing)
+//!   ▲   └── failed ──> Pausing <── closed ──────────────────┘
+//!   └─────────────────────┘
+//! ```
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use zk_proto::quorum::{FromLeader, FromLearner, LearnerInfo, PROTOCOL_VERSION, ServerState};
+use zk_proto::{ServerId, Zxid};
+
+use super::syncing::Syncing;
+use super::{Context, LearnerRole, Uplink};
+use crate::blocks::Blocks;
+use crate::{LearnerPort, LeaveReason, QuorumEffect, QuorumLink};
+
+/// The most attempts to connect to one leader.
+const DIALS_MAX: u32 = 8;
+/// The wait after the first failed attempt. It doubles up to
+/// [`dial_delay`](crate::MemberSettings::dial_delay). This server may end the election slightly
+/// earlier than the leader. A short first wait finds the leader soon after that.
+const DIAL_DELAY_MIN: Duration = Duration::from_millis(10);
+
+/// A learner before LEADERINFO.
+#[derive(Debug)]
+pub(super) enum Connecting {
+    /// An attempt to connect is under way.
+    Dialling { attempt: u64 },
+    /// Waits until this time before the next attempt.
+    Pausing { until: Duration },
+    /// Has sent its id, and waits for LEADERINFO.
+    Registering(Uplink),
+}
+
+/// Chooses the master and counts the attempts to connect. It outlives [`Connecting`], so that the
+/// count continues if the learner connects again to request a snapshot.
+#[derive(Debug)]
+pub(super) struct Dialler {
+    /// The server that this learner connects to: the leader, or for some observers a follower.
+    master: ServerId,
+    /// The number of attempts to connect.
+    dials: u32,
+}
+
+/// The content of a LEADERINFO whose epoch the learner may join.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EpochOffer {
+    epoch: u32,
+    accepts_disconnects: bool,
+}
+
+impl Connecting {
+    /// Sends this server's id and the newest epoch that it accepted on a new link.
+    pub(super) fn register(ctx: &mut Context<'_>, role: LearnerRole, link: QuorumLink) -> Self {
+        let accepted = Zxid::of_epoch(ctx.member.accepted);
+        let info = Some(LearnerInfo {
+            server: ctx.member.id,
+            protocol_version: PROTOCOL_VERSION,
+            config_version: ctx.member.ensemble.version(),
+        });
+        let packet = if role.is_observer {
+            FromLearner::ObserverInfo { accepted, info }
+        } else {
+            FromLearner::FollowerInfo { accepted, info }
+        };
+        let packets = Blocks::default();
+        let mut uplink = Uplink { link, packets };
+        uplink.send(ctx.replica, &packet);
+        Self::Registering(uplink)
+    }
+
+    /// Whether the learner waits for the result of the attempt with this number.
+    pub(super) const fn is_dialling(&self, number: u64) -> bool {
+        matches!(*self, Self::Dialling { attempt } if attempt == number)
+    }
+
+    /// The link to the master, once it is connected.
+    pub(super) const fn link(&self) -> Option<QuorumLink> {
+        match self {
+            Self::Dialling { .. } | Self::Pausing { .. } => None,
+            Self::Registering(uplink) => Some(uplink.link),
+        }
+    }
+
+    /// Begins the synchronization.
+    pub(super) fn sync(
+        self,
+        ctx: &mut Context<'_>,
+        role: LearnerRole,
+        offer: EpochOffer,
+    ) -> Syncing {
+        let Self::Registering(uplink) = self else {
+            unreachable!("a learner without a link receives no packets");
+        };
+        Syncing::begin(ctx, role, uplink, offer.epoch, offer.accepts_disconnects)
+    }
+}
+
+impl Dialler {
+    pub(super) const fn new(leader: ServerId) -> Self {
+        Self {
+            master: leader,
+            dials: 0,
+        }
+    }
+
+    pub(super) const fn master(&self) -> ServerId {
+        self.master
+    }
+
+    /// Whether the learner has used all its attempts to connect to the leader.
+    pub(super) const fn is_exhausted(&self) -> bool {
+        self.dials >= DIALS_MAX
+    }
+
+    /// Begins another attempt to connect. The learner leaves its role at `deadline`.
+    pub(super) fn dial(
+        &mut self,
+        ctx: &mut Context<'_>,
+        role: LearnerRole,
+        deadline: Duration,
+    ) -> Connecting {
+        self.dials += 1;
+        let attempt = ctx.member.next_attempt();
+        let (to, port) = match observer_master(ctx, role, deadline, attempt) {
+            Some(follower) => (follower, LearnerPort::Observers),
+            None => (role.leader, LearnerPort::Quorum),
+        };
+        self.master = to;
+        ctx.push(QuorumEffect::Dial { to, port, attempt });
+        Connecting::Dialling { attempt }
+    }
+
+    /// Begins the pause after a failed attempt, or leaves the role after too many.
+    pub(super) fn dial_later(
+        &self,
+        ctx: &Context<'_>,
+        role: LearnerRole,
+    ) -> Result<Connecting, LeaveReason> {
+        if self.is_exhausted() && self.master == role.leader {
+            return Err(LeaveReason::LeaderUnreachable);
+        }
+        let wait = DIAL_DELAY_MIN * 2_u32.saturating_pow(self.dials - 1);
+        let until = ctx.now.monotonic + wait.min(ctx.member.settings.dial_delay);
+        Ok(Connecting::Pausing { until })
+    }
+}
+
+impl EpochOffer {
+    /// Checks the leader's first packet against this server's epochs. A voter that has accepted a
+    /// newer epoch becomes an observer if the leader offers that, and leaves its role otherwise.
+    pub(super) fn check(
+        ctx: &mut Context<'_>,
+        role: &mut LearnerRole,
+        packet: &FromLeader,
+    ) -> Result<Self, LeaveReason> {
+        let &FromLeader::LeaderInfo {
+            zxid,
+            protocol_version: PROTOCOL_VERSION..,
+            without_vote,
+            accepts_disconnects,
+        } = packet
+        else {
+            return Err(LeaveReason::UnexpectedPacket);
+        };
+        let (seen, member) = (zxid.epoch(), &ctx.member);
+        let (accepted, current) = (member.accepted, member.current);
+        if seen < current {
+            return Err(LeaveReason::OlderThanHistory {
+                seen,
+                current,
+                is_confirmed: without_vote,
+            });
+        }
+        // A voter that accepted an epoch has promised not to acknowledge transactions of older
+        // ones. An observer's promise does not count.
+        let has_promised = !role.is_observer || member.quorums.is_voter(member.id);
+        if has_promised && seen < accepted {
+            if !without_vote {
+                return Err(LeaveReason::OldEpoch { seen, accepted });
+            }
+            role.is_observer = true;
+            ctx.push(QuorumEffect::Role(ServerState::Observing));
+        }
+        Ok(Self {
+            epoch: seen,
+            accepts_disconnects,
+        })
+    }
+}
+
+/// The follower that an observer connects to, or `None` for the leader. The choice spreads the
+/// observers over the followers, and changes with each attempt. After half of the time limit, the
+/// observer connects to the leader instead.
+fn observer_master(
+    ctx: &Context<'_>,
+    role: LearnerRole,
+    deadline: Duration,
+    attempt: u64,
+) -> Option<ServerId> {
+    let member = &ctx.member;
+    let until = deadline.saturating_sub(member.settings.answer_timeout() / 2);
+    // If a reconfig makes this observer a voter, the leader may need it for a quorum. Followers
+    // accept no observers until then.
+    let may_use_follower = member.settings.has_observer_masters
+        && !member.avoids_followers
+        && !member.quorums.is_voter(member.id);
+    if !role.is_observer || !may_use_follower || ctx.now.monotonic >= until {
+        return None;
+    }
+    let voters = member.ensemble.participants().map(|(id, _)| id);
+    let followers: Vec<_> = voters.filter(|&id| id != role.leader).collect();
+    let turn = member.id.0.unsigned_abs().wrapping_add(attempt);
+    let index = turn.checked_rem(followers.len() as u64)?;
+    followers.get(usize::try_from(index).ok()?).copied()
+}
