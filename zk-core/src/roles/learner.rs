@@ -30,6 +30,7 @@ use bytes::Bytes;
 use zk_proto::quorum::{EnsembleConfig, FromLeader, FromLearner};
 use zk_proto::{Record as _, ServerId};
 
+use super::context::Context;
 use super::member_state::{MemberState, Step};
 use super::sync::{push, send};
 use crate::blocks::Blocks;
@@ -42,31 +43,6 @@ use syncing::{Progress, Syncing};
 
 /// An elected leader that works can be reached within this time.
 const REACHED_WITHIN: Duration = Duration::from_secs(1);
-
-/// The parts of the server that a learner works with.
-pub(crate) struct Context<'a> {
-    pub(crate) member: &'a mut MemberState,
-    pub(crate) replica: &'a mut Replica,
-    pub(crate) now: Now,
-}
-
-impl<'a> Context<'a> {
-    pub(crate) const fn new(
-        member: &'a mut MemberState,
-        replica: &'a mut Replica,
-        now: Now,
-    ) -> Self {
-        Self {
-            member,
-            replica,
-            now,
-        }
-    }
-
-    fn push(&mut self, effect: QuorumEffect) {
-        push(self.replica, effect);
-    }
-}
 
 #[derive(Debug)]
 pub(crate) struct Learner {

@@ -24,8 +24,9 @@ use zk_proto::quorum::{FromLearner, ServerState};
 use zk_proto::{ServerId, Zxid};
 
 use super::RequestProcessor;
+use super::context::Context;
 use super::leader::Leader;
-use super::learner::{Context, Learner};
+use super::learner::Learner;
 use super::member_state::{MemberState, Step};
 use super::read_only::ReadOnly;
 use crate::authority::Authority;
@@ -208,7 +209,7 @@ impl Member {
     /// Sends new transactions to this server's disk and to the followers.
     pub(crate) fn propose(&mut self, replica: &mut Replica, now: Now) {
         if let Role::Leading(leader) = &mut self.role {
-            leader.propose(&mut self.state, replica, now);
+            leader.propose(&mut Context::new(&mut self.state, replica, now));
         }
     }
 
@@ -223,7 +224,7 @@ impl Member {
                 let read_only = looking.read_only.as_mut();
                 read_only.map_or(RequestProcessor::None, RequestProcessor::ReadOnly)
             }
-            Role::Leading(leader) => RequestProcessor::Leader(leader, &self.state),
+            Role::Leading(leader) => RequestProcessor::Leader(leader, &mut self.state),
             Role::Learning(learner) => match learner.serving_mut() {
                 Some(serving) => RequestProcessor::Learner(serving, &mut self.state),
                 None => RequestProcessor::None,
@@ -254,7 +255,7 @@ impl Member {
             Role::Settling { .. } => self.settle(replica, now),
             Role::Looking(_) => {}
             Role::Leading(leader) => {
-                let step = leader.commit(&mut self.state, replica, now);
+                let step = leader.commit(&mut Context::new(&mut self.state, replica, now));
                 self.stay_or_leave(step, replica, now);
             }
             Role::Learning(learner) => {
@@ -269,18 +270,15 @@ impl Member {
         for (link, _) in self.early.extract_if(.., is_late) {
             (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
         }
+        let ctx = &mut Context::new(&mut self.state, replica, now);
         let step = match &mut self.role {
             Role::Settling { .. } => Ok(()),
             Role::Looking(looking) => {
-                looking.on_tick(replica, now);
+                looking.on_tick(ctx.replica, now);
                 Ok(())
             }
-            Role::Leading(leader) => leader
-                .on_tick(&mut self.state, replica, now)
-                .and_then(|()| leader.commit(&mut self.state, replica, now)),
-            Role::Learning(learner) => {
-                learner.on_tick(&mut Context::new(&mut self.state, replica, now))
-            }
+            Role::Leading(leader) => leader.on_tick(ctx).and_then(|()| leader.commit(ctx)),
+            Role::Learning(learner) => learner.on_tick(ctx),
         };
         self.stay_or_leave(step, replica, now);
     }
@@ -291,7 +289,7 @@ impl Member {
     }
 
     fn handle(&mut self, replica: &mut Replica, input: QuorumInput, now: Now) -> Step {
-        let member = &mut self.state;
+        let ctx = &mut Context::new(&mut self.state, replica, now);
         let monotonic = now.monotonic;
         match (input, &mut self.role) {
             (QuorumInput::Vote { from, notification }, _) => {
@@ -304,23 +302,23 @@ impl Member {
                 self.election.on_unreachable(monotonic, peer);
             }
             (QuorumInput::Promised, role) => {
-                member.on_promised();
+                ctx.member.on_promised();
                 match role {
                     Role::Settling { .. } => self.settle(replica, now),
                     Role::Looking(_) => {
                         unreachable!("an election begins only after all disk operations")
                     }
-                    Role::Leading(leader) => return leader.on_promised(member, replica, now),
+                    Role::Leading(leader) => return leader.on_promised(ctx),
                     Role::Learning(learner) => {
-                        learner.on_promised(&mut Context::new(member, replica, now));
+                        learner.on_promised(ctx);
                     }
                 }
             }
             (QuorumInput::Reloaded(recovered), role) => {
-                replace(member, replica, *recovered, now);
+                replace(ctx, *recovered);
                 match role {
                     Role::Learning(learner) => {
-                        return learner.on_reloaded(&mut Context::new(member, replica, now));
+                        return learner.on_reloaded(ctx);
                     }
                     Role::Settling {
                         is_reloading,
@@ -338,7 +336,7 @@ impl Member {
             }
             (QuorumInput::ReloadFailed, role) => match role {
                 Role::Learning(learner) => {
-                    member.needs_snapshot = true;
+                    ctx.member.needs_snapshot = true;
                     learner.on_reload_failed();
                     return Err(LeaveReason::StateNotTaken);
                 }
@@ -351,7 +349,7 @@ impl Member {
                 }
             },
             (input, Role::Learning(learner)) => {
-                return learner.on_input(&mut Context::new(member, replica, now), input);
+                return learner.on_input(ctx, input);
             }
             (
                 QuorumInput::Accepted {
@@ -359,13 +357,13 @@ impl Member {
                     port: LearnerPort::Observers,
                 },
                 _,
-            ) => (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link))),
+            ) => ctx.push(QuorumEffect::Close(link)),
             (QuorumInput::Accepted { link, .. }, Role::Leading(leader)) => {
-                leader.on_accepted(member, link, now);
+                leader.on_accepted(ctx, link);
             }
             (QuorumInput::Accepted { link, .. }, _) => {
                 if self.early.len() >= EARLY_MAX {
-                    (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
+                    ctx.push(QuorumEffect::Close(link));
                 } else {
                     let until = monotonic + EARLY_WITHIN;
                     let packets = Vec::new();
@@ -373,7 +371,7 @@ impl Member {
                 }
             }
             (QuorumInput::FromLearner { link, packets }, Role::Leading(leader)) => {
-                return leader.on_packets(member, replica, link, packets, now);
+                return leader.on_packets(ctx, link, packets);
             }
             (QuorumInput::FromLearner { link, packets }, _) => {
                 // A learner sends only its id before it receives an answer. More packets are an
@@ -382,21 +380,21 @@ impl Member {
                     early.packets.extend(packets);
                     if early.packets.len() > 1 {
                         self.early.remove(&link);
-                        (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
+                        ctx.push(QuorumEffect::Close(link));
                     }
                 }
             }
             (QuorumInput::SnapshotProgress(link), Role::Leading(leader)) => {
-                leader.on_snapshot_progress(member, link, now)
+                leader.on_snapshot_progress(ctx, link)
             }
             (QuorumInput::LogRead { link, txns }, Role::Leading(leader)) => {
-                leader.on_log_read(member, replica, link, txns);
+                leader.on_log_read(ctx, link, txns);
             }
             (QuorumInput::Dialled { link, .. }, _) => {
-                (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
+                ctx.push(QuorumEffect::Close(link));
             }
             (QuorumInput::Closed(link), Role::Leading(leader)) => {
-                leader.on_closed(member, replica, link, now);
+                leader.on_closed(ctx, link);
             }
             (QuorumInput::Closed(link), _) => {
                 self.early.remove(&link);
@@ -490,11 +488,11 @@ impl Member {
         {
             read_only.end(replica);
         }
+        let ctx = &mut Context::new(&mut self.state, replica, now);
         self.role = match state {
-            ServerState::Leading => Role::Leading(Leader::begin(&mut self.state, replica, now)),
+            ServerState::Leading => Role::Leading(Leader::begin(ctx)),
             ServerState::Following | ServerState::Observing => {
                 let is_observer = state == ServerState::Observing;
-                let ctx = &mut Context::new(&mut self.state, replica, now);
                 Role::Learning(Learner::new(ctx, leader, is_observer))
             }
             ServerState::Looking => unreachable!("an election ends with a leader"),
@@ -512,8 +510,9 @@ impl Member {
                 (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
                 continue;
             };
-            leader.on_accepted(&self.state, link, now);
-            let step = leader.on_packets(&mut self.state, replica, link, packets, now);
+            let ctx = &mut Context::new(&mut self.state, replica, now);
+            leader.on_accepted(ctx, link);
+            let step = leader.on_packets(ctx, link, packets);
             step.expect("a learner's first packet does not end the leader's role");
         }
     }
@@ -684,12 +683,12 @@ impl Looking {
 }
 
 /// Replaces the state by the one that storage has loaded.
-fn replace(member: &mut MemberState, replica: &mut Replica, recovered: Recovered, now: Now) {
-    member.appended = recovered.last_zxid;
-    member.flushed = recovered.last_zxid;
-    member.needs_snapshot = false;
-    replica.replace(recovered);
-    member.on_replaced(replica, now);
+fn replace(ctx: &mut Context<'_>, recovered: Recovered) {
+    ctx.member.appended = recovered.last_zxid;
+    ctx.member.flushed = recovered.last_zxid;
+    ctx.member.needs_snapshot = false;
+    ctx.replica.replace(recovered);
+    ctx.member.on_replaced(ctx.replica, ctx.now);
 }
 
 fn send_role(replica: &mut Replica, state: ServerState) {

@@ -1,6 +1,7 @@
 //! The core of a server: a [`Replica`] of the data, and the server's role, which determines who
 //! makes transactions.
 
+mod context;
 mod leader;
 mod learner;
 mod long_txn;
@@ -29,8 +30,9 @@ use crate::{
     ChangeCounts, CloseReason, ConnId, CoreConfig, Counters, DigestAt, Effect, Incoming, Input,
     LearnerStatus, LocalSessions, Now, SessionInfo, SnapshotView, WatchSummary,
 };
+use context::Context;
 use leader::Leader;
-use learner::{Context, Serving};
+use learner::Serving;
 use member::Member;
 pub use member_state::MemberSettings;
 use member_state::MemberState;
@@ -60,7 +62,7 @@ enum RequestProcessor<'a> {
     /// The server is standalone and makes the transactions.
     Standalone(&'a mut Authority),
     /// The server is the leader and makes the transactions.
-    Leader(&'a mut Leader, &'a MemberState),
+    Leader(&'a mut Leader, &'a mut MemberState),
     /// The server is a learner and forwards writes to the leader.
     Learner(&'a mut Serving, &'a mut MemberState),
 }
@@ -414,11 +416,11 @@ impl Core {
                 if let Request::Sync { path } = request {
                     replica.submit(slot, xid, member.appended, RequestKind::Other);
                     let session = replica.conns.get(slot).session;
-                    leader.sync_here(member, replica, session, xid, path);
+                    leader.sync_here(&mut Context::new(member, replica, now), session, xid, path);
                 } else {
                     let authority = leader.authority_mut().expect("clients are served");
                     let from = expect_txn(authority, replica, slot, xid, &request, now);
-                    leader.submit(member, replica, from, Ok(request), now);
+                    leader.submit(&mut Context::new(member, replica, now), from, Ok(request));
                 }
             }
             RequestProcessor::Learner(learner, member) => {

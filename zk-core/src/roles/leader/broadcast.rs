@@ -24,9 +24,10 @@ use crate::authority::{Authority, Made, Write};
 use crate::quorum::Membership;
 use crate::replica::{Replica, is_write};
 use crate::requester::{Origin, Requester};
+use crate::roles::context::Context;
 use crate::roles::member_state::{MemberState, Step};
 use crate::tracker::Owner;
-use crate::{LeaveReason, Now, QuorumLink};
+use crate::{LeaveReason, QuorumLink};
 
 /// The size of a PROPOSAL without its record.
 const PROPOSAL_BYTES: usize = 20;
@@ -65,9 +66,9 @@ enum SyncFrom {
 }
 
 impl Broadcast {
-    pub(super) fn new(replica: &mut Replica, epoch: Zxid, now: Now) -> Self {
+    pub(super) fn new(ctx: &mut Context<'_>, epoch: Zxid) -> Self {
         Self {
-            authority: Authority::new(replica, epoch, now),
+            authority: Authority::new(ctx.replica, epoch, ctx.now),
             acked: BTreeMap::new(),
             committed: epoch,
             reconfig: None,
@@ -132,7 +133,7 @@ impl Leader {
 
     /// Sends new transactions to this server's disk and to all followers. All followers share one
     /// buffer.
-    pub(crate) fn propose(&mut self, member: &mut MemberState, replica: &mut Replica, now: Now) {
+    pub(crate) fn propose(&mut self, ctx: &mut Context<'_>) {
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             return;
         };
@@ -144,18 +145,18 @@ impl Leader {
         let mut packets = BytesMut::with_capacity(made.iter().map(bytes).sum());
         for Made { zxid, record } in made {
             if let Some((_, config)) = broadcast.reconfig.as_ref().filter(|next| next.0 == zxid) {
-                member.propose_config(replica, config.clone());
+                ctx.member.propose_config(ctx.replica, config.clone());
             }
             put_proposal(&mut packets, zxid, &record);
-            member.append(replica, zxid, record);
+            ctx.member.append(ctx.replica, zxid, record);
         }
         let packets = packets.freeze();
-        let deadline = now.monotonic + member.settings.sync_timeout();
+        let deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
         for (&link, learner) in &mut self.learners {
             if learner.is_forwarded_to() && !learner.is_observer {
                 learner.unacked.get_or_insert((first, deadline));
                 if let Some(packets) = learner.hold(packets.clone()) {
-                    send(replica, link, packets);
+                    send(ctx.replica, link, packets);
                 }
             }
         }
@@ -170,17 +171,12 @@ impl Leader {
     /// Also stops at a long transaction or after many short ones, so that clients can read in
     /// between, and commits nothing while a long transaction is being prepared. The next tick
     /// continues.
-    pub(crate) fn commit(
-        &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
-        now: Now,
-    ) -> Step {
-        self.answer_syncs(member, replica);
+    pub(crate) fn commit(&mut self, ctx: &mut Context<'_>) -> Step {
+        self.answer_syncs(ctx);
         while let LeaderStage::Broadcast(broadcast) = &mut self.stage
             && !broadcast.authority.is_busy()
         {
-            let committable = broadcast.committable(member);
+            let committable = broadcast.committable(ctx.member);
             let committable =
                 (broadcast.syncs.front()).map_or(committable, |sync| committable.min(sync.after));
             if committable <= broadcast.committed {
@@ -189,30 +185,30 @@ impl Leader {
             let next = broadcast.committed.next();
             match broadcast.reconfig.take_if(|(zxid, _)| *zxid <= committable) {
                 Some((zxid, config)) if zxid == next => {
-                    self.commit_reconfig(member, replica, zxid, config, now)?;
+                    self.commit_reconfig(ctx, zxid, config)?;
                 }
                 Some(reconfig) => {
                     let before = Zxid(reconfig.0.0 - 1);
                     broadcast.reconfig = Some(reconfig);
-                    self.commit_to(replica, before, now);
+                    self.commit_to(ctx, before);
                 }
-                None => self.commit_to(replica, committable, now),
+                None => self.commit_to(ctx, committable),
             }
-            replica.snapshot_if_due();
-            if replica.pause_after_many() {
+            ctx.replica.snapshot_if_due();
+            if ctx.replica.pause_after_many() {
                 break;
             }
-            self.answer_syncs(member, replica);
+            self.answer_syncs(ctx);
         }
         Ok(())
     }
 
     /// Commits the transactions up to `committable`, or up to the first long one.
-    fn commit_to(&mut self, replica: &mut Replica, committable: Zxid, now: Now) {
+    fn commit_to(&mut self, ctx: &mut Context<'_>, committable: Zxid) {
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("only a leader in Broadcast commits");
         };
-        let portion = broadcast.authority.next_portion(replica, committable);
+        let portion = broadcast.authority.next_portion(ctx.replica, committable);
         let committable = portion.unwrap_or(committable);
         let (mut commits, mut informs) = (BytesMut::new(), BytesMut::new());
         let has_observers = (self.learners.values())
@@ -226,9 +222,11 @@ impl Leader {
                 put_inform(&mut informs, zxid, record);
             }
         }
-        broadcast.authority.commit(replica, committable, now);
+        broadcast
+            .authority
+            .commit(ctx.replica, committable, ctx.now);
         broadcast.committed = committable;
-        self.send_committed(replica, &commits.freeze(), &informs.freeze());
+        self.send_committed(ctx.replica, &commits.freeze(), &informs.freeze());
     }
 
     /// Commits a reconfig and puts its membership in force. From now on, only a quorum of this
@@ -236,29 +234,27 @@ impl Leader {
     /// role.
     fn commit_reconfig(
         &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         zxid: Zxid,
         config: EnsembleConfig,
-        now: Now,
     ) -> Step {
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("only a leader in Broadcast commits");
         };
-        let leader = broadcast.designated(member, &config);
+        let leader = broadcast.designated(ctx.member, &config);
         let record = broadcast.authority.unapplied().next();
         let record = record.map(|(_, record)| record.clone()).unwrap_or_default();
-        broadcast.authority.commit(replica, zxid, now);
+        broadcast.authority.commit(ctx.replica, zxid, ctx.now);
         broadcast.committed = zxid;
-        member.activate_config(replica, config);
+        ctx.member.activate_config(ctx.replica, config);
         let commit = FromLeader::CommitAndActivate { zxid, leader };
         let inform = FromLeader::InformAndActivate {
             zxid,
             leader,
             record,
         };
-        self.send_committed(replica, &commit.to_bytes(), &inform.to_bytes());
-        if leader == member.id {
+        self.send_committed(ctx.replica, &commit.to_bytes(), &inform.to_bytes());
+        if leader == ctx.member.id {
             Ok(())
         } else {
             Err(LeaveReason::Reconfigured {
@@ -285,14 +281,12 @@ impl Leader {
     /// Makes a transaction from a write, for a client of this server or of a learner.
     pub(crate) fn submit(
         &mut self,
-        member: &MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         from: Requester<'_>,
         request: Result<Request, ErrorCode>,
-        now: Now,
     ) {
         let config = match &request {
-            Ok(Request::Reconfig(request)) => Some(self.next_config(member, replica, request)),
+            Ok(Request::Reconfig(request)) => Some(self.next_config(ctx, request)),
             _ => None,
         };
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
@@ -300,13 +294,13 @@ impl Leader {
         };
         let authority = &mut broadcast.authority;
         let Some(config) = config else {
-            authority.submit(replica, from, request.map(Write::from), now);
+            authority.submit(ctx.replica, from, request.map(Write::from), ctx.now);
             return;
         };
         let write = config
             .as_ref()
             .map(|config| Write::Reconfig(config.to_string()));
-        authority.submit(replica, from, write.map_err(|&code| code), now);
+        authority.submit(ctx.replica, from, write.map_err(|&code| code), ctx.now);
         if let Ok(config) = config
             && authority.is_last_reconfig()
         {
@@ -317,29 +311,28 @@ impl Leader {
     /// The membership that a client's reconfig results in.
     fn next_config(
         &self,
-        member: &MemberState,
-        replica: &Replica,
+        ctx: &Context<'_>,
         request: &Reconfig,
     ) -> Result<EnsembleConfig, ErrorCode> {
         let LeaderStage::Broadcast(broadcast) = &self.stage else {
             unreachable!("clients are served only in Broadcast");
         };
-        if !replica.config.reconfig_enabled {
+        if !ctx.replica.config.reconfig_enabled {
             return Err(ErrorCode::RECONFIG_DISABLED);
         }
-        if member.proposed.is_some() || broadcast.reconfig.is_some() {
+        if ctx.member.proposed.is_some() || broadcast.reconfig.is_some() {
             return Err(ErrorCode::RECONFIG_IN_PROGRESS);
         }
         let zxid = broadcast.authority.last_zxid().next();
-        let voters_min = member.settings.voters_min;
-        let config = next_config(member.last_seen(), request, zxid, voters_min)?;
+        let voters_min = ctx.member.settings.voters_min;
+        let config = next_config(ctx.member.last_seen(), request, zxid, voters_min)?;
         // A server that became an observer can still be connected as a follower. It will connect
         // again as an observer, and then it acknowledges nothing.
         let observes = |id| {
-            let server = member.ensemble.servers().get(&id);
+            let server = ctx.member.ensemble.servers().get(&id);
             server.is_some_and(|server| server.role() == ServerRole::Observer)
         };
-        let is_synced = |id| id == member.id || self.is_followed_by(id) && !observes(id);
+        let is_synced = |id| id == ctx.member.id || self.is_followed_by(id) && !observes(id);
         if Membership::of(&config).is_quorum_by(is_synced) {
             Ok(config)
         } else {
@@ -350,19 +343,18 @@ impl Leader {
     /// Handles a sync of a client that is connected to this server.
     pub(crate) fn sync_here(
         &mut self,
-        member: &MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         session: SessionId,
         xid: Xid,
         path: String,
     ) {
         let from = SyncFrom::Here { session, xid, path };
-        self.begin_sync(member, replica, from);
+        self.begin_sync(ctx, from);
     }
 
-    fn begin_sync(&mut self, member: &MemberState, replica: &mut Replica, from: SyncFrom) {
-        if member.settings.sync_asks_quorum {
-            self.ping(replica);
+    fn begin_sync(&mut self, ctx: &mut Context<'_>, from: SyncFrom) {
+        if ctx.member.settings.sync_asks_quorum {
+            self.ping(ctx.replica);
         }
         let round = self.round;
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
@@ -370,26 +362,29 @@ impl Leader {
         };
         let after = broadcast.authority.last_zxid();
         broadcast.syncs.push_back(Sync { after, round, from });
-        self.answer_syncs(member, replica);
+        self.answer_syncs(ctx);
     }
 
     /// Answers the syncs for which all conditions are met, in order.
-    fn answer_syncs(&mut self, member: &MemberState, replica: &mut Replica) {
+    fn answer_syncs(&mut self, ctx: &mut Context<'_>) {
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             return;
         };
         let epoch = self.epoch;
         let learners = &self.learners;
         let is_confirmed = |round| {
-            !member.settings.sync_asks_quorum || is_confirmed(member, learners, epoch, round)
+            !ctx.member.settings.sync_asks_quorum
+                || is_confirmed(ctx.member, learners, epoch, round)
         };
         let committed = broadcast.committed;
         let is_due = |sync: &mut Sync| sync.after <= committed && is_confirmed(sync.round);
         while let Some(sync) = broadcast.syncs.pop_front_if(is_due) {
             match sync.from {
-                SyncFrom::Here { session, xid, path } => replica.answer_sync(session, xid, path),
+                SyncFrom::Here { session, xid, path } => {
+                    ctx.replica.answer_sync(session, xid, path)
+                }
                 SyncFrom::Learner(link) if learners.contains_key(&link) => {
-                    send(replica, link, FromLeader::Sync.to_bytes());
+                    send(ctx.replica, link, FromLeader::Sync.to_bytes());
                 }
                 SyncFrom::Learner(_) => {}
             }
@@ -415,13 +410,11 @@ impl Leader {
     /// Handles a packet of a learner that has acknowledged NEWLEADER.
     pub(super) fn on_active(
         &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         link: QuorumLink,
         packet: FromLearner,
-        now: Now,
     ) {
-        let deadline = now.monotonic + member.settings.sync_timeout();
+        let deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
         let epoch_zxid = self.epoch_zxid();
         let learner = self.learners.get_mut(&link).expect("the link is open");
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
@@ -429,8 +422,8 @@ impl Leader {
                 FromLearner::Ping { zxid, .. } => learner.on_ping_answered(zxid),
                 // The learner acknowledges a transaction that it received during the
                 // synchronization. The leader has not proposed anything yet.
-                FromLearner::Ack { zxid } if zxid <= replica.tree.last_zxid() => {}
-                _ => self.close(member, replica, link),
+                FromLearner::Ack { zxid } if zxid <= ctx.replica.tree.last_zxid() => {}
+                _ => self.close(ctx, link),
             }
             return;
         };
@@ -438,7 +431,7 @@ impl Leader {
         match packet {
             FromLearner::Ack { zxid } => {
                 if zxid > authority.last_zxid() {
-                    self.close(member, replica, link);
+                    self.close(ctx, link);
                     return;
                 }
                 // Learners acknowledge UPTODATE with counter 0, which is not a transaction.
@@ -459,18 +452,20 @@ impl Leader {
             }
             FromLearner::Ping { zxid, touched } => {
                 learner.on_ping_answered(zxid);
-                let is_voter = learner.server.is_some_and(|id| member.quorums.is_voter(id));
+                let is_voter = learner
+                    .server
+                    .is_some_and(|id| ctx.member.quorums.is_voter(id));
                 for (session, timeout_ms) in touched {
                     let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
                     if timeout_ms < 0 {
-                        authority.on_disconnected(session, Owner::Learner(link), timeout, now);
+                        authority.on_disconnected(session, Owner::Learner(link), timeout, ctx.now);
                     } else {
-                        authority.tracker.touch(session, timeout, now.monotonic);
+                        authority.tracker.touch(session, timeout, ctx.now.monotonic);
                     }
                 }
-                self.answer_syncs(member, replica);
+                self.answer_syncs(ctx);
                 if is_voter {
-                    self.send_confirmed_epochs(member, replica);
+                    self.send_confirmed_epochs(ctx);
                 }
             }
             FromLearner::Revalidate {
@@ -479,14 +474,14 @@ impl Leader {
             } => {
                 let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
                 let owner = Owner::Learner(link);
-                let valid = authority.resume(replica, session, owner, timeout, now);
+                let valid = authority.resume(ctx.replica, session, owner, timeout, ctx.now);
                 let packet = FromLeader::Revalidated { session, valid };
-                send(replica, link, packet.to_bytes());
+                send(ctx.replica, link, packet.to_bytes());
             }
             FromLearner::Request {
                 op: OpCode::SYNC, ..
             } => {
-                self.begin_sync(member, replica, SyncFrom::Learner(link));
+                self.begin_sync(ctx, SyncFrom::Learner(link));
             }
             FromLearner::Request {
                 session,
@@ -495,7 +490,7 @@ impl Leader {
                 content,
                 who,
             } => {
-                let who = replica.policy.forwarded(who);
+                let who = ctx.replica.policy.forwarded(who);
                 let request = Forwarded {
                     session,
                     xid,
@@ -503,24 +498,17 @@ impl Leader {
                     content,
                     who,
                 };
-                self.on_forwarded(member, replica, link, request, now);
+                self.on_forwarded(ctx, link, request);
             }
             FromLearner::FollowerInfo { .. }
             | FromLearner::ObserverInfo { .. }
-            | FromLearner::AckEpoch { .. } => self.close(member, replica, link),
+            | FromLearner::AckEpoch { .. } => self.close(ctx, link),
         }
     }
 
     /// Handles a client's request that a learner has forwarded. Every such request becomes a
     /// transaction, even if it is refused, because the learner waits for one.
-    fn on_forwarded(
-        &mut self,
-        member: &MemberState,
-        replica: &mut Replica,
-        link: QuorumLink,
-        request: Forwarded,
-        now: Now,
-    ) {
+    fn on_forwarded(&mut self, ctx: &mut Context<'_>, link: QuorumLink, request: Forwarded) {
         let LeaderStage::Broadcast(Broadcast { authority, .. }) = &mut self.stage else {
             unreachable!("learners are active only in Broadcast");
         };
@@ -531,22 +519,22 @@ impl Leader {
             content,
             who,
         } = request;
-        if replica.is_retiring {
+        if ctx.replica.is_retiring {
             return;
         }
         let owner = Owner::Learner(link);
         let mut content = Reader::new(&content);
         if op == OpCode::CREATE_SESSION {
             let Ok(timeout_ms) = content.i32() else {
-                self.close(member, replica, link);
+                self.close(ctx, link);
                 return;
             };
-            authority.create_session(replica, session, xid, timeout_ms, owner, now);
+            authority.create_session(ctx.replica, session, xid, timeout_ms, owner, ctx.now);
             return;
         }
         let request = match op {
             OpCode::CLOSE_SESSION => Ok(Request::CloseSession),
-            _ => match Request::decode(op, &mut content, member.settings.multi_ops_max) {
+            _ => match Request::decode(op, &mut content, ctx.member.settings.multi_ops_max) {
                 Ok(request) if is_write(&request) => Ok(request),
                 Ok(_) => Err(ErrorCode::UNIMPLEMENTED),
                 Err(_) => Err(ErrorCode::MARSHALLING_ERROR),
@@ -557,45 +545,40 @@ impl Leader {
             xid,
             origin: Origin::Learner(link, &who),
         };
-        self.submit(member, replica, from, request, now);
+        self.submit(ctx, from, request);
     }
 
     /// Sends pings, closes the links of learners that no longer answer, and leaves the role if no
     /// quorum is connected.
-    pub(crate) fn on_tick(
-        &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
-        now: Now,
-    ) -> Step {
-        if !self.is_serving() && now.monotonic >= self.deadline {
+    pub(crate) fn on_tick(&mut self, ctx: &mut Context<'_>) -> Step {
+        if !self.is_serving() && ctx.now.monotonic >= self.deadline {
             return Err(LeaveReason::NoQuorumInTime);
         }
         if let LeaderStage::Broadcast(broadcast) = &mut self.stage {
-            broadcast.authority.on_tick(replica, now);
-            if broadcast.authority.last_zxid().counter() >= member.settings.epoch_txns_max {
+            broadcast.authority.on_tick(ctx.replica, ctx.now);
+            if broadcast.authority.last_zxid().counter() >= ctx.member.settings.epoch_txns_max {
                 return Err(LeaveReason::ZxidsRunOut);
             }
         }
-        if now.monotonic < self.next_beat {
+        if ctx.now.monotonic < self.next_beat {
             return Ok(());
         }
-        self.next_beat = now.monotonic + member.settings.tick / 2;
-        self.give_way(member)?;
-        self.settle_claims(member, replica, now);
+        self.next_beat = ctx.now.monotonic + ctx.member.settings.tick / 2;
+        self.give_way(ctx.member)?;
+        self.settle_claims(ctx);
         let is_lost = |learner: &LearnerHandler| {
             let is_late = learner.is_synced()
-                && (learner.unacked).is_some_and(|(_, deadline)| deadline <= now.monotonic);
+                && (learner.unacked).is_some_and(|(_, deadline)| deadline <= ctx.now.monotonic);
             // A learner that has acknowledged NEWLEADER sends nothing until it receives UPTODATE.
             let may_be_silent = learner.stage == LearnerStage::Acked;
-            learner.deadline <= now.monotonic && !may_be_silent || is_late
+            learner.deadline <= ctx.now.monotonic && !may_be_silent || is_late
         };
         let learners = self.learners.iter();
         let lost: Vec<_> = learners
             .filter_map(|(&link, learner)| is_lost(learner).then_some(link))
             .collect();
         for link in lost {
-            self.close(member, replica, link);
+            self.close(ctx, link);
         }
         if let LeaderStage::Broadcast(broadcast) = &self.stage {
             // A future voter that has reconnected as an observer never acknowledges the reconfig,
@@ -604,12 +587,12 @@ impl Leader {
                 Some(_) => self.is_followed_by(id),
                 None => self.has(id, LearnerStage::Acked),
             };
-            let is_synced = |id| id == member.id || counts(id);
-            if !member.quorums.has_all_by(is_synced) {
+            let is_synced = |id| id == ctx.member.id || counts(id);
+            if !ctx.member.quorums.has_all_by(is_synced) {
                 return Err(LeaveReason::QuorumLost);
             }
         }
-        self.ping(replica);
+        self.ping(ctx.replica);
         Ok(())
     }
 }

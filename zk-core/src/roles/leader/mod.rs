@@ -35,12 +35,13 @@ use bytes::Bytes;
 use zk_proto::quorum::{FromLeader, FromLearner, LearnerInfo, PROTOCOL_VERSION};
 use zk_proto::{Record as _, ServerId, Zxid};
 
+use super::context::Context;
 use super::member_state::{MemberState, Step};
 use super::sync::{LearnerHandler, LearnerStage, Source, push, send};
 use crate::authority::Authority;
 use crate::replica::Replica;
 use crate::{
-    EpochPromise, Input, LearnerStatus, LeaveReason, Now, QuorumEffect, QuorumInput, QuorumLink,
+    EpochPromise, Input, LearnerStatus, LeaveReason, QuorumEffect, QuorumInput, QuorumLink,
     QuorumWarning,
 };
 use broadcast::Broadcast;
@@ -96,18 +97,18 @@ struct Agreeing {
 
 impl Leader {
     /// Begins Discovery after this server has won an election.
-    pub(crate) fn begin(member: &mut MemberState, replica: &mut Replica, now: Now) -> Self {
+    pub(crate) fn begin(ctx: &mut Context<'_>) -> Self {
         let mut leader = Self {
             epoch: 0,
             stage: LeaderStage::Discovery,
             learners: BTreeMap::new(),
             claims: Claims::default(),
-            deadline: now.monotonic + member.settings.init_timeout(),
-            next_beat: now.monotonic + member.settings.tick / 2,
+            deadline: ctx.now.monotonic + ctx.member.settings.init_timeout(),
+            next_beat: ctx.now.monotonic + ctx.member.settings.tick / 2,
             round: 0,
         };
         // In an ensemble with one voter, this server alone is a quorum.
-        leader.try_begin_epoch(member, replica);
+        leader.try_begin_epoch(ctx);
         leader
     }
 
@@ -149,38 +150,30 @@ impl Leader {
     }
 
     /// Handles a new connection of a learner.
-    pub(crate) fn on_accepted(&mut self, member: &MemberState, link: QuorumLink, now: Now) {
-        let before = (self.learners).insert(link, LearnerHandler::new(member, now));
+    pub(crate) fn on_accepted(&mut self, ctx: &Context<'_>, link: QuorumLink) {
+        let before = (self.learners).insert(link, LearnerHandler::new(ctx.member, ctx.now));
         assert!(before.is_none(), "two connections have the number {link:?}");
     }
 
     /// Handles the report that a learner has read more of a snapshot. If the learner is a voter,
     /// the leader waits longer for a quorum, because it may need this learner.
-    pub(crate) fn on_snapshot_progress(
-        &mut self,
-        member: &MemberState,
-        link: QuorumLink,
-        now: Now,
-    ) {
+    pub(crate) fn on_snapshot_progress(&mut self, ctx: &Context<'_>, link: QuorumLink) {
         if let Some(learner) = self.learners.get_mut(&link) {
-            learner.on_snapshot_progress(member, now);
-            if learner.server.is_some_and(|id| member.quorums.is_voter(id)) {
-                let until = now.monotonic + member.settings.init_timeout();
+            learner.on_snapshot_progress(ctx.member, ctx.now);
+            if learner
+                .server
+                .is_some_and(|id| ctx.member.quorums.is_voter(id))
+            {
+                let until = ctx.now.monotonic + ctx.member.settings.init_timeout();
                 self.deadline = self.deadline.max(until);
             }
         }
     }
 
     /// Handles the end of a link. A learner that waits for the same server id can now continue.
-    pub(crate) fn on_closed(
-        &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
-        link: QuorumLink,
-        now: Now,
-    ) {
-        self.forget(member, link);
-        self.settle_claims(member, replica, now);
+    pub(crate) fn on_closed(&mut self, ctx: &mut Context<'_>, link: QuorumLink) {
+        self.forget(ctx.member, link);
+        self.settle_claims(ctx);
     }
 
     /// Removes the learner of a closed link. Its acknowledgements no longer count, because it may
@@ -206,9 +199,9 @@ impl Leader {
     }
 
     /// Closes a link and removes its learner.
-    fn close(&mut self, member: &MemberState, replica: &mut Replica, link: QuorumLink) {
-        push(replica, QuorumEffect::Close(link));
-        self.forget(member, link);
+    fn close(&mut self, ctx: &mut Context<'_>, link: QuorumLink) {
+        ctx.push(QuorumEffect::Close(link));
+        self.forget(ctx.member, link);
     }
 
     /// Handles packets of a learner. Commits only after the last packet, so that many
@@ -216,52 +209,43 @@ impl Leader {
     /// later packets wait until that transaction is prepared.
     pub(crate) fn on_packets(
         &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         link: QuorumLink,
         packets: Vec<FromLearner>,
-        now: Now,
     ) -> Step {
         let mut packets = packets.into_iter();
         while let Some(packet) = packets.next() {
-            self.on_packet(member, replica, link, packet, now)?;
+            self.on_packet(ctx, link, packet)?;
             if self.authority().is_some_and(Authority::is_busy) {
                 let packets = packets.collect();
                 let rest = QuorumInput::FromLearner { link, packets };
-                replica.postponed.push_rest(Input::Quorum(rest));
+                ctx.replica.postponed.push_rest(Input::Quorum(rest));
                 return Ok(());
             }
         }
-        self.commit(member, replica, now)
+        self.commit(ctx)
     }
 
     /// Handles one packet. Closes the link if the packet is not allowed in the learner's stage.
-    fn on_packet(
-        &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
-        link: QuorumLink,
-        packet: FromLearner,
-        now: Now,
-    ) -> Step {
+    fn on_packet(&mut self, ctx: &mut Context<'_>, link: QuorumLink, packet: FromLearner) -> Step {
         let epoch_zxid = self.epoch_zxid();
         let Some(learner) = self.learners.get_mut(&link) else {
             return Ok(());
         };
         if learner.stage == LearnerStage::Active {
-            learner.deadline = now.monotonic + member.settings.sync_timeout();
+            learner.deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
         }
         if let Some(server) = learner.server {
             // This link is alive, so the leader refuses other links with the same server id.
-            self.claims.refute(replica, server);
+            self.claims.refute(ctx.replica, server);
         }
         match (learner.stage, packet) {
             (LearnerStage::New, FromLearner::FollowerInfo { accepted, info }) => {
-                self.on_info(member, replica, link, accepted, info, now);
+                self.on_info(ctx, link, accepted, info);
             }
             (LearnerStage::New, FromLearner::ObserverInfo { accepted, info }) => {
                 learner.is_observer = true;
-                self.on_info(member, replica, link, accepted, info, now);
+                self.on_info(ctx, link, accepted, info);
             }
             (
                 LearnerStage::EpochSent,
@@ -269,18 +253,18 @@ impl Leader {
                     last_zxid,
                     current_epoch,
                 },
-            ) => return self.on_ack_epoch(member, replica, link, last_zxid, current_epoch, now),
+            ) => return self.on_ack_epoch(ctx, link, last_zxid, current_epoch),
             (LearnerStage::Syncing, FromLearner::Ack { zxid }) if zxid == epoch_zxid => {
-                return self.on_synced(member, replica, link, now);
+                return self.on_synced(ctx, link);
             }
             (LearnerStage::Syncing, FromLearner::Ack { zxid }) => {
                 // This ACK counts only after the ACK of NEWLEADER. See `on_synced`.
                 learner.early_ack = learner.early_ack.max(Some(zxid));
             }
             (LearnerStage::Acked | LearnerStage::Active, packet) => {
-                self.on_active(member, replica, link, packet, now);
+                self.on_active(ctx, link, packet);
             }
-            _ => self.close(member, replica, link),
+            _ => self.close(ctx, link),
         }
         Ok(())
     }
@@ -289,25 +273,23 @@ impl Leader {
     /// learner accepted.
     fn on_info(
         &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         link: QuorumLink,
         accepted: Zxid,
         info: Option<LearnerInfo>,
-        now: Now,
     ) {
-        let Some(LearnerInfo { server, .. }) = info.filter(|info| member.admits(info)) else {
-            self.close(member, replica, link);
+        let Some(LearnerInfo { server, .. }) = info.filter(|info| ctx.member.admits(info)) else {
+            self.close(ctx, link);
             return;
         };
         // A learner that is not a member may come from another ensemble, so its epoch does not
         // count.
-        let accepted = if member.is_member(server) {
+        let accepted = if ctx.member.is_member(server) {
             accepted.epoch()
         } else {
             0
         };
-        let ours = member.accepted;
+        let ours = ctx.member.accepted;
         let accepted_max = ours.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX - 1);
         if matches!(self.stage, LeaderStage::Discovery) && accepted > accepted_max {
             let warning = QuorumWarning::EpochFarAhead {
@@ -315,18 +297,18 @@ impl Leader {
                 accepted,
                 ours,
             };
-            push(replica, QuorumEffect::Warn(warning));
-            self.close(member, replica, link);
+            ctx.push(QuorumEffect::Warn(warning));
+            self.close(ctx, link);
             return;
         }
-        if let Some((_, before)) = self.link_before(member, link, server) {
+        if let Some((_, before)) = self.link_before(ctx.member, link, server) {
             let silence_max = match before.stage {
                 // An active learner answers two pings in each tick.
-                LearnerStage::Active => member.settings.tick,
+                LearnerStage::Active => ctx.member.settings.tick,
                 // A learner sends nothing while it writes to its disk.
-                _ => member.settings.sync_timeout(),
+                _ => ctx.member.settings.sync_timeout(),
             };
-            let until = now.monotonic + silence_max;
+            let until = ctx.now.monotonic + silence_max;
             let claim = Claim {
                 server,
                 accepted,
@@ -334,7 +316,7 @@ impl Leader {
             };
             self.claims.add(link, claim);
         } else {
-            self.introduce(member, replica, link, server, accepted);
+            self.introduce(ctx, link, server, accepted);
         }
     }
 
@@ -358,26 +340,25 @@ impl Leader {
 
     /// Accepts each waiting learner if the other link with its server id is closed or was silent
     /// for too long.
-    fn settle_claims(&mut self, member: &mut MemberState, replica: &mut Replica, now: Now) {
+    fn settle_claims(&mut self, ctx: &mut Context<'_>) {
         for (link, claim) in self.claims.all() {
-            let before = self.link_before(member, link, claim.server);
+            let before = self.link_before(ctx.member, link, claim.server);
             let before = before.map(|(before, _)| before);
-            if before.is_some() && now.monotonic < claim.until {
+            if before.is_some() && ctx.now.monotonic < claim.until {
                 continue;
             }
             if let Some(before) = before {
-                self.close(member, replica, before);
+                self.close(ctx, before);
             }
             self.claims.remove(link);
-            self.introduce(member, replica, link, claim.server, claim.accepted);
+            self.introduce(ctx, link, claim.server, claim.accepted);
         }
     }
 
     /// Registers a learner under its server id.
     fn introduce(
         &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         link: QuorumLink,
         server: ServerId,
         accepted: u32,
@@ -387,32 +368,33 @@ impl Leader {
         learner.accepted = accepted;
         learner.stage = LearnerStage::Introduced;
         match self.stage {
-            LeaderStage::Discovery => self.try_begin_epoch(member, replica),
+            LeaderStage::Discovery => self.try_begin_epoch(ctx),
             LeaderStage::Accepting => {}
-            _ => self.offer_epoch(member, replica, link),
+            _ => self.offer_epoch(ctx, link),
         }
     }
 
     /// Once a quorum is connected, chooses an epoch newer than all epochs that the connected
     /// servers accepted.
-    fn try_begin_epoch(&mut self, member: &mut MemberState, replica: &mut Replica) {
-        let is_here = |id| id == member.id || self.has(id, LearnerStage::Introduced);
-        if !member.quorums.has_all_by(is_here) {
+    fn try_begin_epoch(&mut self, ctx: &mut Context<'_>) {
+        let is_here = |id| id == ctx.member.id || self.has(id, LearnerStage::Introduced);
+        if !ctx.member.quorums.has_all_by(is_here) {
             return;
         }
         let accepted = self.learners.values().map(|learner| learner.accepted);
-        let newest = accepted.fold(member.accepted, u32::max);
+        let newest = accepted.fold(ctx.member.accepted, u32::max);
         self.epoch = newest
             .checked_add(1)
             .expect("accepted epochs are at most EPOCH_MAX");
         // A membership of version zero comes from a configuration file, and other servers may have
         // different files. With a higher version, the leader's membership replaces theirs.
-        if replica.config.reconfig_enabled && member.last_seen().version() == Zxid::ZERO {
-            let config = member.ensemble.clone().with_version(self.epoch_zxid());
-            member.propose_config(replica, config);
+        if ctx.replica.config.reconfig_enabled && ctx.member.last_seen().version() == Zxid::ZERO {
+            let config = ctx.member.ensemble.clone().with_version(self.epoch_zxid());
+            ctx.member.propose_config(ctx.replica, config);
         }
         self.stage = LeaderStage::Accepting;
-        member.promise(replica, EpochPromise::Accepted(self.epoch));
+        ctx.member
+            .promise(ctx.replica, EpochPromise::Accepted(self.epoch));
     }
 
     /// Whether a server is connected, has reached `stage` and counts in quorums. The server may be
@@ -439,30 +421,25 @@ impl Leader {
     }
 
     /// Continues after the new epoch was written to the disk.
-    pub(crate) fn on_promised(
-        &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
-        now: Now,
-    ) -> Step {
+    pub(crate) fn on_promised(&mut self, ctx: &mut Context<'_>) -> Step {
         match self.stage {
             LeaderStage::Accepting => {
                 self.stage = LeaderStage::Agreeing(Agreeing {
-                    acks: BTreeSet::from([member.id]),
+                    acks: BTreeSet::from([ctx.member.id]),
                     ahead: BTreeMap::new(),
                 });
                 for link in self.at(LearnerStage::Introduced) {
-                    self.offer_epoch(member, replica, link);
+                    self.offer_epoch(ctx, link);
                 }
-                self.try_adopt(member, replica);
+                self.try_adopt(ctx);
                 Ok(())
             }
             LeaderStage::Adopting => {
                 self.stage = LeaderStage::Synchronizing;
                 for link in self.at(LearnerStage::Agreed) {
-                    self.sync(member, replica, link);
+                    self.sync(ctx, link);
                 }
-                self.try_broadcast(member, replica, now)
+                self.try_broadcast(ctx)
             }
             _ => unreachable!("the leader writes an epoch only in these two stages"),
         }
@@ -479,25 +456,25 @@ impl Leader {
     /// Sends the epoch to a learner. A follower that has accepted a newer epoch first waits until a
     /// quorum has answered another ping. That proves to the follower that this leader was not
     /// replaced by a leader of the newer epoch.
-    fn offer_epoch(&mut self, member: &MemberState, replica: &mut Replica, link: QuorumLink) {
+    fn offer_epoch(&mut self, ctx: &mut Context<'_>, link: QuorumLink) {
         let learner = self.learners.get_mut(&link).expect("the link is open");
         if learner.is_observer || learner.accepted <= self.epoch {
-            return self.send_epoch(replica, link);
+            return self.send_epoch(ctx.replica, link);
         }
         learner.awaited_round = Some(self.round + 1);
-        self.ping(replica);
-        self.send_confirmed_epochs(member, replica);
+        self.ping(ctx.replica);
+        self.send_confirmed_epochs(ctx);
     }
 
     /// Sends the epoch to the followers whose round of pings a quorum has answered.
-    fn send_confirmed_epochs(&mut self, member: &MemberState, replica: &mut Replica) {
-        let is_confirmed = |round| is_confirmed(member, &self.learners, self.epoch, round);
+    fn send_confirmed_epochs(&mut self, ctx: &mut Context<'_>) {
+        let is_confirmed = |round| is_confirmed(ctx.member, &self.learners, self.epoch, round);
         let links: Vec<_> = (self.learners.iter())
             .filter(|(_, learner)| learner.awaited_round.is_some_and(is_confirmed))
             .map(|(&link, _)| link)
             .collect();
         for link in links {
-            self.send_epoch(replica, link);
+            self.send_epoch(ctx.replica, link);
         }
     }
 
@@ -534,12 +511,10 @@ impl Leader {
     /// the same epoch.
     fn on_ack_epoch(
         &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         link: QuorumLink,
         last_zxid: Zxid,
         current_epoch: Option<u32>,
-        now: Now,
     ) -> Step {
         let learner = self.learners.get_mut(&link).expect("the link is open");
         learner.last_zxid = last_zxid;
@@ -552,63 +527,63 @@ impl Leader {
                 // Their history is then unknown.
                 if let Some(epoch) = current_epoch
                     && let Some(server) = server
-                    && member.quorums.is_voter(server)
+                    && ctx.member.quorums.is_voter(server)
                 {
-                    let ours = (member.current, replica.tree.last_zxid());
+                    let ours = (ctx.member.current, ctx.replica.tree.last_zxid());
                     if (epoch, last_zxid) > ours {
                         agreeing.ahead.insert(server, (epoch, last_zxid));
                     } else if last_zxid != Zxid(-1) {
                         agreeing.acks.insert(server);
                     }
                 }
-                self.try_adopt(member, replica);
+                self.try_adopt(ctx);
                 Ok(())
             }
             LeaderStage::Synchronizing | LeaderStage::Broadcast(_) => {
-                self.sync(member, replica, link);
-                self.try_broadcast(member, replica, now)
+                self.sync(ctx, link);
+                self.try_broadcast(ctx)
             }
             LeaderStage::Discovery | LeaderStage::Accepting | LeaderStage::Adopting => Ok(()),
         }
     }
 
     /// Sends a learner the transactions that it lacks, or a snapshot.
-    fn sync(&mut self, member: &MemberState, replica: &mut Replica, link: QuorumLink) {
+    fn sync(&mut self, ctx: &mut Context<'_>, link: QuorumLink) {
         let source = source(self.epoch, &self.stage);
         let learner = self.learners.get_mut(&link).expect("the link is open");
-        source.sync(learner, member, replica, link);
+        source.sync(ctx, learner, link);
     }
 
     /// Continues `sync` with the transactions that were read from the log for a learner. If the log
     /// could not supply them, `txns` is `None`, and the learner gets a snapshot instead.
     pub(crate) fn on_log_read(
         &mut self,
-        member: &MemberState,
-        replica: &mut Replica,
+        ctx: &mut Context<'_>,
         link: QuorumLink,
         txns: Option<Vec<(Zxid, Bytes)>>,
     ) {
         if let Some(learner) = self.learners.get_mut(&link) {
             let source = source(self.epoch, &self.stage);
-            source.on_log_read(learner, member, replica, link, txns);
+            source.on_log_read(ctx, learner, link, txns);
         }
     }
 
     /// Adopts the epoch once a quorum has accepted it and this server's history is known to contain
     /// every committed transaction. That is known when the servers with a longer or unknown history
     /// are not a quorum.
-    fn try_adopt(&mut self, member: &mut MemberState, replica: &mut Replica) {
+    fn try_adopt(&mut self, ctx: &mut Context<'_>) {
         let LeaderStage::Agreeing(Agreeing { acks, ahead }) = &self.stage else {
             return;
         };
-        let quorums = &member.quorums;
+        let quorums = &ctx.member.quorums;
         let has_agreed = |id| acks.contains(&id) || ahead.contains_key(&id);
         let may_have_more = |id| !acks.contains(&id);
         // A quorum of one membership is enough to have committed more. An earlier leader that did
         // not know the reconfig needed only the voters in force.
         if quorums.has_all_by(has_agreed) && !quorums.has_any_by(may_have_more) {
             self.stage = LeaderStage::Adopting;
-            member.promise(replica, EpochPromise::Current(self.epoch));
+            ctx.member
+                .promise(ctx.replica, EpochPromise::Current(self.epoch));
         }
     }
 
@@ -628,45 +603,39 @@ impl Leader {
 
     /// Handles a learner's acknowledgement of NEWLEADER: the learner has the leader's history on
     /// its disk.
-    fn on_synced(
-        &mut self,
-        member: &mut MemberState,
-        replica: &mut Replica,
-        link: QuorumLink,
-        now: Now,
-    ) -> Step {
+    fn on_synced(&mut self, ctx: &mut Context<'_>, link: QuorumLink) -> Step {
         let learner = self.learners.get_mut(&link).expect("the link is open");
         learner.stage = LearnerStage::Acked;
         if let Some((_, deadline)) = &mut learner.unacked {
-            *deadline = now.monotonic + member.settings.sync_timeout();
+            *deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
         }
         let early_ack = learner.early_ack.take();
-        self.try_broadcast(member, replica, now)?;
+        self.try_broadcast(ctx)?;
         if let Some(zxid) = early_ack {
-            self.on_active(member, replica, link, FromLearner::Ack { zxid }, now);
+            self.on_active(ctx, link, FromLearner::Ack { zxid });
         }
         Ok(())
     }
 
     /// Begins Broadcast once a quorum has the leader's history. During Broadcast, allows each
     /// learner with this history to serve clients.
-    fn try_broadcast(&mut self, member: &mut MemberState, replica: &mut Replica, now: Now) -> Step {
+    fn try_broadcast(&mut self, ctx: &mut Context<'_>) -> Step {
         if matches!(self.stage, LeaderStage::Synchronizing) {
-            let has_history = |id| id == member.id || self.has(id, LearnerStage::Acked);
-            if !member.quorums.has_all_by(has_history) {
+            let has_history = |id| id == ctx.member.id || self.has(id, LearnerStage::Acked);
+            if !ctx.member.quorums.has_all_by(has_history) {
                 return Ok(());
             }
-            let broadcast = Broadcast::new(replica, self.epoch_zxid(), now);
+            let broadcast = Broadcast::new(ctx, self.epoch_zxid());
             self.stage = LeaderStage::Broadcast(broadcast);
             // A quorum has this server's history now, so this server needs no snapshot from another
             // leader.
-            member.needs_snapshot = false;
+            ctx.member.needs_snapshot = false;
             // The newest membership is part of the history that a quorum has, or it is the initial
             // one.
-            let config = member.last_seen().clone();
-            member.activate_config(replica, config);
-            member.show_config(replica, now);
-            if !member.quorums.is_voter(member.id) {
+            let config = ctx.member.last_seen().clone();
+            ctx.member.activate_config(ctx.replica, config);
+            ctx.member.show_config(ctx.replica, ctx.now);
+            if !ctx.member.quorums.is_voter(ctx.member.id) {
                 return Err(LeaveReason::Reconfigured { leader: None });
             }
         }
@@ -674,12 +643,12 @@ impl Leader {
             for link in self.at(LearnerStage::Acked) {
                 let learner = self.learners.get_mut(&link).expect("the link is open");
                 learner.stage = LearnerStage::Active;
-                learner.deadline = now.monotonic + member.settings.sync_timeout();
-                send(replica, link, FromLeader::UpToDate.to_bytes());
+                learner.deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
+                send(ctx.replica, link, FromLeader::UpToDate.to_bytes());
             }
             // Only active learners answer the pings for which a follower with a newer epoch waits.
             if (self.learners.values()).any(|learner| learner.awaited_round.is_some()) {
-                self.ping(replica);
+                self.ping(ctx.replica);
             }
         }
         Ok(())

@@ -13,8 +13,9 @@ use zk_proto::quorum::{FromLeader, FromLearner, LearnerInfo, PROTOCOL_VERSION, S
 use zk_proto::{ServerId, Zxid};
 
 use super::syncing::Syncing;
-use super::{Context, LearnerRole, Uplink};
+use super::{LearnerRole, Uplink};
 use crate::blocks::Blocks;
+use crate::roles::context::Context;
 use crate::{LearnerPort, LeaveReason, QuorumEffect, QuorumLink};
 
 /// The most attempts to connect to one leader.

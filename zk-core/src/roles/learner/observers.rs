@@ -15,9 +15,9 @@ use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{FromLeader, FromLearner, LearnerInfo, PROTOCOL_VERSION, put_inform};
 use zk_proto::{OpCode, Record as _, Request, ServerId, SessionId, Txn, Zxid};
 
-use super::Context;
 use super::serving::{PendingSync, Revalidation, Serving, UNASKED};
 use crate::replica::Replica;
+use crate::roles::context::Context;
 use crate::roles::sync::{LearnerHandler as Observer, LearnerStage, Source, push, send};
 use crate::tracker::Owner;
 use crate::unapplied::Unapplied;
@@ -79,7 +79,7 @@ impl Observers {
             let is_had = peer <= last || peer.epoch() < epoch || peer.counter() == 0;
             if observer.stage == LearnerStage::Agreed && is_had {
                 let source = Source { epoch, made: None };
-                source.sync(observer, ctx.member, ctx.replica, link);
+                source.sync(ctx, observer, link);
             }
         }
     }
@@ -206,7 +206,7 @@ impl Serving {
                 let epoch = ctx.member.current;
                 if let Some(observer) = self.observer(link) {
                     let source = Source { epoch, made: None };
-                    source.on_log_read(observer, ctx.member, ctx.replica, link, txns);
+                    source.on_log_read(ctx, observer, link, txns);
                 }
             }
             QuorumInput::Closed(link) => self.forget_observer(link),

@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{EnsembleConfig, FromLeader, FromLearner};
 use zk_proto::{OpCode, Record as _, ServerId, Txn, Zxid};
 
-use super::Context;
 use crate::replica::Replica;
+use crate::roles::context::Context;
 use crate::roles::member_state::follows;
 use crate::unapplied::Unapplied;
 use crate::{Effect, HaltReason, LeaveReason};

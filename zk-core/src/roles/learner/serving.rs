@@ -11,8 +11,9 @@ use zk_proto::{OpCode, Request, SessionId, Xid, Zxid};
 
 use super::observers::Observers;
 use super::proposals::{Committed, Proposals, Received};
-use super::{Context, LearnerRole, Uplink};
+use super::{LearnerRole, Uplink};
 use crate::replica::{Completed, Replica, RequestKind};
+use crate::roles::context::Context;
 use crate::roles::member_state::Step;
 use crate::tracker::Owner;
 use crate::unapplied::Unapplied;

@@ -15,7 +15,8 @@ use zk_proto::{TxnHeader, Zxid};
 
 use super::proposals::{Committed, Proposals, Received};
 use super::serving::Serving;
-use super::{Context, LearnerRole, Uplink};
+use super::{LearnerRole, Uplink};
+use crate::roles::context::Context;
 use crate::roles::member_state::Step;
 use crate::unapplied::Unapplied;
 use crate::{EpochPromise, LeaveReason, QuorumEffect, QuorumLink};

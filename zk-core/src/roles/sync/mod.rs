@@ -25,7 +25,7 @@ use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{FromLeader, put_proposal};
 use zk_proto::{Record as _, TxnHeader, Zxid};
 
-use super::member_state::MemberState;
+use super::context::Context;
 use crate::authority::Authority;
 use crate::replica::{Replica, header};
 use crate::{Effect, QuorumEffect, QuorumLink};
@@ -45,66 +45,61 @@ impl Source<'_> {
     /// Sends the transactions that the learner lacks, or a snapshot.
     pub(super) fn sync(
         self,
+        ctx: &mut Context<'_>,
         learner: &mut LearnerHandler,
-        member: &MemberState,
-        replica: &mut Replica,
         link: QuorumLink,
     ) {
         let peer = learner.last_zxid;
-        let last = replica.tree.last_zxid();
-        let plan = if member.settings.always_sends_state {
+        let last = ctx.replica.tree.last_zxid();
+        let plan = if ctx.member.settings.always_sends_state {
             Plan::Snapshot
         } else {
-            plan(peer, last, &replica.recent)
+            plan(peer, last, &ctx.replica.recent)
         };
         match plan {
-            Plan::Diff if !is_comparable(peer, replica.header_of(peer)) => {
-                send_snapshot(replica, link);
+            Plan::Diff if !is_comparable(peer, ctx.replica.header_of(peer)) => {
+                send_snapshot(ctx.replica, link);
             }
-            Plan::Trunc(to) if replica.header_of(to).is_none() => send_snapshot(replica, link),
+            Plan::Trunc(to) if ctx.replica.header_of(to).is_none() => {
+                send_snapshot(ctx.replica, link)
+            }
             Plan::Diff => {
-                let (zxid, common) = (last, replica.header_of(peer));
+                let (zxid, common) = (last, ctx.replica.header_of(peer));
                 let start = FromLeader::Diff { zxid, common };
-                let packets = diff(&start, replica.recent.after(peer));
-                send_diff(replica, link, packets);
+                let packets = diff(&start, ctx.replica.recent.after(peer));
+                send_diff(ctx.replica, link, packets);
             }
             Plan::Trunc(to) => {
-                let (zxid, common) = (to, replica.header_of(to));
+                let (zxid, common) = (to, ctx.replica.header_of(to));
                 let start = FromLeader::Trunc { zxid, common };
-                let packets = diff(&start, replica.recent.after(to));
-                send_diff(replica, link, packets);
+                let packets = diff(&start, ctx.replica.recent.after(to));
+                send_diff(ctx.replica, link, packets);
             }
             // The log on disk may lack the newest committed transactions. They must be in memory
             // then.
-            Plan::Log if !replica.recent.has_all_after(member.flushed, last) => {
-                send_snapshot(replica, link);
+            Plan::Log if !ctx.replica.recent.has_all_after(ctx.member.flushed, last) => {
+                send_snapshot(ctx.replica, link);
             }
             Plan::Log => {
-                let to = last.min(member.flushed);
+                let to = last.min(ctx.member.flushed);
                 learner.stage = LearnerStage::Reading;
-                learner.from_memory = replica.recent.after(to).cloned().collect();
+                learner.from_memory = ctx.replica.recent.after(to).cloned().collect();
                 let after = peer;
-                push(replica, QuorumEffect::ReadLog { link, after, to });
+                ctx.push(QuorumEffect::ReadLog { link, after, to });
             }
-            Plan::Snapshot => send_snapshot(replica, link),
+            Plan::Snapshot => send_snapshot(ctx.replica, link),
         }
-        self.finish(learner, member, replica, link);
+        self.finish(ctx, learner, link);
     }
 
     /// Sends NEWLEADER after the committed history, and then the proposals that are not committed
     /// yet. Later proposals and commits follow them. All of these are held back while the log is
     /// read.
-    fn finish(
-        self,
-        learner: &mut LearnerHandler,
-        member: &MemberState,
-        replica: &mut Replica,
-        link: QuorumLink,
-    ) {
+    fn finish(self, ctx: &mut Context<'_>, learner: &mut LearnerHandler, link: QuorumLink) {
         let mut packets = BytesMut::new();
         let new_leader = FromLeader::NewLeader {
             zxid: Zxid::of_epoch(self.epoch),
-            config: member.last_seen().to_string(),
+            config: ctx.member.last_seen().to_string(),
         };
         new_leader.encode(&mut packets);
         if let Some(authority) = self.made
@@ -116,7 +111,7 @@ impl Source<'_> {
         }
         if let Some(packets) = learner.hold(packets.freeze()) {
             learner.stage = LearnerStage::Syncing;
-            send(replica, link, packets);
+            send(ctx.replica, link, packets);
         }
     }
 
@@ -124,9 +119,8 @@ impl Source<'_> {
     /// sends a snapshot instead.
     pub(super) fn on_log_read(
         self,
+        ctx: &mut Context<'_>,
         learner: &mut LearnerHandler,
-        member: &MemberState,
-        replica: &mut Replica,
         link: QuorumLink,
         txns: Option<Vec<(Zxid, Bytes)>>,
     ) {
@@ -148,16 +142,16 @@ impl Source<'_> {
             let lacking = txns.iter().filter(|(zxid, _)| *zxid != peer);
             let start = FromLeader::Diff { zxid, common };
             let lacking = lacking.chain(&from_memory);
-            send_diff(replica, link, diff(&start, lacking));
+            send_diff(ctx.replica, link, diff(&start, lacking));
             for packets in held {
-                send(replica, link, packets);
+                send(ctx.replica, link, packets);
             }
         } else {
             // The snapshot contains the transactions that were held back, or they follow it. So no
             // acknowledgement of them is due yet.
             learner.unacked = None;
-            send_snapshot(replica, link);
-            self.finish(learner, member, replica, link);
+            send_snapshot(ctx.replica, link);
+            self.finish(ctx, learner, link);
         }
     }
 }
