@@ -101,6 +101,10 @@ pub(crate) enum SessionScope {
 /// A client's request for a transaction.
 #[derive(Debug)]
 pub(crate) enum Write {
+    /// Opens a new session, or makes a local session global.
+    CreateSession {
+        timeout_ms: i32,
+    },
     CloseSession,
     /// A reconfig, with the text of the membership that it results in.
     Reconfig(String),
@@ -193,8 +197,8 @@ impl Authority {
     }
 
     /// Checks whether the session may send a request through `owner`, and notes that its client is
-    /// connected there. A closeSession is valid through any server, because nothing comes after it
-    /// (`PrepRequestProcessor`, 3.9.5).
+    /// connected there. A closeSession (`ends`) is valid through any server, because nothing comes
+    /// after it (`PrepRequestProcessor`, 3.9.5).
     ///
     /// # Errors
     /// SESSIONEXPIRED if the session has ended. SESSIONMOVED if its client is connected to another
@@ -277,7 +281,7 @@ impl Authority {
 
     /// Makes a transaction of each write, whether the client is connected to this server or to a
     /// learner. It is an error transaction if the session has ended or moved, if `write` is an
-    /// error, or if the client may not write that.
+    /// error, or if the client may not write that. A createSession is never refused.
     pub(crate) fn submit(
         &mut self,
         replica: &mut Replica,
@@ -286,8 +290,14 @@ impl Authority {
         now: Now,
     ) {
         let ends = matches!(write, Ok(Write::CloseSession));
-        let scope = self.claim(replica, from.session, from.owner(), ends);
+        let scope = match write {
+            Ok(Write::CreateSession { .. }) => Ok(SessionScope::Global),
+            _ => self.claim(replica, from.session, from.owner(), ends),
+        };
         match scope.and_then(|scope| Ok((scope, write?))) {
+            Ok((_, Write::CreateSession { timeout_ms })) => {
+                self.create_session(replica, from, timeout_ms, now);
+            }
             Ok((_, Write::CloseSession)) => {
                 self.close_session(replica, from.session, from.xid, now);
             }
@@ -375,23 +385,21 @@ impl Authority {
         last.is_some_and(|txn| txn.header.op == OpCode::RECONFIG)
     }
 
-    /// Makes the createSession of a session whose client is connected to `owner`. The session is
-    /// new, or a local session that becomes global. It can send requests before the transaction is
-    /// applied.
+    /// Makes the createSession of a new session, or of a local session that becomes global. The
+    /// session can send requests before the transaction is applied.
     ///
     /// If a server has refused to resume the local session, its client may believe that it has
     /// ended. Then the session ends at once.
-    pub(crate) fn create_session(
+    fn create_session(
         &mut self,
         replica: &Replica,
-        session: SessionId,
-        xid: Xid,
+        from: Requester<'_>,
         timeout_ms: i32,
-        owner: Owner,
         now: Now,
     ) {
+        let Requester { session, xid, .. } = from;
         let granted = timeout(timeout_ms);
-        (self.tracker).open(session, granted, Some(owner), now.monotonic);
+        (self.tracker).open(session, granted, Some(from.owner()), now.monotonic);
         let prepared = (self.prep).create_session(session, xid, timeout_ms, now.wall_ms);
         self.make(prepared);
         if (self.remote.as_ref()).is_some_and(|remote| !remote.may_join(session)) {
@@ -401,13 +409,7 @@ impl Authority {
 
     /// Ends a session. `xid` is that of the client's closeSession request, or zero if the session
     /// expired.
-    pub(crate) fn close_session(
-        &mut self,
-        replica: &Replica,
-        session: SessionId,
-        xid: Xid,
-        now: Now,
-    ) {
+    fn close_session(&mut self, replica: &Replica, session: SessionId, xid: Xid, now: Now) {
         self.tracker.set_closing(session);
         self.disconnected.remove(session);
         if let Some(remote) = &mut self.remote {

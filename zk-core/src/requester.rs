@@ -27,6 +27,15 @@ pub(crate) enum Origin<'a> {
 }
 
 impl<'a> Requester<'a> {
+    /// The client of this server whose connection has this slot.
+    pub(crate) fn here(replica: &Replica, slot: u32, xid: Xid) -> Self {
+        Self {
+            session: replica.conns.get(slot).session,
+            xid,
+            origin: Origin::Connection(slot),
+        }
+    }
+
     /// The server to which the client is connected.
     pub(crate) const fn owner(self) -> Owner {
         match self.origin {

@@ -16,7 +16,11 @@ use crate::{CloseReason, ConnId, Effect};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Resuming {
     /// A new session.
-    New { session: SessionId, timeout_ms: i32 },
+    New {
+        session: SessionId,
+        slot: u32,
+        timeout_ms: i32,
+    },
     /// An earlier session of the client, if that is still open.
     Own { session: SessionId, slot: u32 },
 }
@@ -77,9 +81,10 @@ impl Replica {
             let session = session_ids.next(|id| sessions.slot_of(id).is_some() || conns.awaits(id));
             connection.session = session;
             let timeout_ms = connection.granted_ms();
-            self.wait_for_session(connection);
+            let slot = self.wait_for_session(connection);
             return Some(Resuming::New {
                 session,
+                slot,
                 timeout_ms,
             });
         }

@@ -19,10 +19,10 @@ use zk_proto::quorum::{EnsembleConfig, ServerState};
 use zk_proto::{ConnectRequest, Request, ServerId, SessionId, Xid, Zxid};
 
 use crate::auth::Identities;
-use crate::authority::Authority;
+use crate::authority::{Authority, Write};
 use crate::election::ElectionConfig;
 use crate::replica::{Replica, RequestKind, Resuming, is_write};
-use crate::requester::{Origin, Requester};
+use crate::requester::Requester;
 use crate::sessions::Session;
 use crate::tracker::{Owner, Tracker};
 use crate::tree::{Recovered, Tree};
@@ -301,13 +301,14 @@ impl Core {
         match wanted {
             Resuming::New {
                 session,
+                slot,
                 timeout_ms,
             } => {
                 if replica.config.local_sessions != LocalSessions::Off {
                     replica.begin_local(session, timeout_ms, now);
                 } else if let Some(authority) = processor.authority() {
-                    let owner = Owner::Here;
-                    authority.create_session(replica, session, Xid(0), timeout_ms, owner, now);
+                    let from = Requester::here(replica, slot, Xid(0));
+                    authority.submit(replica, from, Ok(Write::CreateSession { timeout_ms }), now);
                 } else if let RequestProcessor::Learner(learner, _) = processor {
                     learner.create_session(replica, session, timeout_ms);
                 }
@@ -420,7 +421,8 @@ impl Core {
                 } else {
                     let authority = leader.authority_mut().expect("clients are served");
                     let from = expect_txn(authority, replica, slot, xid, &request, now);
-                    leader.submit(&mut Context::new(member, replica, now), from, Ok(request));
+                    let ctx = &mut Context::new(member, replica, now);
+                    leader.submit(ctx, from, Ok(request.into()));
                 }
             }
             RequestProcessor::Learner(learner, member) => {
@@ -446,15 +448,12 @@ fn expect_txn(
     now: Now,
 ) -> Requester<'static> {
     let kind = RequestKind::of(request);
-    if let Some((session, timeout_ms)) = replica.upgrade_for(slot, kind) {
-        authority.create_session(replica, session, Xid(0), timeout_ms, Owner::Here, now);
+    if let Some((_, timeout_ms)) = replica.upgrade_for(slot, kind) {
+        let from = Requester::here(replica, slot, Xid(0));
+        authority.submit(replica, from, Ok(Write::CreateSession { timeout_ms }), now);
     }
     replica.submit(slot, xid, authority.last_zxid(), kind);
-    Requester {
-        session: replica.conns.get(slot).session,
-        xid,
-        origin: Origin::Connection(slot),
-    }
+    Requester::here(replica, slot, xid)
 }
 
 #[cfg(test)]

@@ -25,6 +25,7 @@ impl ReadOnly {
             Resuming::New {
                 session,
                 timeout_ms,
+                ..
             } => replica.begin_local(session, timeout_ms, now),
             Resuming::Own { session, slot } if replica.sessions.is_global(session) => {
                 replica.close(slot, CloseReason::NotServing);

@@ -278,15 +278,16 @@ impl Leader {
         }
     }
 
-    /// Makes a transaction from a write, for a client of this server or of a learner.
+    /// Passes a write to the authority, for a client of this server or of a learner. For a reconfig,
+    /// first computes the new membership.
     pub(crate) fn submit(
         &mut self,
         ctx: &mut Context<'_>,
         from: Requester<'_>,
-        request: Result<Request, ErrorCode>,
+        write: Result<Write, ErrorCode>,
     ) {
-        let config = match &request {
-            Ok(Request::Reconfig(request)) => Some(self.next_config(ctx, request)),
+        let config = match &write {
+            Ok(Write::Request(Request::Reconfig(request))) => Some(self.next_config(ctx, request)),
             _ => None,
         };
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
@@ -294,7 +295,7 @@ impl Leader {
         };
         let authority = &mut broadcast.authority;
         let Some(config) = config else {
-            authority.submit(ctx.replica, from, request.map(Write::from), ctx.now);
+            authority.submit(ctx.replica, from, write, ctx.now);
             return;
         };
         let write = config
@@ -509,9 +510,6 @@ impl Leader {
     /// Handles a client's request that a learner has forwarded. Every such request becomes a
     /// transaction, even if it is refused, because the learner waits for one.
     fn on_forwarded(&mut self, ctx: &mut Context<'_>, link: QuorumLink, request: Forwarded) {
-        let LeaderStage::Broadcast(Broadcast { authority, .. }) = &mut self.stage else {
-            unreachable!("learners are active only in Broadcast");
-        };
         let Forwarded {
             session,
             xid,
@@ -522,20 +520,15 @@ impl Leader {
         if ctx.replica.is_retiring {
             return;
         }
-        let owner = Owner::Learner(link);
         let mut content = Reader::new(&content);
-        if op == OpCode::CREATE_SESSION {
-            let Ok(timeout_ms) = content.i32() else {
-                self.close(ctx, link);
-                return;
-            };
-            authority.create_session(ctx.replica, session, xid, timeout_ms, owner, ctx.now);
-            return;
-        }
-        let request = match op {
-            OpCode::CLOSE_SESSION => Ok(Request::CloseSession),
+        let write = match op {
+            OpCode::CREATE_SESSION => match content.i32() {
+                Ok(timeout_ms) => Ok(Write::CreateSession { timeout_ms }),
+                Err(_) => return self.close(ctx, link),
+            },
+            OpCode::CLOSE_SESSION => Ok(Write::CloseSession),
             _ => match Request::decode(op, &mut content, ctx.member.settings.multi_ops_max) {
-                Ok(request) if is_write(&request) => Ok(request),
+                Ok(request) if is_write(&request) => Ok(request.into()),
                 Ok(_) => Err(ErrorCode::UNIMPLEMENTED),
                 Err(_) => Err(ErrorCode::MARSHALLING_ERROR),
             },
@@ -545,7 +538,7 @@ impl Leader {
             xid,
             origin: Origin::Learner(link, &who),
         };
-        self.submit(ctx, from, request);
+        self.submit(ctx, from, write);
     }
 
     /// Sends pings, closes the links of learners that no longer answer, and leaves the role if no
