@@ -94,7 +94,7 @@ impl RawClient {
         })
     }
 
-    /// Opens or resumes a session as the request says. No wait for the server is longer than
+    /// Opens or resumes a session with this handshake. No wait for the server is longer than
     /// `patience`.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 //! event must be the same. Times and session ids are not compared. Neither is the order of events
 //! without a reply between them, because the ephemerals of a closed session have no order.
 //!
-//! The generator leaves out requests that 3.8.0 and 3.9.5 answer differently, and says why.
+//! The generator leaves out requests that 3.8.0 and 3.9.5 answer differently, and explains why.
 #![expect(clippy::unwrap_used, reason = "a test")]
 #![expect(clippy::indexing_slicing, reason = "a test")]
 

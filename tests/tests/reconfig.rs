@@ -109,7 +109,7 @@ fn on_disk(ensemble: &Ensemble, sid: u8) -> (EnsembleConfig, bool) {
     (config.with_version(Zxid(version)), is_proposed)
 }
 
-/// Waits until the files contain the membership in force. A member uses it before its files say so.
+/// Waits until the files contain the membership in force. A member uses it before it writes them.
 /// Until then, they contain it as the proposed one.
 fn assert_on_disk(ensemble: &Ensemble, sids: &[u8], config: &EnsembleConfig) {
     let expected = (config.clone(), false);

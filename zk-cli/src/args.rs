@@ -583,7 +583,7 @@ pub(crate) enum Existing {
     Overwrite,
 }
 
-/// The older form of `-w`: a word after the path asks for a watch. zkCli still accepts it.
+/// The older form of `-w`: a word after the path requests a watch. zkCli still accepts it.
 #[derive(Debug, Args)]
 pub(crate) struct OldWatch {
     #[arg(hide = true, value_parser = parse_old_watch, value_name = "watch")]
@@ -598,7 +598,7 @@ fn parse_old_watch(text: &str) -> Result<String, &'static str> {
 }
 
 impl OldWatch {
-    /// Whether either form asks for a watch. The older one prints a hint.
+    /// Whether either form requests a watch. The older one prints a hint.
     pub(crate) fn or(&self, watch: bool) -> bool {
         if self.old_watch.is_some() {
             eprintln!(
@@ -820,7 +820,7 @@ pub(crate) fn normalize(args: impl IntoIterator<Item = OsString>) -> Vec<OsStrin
         .collect()
 }
 
-/// Whether a command line asks for JSON, even if the rest of it is wrong.
+/// Whether a command line requests JSON, even if the rest of it is wrong.
 pub(crate) fn asks_for_json(args: &[OsString]) -> bool {
     let own = args.iter().take_while(|arg| *arg != "--");
     own.into_iter().any(|arg| arg == "--json")

@@ -45,7 +45,7 @@ struct Watched {
 
 impl Session {
     /// Connects to a server. If no server accepts connections, this fails after a second, unless
-    /// the options tell it to wait.
+    /// the options allow a longer wait.
     pub(crate) async fn open(options: &Options, events: mpsc::Sender<WatchItem>) -> Result<Self> {
         let servers = options.servers()?;
         let hosts: Vec<String> = servers.hosts().iter().map(ToString::to_string).collect();

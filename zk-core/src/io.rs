@@ -480,7 +480,7 @@ pub enum LeaveReason {
     #[error("the leader sent an unexpected packet")]
     UnexpectedPacket,
     /// As a learner: the leader's snapshot was incomplete, or this server's log cannot be truncated
-    /// where the leader asked.
+    /// at the zxid that the leader sent.
     #[error("could not load the leader's snapshot")]
     StateNotTaken,
     /// As a learner: the leader skipped a transaction. This server then requests a snapshot from

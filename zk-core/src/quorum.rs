@@ -147,8 +147,8 @@ impl Quorums {
         quorums
     }
 
-    /// Sets the membership that other servers announced. This server asks its voters for their
-    /// leader. If a quorum of them names one, this server may follow that leader.
+    /// Sets the membership that other servers announced. This server also sends its vote to the
+    /// voters of this membership. If a quorum of them names a leader, this server may follow it.
     pub fn set_announced(&mut self, membership: Option<&EnsembleConfig>) {
         self.announced = membership.map(Membership::of);
         let all = self.both().chain(&self.announced);

@@ -12,7 +12,7 @@
 //! | recursive | addWatch | when removed | data of the path and of all below it |
 //!
 //! A client that may not read a znode receives no events about it, and its standard watch stays.
-//! Clients can ask which watches they have, so the end of a watch would reveal that the znode
+//! Clients can check which watches they have, so the end of a watch would reveal that the znode
 //! changed.
 //!
 //! Each path is stored once. Paths and watchers have numbers, so a watch is two small integers.

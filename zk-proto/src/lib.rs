@@ -7,7 +7,7 @@
 //!
 //! All integers are big-endian. Strings, buffers and vectors start with an `i32` length, and −1
 //! stands for null. Decoders accept any input and return a value or a [`DecodeError`]. Before a
-//! decoder allocates memory, it checks that the input is as long as the length says. No decoder is
+//! decoder allocates memory, it checks that the input contains that many bytes. No decoder is
 //! recursive.
 #![no_std]
 

@@ -142,8 +142,8 @@ impl Run {
         }
     }
 
-    /// Returns a function that tells a loop whether to continue and whether to count the next
-    /// operation.
+    /// Returns a function whose result is whether a loop continues, and whether the next operation
+    /// counts.
     fn clock(&self) -> impl Fn() -> (bool, bool) {
         let warm = Instant::now() + self.warm_up;
         let end = warm + self.duration;

@@ -1,7 +1,7 @@
 //! The identities of a client, and its permissions.
 //!
 //! [`Policy::authorize`] is the only place where permission is granted: reads, writes, operations
-//! of a multi, events and the catch-up of setWatches all ask it. The schemes known are `world`,
+//! of a multi, events and the catch-up of setWatches all call it. The schemes known are `world`,
 //! `auth` (in requests only), `digest`, `ip`, and the identity `super`, which no ACL binds.
 
 mod digest;
@@ -198,8 +198,8 @@ impl Policy {
     }
 
     /// The ACL that a request means: without duplicates, `auth` replaced by what the client proved
-    /// (`PrepRequestProcessor.fixupACL`). An entry of 16 bytes that says `auth` becomes one for
-    /// each identity, so the limits are checked before each entry is added.
+    /// (`PrepRequestProcessor.fixupACL`). An `auth` entry has only 16 bytes, but becomes one
+    /// entry for each identity. So the limits are checked before each entry is added.
     ///
     /// # Errors
     /// [`Refusal::Invalid`] for an empty list, an id that its scheme does not know, or `auth` of a

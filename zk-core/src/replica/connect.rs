@@ -30,7 +30,7 @@ impl Replica {
     /// was refused. The connection then waits for [`attach`](Self::attach).
     ///
     /// The current epoch begins with the zxid `epoch`. The client gets a disconnect timeout only if
-    /// `accepts_disconnects` says that the server that makes transactions supports it.
+    /// `accepts_disconnects` is set: the server that makes transactions must support it.
     pub(crate) fn on_connect(
         &mut self,
         conn: ConnId,

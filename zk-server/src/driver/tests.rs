@@ -127,7 +127,7 @@ async fn the_cost_of_a_long_request_does_not_grow_with_the_number_of_clients() {
 const GREEDY: ConnId = ConnId(1);
 const GOOD: ConnId = ConnId(2);
 
-/// A loop with two sessions. Its clock stands still, and its disk syncs only when a test says so.
+/// A loop with two sessions. Its clock stands still, and its disk syncs only when a test allows it.
 struct Stepped {
     turn: Turn,
     now: Now,

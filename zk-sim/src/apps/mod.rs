@@ -115,7 +115,7 @@ impl App {
         }
     }
 
-    /// Asks the application to finish its current work, and to begin nothing else.
+    /// Makes the application finish its current work and begin nothing else.
     pub(crate) fn rest(&self) {
         if let Some(running) = &self.running {
             running.journal.rest();

@@ -19,7 +19,8 @@ pub enum Sometimes {
     ReadBesideLongTxn,
     WatchFired,
     WatchCaughtUp,
-    /// A sync in Apache's form, which asks no quorum, missed a write that was acknowledged before.
+    /// A sync missed a write that was acknowledged before it. Like Apache's, this sync did not wait
+    /// for a quorum.
     SyncStale,
     SessionResumed,
     SessionExpired,

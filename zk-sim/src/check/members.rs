@@ -1,4 +1,4 @@
-//! The membership. Each reconfig must change it as its request says.
+//! The membership. Each reconfig must make exactly the requested change.
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@
 //! | C3 | each write has the result that the model computes | [`ledger`] |
 //! | C4 | each read shows the model's state at its zxid | `replies` |
 //! | C5 | replies and writes keep a session's order, zxids never decrease | `replies`, [`ledger`] |
-//! | C6 | a sync that asks a quorum shows every write that was acknowledged before it | `replies` |
+//! | C6 | a sync that waits for a quorum shows every write acknowledged before it | `replies` |
 //! | C7 | each watch event comes once, before any reply that shows the change | [`watches`] |
 //! | C8 | sessions end at their timeout, ephemerals with their session | [`ledger`], `servers` |
 //! | C9 | after all faults have ended, all servers and clients work again | [`crate::world`] |

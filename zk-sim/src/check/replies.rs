@@ -55,7 +55,7 @@ impl Checks {
         });
     }
 
-    /// Notes that a client has resumed its session. `has_moved` says whether it changed servers.
+    /// Notes that a client has resumed its session. `has_moved` is set if it changed servers.
     pub(crate) fn on_resumed(&mut self, session: SessionId, has_moved: bool) {
         self.reach(Sometimes::SessionResumed);
         if has_moved {
@@ -223,7 +223,7 @@ fn is_about_members(request: &Request) -> bool {
     }
 }
 
-/// Whether an error says that the session has moved or is over.
+/// Whether an error means that the session has moved or is over.
 pub(crate) fn is_of_session(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::SESSION_MOVED | ErrorCode::SESSION_EXPIRED)
 }

@@ -274,7 +274,7 @@ impl Client {
         if std::mem::take(&mut self.is_hiding) {
             self.last_received = ctx.now;
         }
-        // Servers without a leader cannot say whether the session is still open. Therefore an
+        // Servers without a leader do not know whether the session is still open. Therefore an
         // application may give it up.
         if self.takes_read_only(ctx) && ctx.random.chance(100) {
             self.forget_session();

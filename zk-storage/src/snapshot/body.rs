@@ -70,7 +70,7 @@ enum Next {
 pub(super) enum Progress {
     /// At the end of the body.
     Done,
-    /// At an incomplete part. It needs at least this many bytes. The error says which value is
+    /// At an incomplete part. It needs at least this many bytes. The error names the value that is
     /// incomplete.
     Needs(usize, DecodeError),
 }

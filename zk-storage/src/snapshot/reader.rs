@@ -184,7 +184,8 @@ impl<V: FnMut(u64, SnapshotPart<'_>) -> Result<(), RestoreError>> Parser<V> {
         }
     }
 
-    /// Lengthens the window, or says what the file ends in.
+    /// Lengthens the window to `needed` bytes. If the file is too short, fails with `error`, which
+    /// names the incomplete value.
     fn fill(&mut self, needed: usize, error: &DecodeError) -> Result<(), SnapshotReadError> {
         if needed as u64 > self.stream.left() || !self.stream.fill(needed)? {
             return Err(self.invalid(error));

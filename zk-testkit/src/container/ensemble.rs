@@ -36,8 +36,7 @@ pub struct Ensemble {
 }
 
 impl Ensemble {
-    /// An ensemble of three servers of the image `zookeeper:3.9`, unless the builder says
-    /// otherwise.
+    /// A builder whose default is an ensemble of three servers of the image `zookeeper:3.9`.
     #[must_use]
     pub fn builder() -> Builder {
         Builder::default()

@@ -61,7 +61,7 @@ impl Seconds {
     }
 
     /// The median of the p99 values of all seconds. A shared machine sometimes stops for some
-    /// milliseconds, which says nothing about the server. The median ignores these seconds.
+    /// milliseconds, which does not depend on the server. The median ignores these seconds.
     pub(super) fn p99(&self) -> u64 {
         let mut all: Vec<_> = self
             .0

@@ -273,7 +273,7 @@ impl Serving {
             (LearnerStage::Syncing | LearnerStage::Active, FromLearner::Ack { .. }) => {}
             (LearnerStage::Active, FromLearner::Ping { zxid, touched }) => {
                 self.on_observer_ping(link, touched);
-                // An observer may send something urgent without being asked.
+                // The observer did not wait for a ping, so its report is urgent.
                 if zxid == UNASKED {
                     self.send_touched(ctx, UNASKED);
                 }

@@ -19,8 +19,8 @@ use crate::tracker::Owner;
 use crate::unapplied::Unapplied;
 use crate::{LearnerStatus, LeaveReason, QuorumLink};
 
-/// The zxid of a PING that a learner sends without being asked. The zxid of a leader's ping always
-/// belongs to an epoch.
+/// The zxid of a PING of a learner that is not an answer to a ping. The zxid of a leader's ping
+/// always belongs to an epoch.
 pub(in crate::roles) const UNASKED: Zxid = Zxid::ZERO;
 
 /// A learner after UPTODATE.
@@ -42,7 +42,7 @@ pub(crate) struct Serving {
     reports_at: Duration,
     /// Syncs that the leader has not answered yet.
     pub(super) syncs: VecDeque<PendingSync>,
-    /// Questions to the leader whether a session is open, in the order in which they were sent.
+    /// The REVALIDATEs that the leader has not answered, in the order in which they were sent.
     revalidations: VecDeque<Revalidation>,
     /// The observers connected to this follower. `None` unless it accepts observers.
     pub(super) observers: Option<Observers>,
@@ -62,7 +62,7 @@ pub(super) enum PendingSync {
     Observer(QuorumLink),
 }
 
-/// A question to the leader: is the session of a client that reconnected still open?
+/// A REVALIDATE for a client that reconnected. The leader answers whether its session is open.
 #[derive(Debug)]
 pub(super) struct Revalidation {
     pub(super) session: SessionId,
@@ -276,7 +276,8 @@ impl Serving {
         self.uplink.send(replica, &packet);
     }
 
-    /// Asks the leader whether the session of a client that reconnected is open.
+    /// Sends REVALIDATE for a client that reconnected. The leader answers whether its session is
+    /// open.
     ///
     /// The client may have sent requests to another server before, and they may still be in
     /// progress. Their xids can be the same as those of its next requests. So the client must wait
