@@ -472,13 +472,15 @@ fn take_unfinished(
     Ok(unfinished)
 }
 
-/// The log with which a server continued after a crash: the oldest unfinished log, if there are at
-/// least two. `unfinished` is ordered newest first.
+/// Returns the unfinished log against which [`older_end`] checks a tear in the log before it. This
+/// is the oldest of `unfinished`, which is ordered newest first. Returns `None` if there are fewer
+/// than two, and then only the rules for the newest log apply to the tear.
 ///
-/// Several unfinished logs prove that a server started after the first crash. The log before them
-/// is then an older log, and a tear in it must pass the rules for older logs too. A single
-/// unfinished log does not prove a start: Apache's server begins a log before it has synced the
-/// previous one, so one power cut can tear both.
+/// - One unfinished log can come from the same crash as the tear. Apache's server begins a log
+///   before it has synced the previous one, so one power cut can tear both. Transactions that were
+///   never acknowledged may then be missing between the tear and the zxid in the log's name.
+/// - Two unfinished logs need two crashes, so a server ran after the first one. The torn log then
+///   counts as an older log too: no transaction may be missing between it and the returned log.
 fn continuation(unfinished: &[Unfinished]) -> Option<&DataFile> {
     match unfinished {
         [_, .., next] => Some(&next.file),
@@ -493,7 +495,7 @@ struct LogEnd {
 }
 
 /// Replays one log. `later` are the logs after it, and the last of them has a complete entry.
-/// `continuation` is the log with which a server continued after all of these. Returns where the
+/// `continuation` is an unfinished log after all of these: see [`continuation`]. Returns where the
 /// content ends.
 fn read_log<R: Restore>(
     dirs: &Directories,
@@ -583,14 +585,21 @@ fn newest_end(
     })
 }
 
-/// Decides whether an unreadable entry in an older log is a tear or damage. Returns an error for
-/// damage. Otherwise returns the zxid with which the history continues, or `None` if `later` is
-/// empty.
+/// Decides whether the `unreadable` entry in `log` is a tear or damage, by the names of the `later`
+/// logs, oldest first. `last` is the last readable transaction before that entry.
 ///
-/// After a crash, Apache's server leaves the tear in the old log and continues in a new log. A tear
-/// is therefore valid if the next log continues after `last`, the last readable transaction of this
-/// log. If another crash left the next log without a complete entry, that log replaces nothing. The
-/// log after it must then continue after `last` too.
+/// After a crash, Apache's server leaves the tear in the old log and continues in a new log. So the
+/// entry is a tear if no transaction is missing before the next log. There are two such cases:
+///
+/// - The next log begins with the zxid after `last`. It replaces whatever is unreadable here.
+/// - The next log begins a newer epoch. Zxids cannot show a loss then, so the entry must also have
+///   the shape of a tear, and no complete entry may follow it in `log`.
+///
+/// Another crash may have left the next log without a complete entry. The same check then also
+/// applies to the log after it, up to the first log with a complete entry.
+///
+/// Returns an error for damage. Otherwise returns the zxid in the name of the last checked log. If
+/// `later` is empty, checks nothing and returns `None`.
 pub(crate) fn older_end<'a>(
     fs: &dyn FileSystem,
     log: &DataFile,

@@ -9,6 +9,8 @@
 //!   epoch, then zxid, then server id. So the server with the most recent log wins.
 //! - The *round* numbers the elections. It keeps votes of an earlier election out of the current
 //!   one.
+//! - A vote with the zxid −1 is *void*. Its sender may have lost its data, so the vote never
+//!   counts. The sender can only join a leader that the other servers have elected.
 //!
 //! ```text
 //!              begin                        Decided
@@ -628,10 +630,19 @@ impl Election {
         kept
     }
 
-    /// Examines the membership in a notification. This server may have been away while the members
-    /// changed. So if the membership is newer, this server also sends its vote to the voters in it,
-    /// to find the leader. Returns whether the notification can count now. Otherwise the caller
-    /// must first put a committed membership with other members in force.
+    /// Handles the membership that the sender of a notification has in force. This server may have
+    /// been away during a reconfig, so that its own membership is outdated. While this server is
+    /// LOOKING and reconfig is enabled, two cases have an effect:
+    ///
+    /// - This server has logged the same membership as a proposal. The sender proves that it is
+    ///   committed: [`ElectionEffect::MembershipCommitted`].
+    /// - The membership is newer than this server's history and has other members. This server
+    ///   sends its vote to these voters too, to find the leader. The membership does not come into
+    ///   force: [`ElectionEffect::MembershipAnnounced`].
+    ///
+    /// Returns whether the vote in the notification may be processed now. This is false only in the
+    /// first case, if the members change: the vote would be counted against outdated quorums. The
+    /// vote is then only stored, and [`Election::reconfigure`] begins the election again.
     fn on_membership(&mut self, now: Duration, notification: &Notification) -> bool {
         let (Phase::Looking(_), true, Some(text)) = (
             &self.phase,
@@ -736,7 +747,8 @@ impl Election {
         let Phase::Looking(looking) = &self.phase else {
             return false;
         };
-        // A void vote comes from a server that may have lost its data. `Vote::NONE` is not void.
+        // A server whose vote is void may have lost its data, and must not help to elect a leader.
+        // So other servers do not adopt its vote, and it does not adopt theirs.
         let is_void = received.vote.is_void() || looking.own.is_void();
         // Other servers do not adopt the round of a server that votes for nobody. So while this
         // server votes for nobody, it adopts their round, even an earlier one.
@@ -817,10 +829,15 @@ impl Election {
         self.settle(received.at, received.vote, supporters);
     }
 
-    /// Whether the leader that a settled peer names reports LEADING (`checkLeader`), in a
-    /// notification for which `counts` holds. If the peer names this server, the vote must belong
-    /// to this round and match this server's log. Otherwise the vote is from before a restart of
-    /// this server.
+    /// Whether the leader that the settled peer's vote `received` names really leads
+    /// (`checkLeader`). The votes of its followers do not prove that: they still name a leader that
+    /// has just crashed.
+    ///
+    /// - If the leader is another server, its own last notification must report LEADING, and
+    ///   `counts` must accept that notification.
+    /// - If the leader is this server, it must be able to lead. The vote must also belong to this
+    ///   round and name the end of this server's log. Any other vote is left from an earlier
+    ///   election, for example from before a restart of this server.
     fn is_led(
         &self,
         looking: &Looking,
@@ -855,7 +872,8 @@ impl Election {
         }
     }
 
-    /// Whether a quorum has the same vote as this server.
+    /// Whether a quorum has the same vote as this server. Never true if this server's first vote is
+    /// void, because the quorum would include this server.
     fn is_agreed_on(&self, looking: &Looking) -> bool {
         let proposal = &looking.proposal;
         !looking.own.is_void()

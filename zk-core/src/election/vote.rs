@@ -28,8 +28,9 @@ impl Vote {
         epoch: i64::MIN,
     };
 
-    /// Whether this vote must not count. Apache's server sends a zxid of −1 if it may have lost
-    /// its data (`db.autocreate=false`).
+    /// Whether this vote is *void*: its zxid is −1. Apache's server sends such a vote if it expects
+    /// data on its disk and finds none (`db.autocreate=false`). That server may have lost committed
+    /// transactions, so no server adopts or counts its vote. [`Vote::NONE`] is not void.
     pub(super) fn is_void(&self) -> bool {
         self.zxid == Zxid(-1)
     }

@@ -587,9 +587,12 @@ impl Leader {
         }
     }
 
-    /// Leaves the role if a follower has a longer history and can lead. Too few other servers have
-    /// answered to prove that the additional transactions were never committed. The leader checks
-    /// this only before it sends pings, so that the missing answers can still arrive.
+    /// Leaves the role during Agreeing if a voter has a longer history than this server and can
+    /// lead (its weight is not zero). The next election can then choose that voter.
+    ///
+    /// A longer history alone is harmless: [`try_adopt`](Self::try_adopt) ends Agreeing once enough
+    /// other answers prove that the additional transactions were never committed. To leave time for
+    /// these answers, the leader calls this only every half tick, and not after each answer.
     fn give_way(&self, member: &MemberState) -> Step {
         let LeaderStage::Agreeing(Agreeing { ahead, .. }) = &self.stage else {
             return Ok(());
@@ -690,7 +693,10 @@ fn is_confirmed(
     })
 }
 
-/// The source from which learners are synchronized.
+/// The leader's part in the synchronization of a learner: the epoch for NEWLEADER, and the
+/// authority, whose uncommitted proposals follow NEWLEADER. Before Broadcast there is no authority.
+///
+/// This is not a method, so that the caller can change a learner while it holds the result.
 fn source(epoch: u32, stage: &LeaderStage) -> Source<'_> {
     let made = match stage {
         LeaderStage::Broadcast(broadcast) => Some(&broadcast.authority),
