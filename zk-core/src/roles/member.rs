@@ -50,7 +50,7 @@ const EARLY_WITHIN: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) state: MemberState,
-    pub(crate) role: Role,
+    pub(crate) role: MemberRole,
     election: Election,
     /// Whether [`Election::on_synced`] was called for this role.
     is_synced: bool,
@@ -69,7 +69,7 @@ struct Early {
 
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "there is one in a process")]
-pub(crate) enum Role {
+pub(crate) enum MemberRole {
     /// Waits until all disk operations are complete. `unapplied` holds transactions that are logged
     /// but not applied.
     Settling {
@@ -101,7 +101,7 @@ impl Member {
         state.on_recovered(replica, now);
         let mut member = Self {
             election: Election::new(election, state.ensemble.clone(), state.proposed.as_ref()),
-            role: Role::Settling {
+            role: MemberRole::Settling {
                 unapplied: VecDeque::new(),
                 is_reloading: false,
                 appointed: None,
@@ -122,27 +122,27 @@ impl Member {
 
     pub(crate) fn server_state(&self) -> ServerState {
         match &self.role {
-            Role::Settling { .. } | Role::Looking(_) => ServerState::Looking,
-            Role::Leading(_) => ServerState::Leading,
-            Role::Learning(learner) if learner.is_observer() => ServerState::Observing,
-            Role::Learning(_) => ServerState::Following,
+            MemberRole::Settling { .. } | MemberRole::Looking(_) => ServerState::Looking,
+            MemberRole::Leading(_) => ServerState::Leading,
+            MemberRole::Learning(learner) if learner.is_observer() => ServerState::Observing,
+            MemberRole::Learning(_) => ServerState::Following,
         }
     }
 
     /// Whether this server serves clients.
     pub(crate) fn is_serving(&self) -> bool {
         match &self.role {
-            Role::Settling { .. } => false,
-            Role::Looking(looking) => looking.read_only.is_some(),
-            Role::Leading(leader) => self.state.settings.leader_serves && leader.is_serving(),
-            Role::Learning(learner) => learner.is_serving(),
+            MemberRole::Settling { .. } => false,
+            MemberRole::Looking(looking) => looking.read_only.is_some(),
+            MemberRole::Leading(leader) => self.state.settings.leader_serves && leader.is_serving(),
+            MemberRole::Learning(learner) => learner.is_serving(),
         }
     }
 
     /// The first zxid of the epoch in which this server is the leader, or zero.
     pub(crate) fn begun_epoch(&self) -> Zxid {
         match &self.role {
-            Role::Leading(leader) if leader.is_serving() => leader.epoch_zxid(),
+            MemberRole::Leading(leader) if leader.is_serving() => leader.epoch_zxid(),
             _ => Zxid::ZERO,
         }
     }
@@ -150,65 +150,65 @@ impl Member {
     /// The current leader, which can be this server.
     pub(crate) fn leader(&self) -> Option<ServerId> {
         match &self.role {
-            Role::Settling { .. } | Role::Looking(_) => None,
-            Role::Leading(_) => Some(self.state.id),
-            Role::Learning(learner) => Some(learner.leader()),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) => None,
+            MemberRole::Leading(_) => Some(self.state.id),
+            MemberRole::Learning(learner) => Some(learner.leader()),
         }
     }
 
     pub(crate) fn accepts_leader_packets(&self) -> bool {
         match &self.role {
-            Role::Settling { .. } | Role::Looking(_) | Role::Leading(_) => true,
-            Role::Learning(learner) => !learner.is_reloading(),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) | MemberRole::Leading(_) => true,
+            MemberRole::Learning(learner) => !learner.is_reloading(),
         }
     }
 
     pub(crate) fn master(&self) -> Option<ServerId> {
         match &self.role {
-            Role::Settling { .. } | Role::Looking(_) | Role::Leading(_) => None,
-            Role::Learning(learner) => Some(learner.master()),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) | MemberRole::Leading(_) => None,
+            MemberRole::Learning(learner) => Some(learner.master()),
         }
     }
 
     pub(crate) fn learners(&self) -> Vec<LearnerStatus> {
         match &self.role {
-            Role::Settling { .. } | Role::Looking(_) => Vec::new(),
-            Role::Leading(leader) => leader.learners().collect(),
-            Role::Learning(learner) => learner.observers().collect(),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) => Vec::new(),
+            MemberRole::Leading(leader) => leader.learners().collect(),
+            MemberRole::Learning(learner) => learner.observers().collect(),
         }
     }
 
     pub(crate) fn pending_syncs(&self) -> usize {
         match &self.role {
-            Role::Settling { .. } | Role::Looking(_) | Role::Learning(_) => 0,
-            Role::Leading(leader) => leader.pending_syncs(),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) | MemberRole::Learning(_) => 0,
+            MemberRole::Leading(leader) => leader.pending_syncs(),
         }
     }
 
     pub(crate) fn outstanding(&self) -> usize {
         match &self.role {
-            Role::Settling { unapplied, .. } => unapplied.len(),
-            Role::Looking(_) => 0,
-            Role::Leading(leader) => leader.authority().map_or(0, |made| made.outstanding()),
-            Role::Learning(learner) => learner.outstanding(),
+            MemberRole::Settling { unapplied, .. } => unapplied.len(),
+            MemberRole::Looking(_) => 0,
+            MemberRole::Leading(leader) => leader.authority().map_or(0, |made| made.outstanding()),
+            MemberRole::Learning(learner) => learner.outstanding(),
         }
     }
 
     pub(crate) fn makes_txns(&self) -> bool {
-        matches!(self.role, Role::Leading(_))
+        matches!(self.role, MemberRole::Leading(_))
     }
 
     /// The authority, if this server is the leader and makes transactions.
     pub(crate) fn authority(&self) -> Option<&Authority> {
         match &self.role {
-            Role::Leading(leader) => leader.authority(),
-            Role::Settling { .. } | Role::Looking(_) | Role::Learning(_) => None,
+            MemberRole::Leading(leader) => leader.authority(),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) | MemberRole::Learning(_) => None,
         }
     }
 
     /// Sends new transactions to this server's disk and to the followers.
     pub(crate) fn propose(&mut self, replica: &mut Replica, now: Now) {
-        if let Role::Leading(leader) = &mut self.role {
+        if let MemberRole::Leading(leader) = &mut self.role {
             leader.propose(&mut Context::new(&mut self.state, replica, now));
         }
     }
@@ -219,13 +219,13 @@ impl Member {
             return RequestProcessor::None;
         }
         match &mut self.role {
-            Role::Settling { .. } => RequestProcessor::None,
-            Role::Looking(looking) => {
+            MemberRole::Settling { .. } => RequestProcessor::None,
+            MemberRole::Looking(looking) => {
                 let read_only = looking.read_only.as_mut();
                 read_only.map_or(RequestProcessor::None, RequestProcessor::ReadOnly)
             }
-            Role::Leading(leader) => RequestProcessor::Leader(leader, &mut self.state),
-            Role::Learning(learner) => match learner.serving_mut() {
+            MemberRole::Leading(leader) => RequestProcessor::Leader(leader, &mut self.state),
+            MemberRole::Learning(learner) => match learner.serving_mut() {
                 Some(serving) => RequestProcessor::Learner(serving, &mut self.state),
                 None => RequestProcessor::None,
             },
@@ -234,10 +234,10 @@ impl Member {
 
     pub(crate) fn next_deadline(&self, is_retiring: bool) -> Option<Duration> {
         let role = match &self.role {
-            Role::Settling { .. } => None,
-            Role::Looking(looking) => looking.read_only_at,
-            Role::Leading(leader) => Some(leader.next_deadline(is_retiring)),
-            Role::Learning(learner) => learner.next_deadline(),
+            MemberRole::Settling { .. } => None,
+            MemberRole::Looking(looking) => looking.read_only_at,
+            MemberRole::Leading(leader) => Some(leader.next_deadline(is_retiring)),
+            MemberRole::Learning(learner) => learner.next_deadline(),
         };
         let early = self.early.values().map(|early| early.until);
         let others = self.election.next_deadline();
@@ -252,13 +252,13 @@ impl Member {
         );
         self.state.flushed = zxid;
         match &mut self.role {
-            Role::Settling { .. } => self.settle(replica, now),
-            Role::Looking(_) => {}
-            Role::Leading(leader) => {
+            MemberRole::Settling { .. } => self.settle(replica, now),
+            MemberRole::Looking(_) => {}
+            MemberRole::Leading(leader) => {
                 let step = leader.commit(&mut Context::new(&mut self.state, replica, now));
                 self.stay_or_leave(step, replica, now);
             }
-            Role::Learning(learner) => {
+            MemberRole::Learning(learner) => {
                 learner.on_flushed(&mut Context::new(&mut self.state, replica, now));
             }
         }
@@ -272,13 +272,13 @@ impl Member {
         }
         let ctx = &mut Context::new(&mut self.state, replica, now);
         let step = match &mut self.role {
-            Role::Settling { .. } => Ok(()),
-            Role::Looking(looking) => {
+            MemberRole::Settling { .. } => Ok(()),
+            MemberRole::Looking(looking) => {
                 looking.on_tick(ctx.replica, now);
                 Ok(())
             }
-            Role::Leading(leader) => leader.on_tick(ctx).and_then(|()| leader.commit(ctx)),
-            Role::Learning(learner) => learner.on_tick(ctx),
+            MemberRole::Leading(leader) => leader.on_tick(ctx).and_then(|()| leader.commit(ctx)),
+            MemberRole::Learning(learner) => learner.on_tick(ctx),
         };
         self.stay_or_leave(step, replica, now);
     }
@@ -304,12 +304,12 @@ impl Member {
             (QuorumInput::Promised, role) => {
                 ctx.member.on_promised();
                 match role {
-                    Role::Settling { .. } => self.settle(replica, now),
-                    Role::Looking(_) => {
+                    MemberRole::Settling { .. } => self.settle(replica, now),
+                    MemberRole::Looking(_) => {
                         unreachable!("an election begins only after all disk operations")
                     }
-                    Role::Leading(leader) => return leader.on_promised(ctx),
-                    Role::Learning(learner) => {
+                    MemberRole::Leading(leader) => return leader.on_promised(ctx),
+                    MemberRole::Learning(learner) => {
                         learner.on_promised(ctx);
                     }
                 }
@@ -317,10 +317,10 @@ impl Member {
             (QuorumInput::Reloaded(recovered), role) => {
                 replace(ctx, *recovered);
                 match role {
-                    Role::Learning(learner) => {
+                    MemberRole::Learning(learner) => {
                         return learner.on_reloaded(ctx);
                     }
-                    Role::Settling {
+                    MemberRole::Settling {
                         is_reloading,
                         unapplied,
                         ..
@@ -329,26 +329,26 @@ impl Member {
                         unapplied.clear();
                         self.settle(replica, now);
                     }
-                    Role::Looking(_) | Role::Leading(_) => {
+                    MemberRole::Looking(_) | MemberRole::Leading(_) => {
                         unreachable!("this role does not reload the state")
                     }
                 }
             }
             (QuorumInput::ReloadFailed, role) => match role {
-                Role::Learning(learner) => {
+                MemberRole::Learning(learner) => {
                     ctx.member.needs_snapshot = true;
                     learner.on_reload_failed();
                     return Err(LeaveReason::StateNotTaken);
                 }
-                Role::Settling { is_reloading, .. } => {
+                MemberRole::Settling { is_reloading, .. } => {
                     *is_reloading = false;
                     self.settle(replica, now);
                 }
-                Role::Looking(_) | Role::Leading(_) => {
+                MemberRole::Looking(_) | MemberRole::Leading(_) => {
                     unreachable!("this role does not reload the state")
                 }
             },
-            (input, Role::Learning(learner)) => {
+            (input, MemberRole::Learning(learner)) => {
                 return learner.on_input(ctx, input);
             }
             (
@@ -358,7 +358,7 @@ impl Member {
                 },
                 _,
             ) => ctx.push(QuorumEffect::Close(link)),
-            (QuorumInput::Accepted { link, .. }, Role::Leading(leader)) => {
+            (QuorumInput::Accepted { link, .. }, MemberRole::Leading(leader)) => {
                 leader.on_accepted(ctx, link);
             }
             (QuorumInput::Accepted { link, .. }, _) => {
@@ -370,7 +370,7 @@ impl Member {
                     self.early.insert(link, Early { until, packets });
                 }
             }
-            (QuorumInput::FromLearner { link, packets }, Role::Leading(leader)) => {
+            (QuorumInput::FromLearner { link, packets }, MemberRole::Leading(leader)) => {
                 return leader.on_packets(ctx, link, packets);
             }
             (QuorumInput::FromLearner { link, packets }, _) => {
@@ -384,16 +384,16 @@ impl Member {
                     }
                 }
             }
-            (QuorumInput::SnapshotProgress(link), Role::Leading(leader)) => {
+            (QuorumInput::SnapshotProgress(link), MemberRole::Leading(leader)) => {
                 leader.on_snapshot_progress(ctx, link)
             }
-            (QuorumInput::LogRead { link, txns }, Role::Leading(leader)) => {
+            (QuorumInput::LogRead { link, txns }, MemberRole::Leading(leader)) => {
                 leader.on_log_read(ctx, link, txns);
             }
             (QuorumInput::Dialled { link, .. }, _) => {
                 ctx.push(QuorumEffect::Close(link));
             }
-            (QuorumInput::Closed(link), Role::Leading(leader)) => {
+            (QuorumInput::Closed(link), MemberRole::Leading(leader)) => {
                 leader.on_closed(ctx, link);
             }
             (QuorumInput::Closed(link), _) => {
@@ -416,9 +416,9 @@ impl Member {
             self.leave(reason, replica, now);
         }
         let is_active = match &self.role {
-            Role::Settling { .. } | Role::Looking(_) => false,
-            Role::Leading(leader) => leader.is_serving(),
-            Role::Learning(learner) => learner.is_serving(),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) => false,
+            MemberRole::Leading(leader) => leader.is_serving(),
+            MemberRole::Learning(learner) => learner.is_serving(),
         };
         if is_active && !self.is_synced {
             self.is_synced = true;
@@ -457,7 +457,10 @@ impl Member {
                         self.begin(decision.state, decision.vote.leader, replica, now);
                     }
                     ElectionEffect::SupportLost => {
-                        if !matches!(self.role, Role::Settling { .. } | Role::Looking(_)) {
+                        if !matches!(
+                            self.role,
+                            MemberRole::Settling { .. } | MemberRole::Looking(_)
+                        ) {
                             self.leave(LeaveReason::SupportLost, replica, now);
                         }
                     }
@@ -478,22 +481,22 @@ impl Member {
     /// Begins the role that the election has decided.
     fn begin(&mut self, state: ServerState, leader: ServerId, replica: &mut Replica, now: Now) {
         assert!(
-            matches!(self.role, Role::Looking(_)),
+            matches!(self.role, MemberRole::Looking(_)),
             "only a server that is looking for a leader can begin a role"
         );
-        if let Role::Looking(Looking {
+        if let MemberRole::Looking(Looking {
             read_only: Some(read_only),
             ..
-        }) = core::mem::replace(&mut self.role, Role::Looking(Looking::default()))
+        }) = core::mem::replace(&mut self.role, MemberRole::Looking(Looking::default()))
         {
             read_only.end(replica);
         }
         let ctx = &mut Context::new(&mut self.state, replica, now);
         self.role = match state {
-            ServerState::Leading => Role::Leading(Leader::begin(ctx)),
+            ServerState::Leading => MemberRole::Leading(Leader::begin(ctx)),
             ServerState::Following | ServerState::Observing => {
                 let is_observer = state == ServerState::Observing;
-                Role::Learning(Learner::new(ctx, leader, is_observer))
+                MemberRole::Learning(Learner::new(ctx, leader, is_observer))
             }
             ServerState::Looking => unreachable!("an election ends with a leader"),
         };
@@ -506,7 +509,7 @@ impl Member {
     /// otherwise.
     fn accept_early(&mut self, replica: &mut Replica, now: Now) {
         for (link, Early { packets, .. }) in core::mem::take(&mut self.early) {
-            let Role::Leading(leader) = &mut self.role else {
+            let MemberRole::Leading(leader) = &mut self.role else {
                 (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
                 continue;
             };
@@ -520,13 +523,13 @@ impl Member {
     /// Whether this server is the leader and is working on a long transaction.
     pub(super) fn is_busy(&self) -> bool {
         match &self.role {
-            Role::Leading(leader) => leader.authority().is_some_and(Authority::is_busy),
-            Role::Settling { .. } | Role::Looking(_) | Role::Learning(_) => false,
+            MemberRole::Leading(leader) => leader.authority().is_some_and(Authority::is_busy),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) | MemberRole::Learning(_) => false,
         }
     }
 
     pub(super) fn go_on_preparing(&mut self, replica: &mut Replica) {
-        if let Role::Leading(leader) = &mut self.role
+        if let MemberRole::Leading(leader) = &mut self.role
             && let Some(authority) = leader.authority_mut()
         {
             authority.go_on(replica);
@@ -536,12 +539,12 @@ impl Member {
     /// Handles the end of a long transaction.
     pub(super) fn on_applied(&mut self, replica: &mut Replica, completed: &Completed, now: Now) {
         match &mut self.role {
-            Role::Leading(leader) => {
+            MemberRole::Leading(leader) => {
                 let authority = leader.authority_mut().expect("it made the transaction");
                 authority.on_applied(completed, now);
             }
-            Role::Learning(learner) => learner.on_applied(replica, completed),
-            Role::Settling { .. } | Role::Looking(_) => {
+            MemberRole::Learning(learner) => learner.on_applied(replica, completed),
+            MemberRole::Settling { .. } | MemberRole::Looking(_) => {
                 unreachable!("only leaders and learners apply long transactions")
             }
         }
@@ -579,21 +582,21 @@ impl Member {
         );
         (replica.effects).push(Effect::Quorum(QuorumEffect::Left(reason)));
         let (unapplied, is_reloading) =
-            match core::mem::replace(&mut self.role, Role::Looking(Looking::default())) {
-                Role::Settling {
+            match core::mem::replace(&mut self.role, MemberRole::Looking(Looking::default())) {
+                MemberRole::Settling {
                     unapplied,
                     is_reloading,
                     ..
                 } => (unapplied, is_reloading),
-                Role::Looking(_) => (VecDeque::new(), false),
-                Role::Leading(leader) => {
+                MemberRole::Looking(_) => (VecDeque::new(), false),
+                MemberRole::Leading(leader) => {
                     let authority = leader.end(replica);
                     (
                         authority.map(Authority::into_unapplied).unwrap_or_default(),
                         false,
                     )
                 }
-                Role::Learning(learner) => {
+                MemberRole::Learning(learner) => {
                     if learner.misses_leader(&self.state, now) || is_older {
                         self.election.exclude(now.monotonic, learner.leader());
                     }
@@ -601,7 +604,7 @@ impl Member {
                     (learner.end(replica), is_reloading)
                 }
             };
-        self.role = Role::Settling {
+        self.role = MemberRole::Settling {
             unapplied,
             is_reloading,
             appointed,
@@ -631,7 +634,7 @@ impl Member {
 
     /// Begins an election once all disk operations are complete.
     fn settle(&mut self, replica: &mut Replica, now: Now) {
-        let Role::Settling {
+        let MemberRole::Settling {
             unapplied,
             is_reloading: false,
             appointed,
@@ -652,7 +655,7 @@ impl Member {
             "the tree and the log end with the same transaction"
         );
         let read_only_after = self.state.settings.read_only_after;
-        self.role = Role::Looking(Looking {
+        self.role = MemberRole::Looking(Looking {
             read_only_at: read_only_after.map(|wait| now.monotonic + wait),
             read_only: None,
         });
