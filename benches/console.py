@@ -22,7 +22,7 @@ from kazoo.client import KazooClient
 from selenium import webdriver
 from selenium.webdriver.support.wait import WebDriverWait
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 # The work in this time after a view has appeared counts as the cost of opening the view.
 OPENING_S = 2
 BATCH = 1000
@@ -48,14 +48,14 @@ def main():
         fill(client_port, args.znodes, args.children)
         clock = cpu_clock(pid)
         # The server may still write a snapshot.
-        WebDriverWait(clock, PATIENCE_S).until(lambda _: share(clock, 1) < 0.02, "the server stays busy")
+        WebDriverWait(clock, TIMEOUT_S).until(lambda _: share(clock, 1) < 0.02, "the server stays busy")
         print(f"{args.znodes:,} znodes, {args.children:,} in each directory")
         print(f"{'view':12} {'CPU to open':>12} {'while open':>11}")
         print(f"{'closed':12} {'':12} {share(clock, args.seconds / 3):11.2%}", flush=True)
         for view, text in VIEWS.items():
             before = time.clock_gettime(clock)
             browser.get(f"http://127.0.0.1:{admin_port}/#/{view}")
-            WebDriverWait(browser, PATIENCE_S).until(lambda _: text in shown(browser, "main"), f"{view} is empty")
+            WebDriverWait(browser, TIMEOUT_S).until(lambda _: text in shown(browser, "main"), f"{view} is empty")
             time.sleep(OPENING_S)
             opening_ms = 1000 * (time.clock_gettime(clock) - before)
             used = share(clock, args.seconds)
@@ -92,8 +92,8 @@ def start_browser():
 
 
 def fill(port, znodes, children):
-    zk = KazooClient(f"127.0.0.1:{port}", timeout=PATIENCE_S)
-    zk.start(PATIENCE_S)
+    zk = KazooClient(f"127.0.0.1:{port}", timeout=TIMEOUT_S)
+    zk.start(TIMEOUT_S)
     for lock in range(LOCKS):
         for _ in range(3):
             zk.create(f"/app/{lock}/lock-", b"worker", sequence=True, makepath=True)
@@ -114,7 +114,7 @@ def finish_search(browser, clock):
     """Prints the cost of the rest of the search for recipes, without its pauses."""
     before = time.clock_gettime(clock)
     browser.execute_script("document.querySelector('main button')?.click()")
-    WebDriverWait(browser, PATIENCE_S).until_not(lambda _: "so far" in shown(browser, "main"), "the search does not end")
+    WebDriverWait(browser, TIMEOUT_S).until_not(lambda _: "so far" in shown(browser, "main"), "the search does not end")
     used_ms = 1000 * (time.clock_gettime(clock) - before)
     print(f"{'  full speed':12} {used_ms:9.0f} ms {'':11}  {shown(browser, 'main .lead')}", flush=True)
 

@@ -16,7 +16,7 @@ from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.select import Select
 from selenium.webdriver.support.wait import WebDriverWait
 
-PATIENCE_S = 60
+TIMEOUT_S = 60
 TABS_MAX = 30
 SIZES = {"desktop": (1280, 860), "phone": (400, 860)}
 # The roles of the accessibility tree whose names a screen reader says.
@@ -49,7 +49,7 @@ class Tour:
             return all(text in shown for text in texts)
 
         message = f"the page does not show {texts}"
-        WebDriverWait(self.browser, PATIENCE_S).until(shows_all, message)
+        WebDriverWait(self.browser, TIMEOUT_S).until(shows_all, message)
         self.check_names()
 
     def check_names(self):
@@ -69,7 +69,7 @@ class Tour:
         def has_focus(_):
             return text in self.browser.execute_script(focused)
 
-        WebDriverWait(self.browser, PATIENCE_S).until(has_focus, f"{text} does not have the focus")
+        WebDriverWait(self.browser, TIMEOUT_S).until(has_focus, f"{text} does not have the focus")
 
     def wait_for_refreshes(self, request):
         """Waits until the page has repeated a request twice."""
@@ -79,7 +79,7 @@ class Tour:
         def is_repeated(_):
             return sum(request in url for url in self.browser.execute_script(urls)) >= 2
 
-        WebDriverWait(self.browser, PATIENCE_S).until(is_repeated, f"{request} is not repeated")
+        WebDriverWait(self.browser, TIMEOUT_S).until(is_repeated, f"{request} is not repeated")
 
     def click(self, name):
         """Clicks the link or button with this text."""
@@ -135,7 +135,7 @@ class Tour:
             text = self.browser.find_element(By.TAG_NAME, "h1").text
             return text.partition(" leads.")[0] if " leads." in text else None
 
-        return WebDriverWait(self.browser, PATIENCE_S).until(heading, "no server leads")
+        return WebDriverWait(self.browser, TIMEOUT_S).until(heading, "no server leads")
 
     def check_log(self):
         messages = [entry["message"] for entry in self.browser.get_log("browser")]
@@ -147,7 +147,7 @@ class Tour:
 def visit_views(tour):
     tour.wait_for("All 3 servers serve clients.", "Requests per second")
     # The data has less than one MiB, so this is the memory of the process.
-    WebDriverWait(tour, PATIENCE_S).until(lambda _: re.search("[MG]iB", tour.text()), "no memory is shown")
+    WebDriverWait(tour, TIMEOUT_S).until(lambda _: re.search("[MG]iB", tour.text()), "no memory is shown")
     tour.keep("ensemble")
 
     tour.tab_to("Tree")

@@ -9,7 +9,7 @@ import sys
 from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 
-PATIENCE = 60
+TIMEOUT_S = 60
 
 
 def refused(what, call):
@@ -25,11 +25,11 @@ def main():
     states, values = queue.Queue(), queue.Queue()
     client = KazooClient(hosts=sys.argv[1], timeout=20, read_only=True)
     client.add_listener(states.put)
-    client.start(PATIENCE)
-    print(client.client_state, states.get(timeout=PATIENCE))
+    client.start(TIMEOUT_S)
+    print(client.client_state, states.get(timeout=TIMEOUT_S))
     reader, _ = client.client_id
     client.DataWatch("/a")(lambda data, stat: values.put(data))
-    print(values.get(timeout=PATIENCE), client.exists("/none"), client.get_children("/a"))
+    print(values.get(timeout=TIMEOUT_S), client.exists("/none"), client.get_children("/a"))
     refused("create", lambda: client.create("/b"))
     refused("set", lambda: client.set("/a", b"no"))
     refused("delete", lambda: client.delete("/none"))
@@ -38,10 +38,10 @@ def main():
 
     print("quorum", flush=True)
     sys.stdin.readline()
-    print(*(states.get(timeout=PATIENCE) for _ in range(3)))
+    print(*(states.get(timeout=TIMEOUT_S) for _ in range(3)))
     print(client.client_state, client.client_id[0] != reader)
     client.set("/a", b"2")
-    while values.get(timeout=PATIENCE) != b"2":
+    while values.get(timeout=TIMEOUT_S) != b"2":
         pass
     client.stop()
     client.close()

@@ -233,14 +233,14 @@ def restart(c):
     states, data = Seen(), Seen()
     c.add_listener(states)
     c.create("/kept", ephemeral=True)
-    c.create("/told", b"before")
-    c.DataWatch("/told", lambda value, stat: data(value))
+    c.create("/notified", b"before")
+    c.DataWatch("/notified", lambda value, stat: data(value))
     session = c.client_id
     say("restart")
     assert sys.stdin.readline() == "go on\n"
     states.until(lambda values: KazooState.CONNECTED in values)
     say("session kept", c.client_id == session, c.exists("/kept").ephemeralOwner == session[0], KazooState.LOST in states.values)
-    c.set("/told", b"after")
+    c.set("/notified", b"after")
     say("watch kept", data.until(lambda values: values[-1] == b"after"), c.get("/tour/a")[0])
 
 

@@ -16,7 +16,7 @@ export CARGO_TARGET_DIR=$work/target CARGO_TERM_COLOR=never
 export GIT_CEILING_DIRECTORIES=$work
 
 # Every test has its own, much shorter time limit.
-patience=300
+timeout_s=300
 
 cd "$root"
 if [ $# -eq 0 ]; then
@@ -42,7 +42,7 @@ cd "$copy"
 tests() { sed -n 's/^Test: //p' "$@"; }
 
 # run PACKAGE TARGET... NAME
-run() { timeout "$patience" cargo test -p "$1" "${@:2:$#-2}" -- --exact "${!#}" >"$log" 2>&1; }
+run() { timeout "$timeout_s" cargo test -p "$1" "${@:2:$#-2}" -- --exact "${!#}" >"$log" 2>&1; }
 
 failures=0
 say() { printf '%-9s %-18s %s\n' "$@"; }

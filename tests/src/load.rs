@@ -43,7 +43,7 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_millis(10);
 /// the speed of the machine.
 const BREATH: Duration = Duration::from_millis(3);
 /// How long a server may take to answer before the writer tries the next one.
-const PATIENCE: Duration = Duration::from_secs(2);
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// How long a writer tries to close its session at the end.
 const CLOSE_WITHIN: Duration = Duration::from_secs(30);
 
@@ -131,7 +131,7 @@ pub struct LoadSettings {
     /// The session timeout that they request.
     pub session_timeout: Duration,
     /// How long a server may take to answer before a writer tries the next one.
-    pub patience: Duration,
+    pub answer_timeout: Duration,
 }
 
 impl Default for LoadSettings {
@@ -139,7 +139,7 @@ impl Default for LoadSettings {
         Self {
             writers: 6,
             session_timeout: Duration::from_secs(20),
-            patience: PATIENCE,
+            answer_timeout: ANSWER_WITHIN,
         }
     }
 }
@@ -319,8 +319,9 @@ impl Writer {
 
     fn reconnect(&self, before: Option<&RawClient>) -> Option<RawClient> {
         let address = *self.addresses.first().expect("there are addresses");
-        let (timeout, patience) = (self.settings.session_timeout, self.settings.patience);
-        RawClient::reconnect(before, address, timeout, patience).ok()
+        let (timeout, answer_timeout) =
+            (self.settings.session_timeout, self.settings.answer_timeout);
+        RawClient::reconnect(before, address, timeout, answer_timeout).ok()
     }
 
     /// Closes the session, which deletes its ephemerals. If the next server reports that the

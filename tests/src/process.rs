@@ -216,13 +216,13 @@ impl ServerProcess {
         self.ask_within(word, ANSWER_WITHIN)
     }
 
-    /// Sends a four-letter word and reads the answer. Fails if a read takes longer than `patience`.
+    /// Sends a four-letter word and reads the answer. Fails if a read takes longer than `timeout`.
     ///
     /// # Errors
     /// As [`ask`](Self::ask), and if the server is silent.
-    pub fn ask_within(&self, word: &str, patience: Duration) -> io::Result<String> {
-        let mut socket = TcpStream::connect_timeout(&self.address, patience)?;
-        socket.set_read_timeout(Some(patience))?;
+    pub fn ask_within(&self, word: &str, timeout: Duration) -> io::Result<String> {
+        let mut socket = TcpStream::connect_timeout(&self.address, timeout)?;
+        socket.set_read_timeout(Some(timeout))?;
         socket.write_all(word.as_bytes())?;
         let mut answer = String::new();
         socket.read_to_string(&mut answer)?;
@@ -298,10 +298,10 @@ impl ServerProcess {
 
     fn wait_until_serving(&mut self, settings: &ServerSettings) -> Result<(), String> {
         // Apache's server never answers a word that arrives too early.
-        let patience = Duration::from_secs(1);
+        let timeout = Duration::from_secs(1);
         let started = Instant::now();
         while !self
-            .ask_within("srvr", patience)
+            .ask_within("srvr", timeout)
             .is_ok_and(|answer| answer.contains("Mode: "))
         {
             let ended = self.ended();

@@ -28,7 +28,7 @@ pub struct RawClient {
     unanswered: VecDeque<(Xid, OpCode)>,
     /// The number of pings whose replies are ignored.
     pings: usize,
-    patience: Duration,
+    answer_timeout: Duration,
     events: Vec<(Zxid, WatcherEvent)>,
 }
 
@@ -70,7 +70,7 @@ impl RawClient {
     }
 
     /// Opens a session, or resumes the one of `before` and never shows an older state than `before`
-    /// has seen. No wait for the server is longer than `patience`.
+    /// has seen. No wait for the server is longer than `answer_timeout`.
     ///
     /// # Errors
     /// As [`resume`](Self::resume). A server that is behind `before` closes the socket.
@@ -78,7 +78,7 @@ impl RawClient {
         before: Option<&Self>,
         address: SocketAddr,
         timeout: Duration,
-        patience: Duration,
+        answer_timeout: Duration,
     ) -> io::Result<Self> {
         let none = Bytes::from_static(&[0; PASSWORD_BYTES]);
         let (session, seen) = before.map_or(((SessionId(0), &none), Zxid(0)), |before| {
@@ -87,7 +87,7 @@ impl RawClient {
         });
         let request = connect_request(timeout, session, seen);
         let next_xid = before.map_or(1, |before| before.next_xid);
-        let connected = Self::handshake(address, &request, patience)?;
+        let connected = Self::handshake(address, &request, answer_timeout)?;
         Ok(Self {
             next_xid,
             ..connected
@@ -95,25 +95,25 @@ impl RawClient {
     }
 
     /// Opens or resumes a session with this handshake. No wait for the server is longer than
-    /// `patience`.
+    /// `answer_timeout`.
     ///
     /// # Errors
     /// As [`resume`](Self::resume).
     pub fn handshake(
         address: SocketAddr,
         request: &ConnectRequest,
-        patience: Duration,
+        answer_timeout: Duration,
     ) -> io::Result<Self> {
-        let mut socket = TcpStream::connect_timeout(&address, patience)?;
+        let mut socket = TcpStream::connect_timeout(&address, answer_timeout)?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(patience))?;
+        socket.set_read_timeout(Some(answer_timeout))?;
         let mut out = BytesMut::new();
         write_frame(&mut out, |out| request.encode(out));
         socket.write_all(&out)?;
         let mut input = BytesMut::new();
         let frame = read_frame(&mut socket, &mut input)?;
         let session = ConnectResponse::decode(&mut Reader::new(&frame)).map_err(invalid)?;
-        socket.set_read_timeout(Some(patience.min(PING_AFTER)))?;
+        socket.set_read_timeout(Some(answer_timeout.min(PING_AFTER)))?;
         Ok(Self {
             socket,
             input,
@@ -122,7 +122,7 @@ impl RawClient {
             next_xid: 1,
             unanswered: VecDeque::new(),
             pings: 0,
-            patience,
+            answer_timeout,
             events: Vec::new(),
         })
     }
@@ -236,7 +236,7 @@ impl RawClient {
                 }
                 Err(error)
                     if error.kind() == io::ErrorKind::WouldBlock
-                        && began.elapsed() < self.patience =>
+                        && began.elapsed() < self.answer_timeout =>
                 {
                     in_silence(self)?;
                 }

@@ -82,7 +82,7 @@ impl World {
         let ensemble = Ensemble::start(&settings);
         let settings = LoadSettings {
             session_timeout: SESSION_TIMEOUT,
-            patience: Duration::from_secs(1),
+            answer_timeout: Duration::from_secs(1),
             ..LoadSettings::default()
         };
         let ledgers = prepare_load(ensemble.address(1), &settings).unwrap();

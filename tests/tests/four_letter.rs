@@ -17,7 +17,7 @@ use zk_proto::{
 use zk_tests::{Flavour, Needs, RawClient, ServerProcess, ServerSettings};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
-const PATIENCE: Duration = Duration::from_secs(20);
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 
 /// A server, with clients that are idle after the requests of [`work`](Subject::work).
 struct Subject {
@@ -45,7 +45,7 @@ impl Subject {
     fn send(&self, bytes: &[u8], packet_bytes: usize) -> Vec<u8> {
         let mut socket = TcpStream::connect(self.server.address()).unwrap();
         socket.set_nodelay(true).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(ANSWER_WITHIN)).unwrap();
         for packet in bytes.chunks(packet_bytes) {
             // The server may have closed the socket, because it has read enough.
             _ = socket.write_all(packet);

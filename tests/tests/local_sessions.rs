@@ -125,8 +125,8 @@ fn upgraded_through_all(ensemble: &Ensemble) {
         assert_eq!(stat.ephemeral_owner, id.0);
 
         let other = ensemble.others(sid)[0];
-        let (address, patience) = (ensemble.address(other), SESSION_TIMEOUT);
-        let moved = RawClient::reconnect(Some(&client), address, SESSION_TIMEOUT, patience);
+        let (address, answer_timeout) = (ensemble.address(other), SESSION_TIMEOUT);
+        let moved = RawClient::reconnect(Some(&client), address, SESSION_TIMEOUT, answer_timeout);
         let mut moved = moved.unwrap();
         assert_eq!(moved.session().session_id, id);
         assert!(moved.get(exists).is_ok());

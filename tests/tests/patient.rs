@@ -27,7 +27,7 @@ fn pause_leader(session_timeout: Duration, is_enough: fn(&Ensemble, u8) -> bool)
     let mut ledgers = prepare_load(ensemble.address(leader), &settings).unwrap();
     let staying = LoadSettings {
         session_timeout,
-        patience: SOON,
+        answer_timeout: SOON,
         ..LoadSettings::default()
     };
     let staying = Load::start(

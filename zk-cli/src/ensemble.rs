@@ -28,12 +28,12 @@ const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
 /// The highest time limit for a server. A working server answers at once, and the user wants to
 /// know soon which server does not.
-const PATIENCE_MAX: Duration = Duration::from_secs(5);
+const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// Queries every server of `--server` and prints a row for each.
 pub(crate) async fn show(options: &Options) -> Result {
     let servers = options.servers()?;
-    let wait_max = options.timeout.min(PATIENCE_MAX);
+    let wait_max = options.timeout.min(TIMEOUT_MAX);
     let asked = servers.hosts().iter().map(|host| {
         let server = host.to_string();
         ask(server, (host.host.clone(), host.port), wait_max)

@@ -42,7 +42,7 @@ use zk_recipes::{
 
 use crate::args::{HoldArgs, Options};
 use crate::error::{CliError, Result, notice};
-use crate::session::{self, PATIENCE, Session};
+use crate::session::{self, REPORT_AFTER, Session};
 
 /// The exit codes are the same as those of `timeout(1)`.
 pub(crate) const TIMED_OUT: u8 = 124;
@@ -181,7 +181,7 @@ async fn acquire(session: &Session, args: &HoldArgs, recipe: Recipe) -> zk_recip
 /// Prints at a terminal which client holds the lock.
 async fn report_holder(session: &Session, options: &Options, args: &HoldArgs) -> Infallible {
     if io::stderr().is_terminal() {
-        tokio::time::sleep(PATIENCE).await;
+        tokio::time::sleep(REPORT_AFTER).await;
         // If the path is not valid, the recipe reports it.
         if let Ok(Some(holder)) = LeaderView::new(session.zk(), &args.path).current().await {
             let id = String::from_utf8_lossy(&holder.id);

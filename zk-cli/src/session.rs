@@ -17,7 +17,7 @@ use crate::reach;
 const DRAIN: Duration = Duration::from_secs(5);
 
 /// The time after which zk prints why it is still waiting.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(1);
 
 /// The highest number of events that can wait to be printed.
 pub(crate) const EVENTS_MAX: usize = 1024;
@@ -55,7 +55,7 @@ impl Session {
         }
         let mut connecting = pin!(builder.build());
         let reached = async {
-            tokio::time::sleep(PATIENCE).await;
+            tokio::time::sleep(REPORT_AFTER).await;
             reach::try_all(servers.hosts()).await
         };
         let root = tokio::select! {
@@ -95,13 +95,15 @@ impl Session {
                 };
                 let change = match outage {
                     None => changes.next().await,
-                    Some(outage) => match tokio::time::timeout(PATIENCE, changes.next()).await {
-                        Ok(change) => change,
-                        Err(_) => {
-                            notice(json, format_args!("{outage}"));
-                            changes.next().await
+                    Some(outage) => {
+                        match tokio::time::timeout(REPORT_AFTER, changes.next()).await {
+                            Ok(change) => change,
+                            Err(_) => {
+                                notice(json, format_args!("{outage}"));
+                                changes.next().await
+                            }
                         }
-                    },
+                    }
                 };
                 if change.is_none() {
                     std::future::pending::<()>().await;

@@ -22,7 +22,7 @@ use zk_proto::{ServerId, Zxid};
 use crate::{Console, Server};
 
 /// The time limit for an answer. A server that serves clients answers much faster.
-const PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// The console cuts answers that are longer than this.
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 /// All browsers share metrics that are younger than this.
@@ -102,10 +102,10 @@ impl Members {
                 ask(&member.address, word).await
             }
         };
-        match timeout(PATIENCE, answer).await {
+        match timeout(ANSWER_WITHIN, answer).await {
             Ok(Ok(text)) => Ok(text),
             Ok(Err(error)) => Err(format!("no connection: {error}")),
-            Err(_) => Err(format!("no answer within {PATIENCE:?}")),
+            Err(_) => Err(format!("no answer within {ANSWER_WITHIN:?}")),
         }
     }
 

@@ -12,7 +12,7 @@ use zk_proto::{CreateMode, Request};
 use zk_server::{Config, Running, Server};
 
 use crate::common::ensemble::Ensemble;
-use crate::common::{PATIENCE, RawClient, ask, create, start};
+use crate::common::{RawClient, WAIT_MAX, ask, create, start};
 
 /// Enables the admin server on a free port.
 fn with_admin(config: &mut Config) {
@@ -32,7 +32,7 @@ async fn request_with(address: SocketAddr, request: &str, headers: &str) -> (u16
     client.write(text.as_bytes()).await;
     let mut answer = String::new();
     let read = client.stream.read_to_string(&mut answer);
-    timeout(PATIENCE, read).await.unwrap().unwrap();
+    timeout(WAIT_MAX, read).await.unwrap().unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
     (status, body.to_owned())
@@ -222,7 +222,7 @@ async fn observers_shows_the_traffic_of_each_observer() {
             }
         }
     };
-    let answer = timeout(PATIENCE, has_sent_all).await.unwrap();
+    let answer = timeout(WAIT_MAX, has_sent_all).await.unwrap();
     assert_eq!(answer["synced_observers"], 1);
     let observer = &answer["observers"][0];
     assert_eq!(fields(observer).len(), 9, "{answer:#}");

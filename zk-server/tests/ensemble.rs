@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::common::ensemble::Ensemble;
 use crate::common::gated::Gated;
-use crate::common::{PATIENCE, RawClient, create, create_ttl, get, raise_file_limit, set_data};
+use crate::common::{RawClient, WAIT_MAX, create, create_ttl, get, raise_file_limit, set_data};
 use tempfile::tempdir;
 use zk_proto::quorum::{Address, InitialForm, InitialMessage};
 use zk_proto::{CreateMode, Request, Response, ServerId};
@@ -152,7 +152,7 @@ async fn call_before_a_member(first_words: impl Fn(i64) -> Vec<u8>) {
     raise_file_limit();
     let dir = tempdir().expect("a folder");
     let mut ensemble = Ensemble::prepare(dir.path(), 2, |config| {
-        config.quorum.election_connect_timeout = 2 * PATIENCE;
+        config.quorum.election_connect_timeout = 2 * WAIT_MAX;
     });
     ensemble.start_one(1).await;
     let mut strangers = Vec::new();
@@ -230,7 +230,7 @@ async fn only_member_addresses_rejects_connections_from_other_addresses() {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
         let mut stranger = socket.connect(port).await.unwrap();
-        let read = timeout(PATIENCE, stranger.read(&mut [0])).await;
+        let read = timeout(WAIT_MAX, stranger.read(&mut [0])).await;
         assert_eq!(read.unwrap().unwrap(), 0, "the connection is closed");
     }
     ensemble.stop().await;

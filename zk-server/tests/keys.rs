@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{PATIENCE, RawClient, ask, create, create_ttl, get, handshake};
+use crate::common::{RawClient, WAIT_MAX, ask, create, create_ttl, get, handshake};
 use bytes::Bytes;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -104,7 +104,7 @@ async fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    let waited = timeout(PATIENCE, wait).await;
+    let waited = timeout(WAIT_MAX, wait).await;
     waited.unwrap_or_else(|_| panic!("timeout while waiting for: {what}"));
 }
 
@@ -428,7 +428,7 @@ async fn ttl_nodes_and_containers_are_deleted_after_the_configured_times() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, gone).await.unwrap();
+    timeout(WAIT_MAX, gone).await.unwrap();
     client.call(get("/container")).await;
     server.shutdown().await.unwrap();
 
@@ -440,7 +440,7 @@ async fn ttl_nodes_and_containers_are_deleted_after_the_configured_times() {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(PATIENCE, gone).await.unwrap();
+    timeout(WAIT_MAX, gone).await.unwrap();
 }
 
 #[tokio::test]

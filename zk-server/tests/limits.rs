@@ -5,7 +5,7 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
 
 use crate::common::gated::Gated;
-use crate::common::{PATIENCE, RawClient, ask, create, get, handshake, outstanding, start};
+use crate::common::{RawClient, WAIT_MAX, ask, create, get, handshake, outstanding, start};
 use bytes::{BufMut, BytesMut};
 use tempfile::tempdir;
 use tokio::io::AsyncWriteExt;
@@ -103,7 +103,7 @@ async fn the_connections_from_one_address_are_limited() {
             }
         }
     };
-    timeout(PATIENCE, again).await.unwrap();
+    timeout(WAIT_MAX, again).await.unwrap();
     server.shutdown().await.unwrap();
 }
 
@@ -298,7 +298,7 @@ async fn a_client_with_too_many_unread_events_is_disconnected() {
             }
         }
     };
-    timeout(PATIENCE, fill)
+    timeout(WAIT_MAX, fill)
         .await
         .expect("the server disconnects the lazy client");
     while lazy.frame().await.is_some() {}
@@ -340,7 +340,7 @@ async fn a_slow_disk_delays_only_the_clients_that_write() {
         writer.send(&[write(&[7; 1_000_000])]).await;
     }
     let all_wait = async { while outstanding(server.local_addr()).await < WRITERS {} };
-    timeout(PATIENCE, all_wait).await.expect("in time");
+    timeout(WAIT_MAX, all_wait).await.expect("in time");
     reader.call(Request::Ping).await;
     reader.call(get("/")).await;
     // The server reads no further requests from a client whose write is waiting.

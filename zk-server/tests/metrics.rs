@@ -15,7 +15,7 @@ use zk_proto::CreateMode;
 use zk_server::{Config, Server, ServerError};
 
 use crate::common::ensemble::Ensemble;
-use crate::common::{PATIENCE, RawClient, create, get, start};
+use crate::common::{RawClient, WAIT_MAX, create, get, start};
 
 /// Metrics in Apache's and Bitnami's alert rules and in the Grafana dashboard 10465.
 /// Each has a plausible range for a leader of three members with one client.
@@ -136,7 +136,7 @@ async fn dashboards_and_alerts_find_plausible_values_under_load() {
         if value(&text, "updatelatency_count").unwrap() > WRITES {
             break text;
         }
-        assert!(began.elapsed() < PATIENCE, "{text}");
+        assert!(began.elapsed() < WAIT_MAX, "{text}");
     };
     load.abort();
     for &(name, min, max) in OF_LEADER {

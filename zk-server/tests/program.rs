@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::{PATIENCE, RawClient, create, get, handshake};
+use crate::common::{RawClient, WAIT_MAX, create, get, handshake};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::tempdir;
 use zk_proto::{CreateMode, Request, SessionId};
@@ -154,7 +154,7 @@ fn line_in(log: &Path, part: &str) -> String {
         if let Some(line) = whole.find(|line| line.contains(part)) {
             return line.to_owned();
         }
-        assert!(started.elapsed() < PATIENCE, "no {part:?}: {text}");
+        assert!(started.elapsed() < WAIT_MAX, "no {part:?}: {text}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::common::gated::Gated;
 use crate::common::{
-    PATIENCE, RawClient, create, get, outstanding, raise_file_limit, resume, start,
+    RawClient, WAIT_MAX, create, get, outstanding, raise_file_limit, resume, start,
 };
 use tempfile::tempdir;
 use tokio::task::{JoinSet, spawn_blocking};
@@ -143,7 +143,7 @@ async fn dropping_a_server_stops_it() {
         let config = || Config::dev(dir.path(), 0);
         while Server::builder().config(config()).start().await.is_err() {}
     };
-    timeout(PATIENCE, free)
+    timeout(WAIT_MAX, free)
         .await
         .expect("the directory is soon unlocked");
 }
@@ -165,7 +165,7 @@ async fn a_failed_sync_stops_the_server_without_an_acknowledgement() {
         .send(&[create("/b", b"", CreateMode::Persistent)])
         .await;
     assert!(client.is_closed().await);
-    let error = timeout(PATIENCE, server.wait()).await.unwrap().unwrap_err();
+    let error = timeout(WAIT_MAX, server.wait()).await.unwrap().unwrap_err();
     assert!(matches!(error, ServerError::Log(_)), "{error}");
     assert_eq!(error.exit_code(), 1);
     server.shutdown().await.unwrap();
@@ -200,7 +200,7 @@ async fn a_server_with_a_failed_log_unlocks_its_directory_before_it_ends() {
         std::thread::sleep(Duration::from_millis(200));
         gated.open_gate();
     });
-    let ended = timeout(PATIENCE, running.wait()).await.unwrap();
+    let ended = timeout(WAIT_MAX, running.wait()).await.unwrap();
     assert!(matches!(ended, Err(ServerError::Log(_))), "{ended:?}");
     disk.disk.misbehave(0, Chances::default());
     let again = server(disk).await;
@@ -249,7 +249,7 @@ async fn a_stop_does_not_wait_for_a_snapshot() {
 async fn an_idle_connection_does_not_delay_the_stop() {
     let dir = tempdir().unwrap();
     let server = start(dir.path(), |config| {
-        config.limits.handshake_deadline = 10 * PATIENCE;
+        config.limits.handshake_deadline = 10 * WAIT_MAX;
     });
     let server = server.await;
     let mut silent = RawClient::connect(server.local_addr()).await;
@@ -285,7 +285,7 @@ async fn busy_clients_do_not_delay_the_stop() {
         });
     }
     while outstanding(server.local_addr()).await < CLIENTS {}
-    let stopped = timeout(PATIENCE, server.shutdown()).await;
+    let stopped = timeout(WAIT_MAX, server.shutdown()).await;
     stopped.expect("in time").unwrap();
     clients.join_all().await;
 }
@@ -322,7 +322,7 @@ async fn a_disk_failure_under_load_is_reported() {
         while outstanding(server.local_addr()).await < 20_000 {}
         disk.disk.misbehave(round, NO_FILE);
         disk.open_gate();
-        let error = timeout(PATIENCE, server.wait()).await.unwrap().unwrap_err();
+        let error = timeout(WAIT_MAX, server.wait()).await.unwrap().unwrap_err();
         assert!(matches!(error, ServerError::Log(_)), "{round}: {error}");
         clients.join_all().await;
     }

@@ -9,7 +9,7 @@ use crate::RawSession;
 use crate::server::{Error, TestServer};
 
 /// The time limit for deletions in the background.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const DELETED_WITHIN: Duration = Duration::from_secs(10);
 /// The wait between two checks. A server does not report when a watch is removed.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,7 +63,7 @@ impl TestServer {
             }
             Ok(())
         };
-        match tokio::time::timeout(PATIENCE, closed).await {
+        match tokio::time::timeout(DELETED_WITHIN, closed).await {
             Ok(closed) => closed,
             Err(_) => Err(Error::Leak(format!("{} sessions", self.sessions().await?))),
         }
@@ -75,7 +75,7 @@ impl TestServer {
     /// # Errors
     /// [`Error::Leak`] with the missing and the additional znodes, and [`Error::Io`].
     pub async fn expect_left(&self, expected: &[&str]) -> Result<(), Error> {
-        self.expect_left_within(PATIENCE, expected).await
+        self.expect_left_within(DELETED_WITHIN, expected).await
     }
 
     /// Does the same as [`expect_left`](Self::expect_left) with another time limit.

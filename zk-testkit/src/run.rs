@@ -5,7 +5,7 @@ use std::process::{ExitCode, Termination};
 use tokio::runtime::Runtime;
 use zk_client::Client;
 
-use crate::leaks::PATIENCE;
+use crate::leaks::DELETED_WITHIN;
 use crate::server::{Error, TestServer, remove_containers_at_once};
 
 /// Runs a test as [`#[zk_testkit::test]`](macro@crate::test) does. `name` is the name of its root
@@ -34,6 +34,6 @@ async fn try_run<T: Termination>(
     server.expect_left(&[root]).await?;
     // The result of `close` is not needed, because the server reports whether the session is
     // closed.
-    let _report = zk.close(PATIENCE).await;
+    let _report = zk.close(DELETED_WITHIN).await;
     server.expect_no_sessions().await
 }

@@ -285,14 +285,14 @@ public final class CuratorRecipes {
         CuratorFramework writer = clients(1).get(0);
         writer.create().forPath(path, "0".getBytes(StandardCharsets.UTF_8));
         AtomicLong seen = new AtomicLong();
-        Semaphore told = new Semaphore(0);
+        Semaphore notified = new Semaphore(0);
         List<CuratorFramework> clients = clients(200);
         for (CuratorFramework client : clients) {
             NodeCache cache = new NodeCache(client, path);
             cache.getListenable().addListener(() -> {
                 byte[] expected = Long.toString(seen.get()).getBytes(StandardCharsets.UTF_8);
                 if (Arrays.equals(cache.getCurrentData().getData(), expected)) {
-                    told.release();
+                    notified.release();
                 }
             });
             cache.start(true);
@@ -300,7 +300,7 @@ public final class CuratorRecipes {
         median(() -> {
             byte[] data = Long.toString(seen.incrementAndGet()).getBytes(StandardCharsets.UTF_8);
             writer.setData().forPath(path, data);
-            told.acquire(clients.size());
+            notified.acquire(clients.size());
         });
     }
 }

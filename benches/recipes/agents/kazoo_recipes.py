@@ -171,12 +171,12 @@ def barrier():
 def config():
     (writer,) = clients(1)
     writer.create(path, b"0")
-    seen, told = 0, threading.Semaphore(0)
+    seen, notified = 0, threading.Semaphore(0)
     followers = clients(200)
 
     def follow(data, stat):
         if int(data) == seen and seen > 0:
-            told.release()
+            notified.release()
 
     for client in followers:
         client.DataWatch(path, follow)
@@ -186,7 +186,7 @@ def config():
         seen += 1
         writer.set(path, str(seen).encode())
         for _ in followers:
-            told.acquire()
+            notified.acquire()
 
     median(step)
 

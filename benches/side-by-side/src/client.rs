@@ -16,7 +16,7 @@ use zk_proto::{
 const FRAME_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 64 << 10;
 /// The client gives up if a reply takes longer than this.
-const PATIENCE: Duration = Duration::from_secs(20);
+const ANSWER_WITHIN: Duration = Duration::from_secs(20);
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 
 /// A session.
@@ -30,8 +30,8 @@ pub(crate) struct Client {
 pub(crate) fn socket(server: SocketAddr) -> io::Result<TcpStream> {
     let socket = TcpStream::connect(server)?;
     socket.set_nodelay(true)?;
-    socket.set_read_timeout(Some(PATIENCE))?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_read_timeout(Some(ANSWER_WITHIN))?;
+    socket.set_write_timeout(Some(ANSWER_WITHIN))?;
     Ok(socket)
 }
 
@@ -146,15 +146,15 @@ impl Client {
         self.receive_success()
     }
 
-    /// Reads and ignores everything that arrives within `patience`.
-    pub(crate) fn drain(&mut self, patience: Duration) -> io::Result<()> {
-        self.socket.set_read_timeout(Some(patience))?;
+    /// Reads and ignores everything that arrives within `timeout`.
+    pub(crate) fn drain(&mut self, timeout: Duration) -> io::Result<()> {
+        self.socket.set_read_timeout(Some(timeout))?;
         let drained = match self.read() {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
             drained => drained,
         };
         self.input.clear();
-        self.socket.set_read_timeout(Some(PATIENCE))?;
+        self.socket.set_read_timeout(Some(ANSWER_WITHIN))?;
         drained
     }
 

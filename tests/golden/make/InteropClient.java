@@ -39,7 +39,7 @@ public final class InteropClient {
     private static final PrintStream OUT = new PrintStream(System.out, true, StandardCharsets.UTF_8);
     private static final Map<String, Session> SESSIONS = new LinkedHashMap<>();
 
-    /** A named watcher that remembers what it was told. */
+    /** A named watcher that remembers the events that it received. */
     private static final class Recorder implements Watcher {
         private final List<String> events = new ArrayList<>();
 

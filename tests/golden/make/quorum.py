@@ -48,11 +48,11 @@ class Wire:
 class Relay:
     """Stands in for one port of one server towards all others."""
 
-    def __init__(self, wires, kind, server, at, upstream, told):
-        """`told` has pairs: what a dialler tells of where it can be dialled back, and what is passed on instead."""
+    def __init__(self, wires, kind, server, at, upstream, rewrites):
+        """`rewrites` has pairs: the address that a dialler sends as its own, and the address that the relay passes on instead."""
         self.wires = wires
-        self.told = [(own.encode(), relayed.encode()) for own, relayed in told]
-        assert all(len(own) == len(relayed) for own, relayed in self.told)
+        self.rewrites = [(own.encode(), relayed.encode()) for own, relayed in rewrites]
+        assert all(len(own) == len(relayed) for own, relayed in self.rewrites)
         self.kind = kind
         self.server = server
         self.upstream = upstream
@@ -87,7 +87,7 @@ class Relay:
                 s.shutdown(socket.SHUT_RDWR)
 
     def _passed_on(self, chunk):
-        for own, relayed in self.told:
+        for own, relayed in self.rewrites:
             chunk = chunk.replace(own, relayed)
         return chunk
 
@@ -345,11 +345,11 @@ def ipv6(home, client):
     """Addresses of IPv6 in place of names. Without reconfigurations, as every server has lines of its own."""
     e = Ensemble(home, client, 3, named(), names=(), settings="reconfigEnabled=false")
     own, relayed = ({i: (free_port(), free_port()) for i in e.clients} for _ in range(2))
-    told = [(f"]:{own[i][1]}", f"]:{relayed[i][1]}") for i in e.clients]
+    rewrites = [(f"]:{own[i][1]}", f"]:{relayed[i][1]}") for i in e.clients]
     for i in e.clients:
         for n, kind in enumerate(("quorum", "election")):
             at, upstream = ("::1", relayed[i][n]), ("::1", own[i][n])
-            e.relays[kind, i, 0] = Relay(e.wires, kind, i, at, upstream, told)
+            e.relays[kind, i, 0] = Relay(e.wires, kind, i, at, upstream, rewrites)
 
     def lines(me):
         ports = {i: own[i] if i == me else relayed[i] for i in e.clients}

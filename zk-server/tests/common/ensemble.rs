@@ -15,7 +15,7 @@ use zk_server::{
 };
 use zk_storage::{FileSystem, RealFileSystem};
 
-use super::{PATIENCE, RawClient};
+use super::{RawClient, WAIT_MAX};
 
 pub(crate) struct Ensemble {
     dir: PathBuf,
@@ -145,7 +145,7 @@ impl Ensemble {
 
     /// Waits until the member's status fulfils the condition.
     pub(crate) async fn until(&self, id: i64, is_it: impl FnMut(&Status) -> bool) -> Status {
-        let reached = timeout(PATIENCE, self.running(id).wait_until(is_it)).await;
+        let reached = timeout(WAIT_MAX, self.running(id).wait_until(is_it)).await;
         reached.expect("in time").expect("the member runs")
     }
 
@@ -173,13 +173,13 @@ impl Ensemble {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, settled).await.expect("in time")
+        timeout(WAIT_MAX, settled).await.expect("in time")
     }
 
     /// Shuts a member down.
     pub(crate) async fn stop_one(&mut self, id: i64) {
         let running = self.members.get_mut(&id).unwrap().running.take();
-        let stopped = timeout(PATIENCE, running.expect("the member runs").shutdown()).await;
+        let stopped = timeout(WAIT_MAX, running.expect("the member runs").shutdown()).await;
         stopped.expect("in time").unwrap();
     }
 
@@ -187,7 +187,7 @@ impl Ensemble {
     pub(crate) async fn failure(&mut self, id: i64) -> ServerError {
         let running = self.members.get_mut(&id).unwrap().running.take();
         let mut running = running.expect("the member runs");
-        let ended = timeout(PATIENCE, running.wait()).await;
+        let ended = timeout(WAIT_MAX, running.wait()).await;
         ended.expect("in time").expect_err("the member fails")
     }
 

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use zk_storage::{DirEntry, File, FileId, FileSystem, OpenMode};
 
-use super::PATIENCE;
+use super::WAIT_MAX;
 
 /// A disk on which certain files can be opened for writing only while a gate is open.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl<D: FileSystem> Gated<D> {
 
     /// Waits until a file is opened while the gate is closed.
     pub(crate) async fn somebody_waits(&self) {
-        let waits = timeout(PATIENCE, self.waits.notified()).await;
+        let waits = timeout(WAIT_MAX, self.waits.notified()).await;
         waits.expect("a file is opened in time");
     }
 }
@@ -62,7 +62,7 @@ impl<D: FileSystem> FileSystem for Gated<D> {
             // The wait is limited, because a failed test does not open the gate.
             let opened = self
                 .opened
-                .wait_timeout_while(closed, 2 * PATIENCE, |closed| *closed);
+                .wait_timeout_while(closed, 2 * WAIT_MAX, |closed| *closed);
             drop(opened.unwrap());
         }
         self.disk.open(path, mode)

@@ -21,7 +21,7 @@ use zk_proto::{
 use zk_server::{Config, Running, Server};
 
 /// A time limit for every wait. Working code is much faster.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Starts a server on a free port. `change` edits its configuration.
 pub(crate) async fn start(dir: &Path, change: impl FnOnce(&mut Config)) -> Running {
@@ -97,7 +97,7 @@ pub(crate) struct RawClient {
 
 impl RawClient {
     pub(crate) async fn connect(address: SocketAddr) -> Self {
-        let stream = timeout(PATIENCE, TcpStream::connect(address)).await;
+        let stream = timeout(WAIT_MAX, TcpStream::connect(address)).await;
         Self {
             stream: stream.unwrap().unwrap(),
             input: BytesMut::new(),
@@ -122,7 +122,7 @@ impl RawClient {
     }
 
     pub(crate) async fn write(&mut self, bytes: &[u8]) {
-        timeout(PATIENCE, self.stream.write_all(bytes))
+        timeout(WAIT_MAX, self.stream.write_all(bytes))
             .await
             .unwrap()
             .unwrap();
@@ -145,7 +145,7 @@ impl RawClient {
                 request.encode(out);
             });
         }
-        let written = timeout(PATIENCE, self.stream.write_all(&out)).await;
+        let written = timeout(WAIT_MAX, self.stream.write_all(&out)).await;
         written.expect("the server reads in time").is_ok()
     }
 
@@ -156,7 +156,7 @@ impl RawClient {
                 return Some(frame);
             }
             let read = self.stream.read_buf(&mut self.input);
-            match timeout(PATIENCE, read)
+            match timeout(WAIT_MAX, read)
                 .await
                 .expect("the server answers in time")
             {
@@ -195,7 +195,7 @@ pub(crate) async fn ask(address: SocketAddr, word: &str) -> String {
     client.write(word.as_bytes()).await;
     let mut answer = String::new();
     let read = client.stream.read_to_string(&mut answer);
-    timeout(PATIENCE, read).await.unwrap().unwrap();
+    timeout(WAIT_MAX, read).await.unwrap().unwrap();
     answer
 }
 
