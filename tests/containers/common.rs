@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use procfs::{Current as _, Uptime};
 use tokio::time::{sleep, timeout};
 use zk_testkit::container::{Builder, Ensemble};
 use zk_tests::{Ledger, Load, LoadSettings, SUPER_DIGEST, assert_same_tree, prepare_load, tree_at};
@@ -39,8 +40,7 @@ pub(crate) async fn wait_until(what: &str, is_true: impl AsyncFn() -> bool) {
 
 /// The time since the start of the host, as containers see it.
 pub(crate) fn seconds() -> f64 {
-    let uptime = std::fs::read_to_string("/proc/uptime").unwrap();
-    uptime.split(' ').next().unwrap().parse().unwrap()
+    Uptime::current().unwrap().uptime
 }
 
 /// Runs a program with this standard input, and returns its standard output.

@@ -201,11 +201,10 @@ impl ServerProcess {
     /// If the process is gone.
     #[must_use]
     pub fn peak_bytes(&self) -> u64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid()));
-        let status = status.expect("the process runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-        let kilobytes = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-        kilobytes.expect("the kernel reports VmHWM in kB") * 1024
+        let process = procfs::process::Process::new(self.pid().cast_signed());
+        let status = process.and_then(|process| process.status());
+        let kib = status.expect("the process runs").vmhwm;
+        kib.expect("a running process has memory") * 1024
     }
 
     /// Sends a four-letter word and reads the answer.

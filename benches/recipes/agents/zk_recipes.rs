@@ -285,13 +285,8 @@ impl Run {
         let cache = TreeCache::new(&zk, &*self.path);
         cache.synced().await?;
         println!("ms {}", milliseconds(started.elapsed()));
-        let status = std::fs::read_to_string("/proc/self/status")?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kib = line.and_then(|line| line.split_whitespace().next());
-        println!(
-            "mib {}",
-            kib.context("no resident memory")?.parse::<f64>()? / 1024.0
-        );
+        let kib = procfs::process::Process::myself()?.status()?.vmrss;
+        println!("mib {}", kib.context("no resident memory")? as f64 / 1024.0);
         Ok(())
     }
 

@@ -23,6 +23,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
 use futures::{FutureExt, Stream, TryStreamExt};
+use procfs::{Current as _, Uptime};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use zk_client::Client;
@@ -273,6 +274,6 @@ fn report(verb: &str, name: &str, number: impl Display) {
 }
 
 fn now() -> String {
-    let uptime = std::fs::read_to_string("/proc/uptime").expect("containers have /proc");
-    uptime.split(' ').take(1).collect()
+    let since_boot = Uptime::current().expect("containers have /proc");
+    format!("{:.2}", since_boot.uptime)
 }

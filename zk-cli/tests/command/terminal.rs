@@ -6,6 +6,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 use std::process::Stdio;
 
+use procfs::process::{ProcState, Process};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use tokio::process::{Child, Command};
@@ -246,12 +247,8 @@ async fn pids(terminal: &mut Terminal) -> [Pid; 2] {
 
 /// Waits until a process is stopped, or until it runs again.
 async fn stopped(pid: Pid, expected: bool) {
-    let status = format!("/proc/{}/status", pid.as_raw_nonzero());
-    let is_stopped = || {
-        std::fs::read_to_string(&status)
-            .unwrap()
-            .contains("(stopped)")
-    };
+    let process = Process::new(pid.as_raw_nonzero().get()).unwrap();
+    let is_stopped = || process.stat().unwrap().state().unwrap() == ProcState::Stopped;
     let waiting = async {
         while is_stopped() != expected {
             tokio::task::yield_now().await;
