@@ -278,8 +278,8 @@ impl Leader {
         }
     }
 
-    /// Passes a write to the authority, for a client of this server or of a learner. For a reconfig,
-    /// first computes the new membership.
+    /// Passes a write to the authority, for a client of this server or of a learner. For a
+    /// reconfig, first computes the new membership.
     pub(crate) fn submit(
         &mut self,
         ctx: &mut Context<'_>,
@@ -548,10 +548,12 @@ impl Leader {
             return Err(LeaveReason::NoQuorumInTime);
         }
         if let LeaderStage::Broadcast(broadcast) = &mut self.stage {
-            broadcast.authority.on_tick(ctx.replica, ctx.now);
+            // This check comes before the expiry of sessions. A leader that leaves drops the
+            // transactions that it has not proposed, and the next leader could drop them again.
             if broadcast.authority.last_zxid().counter() >= ctx.member.settings.epoch_txns_max {
                 return Err(LeaveReason::ZxidsRunOut);
             }
+            broadcast.authority.on_tick(ctx.replica, ctx.now);
         }
         if ctx.now.monotonic < self.next_beat {
             return Ok(());

@@ -22,6 +22,19 @@ fn an_epoch_whose_zxids_run_out_is_followed_by_another() {
 }
 
 #[test]
+fn sessions_expire_although_they_need_more_zxids_than_an_epoch_has_left() {
+    let mut ensemble = Ensemble::elected(3, 0);
+    for _ in 0..12 {
+        ensemble.connect(ensemble.leader());
+    }
+    ensemble.settings.epoch_txns_max = 10;
+    ensemble.restart();
+    ensemble.run(Duration::from_secs(20));
+    ensemble.assert_agreed();
+    assert_eq!(ensemble.core(ensemble.leader()).sessions().count(), 0);
+}
+
+#[test]
 fn an_observer_that_accepted_a_newer_epoch_still_follows() {
     let mut ensemble = Ensemble::elected(3, 1);
     let (leader, observer) = (ensemble.leader(), ServerId(4));
