@@ -42,6 +42,9 @@ pub(super) struct Witness {
     touched: BTreeMap<SessionId, Touch>,
     /// Sessions whose clients have closed their connections, as far as this leader knows.
     disconnected: BTreeSet<SessionId>,
+    /// While it leads: the time that it has spent on long transactions, up to its last input.
+    busy: Duration,
+    last_input: Duration,
 }
 
 /// A sign of life of a session, as a leader received it.
@@ -51,6 +54,8 @@ struct Touch {
     timeout: Duration,
     /// The session timeout had already passed, so the leader may still end the session.
     is_late: bool,
+    /// The value of [`Witness::busy`] at this time.
+    busy: Duration,
 }
 
 impl Witness {
@@ -61,6 +66,7 @@ impl Witness {
             at,
             timeout,
             is_late,
+            busy: self.busy,
         };
         self.touched.insert(session, touch);
     }
@@ -259,6 +265,7 @@ impl Checks {
         let timeout = touch.map_or(ms(granted), |touch| touch.timeout);
         let waited = local.monotonic.saturating_sub(touched);
         let was_over = waited.is_zero() && touch.is_some_and(|touch| touch.is_late);
+        let busy = witness.busy - touch.map_or(Duration::ZERO, |touch| touch.busy);
         let is_early = waited < timeout && !was_over;
         if is_early
             && witness.disconnected.contains(&head.session)
@@ -270,7 +277,8 @@ impl Checks {
         // suspended.
         let bound = timeout + self.tick * 2;
         let is_calm = (self.calm_since).is_some_and(|since| now.since(since) > bound);
-        let is_late = is_calm && waited > bound;
+        // During a long transaction, the leader reads no pings and ends no sessions.
+        let is_late = is_calm && waited > bound + busy;
         if is_early || is_late {
             let what = format!(
                 "leader {} ends session {} after {waited:?}, its timeout is {timeout:?}",
@@ -306,6 +314,10 @@ impl Checks {
             return;
         }
         let witness = self.witness(no);
+        let last_input = std::mem::replace(&mut witness.last_input, local.monotonic);
+        if core.has_long_txn() {
+            witness.busy += local.monotonic.saturating_sub(last_input);
+        }
         match input {
             // A client that has seen newer transactions than this leader is served by a newer
             // leader.
@@ -383,6 +395,7 @@ impl Checks {
         if is_leading && is_serving {
             witness.leads_since.get_or_insert(local.monotonic);
         } else if !is_leading && witness.leads_since.take().is_some() {
+            witness.busy = Duration::ZERO;
             witness.touched.clear();
             witness.disconnected.clear();
         }
