@@ -495,7 +495,7 @@ impl LogThread {
             }
             Done::Unchanged { reason, snapshots } => {
                 if let Some(reason) = reason {
-                    warn!(%reason, "the history cannot be cut; the leader is asked for a snapshot");
+                    warn!(%reason, "cannot truncate the log; requesting a snapshot from the leader");
                 }
                 (snapshots, None, FromStorage::ReloadFailed)
             }

@@ -106,7 +106,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     Metric::counter(
         "revalidate_count",
         |it| (&it.stats.quorum.revalidations).into(),
-        "sessions that other servers asked this leader about",
+        "sessions that learners sent to this leader for revalidation",
     ),
     Metric::counter(
         "learner_proposal_received_count",
