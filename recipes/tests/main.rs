@@ -13,5 +13,6 @@ mod locks;
 mod mutex;
 mod older;
 mod queue;
+mod retry;
 mod value;
 mod work;

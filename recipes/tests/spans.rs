@@ -69,4 +69,25 @@ async fn a_wait_and_a_term_are_spans() {
         text.contains(&format!("{term}: zk_recipes::core::term: lost")),
         "{text}"
     );
+    wait_past_the_sequence_limit(&server).await;
+    let warnings = read().matches("have reached their limit").count();
+    assert_eq!(warnings, 1, "a wait warns only once");
+}
+
+/// Waits for a lock behind a contender whose sequence number has overflown, and looks at the queue
+/// twice.
+async fn wait_past_the_sequence_limit(server: &zk_testkit::TestServer) {
+    let client = Faulty::lasting(server).await;
+    let holders = [i32::MIN, i32::MIN + 1].map(|seq| format!("{DIR}/lock-{seq}"));
+    for holder in &holders {
+        let create = client.zk.create(holder, "");
+        create
+            .parents(zk_client::Parents::Persistent)
+            .await
+            .unwrap();
+    }
+    let _lock = client.begin_to_wait().await;
+    let watches = client.proxy.wait_for(zk_testkit::OpCode::GET_DATA);
+    client.zk.delete(&holders[1]).await.unwrap();
+    common::within(watches).await;
 }

@@ -28,6 +28,7 @@ use crate::core::guard::guard;
 use crate::core::holding::{Holding, delete};
 use crate::core::lock_options::LockOptions;
 use crate::core::removal::remove_unless_newer;
+use crate::core::retry::{Retry, repeat};
 use crate::error::{Error, Result};
 use crate::layout::child;
 
@@ -144,7 +145,7 @@ impl DoubleBarrier {
     /// Waits until the round begins. Returns `false` if it began before this member `arrived`.
     async fn wait_for_all(&self, zk: &Handle, arrived: Zxid) -> Result<bool> {
         let directory = &self.contest.directory;
-        let ready = child(directory, READY);
+        let (ready, mut retry) = (child(directory, READY), Retry::endless());
         loop {
             let (stat, created) = zk.exists(&*ready).watched().await?;
             if let Some(stat) = stat {
@@ -152,11 +153,12 @@ impl DoubleBarrier {
             }
             if members(zk, directory).await?.len() >= self.members {
                 match zk.create(&*ready, "").await {
-                    Err(error) if *error.kind() == Kind::NodeExists => {}
-                    Err(error) if error.is_transient() => continue,
-                    created => drop(created?),
+                    Err(error) if error.kind() != Kind::NodeExists => {
+                        retry.pause_after(error).await?;
+                        continue;
+                    }
+                    _ => return Ok(true),
                 }
-                return Ok(true);
             }
             // Another read could miss "ready", because kazoo deletes it when it begins to leave.
             if let Ok(WatchEvent::Created { .. }) = created.await {
@@ -222,18 +224,18 @@ impl Entered {
     }
 }
 
-/// Deletes `lock`, and with it "ready" of the round that `began`. "ready" can remain if the
-/// connection or `lock` is lost.
+/// Deletes `lock`, and with it "ready" of the round that `began`. "ready" remains if `lock` is
+/// lost.
 async fn end_round(lock: OwnedNode, ready: &str, began: Zxid) -> Result<()> {
     let zk = lock.session().patient();
-    let ending = async {
+    let ending = || async {
         if is_ready(&zk, ready, began).await? {
             zk.txn().release(&lock).delete(ready).await?;
         }
         zk_client::Result::Ok(())
     };
-    match ending.await {
-        Err(error) if error.kind() == Kind::NoNode || error.is_transient() => {}
+    match repeat(ending).await {
+        Err(error) if error.kind() == Kind::NoNode => {}
         Err(_) if lock.session().end().is_some() => {}
         ended => ended?,
     }
@@ -262,6 +264,7 @@ async fn clean_up_with_lock(contest: &Contest, ready: &str, began: Zxid) -> Resu
         contest.zk.patient(),
         format!("{}{LOCK_SUFFIX}", contest.directory),
     );
+    let mut retry = Retry::endless();
     while is_ready(&zk, ready, began).await? {
         let mut create = zk.create(&*path, "").ephemeral();
         if let Some(acl) = &contest.options.acl {
@@ -282,8 +285,7 @@ async fn clean_up_with_lock(contest: &Contest, ready: &str, began: Zxid) -> Resu
                     removed = wait_for_removal(&zk, ready) => removed?,
                 }
             }
-            Err(error) if error.is_transient() => {}
-            Err(error) => return Err(error.into()),
+            Err(error) => retry.pause_after(error).await?,
         }
     }
     Ok(true)
@@ -300,14 +302,12 @@ async fn is_ready(zk: &Handle, ready: &str, began: Zxid) -> zk_client::Result<bo
 async fn wait_until_left(contest: &Contest, mut names: Vec<String>, began: Zxid) -> Result<()> {
     let (zk, directory) = (contest.zk.patient(), &contest.directory);
     while let Some(name) = names.last() {
-        match zk.get(child(directory, name)).watched().optional().await {
-            Ok(Some((node, changed))) if node.stat.czxid <= began => {
+        match repeat(|| zk.get(child(directory, name)).watched().optional()).await? {
+            Some((node, changed)) if node.stat.czxid <= began => {
                 // The watch can end for several reasons. The next list shows which one.
                 let _event = changed.await;
             }
-            Ok(_) => drop(names.pop()),
-            Err(error) if error.is_transient() => {}
-            Err(error) => return Err(error.into()),
+            _ => drop(names.pop()),
         }
         let present = members(&zk, directory).await?;
         names.retain(|name| present.binary_search(name).is_ok());

@@ -29,9 +29,9 @@ use zk_client::{
 
 use crate::core::holding::{Holding, delete};
 use crate::core::lock_options::LockOptions;
-use crate::core::retry::pause_after;
+use crate::core::retry::{Retry, repeat};
 use crate::core::term::{FencingToken, REVOKE, now};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::layout::{Contender, LockKind, Place, Queue, child};
 
 /// A client that holds a lock, leads an election, or waits.
@@ -129,9 +129,10 @@ impl Contest {
         kind: LockKind,
         mut node: Option<OwnedNode>,
     ) -> Result<Holding> {
+        let mut retry = Retry::limited();
         loop {
             match self.win_again(kind, node.take()).await {
-                Err(error) => pause_after(error).await?,
+                Err(error) => retry.pause_after(error).await?,
                 won => return won,
             }
         }
@@ -259,16 +260,13 @@ impl Contest {
 /// Creates a znode together with `fence`, a transaction that needs a znode of this client. Returns
 /// `None` if that znode is gone.
 pub(crate) async fn create_if_held(fence: Txn, create: CreateOwned) -> Result<Option<OwnedNode>> {
-    loop {
-        let error = match fence.clone().own(create.clone()).await {
-            Ok((node, _)) => return Ok(Some(node)),
-            Err(error) => error,
-        };
-        match (error.kind(), error.txn_index()) {
-            (Kind::NoNode, Some(index)) if index < fence.len() => return Ok(None),
-            (Kind::ConnectionLoss, _) => {}
-            _ => return Err(error.into()),
-        }
+    let create = || fence.clone().own(create.clone());
+    match Retry::limited().repeat(create).await {
+        Ok((node, _)) => Ok(Some(node)),
+        Err(error) => match (error.kind(), error.txn_index()) {
+            (Kind::NoNode, Some(index)) if index < fence.len() => Ok(None),
+            _ => Err(error.into()),
+        },
     }
 }
 
@@ -278,30 +276,38 @@ const SEQ_RANGE: Range<i32> = 0..i32::MAX / 2;
 /// Returns the names of the directory's children. Returns an empty list if the directory does not
 /// exist.
 pub(crate) async fn list(zk: &Handle, directory: &str) -> Result<Vec<String>> {
-    loop {
-        match zk.patient().children(directory).await {
-            Ok(children) => return Ok(children.names),
-            Err(error) if *error.kind() == Kind::NoNode => return Ok(Vec::new()),
-            Err(error) if error.is_transient() => {}
-            Err(error) => return Err(error.into()),
-        }
+    match repeat(|| zk.patient().children(directory)).await {
+        Ok(children) => Ok(children.names),
+        Err(error) if *error.kind() == Kind::NoNode => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
     }
 }
 
 /// Waits until a znode is gone, or until the watch ends for another reason. The caller checks again
 /// to find out which. `get` leaves no watch on a znode that does not exist.
 pub(crate) async fn wait_for_removal(zk: &Handle, path: &str) -> Result<()> {
-    loop {
-        match zk.patient().get(path).watched().await {
-            Ok((_, watch)) => {
-                let _event = watch.await;
-                return Ok(());
-            }
-            Err(error) if *error.kind() == Kind::NoNode => return Ok(()),
-            Err(error) if error.is_transient() => {}
-            Err(error) => return Err(error.into()),
+    match repeat(|| zk.patient().get(path).watched()).await {
+        Ok((_, watch)) => {
+            let _event = watch.await;
+            Ok(())
         }
+        Err(error) if *error.kind() == Kind::NoNode => Ok(()),
+        Err(error) => Err(error.into()),
     }
+}
+
+/// Waits until `is_met` returns `true`. Calls it again after each change of the directory's
+/// children.
+pub(crate) async fn wait_for_children<F: Future<Output = Result<bool>>>(
+    zk: &Handle,
+    directory: &str,
+    is_met: impl Fn() -> F,
+) -> Result<()> {
+    let mut changes = zk.patient().watch(directory).children().await?;
+    while !is_met().await? {
+        changes.next().await.ok_or(Error::Stopped)??;
+    }
+    Ok(())
 }
 
 /// Waits at most for `limit`. Returns `None` if that time has passed.
@@ -473,6 +479,13 @@ impl<'a> Candidate<'a> {
                 "ignoring children of the directory that do not belong to a lock or election"
             );
         }
+        if !queue.is_certain() {
+            warn!(
+                directory,
+                "the sequence numbers have reached their limit: delete the directory when it is \
+                 empty"
+            );
+        }
         if let Some(family) = queue.blind_family(self.contest.options.layout) {
             warn!(
                 directory,
@@ -494,10 +507,6 @@ pub(crate) async fn order<'a>(
     if queue.is_certain() {
         return Ok(queue);
     }
-    warn!(
-        directory,
-        "the sequence numbers have reached their limit: delete the directory when it is empty"
-    );
     let paths = queue
         .contenders()
         .iter()

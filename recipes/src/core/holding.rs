@@ -9,6 +9,7 @@ use tracing::{Instrument, debug_span};
 use zk_client::{Create, Lease, OwnedNode, Parents, SessionRef, State, Txn, WatchEvent};
 
 use crate::core::meter::Held;
+use crate::core::retry::repeat;
 use crate::core::term::{FencingToken, LossPolicy, LossReason, Part, Term};
 use crate::error::Result;
 use crate::layout::{Contender, child};
@@ -231,14 +232,13 @@ async fn removal(session: &SessionRef, path: &str) -> LossReason {
     tokio::time::sleep(WATCH_AFTER).await;
     let zk = session.patient();
     loop {
-        match zk.exists(path).watched().await {
+        match repeat(|| zk.exists(path).watched()).await {
             Ok((None, _)) => return LossReason::Removed,
             Ok((Some(_), watch)) => match watch.await {
                 Ok(WatchEvent::Deleted { .. }) => return LossReason::Removed,
                 Ok(_) => {}
                 Err(end) => return LossReason::SessionEnded(end.0),
             },
-            Err(error) if error.is_transient() => {}
             Err(error) => match session.end() {
                 Some(end) => return LossReason::SessionEnded(end),
                 None => return LossReason::Unwatched(error),

@@ -27,6 +27,7 @@ use zk_client::{Handle, Kind, Node, WatchItem, WatchStream, Zxid};
 
 use crate::core::nodes::{CachedNode, Difference, Nodes, is_inside, parent_of};
 use crate::core::options::options;
+use crate::core::retry::repeat;
 use crate::core::stream::named_stream;
 use crate::error::{Error, Result};
 use crate::layout::child;
@@ -401,17 +402,14 @@ impl Copier {
     }
 
     async fn watch(&self) -> Result<WatchStream> {
-        loop {
+        let watch = || async {
             let watch = self.zk.watch(self.root.clone());
-            let events = match self.scope {
+            match self.scope {
                 Scope::Node => watch.data().await,
                 Scope::Children | Scope::Family | Scope::Tree => watch.recursive().await,
-            };
-            match events {
-                Err(error) if error.is_transient() => sleep(PAUSE).await,
-                events => return Ok(events?),
             }
-        }
+        };
+        Ok(repeat(watch).await?)
     }
 
     /// Reads all outdated paths. Paths that change meanwhile are outdated again afterwards.

@@ -19,10 +19,11 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
-use zk_client::{Acl, Handle, Kind, OneShot, OwnedNode, Parents, SessionId, SessionRef, Stat};
+use zk_client::{Acl, Handle, Kind, OwnedNode, Parents, SessionId, SessionRef, Stat};
 
 use crate::core::holding::delete;
 use crate::core::removal::remove_unless_newer;
+use crate::core::retry::{Retry, repeat};
 use crate::error::{Error, Result};
 
 /// How to treat a znode of another client at the same path.
@@ -193,9 +194,10 @@ impl Keeper {
 
     /// Creates the znode. Returns `None` if the owner no longer wants it.
     async fn create(&mut self, session: &SessionRef) -> Result<Option<OwnedNode>> {
+        let mut retry = Retry::limited();
         loop {
             let wanted = self.wanted.borrow_and_update().clone();
-            let create = session.create(&*self.plan.path, wanted.data);
+            let create = session.patient().create(&*self.plan.path, wanted.data);
             let create = match &self.plan.acl {
                 Some(acl) => create.acl(acl.clone()),
                 None => create,
@@ -211,14 +213,16 @@ impl Keeper {
                     return Ok(Some(node));
                 }
                 Err(error) if *error.kind() == Kind::NodeExists => {
-                    tokio::select! {
+                    let given_way = tokio::select! {
                         biased;
                         () = self.left() => return Ok(None),
-                        given_way = self.make_way(session) => given_way?,
+                        given_way = self.make_way(session) => given_way,
+                    };
+                    if let Err(error) = given_way {
+                        retry.pause_after(error).await?;
                     }
                 }
-                Err(error) if error.is_transient() && session.end().is_none() => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => retry.pause_after(error).await?,
             }
         }
     }
@@ -226,7 +230,7 @@ impl Keeper {
     /// Handles a znode of another session at the same path.
     async fn make_way(&self, session: &SessionRef) -> Result<()> {
         let (path, zk) = (&*self.plan.path, session.patient());
-        let (Some(stat), watch) = exists_watched(&zk, path).await? else {
+        let (Some(stat), watch) = repeat(|| zk.exists(path).watched()).await? else {
             return Ok(());
         };
         let owner = SessionId(stat.ephemeral_owner);
@@ -249,7 +253,6 @@ impl Keeper {
             Ok(()) => Ok(()),
             // The znode has changed or is gone. The next create shows its state.
             Err(error) if matches!(error.kind(), Kind::NoNode | Kind::BadVersion) => Ok(()),
-            Err(error) if error.is_transient() => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
@@ -273,21 +276,19 @@ impl Keeper {
                 }
             }
             let wanted = self.wanted.borrow_and_update().clone();
-            loop {
-                match zk.set(&*path, wanted.data.clone()).await {
-                    Ok(stat) if stat.ephemeral_owner == session.id().0 => break,
-                    Ok(stat) => {
-                        // The write has replaced the data of a newer owner. That owner creates its
-                        // znode again if it is deleted.
-                        if stat.ephemeral_owner != 0 {
-                            remove_unless_newer(&zk, &path, stat.czxid).await?;
-                        }
-                        return Err(Error::Replaced { path: path.clone() });
+            let set = || zk.set(&*path, wanted.data.clone());
+            match Retry::limited().repeat(set).await {
+                Ok(stat) if stat.ephemeral_owner == session.id().0 => {}
+                Ok(stat) => {
+                    // The write has replaced the data of a newer owner. That owner creates its
+                    // znode again if it is deleted.
+                    if stat.ephemeral_owner != 0 {
+                        remove_unless_newer(&zk, &path, stat.czxid).await?;
                     }
-                    Err(error) if *error.kind() == Kind::NoNode => return Ok(Over::Gone),
-                    Err(error) if error.is_transient() => {}
-                    Err(error) => return Err(error.into()),
+                    return Err(Error::Replaced { path: path.clone() });
                 }
+                Err(error) if *error.kind() == Kind::NoNode => return Ok(Over::Gone),
+                Err(error) => return Err(error.into()),
             }
             self.status
                 .send_modify(|status| status.written = wanted.number);
@@ -304,20 +305,9 @@ impl Keeper {
 /// Waits until the znode of `session` is gone or the session has ended.
 async fn removed(zk: &Handle, path: &str, session: SessionId) -> Result<()> {
     loop {
-        let (stat, watch) = exists_watched(zk, path).await?;
+        let (stat, watch) = repeat(|| zk.exists(path).watched()).await?;
         if stat.is_none_or(|stat| stat.ephemeral_owner != session.0) || watch.await.is_err() {
             return Ok(());
-        }
-    }
-}
-
-/// Repeats the request until a server replies. A patient handle gives up after several lost
-/// connections.
-async fn exists_watched(zk: &Handle, path: &str) -> Result<(Option<Stat>, OneShot)> {
-    loop {
-        match zk.exists(path).watched().await {
-            Err(error) if error.is_transient() => {}
-            exists => return Ok(exists?),
         }
     }
 }

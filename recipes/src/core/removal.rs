@@ -3,6 +3,7 @@
 
 use zk_client::{Handle, Kind, Zxid};
 
+use crate::core::retry::Retry;
 use crate::error::Result;
 
 /// Deletes the znode that is at this path now, if there is one.
@@ -18,15 +19,15 @@ pub(crate) async fn remove(zk: &Handle, path: &str) -> Result<()> {
 /// Deletes a znode, unless it was created after the transaction `newest`. Servers cannot check the
 /// creation in the delete itself, so a znode that is replaced just before the delete is deleted.
 pub(crate) async fn remove_unless_newer(zk: &Handle, path: &str, newest: Zxid) -> Result<()> {
-    let zk = zk.patient();
+    let (zk, mut retry) = (zk.patient(), Retry::endless());
     while let Some(stat) = zk.exists(path).await?.filter(|stat| stat.czxid <= newest) {
         // The client never repeats a delete that has a version.
         match zk.delete(path).version(stat.version).optional().await {
-            Err(error) if matches!(error.kind(), Kind::BadVersion | Kind::ConnectionLoss) => {
-                zk.sync(path).await?;
-            }
-            deleted => return Ok(deleted.map(drop)?),
+            Ok(_) => return Ok(()),
+            Err(error) if error.kind() == Kind::BadVersion => {}
+            Err(error) => retry.pause_after(error).await?,
         }
+        zk.sync(path).await?;
     }
     Ok(())
 }

@@ -53,6 +53,24 @@ impl Stamps {
         }
     }
 
+    /// Like [`commit`](Self::commit), for a transaction that creates znodes in these directories.
+    /// Creates the directories if one of them is missing.
+    pub(crate) async fn create_in(
+        &self,
+        directories: &[String],
+        txn: Txn,
+    ) -> zk_client::Result<()> {
+        loop {
+            match self.commit(txn.clone()).await {
+                Err(error) if error.kind() == Kind::NoNode => {}
+                created => return created.map(drop),
+            }
+            for directory in directories {
+                self.zk.ensure(directory).await?;
+            }
+        }
+    }
+
     fn is_without_stamp(&self, error: &zk_client::Error) -> bool {
         let is_stamp = error
             .path()

@@ -18,6 +18,7 @@ use zk_client::{SessionEnd, SessionRef, Txn, TxnOp, Zxid};
 
 use crate::core::meter;
 use crate::core::nodes::parent_of;
+use crate::core::retry::repeat;
 use crate::error::{Lost, Result};
 
 /// Another client writes this data to the holder's znode to request a release. Curator's `Revoker`
@@ -543,13 +544,12 @@ impl Part {
 
     async fn revoked(&self) {
         while let Some(session) = self.session() {
-            match session.patient().get(&*self.path).watched().await {
+            match repeat(|| session.patient().get(&*self.path).watched()).await {
                 Ok((node, _)) if node.data == REVOKE => return,
                 Ok((_, watch)) => {
                     // The watch can end for several reasons. The next read shows which one.
                     let _event = watch.await;
                 }
-                Err(error) if error.is_transient() => {}
                 Err(_) => {
                     self.ended().await;
                 }

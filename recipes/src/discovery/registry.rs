@@ -12,6 +12,7 @@ use zk_client::{Handle, Kind, Parents};
 use super::{Provider, ProviderOptions, RoundRobin, Strategy};
 use crate::core::nodes::CachedNode;
 use crate::core::removal::{remove, remove_unless_newer};
+use crate::core::retry::Retry;
 use crate::error::Result;
 use crate::group::PersistentNode;
 use crate::layout::{ServiceInstance, ServiceType, child};
@@ -181,7 +182,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
         mut change: impl FnMut(&mut ServiceInstance<P>),
     ) -> Result<bool> {
         let path = child(&self.path_of(service), id);
-        let zk = self.zk.patient();
+        let (zk, mut retry) = (self.zk.patient(), Retry::limited());
         loop {
             zk.sync(&*path).await?;
             let Some(node) = zk.get(&*path).optional().await? else {
@@ -193,8 +194,10 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
             let stat = match set.version(node.stat.version).await {
                 Ok(stat) => stat,
                 Err(error) if matches!(error.kind(), Kind::BadVersion | Kind::NoNode) => continue,
-                Err(error) if error.is_transient() => continue,
-                Err(error) => return Err(error.into()),
+                Err(error) => {
+                    retry.pause_after(error).await?;
+                    continue;
+                }
             };
             if stat.czxid == node.stat.czxid || stat.ephemeral_owner == 0 {
                 return Ok(true);

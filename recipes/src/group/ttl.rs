@@ -8,6 +8,7 @@ use tracing::warn;
 use zk_client::{Handle, Kind, Parents};
 
 use super::PersistentNode;
+use crate::core::retry::repeat;
 use crate::error::{Error, Result};
 use crate::layout::child;
 
@@ -140,12 +141,9 @@ impl Renewed {
     async fn keep(self) {
         loop {
             tokio::time::sleep(self.ttl / 2).await;
-            while let Err(error) = self.renew().await {
-                if !error.is_transient() {
-                    warn!(path = self.path, %error, "the znode is no longer renewed");
-                    return;
-                }
-                tokio::time::sleep(self.ttl / 20).await;
+            if let Err(error) = repeat(|| self.renew()).await {
+                warn!(path = self.path, %error, "the znode is no longer renewed");
+                return;
             }
         }
     }

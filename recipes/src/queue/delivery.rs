@@ -17,12 +17,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::{Handle, Kind, Node, Parents, SessionRef};
+use zk_client::{Handle, Kind, Node, Outcome, Parents, SessionRef};
 
 use super::shards::Shards;
 use super::typed::Decode;
 use super::{BATCH_MAX, Store};
 use crate::core::holding::Holding;
+use crate::core::retry::Retry;
 use crate::core::stream::named_stream;
 use crate::core::term::{Term, now};
 use crate::error::{Error, Result};
@@ -94,7 +95,7 @@ struct Consumer<T> {
 
 impl<T> Consumer<T> {
     async fn next(&mut self, count: usize) -> Result<Vec<Delivery<T>>> {
-        let mut batch = Vec::new();
+        let (mut batch, mut retry) = (Vec::new(), Retry::endless());
         while batch.is_empty() {
             let names = self.shards.next(count).await?;
             let store = self.shards.store();
@@ -104,6 +105,7 @@ impl<T> Consumer<T> {
             let is_taken = |claimed: &_| matches!(claimed, Ok(Claimed::ByAnother | Claimed::Gone));
             self.shards.on_attempt(!claims.iter().any(is_taken));
             let shelf = self.shards.shelf().await?;
+            let mut failure = None;
             for (name, claimed) in names.iter().zip(claims) {
                 match claimed {
                     Ok(Claimed::Item(delivery)) => batch.push(delivery),
@@ -112,10 +114,13 @@ impl<T> Consumer<T> {
                     Ok(Claimed::Dead) => {}
                     // The claim disappears with its session, or the client deletes it in the
                     // background.
-                    Err(Error::Client(error))
-                        if error.is_transient() || session.end().is_some() => {}
-                    Err(error) => return Err(error),
+                    Err(Error::Client(_)) if session.end().is_some() => {}
+                    Err(error) => failure = Some(error),
                 }
+            }
+            // A permanent error occurs again in the next call, after the items were delivered.
+            if let Some(error) = failure.filter(|_| batch.is_empty()) {
+                retry.pause_after(error).await?;
             }
         }
         Ok(batch)
@@ -366,6 +371,7 @@ impl<T> Delivery<T> {
             txn = claim.release_in(txn).op(store.zk.delete(store.item(name)));
             terms.resize(txn.len(), term);
         }
+        let mut retry = Retry::limited();
         loop {
             let Err(error) = txn.clone().await else {
                 return Ok(());
@@ -376,15 +382,15 @@ impl<T> Delivery<T> {
                     .and_then(|index| terms.get(index).copied());
                 return Err(term.unwrap_or(first_term).loss_or_removal().into());
             }
-            if !error.is_transient() {
-                return Err(error.into());
-            }
             // While the claim is valid, no other client removes the item. So if the item is gone,
             // the transaction was applied. The server may be behind the one that received it.
-            zk.sync(&*path).await?;
-            if zk.exists(&*path).await?.is_none() {
-                return Ok(());
+            if error.outcome() == Outcome::Unknown {
+                zk.sync(&*path).await?;
+                if zk.exists(&*path).await?.is_none() {
+                    return Ok(());
+                }
             }
+            retry.pause_after(error).await?;
         }
     }
 

@@ -32,11 +32,12 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use rand::RngExt;
 use tracing::warn;
-use zk_client::{Handle, Kind};
+use zk_client::Handle;
 
 use self::shards::Shards;
 use self::shelf::Shelf;
 use self::typed::Decode;
+use crate::core::contest::wait_for_children;
 use crate::core::holding::Holding;
 use crate::core::options::options;
 use crate::core::stamps::Stamps;
@@ -227,8 +228,8 @@ impl Queue {
     /// ```
     ///
     /// # Errors
-    /// As [`put`](Self::put). The kind is [`Kind::RequestTooLong`] if the items do not fit into one
-    /// request, which has 1 MiB by default.
+    /// As [`put`](Self::put). The kind is [`RequestTooLong`](zk_client::Kind::RequestTooLong) if
+    /// the items do not fit into one request, which has 1 MiB by default.
     ///
     /// # Cancel safety
     /// If you drop the future, all items may have been added.
@@ -355,14 +356,8 @@ impl Store {
         let txn = items.into_iter().fold(self.zk.txn(), |txn, item| {
             txn.op(self.zk.create(&*path, format.encode(item)).sequential())
         });
-        loop {
-            match self.stamps.commit(txn.clone()).await {
-                Err(error) if error.kind() == Kind::NoNode => {
-                    self.zk.patient().ensure(&*self.items).await?;
-                }
-                created => return Ok(created.map(drop)?),
-            }
-        }
+        let directories = std::slice::from_ref(&self.items);
+        Ok(self.stamps.create_in(directories, txn).await?)
     }
 
     /// Waits until the items fit. Returns the first place in the line, if this producer got it.
@@ -374,7 +369,7 @@ impl Store {
         // A batch that is larger than the limit never fits, so it waits until the queue is empty.
         let others_max = items_max.saturating_sub(u32::try_from(items).unwrap_or(u32::MAX));
         let zk = self.zk.patient();
-        let has_room = async || -> Result<bool> {
+        let has_room = || async {
             let stat = zk.exists(&*self.items).await?;
             let count = stat.map_or(0, |stat| stat.num_children);
             Ok(u32::try_from(count).is_ok_and(|count| count < items_max && count <= others_max))
@@ -383,10 +378,7 @@ impl Store {
             return Ok(None);
         }
         let turn = line::wait_until_first(&self.zk, &self.full).await;
-        let mut changes = zk.watch(&*self.items).children().await?;
-        while !has_room().await? {
-            changes.next().await.ok_or(Error::Stopped)??;
-        }
+        wait_for_children(&zk, &self.items, has_room).await?;
         Ok(turn)
     }
 

@@ -31,7 +31,7 @@ use crate::core::contest::Contest;
 use crate::core::lock_options::LockOptions;
 use crate::core::mirror::{CacheOptions, Mirror, Scope};
 use crate::core::options::options;
-use crate::core::retry::pause_after;
+use crate::core::retry::{Retry, repeat};
 use crate::core::stamps::Stamps;
 use crate::core::stream::named_stream;
 use crate::core::term::{Term, now};
@@ -237,33 +237,22 @@ impl TwoPhaseCommit {
             return Err(Error::Nothing);
         }
         let (path, json) = (self.txn(id), serde_json::to_vec(record)?);
-        loop {
-            let container = self.zk.create(&*path, json.clone()).container();
-            let txn = record
-                .sites
-                .iter()
-                .fold(self.zk.txn().op(container), |txn, site| {
-                    txn.create(child(&path, site), "")
-                        .create(child(&self.inbox(site), id), "")
-                });
-            // A plain repetition could create the proposal again after the sites have finished it.
-            match self.stamps.commit(txn).await {
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == Kind::NoNode => {
-                    self.zk.ensure(child(&self.path, "txns")).await?;
-                    for site in &record.sites {
-                        self.zk.ensure(self.inbox(site)).await?;
-                    }
-                }
-                Err(error) => return Err(error.into()),
-            }
+        let mut txn = self.zk.txn().op(self.zk.create(&*path, json).container());
+        let mut directories = vec![child(&self.path, "txns")];
+        for site in &record.sites {
+            let inbox = self.inbox(site);
+            txn = txn.create(child(&path, site), "");
+            txn = txn.create(child(&inbox, id), "");
+            directories.push(inbox);
         }
+        // A plain repetition could create the proposal again after the sites have finished it.
+        Ok(self.stamps.create_in(&directories, txn).await?)
     }
 
     /// Returns the decision. If the votes allow a decision and there is none yet, this makes it. If
     /// `is_over` is set, a missing vote counts as a vote against the change.
     async fn decide(&self, id: &str, is_over: bool) -> Result<Option<Decision>> {
-        let path = self.txn(id);
+        let (path, mut retry) = (self.txn(id), Retry::limited());
         loop {
             let node = self.zk.get(&*path).await?;
             let mut record = Record::read(&node)?;
@@ -288,8 +277,8 @@ impl TwoPhaseCommit {
                 Ok(_) => return Ok(Some(decision)),
                 // Another client has decided, or the reply was lost. The next read shows the
                 // decision.
-                Err(error) if error.kind() == Kind::BadVersion || error.is_transient() => {}
-                Err(error) => return Err(error.into()),
+                Err(error) if error.kind() == Kind::BadVersion => {}
+                Err(error) => retry.pause_after(error).await?,
             }
         }
     }
@@ -378,6 +367,7 @@ impl Proposal {
     /// Writes the vote, unless the site has already voted.
     async fn cast(&self, accepts: bool) -> Result<()> {
         let (zk, vote) = (&self.commit.zk, self.vote_path());
+        let mut retry = Retry::endless();
         loop {
             let Some(node) = zk.get(&*vote).optional().await? else {
                 return Err(self.loss_or_removal().into());
@@ -393,8 +383,8 @@ impl Proposal {
                     return Err(self.loss_or_removal().into());
                 }
                 // The next read shows which vote counts.
-                Err(error) if error.kind() == Kind::BadVersion || error.is_transient() => {}
-                Err(error) => return Err(error.into()),
+                Err(error) if error.kind() == Kind::BadVersion => {}
+                Err(error) => retry.pause_after(error).await?,
             }
         }
     }
@@ -420,19 +410,13 @@ impl Proposal {
         let zk = &self.commit.zk;
         let inbox = child(&self.commit.inbox(&self.site), &self.id);
         let delete = |txn: Txn| txn.delete(self.vote_path()).delete(&*inbox);
-        loop {
-            match self.fence(zk.txn()).with(delete).await {
-                Ok(_) => return Ok(()),
-                Err(error) if error.kind() == Kind::NoNode => {
-                    return match zk.exists(&*inbox).await? {
-                        Some(_) => Err(self.loss_or_removal().into()),
-                        // An earlier attempt has succeeded, but its reply was lost.
-                        None => Ok(()),
-                    };
-                }
-                Err(error) if error.is_transient() => {}
-                Err(error) => return Err(error.into()),
-            }
+        match repeat(|| self.fence(zk.txn()).with(delete)).await {
+            Err(error) if error.kind() == Kind::NoNode => match zk.exists(&*inbox).await? {
+                Some(_) => Err(self.loss_or_removal().into()),
+                // An earlier attempt has succeeded, but its reply was lost.
+                None => Ok(()),
+            },
+            deleted => Ok(deleted.map(drop)?),
         }
     }
 
@@ -475,9 +459,10 @@ struct Member {
 
 impl Member {
     async fn run(self) -> Error {
+        let mut retry = Retry::endless();
         loop {
             if let Err(error) = self.lead().await
-                && let Err(error) = pause_after(error).await
+                && let Err(error) = retry.pause_after(error).await
             {
                 return error;
             }

@@ -18,6 +18,7 @@ use crate::core::contest::Contest;
 use crate::core::holding::Holding;
 use crate::core::lock_options::LockOptions;
 use crate::core::options::options;
+use crate::core::retry::{Retry, repeat};
 use crate::core::term::{FixedEnd, LossReason, Part, Term, clock};
 use crate::error::{Error, Result};
 use crate::layout::{LEASE_HOLDER, Layout, LockKind, child};
@@ -197,6 +198,7 @@ impl TimeLease {
     async fn obtain_at(&self, directory: &str, time: Duration) -> Result<Option<TimeLeaseGuard>> {
         let options = LockOptions::default().layout(Layout::Kazoo).data(&*self.id);
         let contest = Contest::new(&self.zk, directory, options.parents(Parents::Persistent));
+        let mut retry = Retry::limited();
         loop {
             let lock = contest.win(LockKind::Lock).await?;
             let obtained = self.replace(&lock, directory, time).await;
@@ -205,6 +207,7 @@ impl TimeLease {
             match obtained {
                 Err(Error::Lost(_)) => {}
                 Err(Error::Client(error)) if is_over || is_outdated(&error) => {}
+                Err(error) => retry.pause_after(error).await?,
                 obtained => return obtained,
             }
         }
@@ -253,13 +256,12 @@ impl TimeLease {
     }
 }
 
-/// Whether the record may have changed or the reply was lost.
+/// Whether the record may have changed.
 fn is_outdated(error: &zk_client::Error) -> bool {
-    let is_changed = matches!(
+    matches!(
         error.kind(),
         Kind::NoNode | Kind::BadVersion | Kind::NodeExists
-    );
-    is_changed || error.is_transient()
+    )
 }
 
 /// A [`TimeLease`] that this client has. Its [`Term`] ends at the end of the lease and does not
@@ -329,16 +331,11 @@ impl TimeLeaseGuard {
             end: RELEASED.to_owned(),
         })?;
         let zk = self.lease.zk.patient();
-        loop {
-            let set = zk.set(self.term.path(), record.clone());
-            match set.version(self.version).await {
-                // If the reply was lost, the next attempt fails because the version has changed.
-                Err(error) if error.is_transient() => {}
-                Err(error) if !matches!(error.kind(), Kind::NoNode | Kind::BadVersion) => {
-                    return Err(error.into());
-                }
-                _ => return Ok(()),
-            }
+        let set = zk.set(self.term.path(), record).version(self.version);
+        // If the reply is lost, the next attempt fails because the version has changed.
+        match repeat(|| set.clone()).await {
+            Err(error) if matches!(error.kind(), Kind::NoNode | Kind::BadVersion) => Ok(()),
+            released => Ok(released.map(drop)?),
         }
     }
 }

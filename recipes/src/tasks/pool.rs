@@ -33,9 +33,9 @@ use super::assignment::Division;
 use super::party::{Party, guards};
 use super::task::{Places, Standby, Task, TaskGuard};
 use crate::core::cell::Cell;
-use crate::core::contest::{Contest, list};
+use crate::core::contest::{Contest, list, wait_for_children};
 use crate::core::mirror::{CacheOptions, Mirror, Scope};
-use crate::core::retry::pause_after;
+use crate::core::retry::Retry;
 use crate::core::stamps::Stamps;
 use crate::core::stream::named_stream;
 use crate::core::term::Recall;
@@ -183,6 +183,7 @@ impl TaskPool {
     /// If you drop the future, the task may have changed.
     pub async fn pause(&self, name: &str, paused: bool) -> Result<bool> {
         let (zk, path) = (self.zk.patient(), self.places(name).task);
+        let mut retry = Retry::limited();
         loop {
             zk.sync(&*path).await?;
             // The version of a task starts at zero again after a removal. The version of the
@@ -203,8 +204,7 @@ impl TaskPool {
                 Ok(_) => return Ok(true),
                 // The next read shows the current state of the task.
                 Err(error) if matches!(error.kind(), Kind::BadVersion | Kind::NoNode) => {}
-                Err(error) if error.is_transient() => {}
-                Err(error) => return Err(error.into()),
+                Err(error) => retry.pause_after(error).await?,
             }
         }
     }
@@ -472,9 +472,10 @@ struct Seat {
 
 impl Seat {
     async fn run(mut self) {
+        let mut retry = Retry::endless();
         let error = loop {
             let Err(error) = self.take_part().await;
-            if let Err(error) = pause_after(error).await {
+            if let Err(error) = retry.pause_after(error).await {
                 break error;
             }
         };
@@ -559,16 +560,9 @@ async fn next_order(orders: &mut watch::Receiver<Order>) {
 
 /// Waits until the member with this id is a candidate.
 async fn candidate(contest: &Contest, id: &str) -> Result<()> {
-    let zk = contest.zk.patient();
-    let mut changes = zk.watch(&*contest.directory).children().await?;
-    loop {
+    let is_candidate = || async {
         let candidates = contest.participants().await?;
-        if candidates
-            .iter()
-            .any(|candidate| candidate.id == id.as_bytes())
-        {
-            return Ok(());
-        }
-        changes.next().await.ok_or(Error::Stopped)??;
-    }
+        Ok(candidates.iter().any(|other| other.id == id.as_bytes()))
+    };
+    wait_for_children(&contest.zk, &contest.directory, is_candidate).await
 }

@@ -9,11 +9,8 @@ use zk_client::{Kind, Txn};
 use crate::core::guard::guard;
 use crate::core::holding::Holding;
 use crate::core::nodes::parent_of;
+use crate::core::retry::Retry;
 use crate::error::{Error, Result};
-
-/// After this number of lost connections, a position is not sent again. If the position is longer
-/// than the server allows, the server closes the connection each time.
-const LOSSES_MAX: u32 = 4;
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
 /// can take it over.
@@ -229,20 +226,13 @@ impl TaskGuard {
     /// the write does no harm.
     async fn write(&self, write: impl Fn(Txn) -> Txn) -> Result<()> {
         let session = self.0.session();
-        let mut losses = 0;
-        loop {
-            let txn = self.fence(session.patient().txn());
-            let txn = txn.op(session.check(&*self.1.places.task));
-            let Err(error) = write(txn).await else {
-                return Ok(());
-            };
-            if error.kind() == Kind::NoNode || session.end().is_some() {
-                return Err(self.loss_or_removal().into());
+        let txn = self.fence(session.patient().txn());
+        let txn = write(txn.op(session.check(&*self.1.places.task)));
+        match Retry::limited().repeat(|| txn.clone()).await {
+            Err(error) if error.kind() == Kind::NoNode || session.end().is_some() => {
+                Err(self.loss_or_removal().into())
             }
-            losses += 1;
-            if !error.is_transient() || losses == LOSSES_MAX {
-                return Err(error.into());
-            }
+            written => Ok(written.map(drop)?),
         }
     }
 }

@@ -6,6 +6,7 @@ use rand::seq::IteratorRandom;
 use zk_client::{Handle, Kind, Parents};
 
 use crate::core::holding::Holding;
+use crate::core::retry::Retry;
 use crate::core::term::Term;
 use crate::error::Result;
 use crate::layout::child;
@@ -57,6 +58,7 @@ impl WorkerIds {
     /// # Cancel safety
     /// If you drop the future, no number stays leased.
     pub async fn lease(&self) -> Result<WorkerId> {
+        let mut retry = Retry::endless();
         loop {
             let session = self.zk.live_session().await?;
             let (taken, changed) = match session.patient().children(&*self.path).watched().await {
@@ -81,9 +83,8 @@ impl WorkerIds {
             let markers = format!("{}-stamps", self.path);
             match Holding::of_fixed_name(&session, create, &markers).await {
                 Ok(holding) => return Ok(WorkerId { id, holding }),
-                Err(error) if error.kind() == Kind::NodeExists || error.is_transient() => {}
-                Err(_) if session.end().is_some() => {}
-                Err(error) => return Err(error.into()),
+                Err(error) if error.kind() == Kind::NodeExists || session.end().is_some() => {}
+                Err(error) => retry.pause_after(error).await?,
             }
         }
     }

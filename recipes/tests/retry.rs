@@ -1,0 +1,121 @@
+//! Recipes pause after temporary errors, and give up a request that closes every connection.
+#![expect(
+    clippy::unwrap_used,
+    clippy::disallowed_methods,
+    reason = "a test measures time"
+)]
+
+use std::num::NonZeroUsize;
+use std::time::{Duration, Instant};
+
+use zk_client::Kind;
+use zk_recipes::{
+    Error, LeaderLatch, PersistentNode, Queue, Registry, Result, ServiceInstance, WorkerIds,
+};
+use zk_testkit::{ErrorCode, OpCode, TestServer};
+
+use crate::common::{Faulty, server, within};
+
+/// Answers the next `count` requests for `op` with an error. `work` must pause between them and
+/// then succeed. A slow machine only makes the pauses longer.
+async fn expect_pauses<T>(
+    client: &Faulty,
+    (count, op, error): (usize, OpCode, ErrorCode),
+    work: impl Future<Output = Result<T>>,
+) -> T {
+    let faults = (0..count).map(|_| client.proxy.answer(op, error));
+    let faults = faults.collect::<Vec<_>>();
+    let start = Instant::now();
+    let output = within(work).await.unwrap();
+    assert!(start.elapsed() >= Duration::from_secs(1), "{op:?}");
+    for fault in faults {
+        within(fault.struck()).await;
+    }
+    output
+}
+
+/// Each attempt to hold a fixed name creates two znodes, so these are seven attempts.
+const THROTTLED_CREATES: (usize, OpCode, ErrorCode) =
+    (14, OpCode::CREATE2, ErrorCode::THROTTLED_OP);
+
+/// The outcome is unknown after this error, so a patient handle does not repeat the write.
+const fn unanswered(op: OpCode) -> (usize, OpCode, ErrorCode) {
+    (7, op, ErrorCode::OPERATION_TIMEOUT)
+}
+
+#[tokio::test]
+async fn a_persistent_node_pauses_after_temporary_errors() {
+    let server = server().await;
+    let client = Faulty::lasting(&server).await;
+    client.zk.create("/taken", "").await.unwrap();
+    for (path, faults) in [
+        ("/free", (45, OpCode::CREATE2, ErrorCode::THROTTLED_OP)),
+        ("/taken", unanswered(OpCode::DELETE)),
+    ] {
+        let present = async { PersistentNode::new(&client.zk, path, "").present().await };
+        expect_pauses(&client, faults, present).await;
+    }
+}
+
+#[tokio::test]
+async fn a_worker_pauses_after_temporary_errors() {
+    let server = server().await;
+    let client = Faulty::lasting(&server).await;
+    let ids = WorkerIds::new(&client.zk, "/ids");
+    drop(expect_pauses(&client, THROTTLED_CREATES, ids.lease()).await);
+}
+
+#[tokio::test]
+async fn a_consumer_pauses_after_temporary_errors() {
+    let server = server().await;
+    let client = Faulty::lasting(&server).await;
+    let queue = Queue::new(&client.zk, "/q");
+    queue.put("1").await.unwrap();
+    let next = async { queue.deliveries().next().await.unwrap() };
+    let delivery = expect_pauses(&client, THROTTLED_CREATES, next).await;
+    expect_pauses(&client, unanswered(OpCode::MULTI), delivery.ack()).await;
+}
+
+/// Starts a server that closes the connection if a request contains the returned text.
+async fn strict_server() -> (TestServer, String) {
+    let bytes_max = NonZeroUsize::new(4096).unwrap();
+    let server = TestServer::start_with(move |config| config.limits.frame_bytes_max = bytes_max);
+    (server.await.unwrap(), "x".repeat(2 * bytes_max.get()))
+}
+
+fn expect_connection_loss(error: &Error) {
+    let is_lost = matches!(error, Error::Client(error) if error.kind() == Kind::ConnectionLoss);
+    assert!(is_lost, "{error}");
+}
+
+#[tokio::test]
+async fn a_persistent_node_gives_up_data_that_closes_every_connection() {
+    let (server, long) = strict_server().await;
+    let client = Faulty::lasting(&server).await;
+    let created = PersistentNode::new(&client.zk, "/created", long.clone());
+    expect_connection_loss(&within(created.ended()).await);
+    let changed = PersistentNode::new(&client.zk, "/changed", "");
+    within(changed.present()).await.unwrap();
+    expect_connection_loss(&within(changed.set(long)).await.unwrap_err());
+    server.expect_left(&[]).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_candidate_gives_up_an_id_that_closes_every_connection() {
+    let (server, long) = strict_server().await;
+    let client = Faulty::lasting(&server).await;
+    let mut roles = LeaderLatch::new(&client.zk, "/election", long).roles();
+    within(roles.next()).await.unwrap().unwrap();
+    expect_connection_loss(&within(roles.next()).await.unwrap().unwrap_err());
+}
+
+#[tokio::test]
+async fn a_registry_gives_up_an_update_that_closes_every_connection() {
+    let (server, long) = strict_server().await;
+    let client = Faulty::lasting(&server).await;
+    let registry: Registry = Registry::new(&client.zk, "/services");
+    let instance = ServiceInstance::new("web", "1");
+    registry.publish(instance).await.unwrap();
+    let update = registry.update("web", "1", |web| web.address = Some(long.clone()));
+    expect_connection_loss(&within(update).await.unwrap_err());
+}
