@@ -258,6 +258,8 @@ pub(crate) fn start(settings: Settings) -> Started {
             .collect(),
         next_host: 0,
         untried: Vec::new(),
+        awaited: None,
+        silent: BTreeSet::new(),
         dialler,
         reply_bytes_max: config.reply_bytes_max,
         connection: None,
@@ -312,6 +314,10 @@ struct Driver {
     next_host: usize,
     /// Addresses of the present server that were not tried yet. The next one is at the end.
     untried: Vec<SocketAddr>,
+    /// The address of the last attempt, until it accepts or refuses the client.
+    awaited: Option<SocketAddr>,
+    /// The addresses that did not answer their last attempt in time.
+    silent: BTreeSet<SocketAddr>,
     dialler: Dialler,
     reply_bytes_max: usize,
     connection: Option<Connection>,
@@ -683,6 +689,7 @@ impl Driver {
                 // Look up the names again for the next connection, because the addresses may
                 // change.
                 self.untried.clear();
+                self.on_answer();
                 self.attempts = Some(0);
                 self.server
             }
@@ -729,6 +736,8 @@ impl Driver {
     fn dial(&mut self, within: Duration) {
         self.connection = None;
         let address = self.preferred.take().or_else(|| self.untried.pop());
+        let unanswered = std::mem::replace(&mut self.awaited, address);
+        self.silent.extend(unanswered);
         self.dialing = match address {
             Some(address) => Some(dialing(address, self.dialler.clone(), within)),
             None => {
@@ -775,15 +784,32 @@ impl Driver {
             Err(error) if known.is_empty() => return self.on_lost(now, &error),
             Err(error) => tracing::debug!(target: "zk_client", %error, "using the last addresses"),
         }
-        // Try the last address at the end, because it may belong to a server that accepts
-        // connections but does not answer.
-        known.sort_by_key(|address| Some(*address) != self.server);
+        // Each attempt at a silent address uses up a part of the lease, so these come late. The
+        // address of the last connection comes at the end, because its server has just failed.
+        known.sort_by_key(|address| {
+            (
+                Some(*address) != self.server,
+                !self.silent.contains(address),
+            )
+        });
         self.untried.clone_from(known);
+        let is_known = |address: &_| self.hosts.iter().any(|(_, known)| known.contains(address));
+        self.silent.retain(is_known);
         let within = self.session.set_servers(now, self.servers());
         self.dial(within);
     }
 
+    /// Records that the address of the last attempt is not silent.
+    fn on_answer(&mut self) {
+        if let Some(address) = self.awaited.take() {
+            self.silent.remove(&address);
+        }
+    }
+
     fn on_lost(&mut self, now: Duration, error: &io::Error) {
+        if error.kind() != io::ErrorKind::TimedOut {
+            self.on_answer();
+        }
         tracing::debug!(target: "zk_client", %error, server = ?self.server, "no connection");
         self.failure.send_replace(error.to_string());
         self.connection = None;

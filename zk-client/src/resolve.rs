@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use crate::connect_string::HostPort;
 
 /// Looks up the addresses of a server. The client does this for every attempt to connect, so that
-/// servers can move. It tries the addresses in random order.
+/// servers can move. It tries the addresses in random order, but silent ones last.
 ///
 /// The client uses the system's resolver unless [`Builder::resolver`](crate::Builder::resolver)
 /// sets another one, for example for a service registry.

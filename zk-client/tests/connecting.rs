@@ -228,3 +228,28 @@ async fn a_connector_replaces_tcp() {
     let (_link, handshake) = fake.take().await;
     assert_eq!(handshake.session_id, client.session().id());
 }
+
+/// Each attempt at a silent address uses up a part of the lease.
+#[tokio::test]
+async fn an_address_that_stayed_silent_is_tried_last() {
+    let (a, b, silent) = tokio::join!(Fake::start(), Fake::start(), Fake::start());
+    let names = Names::new([[&a, &b, &silent].map(Fake::address).to_vec()]);
+    let mut unanswered = Vec::new();
+    let mut accept = async || loop {
+        tokio::select! {
+            link = a.accept(SESSION) => return link,
+            link = b.accept(SESSION) => return link,
+            link = silent.take() => unanswered.push(link),
+        }
+        assert_eq!(unanswered.len(), 1, "tried the silent address again");
+    };
+    let (client, mut link) = tokio::join!(names.builder("zk.test").build(), accept());
+    let client = client.unwrap();
+    // The order of the addresses is random.
+    for _ in 0..20 {
+        let answer = link.expect_exists("/a", SESSION);
+        tokio::join!(client.exists("/a"), answer).0.unwrap();
+        drop(link);
+        link = accept().await;
+    }
+}
