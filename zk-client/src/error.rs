@@ -204,6 +204,8 @@ struct Inner {
     session: SessionId,
     server: Option<SocketAddr>,
     zxid: Zxid,
+    /// Whether the handle of the request uses the next session after this one has ended.
+    is_unpinned: bool,
 }
 
 impl Error {
@@ -218,6 +220,7 @@ impl Error {
             session: SessionId(0),
             server: None,
             zxid: Zxid::ZERO,
+            is_unpinned: false,
         }))
     }
 
@@ -297,10 +300,17 @@ impl Error {
     }
 
     /// Whether it is safe and useful to repeat the request: the servers have not applied it, and
-    /// the cause is temporary.
+    /// the cause is temporary. An expired session is such a cause for a [`Client`](crate::Client),
+    /// which opens the next session, but not for a [`SessionRef`](crate::SessionRef).
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        self.0.outcome == Outcome::NotApplied && self.is_transient()
+        use SessionEnd::{Expired, ExpiredLocally, HistoryLost};
+        let has_next_session = self.0.is_unpinned
+            && matches!(
+                self.0.kind,
+                Kind::SessionEnded(Expired | ExpiredLocally | HistoryLost)
+            );
+        self.0.outcome == Outcome::NotApplied && (self.is_transient() || has_next_session)
     }
 
     /// The reason why a create failed, if it is one that callers often handle.
@@ -327,6 +337,12 @@ impl Error {
 
     pub(crate) fn with_zxid(mut self, zxid: Zxid) -> Self {
         self.0.zxid = zxid;
+        self
+    }
+
+    /// Records whether the caller's handle uses the next session after this one has ended.
+    pub(crate) fn with_unpinned(mut self, is_unpinned: bool) -> Self {
+        self.0.is_unpinned = is_unpinned;
         self
     }
 

@@ -159,6 +159,7 @@ fn finish<T>(
         }
         Ok(Err(error)) => {
             let error = error.map_path(|path| handle.local(path));
+            let error = error.with_unpinned(handle.pin().is_none());
             Err(error.with_root(handle.root()))
         }
         // The task ends without an answer only if its runtime is shut down.

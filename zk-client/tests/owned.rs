@@ -269,3 +269,22 @@ async fn a_stamp_shows_that_a_transaction_without_a_reply_was_applied() {
         (&Kind::NodeExists, Some(0))
     );
 }
+
+/// A client continues in its next session, but the handle of a session does not.
+#[tokio::test]
+async fn the_end_of_a_session_is_retryable_only_on_a_client() {
+    let fake = Fake::start().await;
+    let (client, mut link) = fake.client().await;
+    let session = client.session();
+    let own = async |zk: &zk_client::Handle| {
+        let create = zk.create("/a", "").ephemeral().protected().owned();
+        zk.txn().own(create).await.unwrap_err()
+    };
+    let (error, ()) = tokio::join!(own(&client), async {
+        let (xid, _) = link.expect(OpCode::MULTI).await;
+        link.reply(xid, Err(ErrorCode::SESSION_EXPIRED)).await;
+    });
+    assert!(matches!(error.kind(), Kind::SessionEnded(_)), "{error}");
+    assert!(error.is_retryable());
+    assert!(!own(&session).await.is_retryable());
+}

@@ -69,6 +69,9 @@ pub(crate) fn start<T: Send + 'static>(
     finish: Finish<T>,
 ) -> Pending<T> {
     let late = create.refuse(Kind::Timeout).with_outcome(Outcome::Unknown);
+    // The requests belong to one session, even if the caller's handles do not.
+    let is_unpinned = create.handle.pin().is_none()
+        && txn.as_ref().is_none_or(|txn| txn.handle().pin().is_none());
     let mut run = Run::new(create, txn, owned);
     let first = match run.send(full) {
         Ok(first) => first,
@@ -76,7 +79,9 @@ pub(crate) fn start<T: Send + 'static>(
     };
     let deadline = run.retry.deadline;
     let steps = async move {
-        let ((created, others), zxid) = run.finish(first).await?;
+        let finished = run.finish(first).await;
+        let ((created, others), zxid) =
+            finished.map_err(|error| error.with_unpinned(is_unpinned))?;
         Ok((finish(run, created, others), zxid))
     };
     Pending::steps(async move { deadline.limit(steps).await.unwrap_or(Err(late)) })
