@@ -14,8 +14,8 @@
 //! | service discovery | [`Registry`], [`Provider`], [`Ddns`] |
 //! | shared work | [`Partitioner`], [`TaskPool`], [`TimeLease`], [`TwoPhaseCommit`] |
 //!
-//! A client that gets a lock, a leadership or a permit receives a guard. The guard has a [`Term`]
-//! with:
+//! A client that gets a lock, a leadership or a permit receives a [`Guard`]. The guard has a
+//! [`Term`] with:
 //!
 //! - [`token`](Term::token): a number that grows from holder to holder. Other systems can use it to
 //!   reject writes of a former holder.
@@ -64,6 +64,7 @@ pub use barrier::{Barrier, DoubleBarrier, Entered};
 pub use cache::{ChildrenCache, NodeCache, TreeCache};
 pub use config::{Config, ConfigOptions, ConfigSource, ConfigStore, ConfigValues, Revision};
 pub use core::contest::Participant;
+pub use core::guard::Guard;
 pub use core::lock_options::LockOptions;
 pub use core::mirror::{CacheOptions, Change, Changes, Snapshot};
 pub use core::nodes::CachedNode;

@@ -8,6 +8,7 @@ mod discovery;
 mod ensemble;
 mod faults;
 mod group;
+mod guards;
 mod latch;
 mod locks;
 mod mutex;

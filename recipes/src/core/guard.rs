@@ -1,5 +1,38 @@
 //! Guards. A user who gets a lock or something similar holds it by a guard.
 
+use std::ops::Deref;
+
+use crate::core::term::Term;
+use crate::error::Result;
+
+/// A value by which a client holds something: a lock, a leadership, a permit, a task or an item of
+/// a queue. Only generic code needs this trait, because each guard has a method of its own.
+///
+/// ```no_run
+/// use zk_recipes::{Guard, LeaderLatch, Mutex, Result};
+///
+/// async fn report(guard: impl Guard) -> Result<()> {
+///     guard.run(async { println!("writing with token {}", guard.token()) }).await?;
+///     guard.release().await
+/// }
+///
+/// # async fn doc(zk: zk_client::Client) -> Result<()> {
+/// report(Mutex::new(&zk, "/locks/report").lock().await?).await?;
+/// report(LeaderLatch::new(&zk, "/election", "host-1").campaign().await?).await
+/// # }
+/// ```
+pub trait Guard: Deref<Target = Term> + Send {
+    /// Ends the term, and waits until other clients can get what this guard holds. An earlier loss
+    /// is not an error. A [`Delivery`](crate::Delivery) returns its item to the queue.
+    ///
+    /// # Errors
+    /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has the same effect as dropping the guard.
+    fn release(self) -> impl Future<Output = Result<()>> + Send;
+}
+
 /// Declares a guard that contains a [`Holding`](crate::core::holding::Holding) and optionally
 /// another value.
 macro_rules! guard {
@@ -17,6 +50,12 @@ macro_rules! guard {
 
             fn deref(&self) -> &crate::Term {
                 self.0.term()
+            }
+        }
+
+        impl crate::Guard for $name {
+            async fn release(self) -> crate::Result<()> {
+                Self::release(self).await
             }
         }
 

@@ -230,6 +230,25 @@ impl Term {
         &self.first.path
     }
 
+    /// The session in which the client has created the holder's znode. Its requests fail after it
+    /// has ended, instead of continuing in the next session. `None` after a loss or a release, so
+    /// that a stored term does not keep the client alive. For a term from [`and`](Self::and), this
+    /// is the session of the first term.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: LockGuard) -> Result<()> {
+    /// if let Some(session) = guard.session() {
+    ///     // This znode disappears with the lock if the session expires.
+    ///     session.create("/report/author", "host-1").ephemeral().await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn session(&self) -> Option<SessionRef> {
+        self.first.session().filter(|_| self.is_held())
+    }
+
     /// The fencing token. Send it with each write to another system.
     ///
     /// ```no_run

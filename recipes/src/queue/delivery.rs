@@ -22,6 +22,7 @@ use zk_client::{Handle, Kind, Node, Outcome, Parents, SessionRef};
 use super::shards::Shards;
 use super::typed::Decode;
 use super::{BATCH_MAX, Store};
+use crate::core::guard::Guard;
 use crate::core::holding::Holding;
 use crate::core::retry::Retry;
 use crate::core::stream::named_stream;
@@ -415,6 +416,12 @@ impl<T> Delivery<T> {
             Some(claim) => claim.release().await,
             None => Ok(()),
         }
+    }
+}
+
+impl<T: Send> Guard for Delivery<T> {
+    async fn release(self) -> Result<()> {
+        self.nack().await
     }
 }
 

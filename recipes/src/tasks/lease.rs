@@ -15,6 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Handle, Kind, Parents};
 
 use crate::core::contest::Contest;
+use crate::core::guard::Guard;
 use crate::core::holding::Holding;
 use crate::core::lock_options::LockOptions;
 use crate::core::options::options;
@@ -343,6 +344,12 @@ impl TimeLeaseGuard {
 impl Drop for TimeLeaseGuard {
     fn drop(&mut self) {
         self.part.end(LossReason::Released);
+    }
+}
+
+impl Guard for TimeLeaseGuard {
+    async fn release(self) -> Result<()> {
+        Self::release(self).await
     }
 }
 

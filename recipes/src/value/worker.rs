@@ -5,6 +5,7 @@ use std::ops::Deref;
 use rand::seq::IteratorRandom;
 use zk_client::{Handle, Kind, Parents};
 
+use crate::core::guard::Guard;
 use crate::core::holding::Holding;
 use crate::core::retry::Retry;
 use crate::core::term::Term;
@@ -128,6 +129,12 @@ impl WorkerId {
     /// If you drop the future, the client still returns the number.
     pub async fn release(self) -> Result<()> {
         self.holding.release().await
+    }
+}
+
+impl Guard for WorkerId {
+    async fn release(self) -> Result<()> {
+        Self::release(self).await
     }
 }
 
