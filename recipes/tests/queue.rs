@@ -552,6 +552,11 @@ async fn consumers_with_overlapping_batches_take_each_item_once() {
 
 const IDLE: &str = "/q-stamps/idle";
 
+/// Options with which clients stay in a line until it is their turn, however slow the machine is.
+fn lasting_lines() -> QueueOptions {
+    QueueOptions::default().line_wait_max(Duration::from_secs(3600))
+}
+
 async fn wait_for_line(zk: &Client, length: i32) {
     let is_shorter = async || {
         let stat = zk.exists(IDLE).await.unwrap();
@@ -563,7 +568,7 @@ async fn wait_for_line(zk: &Client, length: i32) {
 /// Returns a consumer that has lost the race for an item and waits at this place of the line.
 /// Nobody polls the consumer.
 async fn idle_consumer(client: &Faulty, place: i32) -> Items {
-    let queue = Queue::new(&client.zk, "/q");
+    let queue = Queue::with(&client.zk, "/q", lasting_lines());
     let _race = client.proxy.answer(OpCode::GET_DATA, ErrorCode::NO_NODE);
     let mut items = queue.items();
     tokio::select! {
@@ -582,7 +587,7 @@ async fn an_item_wakes_only_a_few_of_many_idle_consumers() {
     let clients = futures::future::join_all(clients).await;
     let consumers = clients
         .iter()
-        .map(|client| Queue::new(&client.zk, "/q").items());
+        .map(|client| Queue::with(&client.zk, "/q", lasting_lines()).items());
     let (taken, mut all) = tokio::sync::mpsc::unbounded_channel();
     let mut tasks = tokio::task::JoinSet::new();
     for mut items in consumers {
@@ -634,12 +639,10 @@ async fn an_idle_consumer_gets_the_item_that_those_before_it_do_not_take() {
 async fn a_free_place_wakes_one_of_the_waiting_producers() {
     let server = server().await;
     let zk = server.client().await.unwrap();
-    let options = QueueOptions::default().items_max(1);
+    let options = lasting_lines().items_max(1);
     let queue = Queue::with(&zk, "/q", options.clone());
     queue.put("first").await.unwrap();
     let clients = futures::future::join_all((0..5).map(|_| Faulty::lasting(&server))).await;
-    // On a slow machine, the producers leave the line before the test ends.
-    let slow = tokio::spawn(tokio::time::sleep(Duration::from_millis(1500)));
     let mut producers = tokio::task::JoinSet::new();
     for client in &clients {
         let waits = client.proxy.wait_for_frame(|frame| {
@@ -660,7 +663,7 @@ async fn a_free_place_wakes_one_of_the_waiting_producers() {
         for client in &clients {
             client.catch_up().await;
         }
-        assert!(queue.len().await.unwrap() == 1 || slow.is_finished());
+        assert_eq!(queue.len().await.unwrap(), 1);
     }
 }
 
@@ -677,8 +680,10 @@ async fn a_consumer_behind_a_paused_consumer_gets_an_item() {
     client.zk.ensure(IDLE).await.unwrap();
     let paused = client.zk.create(format!("{IDLE}/lock-"), "").sequential();
     paused.await.unwrap();
-    let mut items = idle_consumer(&client, 2).await;
-    assert_eq!(take(&mut items).await, "1");
+    let _race = client.proxy.answer(OpCode::GET_DATA, ErrorCode::NO_NODE);
+    assert_eq!(take(&mut Queue::new(&client.zk, "/q").items()).await, "1");
+    let line = client.zk.exists(IDLE).await.unwrap().unwrap();
+    assert!(line.cversion > 1, "the consumer has not joined the line");
 }
 
 #[tokio::test]

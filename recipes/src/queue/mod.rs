@@ -80,6 +80,11 @@ options! {
         /// Sets the number of items at which producers wait. If several producers see the last free
         /// place at the same time, the queue can exceed this limit. Default: no limit.
         items_max(u32): Option<u32> = None;
+        /// Sets how long an idle consumer, or a producer of a full queue, waits in line while only
+        /// the first client watches the items. After that, it watches them itself. A longer time
+        /// wakes fewer clients for a rare item. But a first client that is killed or paused can
+        /// delay the others for that long. Default: `2s`.
+        line_wait_max(Duration): Duration = Duration::from_secs(2), as "humantime_serde";
         /// Sets the number of shards. Each shard has its own znode, so that many producers and
         /// consumers disturb each other less. [`items_max`](Self::items_max) applies to each shard.
         /// Only clients with the same number of shards find all items. Other libraries do not
@@ -377,7 +382,7 @@ impl Store {
         if has_room().await? {
             return Ok(None);
         }
-        let turn = line::wait_until_first(&self.zk, &self.full).await;
+        let turn = line::wait_until_first(self, &self.full).await;
         wait_for_children(&zk, &self.items, has_room).await?;
         Ok(turn)
     }
