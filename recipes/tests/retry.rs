@@ -49,8 +49,8 @@ async fn a_persistent_node_pauses_after_temporary_errors() {
     let client = Faulty::lasting(&server).await;
     client.zk.create("/taken", "").await.unwrap();
     for (path, faults) in [
-        ("/free", (45, OpCode::CREATE2, ErrorCode::THROTTLED_OP)),
         ("/taken", unanswered(OpCode::DELETE)),
+        ("/free", (45, OpCode::CREATE2, ErrorCode::THROTTLED_OP)),
     ] {
         let present = async { PersistentNode::new(&client.zk, path, "").present().await };
         expect_pauses(&client, faults, present).await;
