@@ -115,6 +115,11 @@ async fn failed_members_do_not_block_the_others() {
     // All members have failed and left `ready` behind. The next member must not treat this znode as
     // part of its own round.
     d.zk.create("/lock/ready", "").await.unwrap();
+    let next = barrier(&d);
+    tokio::select! {
+        entered = next.enter() => panic!("{entered:?}"),
+        deleted = within(d.zk.wait_until_deleted("/lock/ready")) => deleted.unwrap(),
+    }
     assert!(
         within(barrier(&d).enter_timeout(SOON))
             .await
