@@ -503,7 +503,8 @@ async fn a_contender_outlasts_many_lost_connections() {
         .create(DIR, "")
         .await
         .unwrap();
-    let faults = [(); 12].map(|()| client.proxy.drop_reply(OpCode::GET_CHILDREN2));
+    // A patient handle gives up before it has lost this many connections.
+    let faults = [(); 30].map(|()| client.proxy.drop_reply(OpCode::GET_CHILDREN2));
     let guard = client.lock().await;
     for fault in faults {
         within(fault.struck()).await;
