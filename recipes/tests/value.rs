@@ -231,5 +231,6 @@ async fn clients_that_compete_for_a_counter_waste_few_writes() {
     };
     let writes = within(join_all(clients.iter().map(count))).await;
     let writes = writes.into_iter().sum::<usize>();
-    assert!(writes < 3 * CLIENTS * ROUNDS, "{writes} writes");
+    // An increment takes about two writes, and about eight if clients do not pause.
+    assert!(writes < 5 * CLIENTS * ROUNDS, "{writes} writes");
 }

@@ -20,8 +20,9 @@ use crate::error::Result;
 /// The longest pause after a conflict, as a multiple of the time that the rejected write took.
 const SPREAD_MAX: u32 = 64;
 
-/// Limits the pause after a write that was slow, for example because the client reconnected.
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// Limits the pause after a write that was slow, for example because the client reconnected. With
+/// a much lower limit, clients of a slow ensemble would conflict all the time.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Cell {
