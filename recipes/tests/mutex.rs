@@ -449,7 +449,7 @@ async fn a_session_resumed_as_another_one_loses_the_lock() {
     assert_eq!(reason, LossReason::SessionEnded(SessionEnd::Expired));
 }
 
-/// CURATOR-644.
+/// Curator's latch once deleted and created its znode at each reconnect (CURATOR-644).
 #[tokio::test]
 async fn a_reconnect_in_the_same_session_keeps_the_lock() {
     let server = server().await;

@@ -176,7 +176,7 @@ impl Contender {
 struct Report {
     contender: &'static str,
     time: f64,
-    /// The verb, the name and the number.
+    /// The contender's line without the time: a verb, the contender's name and a number.
     text: String,
     number: i64,
 }

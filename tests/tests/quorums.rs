@@ -138,7 +138,7 @@ fn a_leader_that_does_not_serve_refuses_clients() {
 /// A leader that receives nothing from the other members does not know yet that another one may
 /// lead.
 #[test]
-fn a_leader_that_is_cut_off_does_not_answer_a_sync_that_asks_the_quorum() {
+fn a_leader_that_is_cut_off_does_not_answer_a_sync_that_needs_a_quorum() {
     let settings = EnsembleSettings::new(&[Ours; 3])
         .with_links()
         .set("sync.asksQuorum", "true");

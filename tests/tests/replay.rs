@@ -64,7 +64,7 @@ const fn differs(recording: &'static str, kind: Kind, reason: &'static str) -> D
     }
 }
 
-const BARE: &str = "an operation that only servers ask for is refused, and the connection closed";
+const BARE: &str = "an operation that only servers send is refused, and the connection closed";
 const EMPTY: &str = "a null string or list counts as an empty one";
 const EXISTS: &str = "since 3.9 exists needs READ";
 const LOST: &str = "3.8.0 forgets a persistent watch because of a one-shot one (ZOOKEEPER-4466)";

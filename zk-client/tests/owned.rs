@@ -5,14 +5,14 @@
 use zk_client::{Client, CreateOwned, ErrorCode, Kind, OpCode, Outcome, OwnedNode};
 use zk_proto::{MultiOp, MultiResult, Request, Response};
 
-use crate::fake::{Fake, Link, SESSION, owned_by};
+use crate::fake::{Fake, FakeConnection, SESSION, owned_by};
 
 fn master(zk: &Client) -> CreateOwned {
     zk.create("/master", "").ephemeral().owned()
 }
 
 /// Answers the search for an ephemeral znode at a fixed path.
-async fn expect_look(link: &mut Link, path: &str, owner: i64) {
+async fn expect_look(link: &mut FakeConnection, path: &str, owner: i64) {
     let (xid, _) = link.expect(OpCode::SYNC).await;
     link.reply(xid, Ok(Response::Path(path.to_owned()))).await;
     link.expect_exists(path, owner).await;
@@ -154,7 +154,7 @@ async fn a_name_can_be_protected_like_another_library_does() {
 // --- transactions ---
 
 /// Creates a client that owns the znode of a writer.
-async fn downgrade(fake: &Fake) -> (Client, Link, OwnedNode) {
+async fn downgrade(fake: &Fake) -> (Client, FakeConnection, OwnedNode) {
     let (zk, mut link) = fake.client().await;
     let write = master(&zk).submit();
     let (xid, _) = link.expect(OpCode::CREATE2).await;

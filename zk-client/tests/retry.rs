@@ -11,12 +11,12 @@ use tokio::time::Instant;
 use zk_client::{Client, ErrorCode, Kind, OpCode, Outcome, SessionEnd, Stat};
 use zk_proto::{Request, Response};
 
-use crate::fake::{Fake, Link, SESSION};
+use crate::fake::{Fake, FakeConnection, SESSION};
 
 const THROTTLED: ErrorCode = ErrorCode::THROTTLED_OP;
 
 /// A client with short waits.
-async fn client(fake: &Fake) -> (Client, Link) {
+async fn client(fake: &Fake) -> (Client, FakeConnection) {
     let builder = fake
         .builder()
         .backoff(Duration::from_millis(10), Duration::from_secs(5));
@@ -25,7 +25,7 @@ async fn client(fake: &Fake) -> (Client, Link) {
 }
 
 /// Rejects `times` requests for `op`, and returns how long this took.
-async fn refuse(link: &mut Link, op: OpCode, times: u32) -> Duration {
+async fn refuse(link: &mut FakeConnection, op: OpCode, times: u32) -> Duration {
     let begun = Instant::now();
     for _ in 0..times {
         let (xid, _) = link.expect(op).await;

@@ -423,7 +423,7 @@ pub enum QuorumEffect {
     /// announced. `None` means that there is no such membership any more.
     MembershipAnnounced(Option<EnsembleConfig>),
     /// The server has changed its role.
-    Role(ServerState),
+    StateChanged(ServerState),
     /// The server has left its role for this reason.
     Left(LeaveReason),
 }

@@ -495,7 +495,7 @@ impl LogThread {
             }
             Done::Unchanged { reason, snapshots } => {
                 if let Some(reason) = reason {
-                    warn!(%reason, "cannot truncate the log; requesting a snapshot from the leader");
+                    warn!(%reason, "cannot truncate the log; requesting a snapshot");
                 }
                 (snapshots, None, FromStorage::ReloadFailed)
             }

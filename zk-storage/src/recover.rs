@@ -477,8 +477,8 @@ fn take_unfinished(
 /// than two, and then only the rules for the newest log apply to the tear.
 ///
 /// - One unfinished log can come from the same crash as the tear. Apache's server begins a log
-///   before it has synced the previous one, so one power cut can tear both. Transactions that were
-///   never acknowledged may then be missing between the tear and the zxid in the log's name.
+///   before it has synced the previous one, so one power cut can tear both. If transactions are
+///   missing before the zxid in the name of the unfinished log, [`recover`] still fails.
 /// - Two unfinished logs need two crashes, so a server ran after the first one. The torn log then
 ///   counts as an older log too: no transaction may be missing between it and the returned log.
 fn continuation(unfinished: &[Unfinished]) -> Option<&DataFile> {

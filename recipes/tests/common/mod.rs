@@ -15,10 +15,10 @@ use zk_testkit::{Direction, FaultProxy, OpCode, TestServer};
 pub(crate) const DIR: &str = "/lock";
 
 /// The time limit for each wait. Even on a machine under load, everything happens long before this.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) async fn within<T>(future: impl IntoFuture<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future.into_future())
+    tokio::time::timeout(WAIT_MAX, future.into_future())
         .await
         .expect("this takes far less than 30 s")
 }

@@ -379,11 +379,13 @@ impl<T> Session<T> {
     /// needs up to that time to report a session to the leader, and a replaced leader still resumes
     /// sessions until it steps down.
     ///
-    /// The reply to a write or sync proves that the leader knows of requests answered at least 3/10
-    /// of a timeout before it was sent. The session then lasts one timeout from when the last of
-    /// those was sent. Call [`lease`](Self::lease) to extend it regularly. If the server has
-    /// granted a disconnect timeout, the validity ends at most that long after the last answered
-    /// request was sent.
+    /// Later requests extend the time. Suppose the client receives the reply to request A, waits
+    /// for 3/10 of the timeout, and sends a write or sync B. The reply to B proves that the leader
+    /// knows of A. The session then lasts until one timeout after the client sent A. Call
+    /// [`lease`](Self::lease) to do this regularly.
+    ///
+    /// If the server has granted a disconnect timeout, the validity ends at most that long after
+    /// the client sent the last answered request.
     #[must_use]
     pub fn valid_until(&self) -> Option<Duration> {
         let open = self.open.as_ref()?;

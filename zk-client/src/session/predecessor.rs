@@ -59,7 +59,7 @@ impl<T> Session<T> {
         self.end_session(now, SessionEnd::ExpiredLocally);
     }
 
-    /// Whether the client has asked a server to resume the old session, and waits until the session
+    /// Whether the client has sent a request to resume the old session, and waits until the session
     /// is closed.
     pub(super) fn is_closing_predecessor(&self) -> bool {
         match self.phase {

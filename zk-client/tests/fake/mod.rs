@@ -25,10 +25,10 @@ pub(crate) const TIMEOUT_MS: i32 = 30_000;
 pub(crate) const SESSION: i64 = 7;
 
 /// A time limit that a client never reaches, even on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 async fn within<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future)
+    tokio::time::timeout(WAIT_MAX, future)
         .await
         .expect("the client does something within 30 s")
 }
@@ -52,15 +52,15 @@ impl Fake {
     }
 
     /// Creates a client and its first link.
-    pub(crate) async fn client(&self) -> (Client, Link) {
+    pub(crate) async fn client(&self) -> (Client, FakeConnection) {
         let (client, link) = tokio::join!(self.builder().build(), self.accept(SESSION));
         (client.unwrap(), link)
     }
 
     /// Accepts a connection and reads its handshake, but does not answer it.
-    pub(crate) async fn take(&self) -> (Link, ConnectRequest) {
+    pub(crate) async fn take(&self) -> (FakeConnection, ConnectRequest) {
         let (stream, _) = within(self.listener.accept()).await.unwrap();
-        let mut link = Link {
+        let mut link = FakeConnection {
             stream,
             input: BytesMut::new(),
             zxid: 100,
@@ -71,20 +71,20 @@ impl Fake {
     }
 
     /// Accepts a connection and opens or resumes a session.
-    pub(crate) async fn accept(&self, session: i64) -> Link {
+    pub(crate) async fn accept(&self, session: i64) -> FakeConnection {
         let (mut link, _) = self.take().await;
         link.grant(session).await;
         link
     }
 }
 
-pub(crate) struct Link {
+pub(crate) struct FakeConnection {
     stream: TcpStream,
     input: BytesMut,
     zxid: i64,
 }
 
-impl Link {
+impl FakeConnection {
     pub(crate) async fn grant(&mut self, session: i64) {
         let response = ConnectResponse {
             protocol_version: 0,

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_block_is_refused() {
+    fn an_invalid_address_block_is_refused() {
         for text in [
             "",
             "x",

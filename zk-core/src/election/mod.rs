@@ -483,7 +483,8 @@ impl Election {
             // withdrawn.
             Phase::Idle => {}
             Phase::Looking(looking) => looking.resend_soon(now, self.config.resend_min),
-            // This server's vote does not count, and a settled server needs no answer.
+            // The peer does not need the vote of a server that is no voter. This server has a
+            // leader, so it does not need the peer's vote either.
             Phase::Settled(_) if !self.quorums.is_voter(self.config.me) => return,
             Phase::Settled(_) => {}
         }
@@ -793,9 +794,10 @@ impl Election {
     /// Handles the vote of a settled voter. This server joins that voter's leader if a quorum
     /// follows the leader, this server included.
     ///
-    /// In the current round, votes of LOOKING and settled servers count together, and during a
-    /// reconfig a quorum of both memberships is necessary. Otherwise only settled servers count,
-    /// and a quorum of one membership is enough: the reconfig may be waiting for this very server.
+    /// The server tries two counts. The first counts LOOKING and settled servers of the current
+    /// round, and needs a quorum of both memberships during a reconfig. If that fails, the second
+    /// counts settled servers of any round, and needs a quorum of either membership. The other
+    /// membership may lack a quorum until this server joins.
     fn on_settled(&mut self, received: &ReceivedVote) {
         let Phase::Looking(looking) = &self.phase else {
             return;

@@ -695,5 +695,5 @@ fn replace(ctx: &mut Context<'_>, recovered: Recovered) {
 }
 
 fn send_role(replica: &mut Replica, state: ServerState) {
-    (replica.effects).push(Effect::Quorum(QuorumEffect::Role(state)));
+    (replica.effects).push(Effect::Quorum(QuorumEffect::StateChanged(state)));
 }

@@ -301,7 +301,7 @@ impl Outbound {
             QuorumEffect::MembershipAnnounced(announced) => {
                 ensemble.set_announced(self.server.clock.elapsed(), announced);
             }
-            QuorumEffect::Role(role) => {
+            QuorumEffect::StateChanged(role) => {
                 self.leads = role == ServerState::Leading;
                 let now = self.server.clock.elapsed();
                 self.server.stats.quorum.on_role(role, now);

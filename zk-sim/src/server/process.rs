@@ -346,7 +346,7 @@ impl Server {
                     ctx.checks.reach(Sometimes::FollowedWithoutVote);
                 }
             }
-            QuorumEffect::Role(state) => {
+            QuorumEffect::StateChanged(state) => {
                 ctx.trace(About::Server(no), || format!("  is {state:?}"));
                 process.role = state;
                 if state == ServerState::Looking && process.members.proposed.is_some() {

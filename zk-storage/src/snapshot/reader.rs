@@ -39,7 +39,7 @@ pub enum SnapshotReadError {
     Invalid {
         /// Offset of the fault.
         offset: u64,
-        /// The fault.
+        /// A description of the damage, for the operator.
         what: String,
     },
     /// The receiver rejected a part.

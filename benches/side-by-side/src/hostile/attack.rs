@@ -40,7 +40,7 @@ const CHILDREN: usize = 100_000;
 const LARGE_BYTES: usize = 1_000_000;
 /// The number of sockets that a thread keeps open.
 const SLOW_SOCKETS: usize = 500;
-/// The number of sessions of a thread that watch everything.
+/// Each thread of an attack opens this many sessions that watch the whole tree.
 const WATCHERS: usize = 25;
 
 /// A kind of hostile client.

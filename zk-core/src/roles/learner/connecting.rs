@@ -184,7 +184,7 @@ impl EpochOffer {
                 return Err(LeaveReason::OldEpoch { seen, accepted });
             }
             role.is_observer = true;
-            ctx.push(QuorumEffect::Role(ServerState::Observing));
+            ctx.push(QuorumEffect::StateChanged(ServerState::Observing));
         }
         Ok(Self {
             epoch: seen,

@@ -157,7 +157,7 @@ fn a_write_that_follows_a_sync_is_answered_after_the_sync() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_answers_a_sync_unless_it_must_ask_a_quorum() {
+fn a_leader_that_is_cut_off_answers_a_sync_unless_it_needs_a_quorum() {
     for asks_quorum in [false, true] {
         let mut ensemble = Ensemble::new(3, 1);
         ensemble.settings.sync_asks_quorum = asks_quorum;

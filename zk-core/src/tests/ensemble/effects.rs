@@ -66,7 +66,7 @@ impl Ensemble {
             QuorumEffect::Warn(warning) => self.warnings.push((id, warning)),
             QuorumEffect::ReceiveSnapshot { .. }
             | QuorumEffect::MembershipAnnounced(_)
-            | QuorumEffect::Role(_) => {}
+            | QuorumEffect::StateChanged(_) => {}
         }
     }
 }

@@ -124,7 +124,7 @@ pub(super) const KEYS: &[Key] = &[
         Form::Bool,
         Some("false"),
         |c, v| c.is_audited = v.bool(),
-        "Whether the log has a line for each change that a client asks for, under the target \
+        "Whether the log has a line for each change that a client requests, under the target \
          `audit`.",
     ),
     Key::no_effect(
