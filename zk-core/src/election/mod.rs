@@ -886,8 +886,13 @@ impl Election {
 
     /// Whether server `id` votes for `proposal` in the current round. `proposal` must be this
     /// server's vote, so this server always counts.
+    ///
+    /// An OBSERVING server counts only if it is a future voter. It may have missed the reconfig,
+    /// and the future voters may have no quorum without it.
     fn supports(&self, id: ServerId, proposal: &Vote) -> bool {
-        let received = self.peers.last_vote(id);
+        let received = self.peers.last_vote(id).filter(|received| {
+            received.state != ServerState::Observing || !self.quorums.current().is_voter(id)
+        });
         id == self.config.me
             || received.is_some_and(|received| received.supports(proposal, self.round))
     }

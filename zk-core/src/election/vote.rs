@@ -91,10 +91,7 @@ impl ReceivedVote {
 
     /// Whether this notification supports `candidate` in the election of `round`.
     pub(super) fn supports(&self, candidate: &Vote, round: i64) -> bool {
-        self.state != ServerState::Observing
-            && self.round == round
-            && self.vote == *candidate
-            && !self.vote.is_void()
+        self.round == round && self.vote == *candidate && !self.vote.is_void()
     }
 
     /// Whether this notification supports the leader that a settled peer names, in the same round
@@ -171,7 +168,6 @@ mod tests {
         for (state, vote, round, supports) in [
             (ServerState::Looking, candidate, 7, true),
             (ServerState::Leading, candidate, 7, true),
-            (ServerState::Observing, candidate, 7, false),
             (ServerState::Looking, candidate, 6, false),
             (ServerState::Looking, vote(3, 5, 1), 7, false),
         ] {

@@ -231,6 +231,33 @@ fn a_future_voter_counts_in_elections_while_the_reconfig_is_under_way() {
     ensemble.assert_voters(&[1, 2, 3, 4]);
 }
 
+/// The future voters have not received the reconfig. They decide on a leader as soon as the old
+/// voters agree, while the old voters still need their votes.
+#[test]
+fn future_voters_that_have_restarted_as_observers_count_in_elections() {
+    let mut ensemble = reconfigurable(5, 0);
+    let future = [ServerId(1), ServerId(2)];
+    let mut client = ensemble.connect(ensemble.leader());
+    let leave = reconfig(None, Some("1,2"));
+    ensemble.call(&mut client, leave).unwrap();
+    ensemble.faults.silent.extend(future);
+    let joining = future.map(participant).join(",");
+    ensemble.send(&mut client, reconfig(Some(&joining), Some("3,4")));
+    ensemble.settle();
+    ensemble.kill_all(ensemble.ids());
+    ensemble.faults.silent.clear();
+    for id in future {
+        let config = &mut ensemble.disk_mut(id).config;
+        let text = format!("{}\n{}", observer(id), config.as_ref().unwrap());
+        *config = Some(text.parse().unwrap());
+    }
+    ensemble.start_all([1, 3, 4, 5].map(ServerId));
+    ensemble.run(Duration::from_millis(100));
+    ensemble.start(ServerId(2));
+    ensemble.run(Duration::from_secs(3));
+    ensemble.assert_voters(&[1, 2, 5]);
+}
+
 /// Without this server there is no quorum. Its additional transactions were never committed.
 #[test]
 fn a_future_voter_with_a_longer_log_does_not_stop_a_leader() {
