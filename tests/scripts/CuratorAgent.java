@@ -5,10 +5,13 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
+import org.apache.curator.framework.recipes.atomic.CachedAtomicLong;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicInteger;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
+import org.apache.curator.framework.recipes.atomic.DistributedAtomicValue;
 import org.apache.curator.framework.recipes.barriers.DistributedBarrier;
 import org.apache.curator.framework.recipes.barriers.DistributedDoubleBarrier;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
@@ -18,17 +21,22 @@ import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessReadWriteLock;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
 import org.apache.curator.framework.recipes.locks.Lease;
+import org.apache.curator.framework.recipes.locks.Revoker;
 import org.apache.curator.framework.recipes.nodes.GroupMember;
+import org.apache.curator.framework.recipes.nodes.PersistentNode;
+import org.apache.curator.framework.recipes.nodes.PersistentTtlNode;
 import org.apache.curator.framework.recipes.queue.QueueBuilder;
 import org.apache.curator.framework.recipes.queue.QueueConsumer;
 import org.apache.curator.framework.recipes.queue.QueueSerializer;
 import org.apache.curator.framework.recipes.queue.SimpleDistributedQueue;
+import org.apache.curator.framework.recipes.shared.SharedCount;
 import org.apache.curator.framework.state.ConnectionState;
 import org.apache.curator.framework.state.SessionConnectionStateErrorPolicy;
 import org.apache.curator.retry.RetryNTimes;
 import org.apache.curator.x.discovery.ServiceDiscovery;
 import org.apache.curator.x.discovery.ServiceDiscoveryBuilder;
 import org.apache.curator.x.discovery.ServiceInstance;
+import org.apache.zookeeper.CreateMode;
 
 /**
  * Uses Curator's recipes on request.
@@ -91,6 +99,11 @@ public final class CuratorAgent {
         switch (recipe) {
             case "mutex":
                 return held(new InterProcessMutex(client, path));
+            case "revoke":
+                for (String participant : new InterProcessMutex(client, path).getParticipantNodes()) {
+                    Revoker.attemptRevoke(client, participant);
+                }
+                return NOTHING;
             case "read":
                 return held(new InterProcessReadWriteLock(client, path).readLock());
             case "write":
@@ -109,10 +122,22 @@ public final class CuratorAgent {
             case "barrier":
                 new DistributedBarrier(client, path).waitOnBarrier();
                 return NOTHING;
+            case "set-barrier":
+                new DistributedBarrier(client, path).setBarrier();
+                return NOTHING;
             case "double":
-                DistributedDoubleBarrier barrier = new DistributedDoubleBarrier(client, path, libraries);
-                barrier.enter();
-                return barrier::leave;
+                return enter(path, libraries);
+            case "double-alone":
+                return enter(path, 1);
+            case "node":
+                PersistentNode node = new PersistentNode(client, CreateMode.EPHEMERAL, false, path, ITEM.getBytes());
+                node.start();
+                return node::close;
+            case "ttl-node":
+                PersistentTtlNode lasting = new PersistentTtlNode(client, path, 1000, ITEM.getBytes());
+                lasting.start();
+                require(lasting.waitForInitialCreate(30, TimeUnit.SECONDS));
+                return lasting::close;
             case "member":
                 GroupMember member = new GroupMember(client, path, id, ITEM.getBytes());
                 GROUPS.put(path, member);
@@ -130,6 +155,17 @@ public final class CuratorAgent {
             case "long":
                 require(new DistributedAtomicLong(client, path, RETRY).increment().succeeded());
                 return NOTHING;
+            case "ids":
+                require(new CachedAtomicLong(new DistributedAtomicLong(client, path, RETRY), 16).next().succeeded());
+                return NOTHING;
+            case "value":
+                require(new DistributedAtomicValue(client, path, RETRY).trySet(ITEM.getBytes()).succeeded());
+                return NOTHING;
+            case "shared-count":
+                SharedCount shared = new SharedCount(client, path, 0);
+                shared.start();
+                shared.setCount(5);
+                return shared::close;
             case "put-simple":
                 new SimpleDistributedQueue(client, path).offer(ITEM.getBytes());
                 return NOTHING;
@@ -216,6 +252,12 @@ public final class CuratorAgent {
         return done::countDown;
     }
 
+    private static Release enter(String path, int members) throws Exception {
+        DistributedDoubleBarrier barrier = new DistributedDoubleBarrier(client, path, members);
+        barrier.enter();
+        return barrier::leave;
+    }
+
     private static Release held(InterProcessMutex mutex) throws Exception {
         mutex.acquire();
         return mutex::release;
@@ -231,6 +273,7 @@ public final class CuratorAgent {
                 released.await();
             }
         });
+        selector.setId(id);
         selector.start();
         leads.await();
         return released::countDown;

@@ -1,5 +1,6 @@
 """Uses kazoo's recipes on request. tests/src/agent.rs describes the arguments and the requests."""
 
+import datetime
 import functools
 import json
 import sys
@@ -12,6 +13,7 @@ from kazoo.recipe.lock import Lock
 SERVER, TIMEOUT_MS, LAYOUT, ID = sys.argv[1:]
 WITH_CURATOR = LAYOUT == "all"
 ITEM = b"job"
+LEASE_TIME = datetime.timedelta(minutes=1)
 
 retry = {"max_tries": -1, "max_delay": 1}
 zk = KazooClient(SERVER, timeout=int(TIMEOUT_MS) / 1000, connection_retry=retry, command_retry=retry)
@@ -31,7 +33,7 @@ def hold(lock):
 
 def semaphore(path):
     if not WITH_CURATOR:
-        return hold(zk.Semaphore(path))
+        return hold(zk.Semaphore(path, ID))
     permits = zk.Semaphore(f"{path}/leases")
     permits.lock_path = f"{path}/locks"
     return hold(permits)
@@ -44,7 +46,7 @@ def lead(path):
         leads.set()
         released.wait()
 
-    threading.Thread(target=zk.Election(path).run, args=(work,), daemon=True).start()
+    threading.Thread(target=zk.Election(path, ID).run, args=(work,), daemon=True).start()
     leads.wait()
     return released.set
 
@@ -53,8 +55,8 @@ def latch(path):
     return hold(curator_lock("latch-", "latch-")(path)) if WITH_CURATOR else lead(path)
 
 
-def enter(path):
-    barrier = zk.DoubleBarrier(path, 3 if WITH_CURATOR else 2)
+def enter(path, members):
+    barrier = zk.DoubleBarrier(path, members)
     barrier.enter()
     return barrier.leave
 
@@ -99,14 +101,16 @@ def claim(path):
 
 # A function that holds something returns the function that releases it.
 TAKE = {
-    "mutex": lambda path: hold(zk.Lock(path)),
+    "mutex": lambda path: hold(zk.Lock(path, ID)),
     "read": lambda path: hold(zk.ReadLock(path)),
     "write": lambda path: hold(zk.WriteLock(path)),
     "semaphore": semaphore,
     "latch": latch,
     "selector": lead,
     "barrier": lambda path: zk.Barrier(path).wait(),
-    "double": enter,
+    "set-barrier": lambda path: zk.Barrier(path).create(),
+    "double": lambda path: enter(path, 3 if WITH_CURATOR else 2),
+    "double-alone": lambda path: enter(path, 1),
     "member": join,
     "instance": register,
     "counter": lambda path: zk.Counter(path, support_curator=True) + 1,
@@ -115,6 +119,9 @@ TAKE = {
     "put": lambda path: zk.LockingQueue(path).put(ITEM),
     "put-priority": lambda path: zk.LockingQueue(path).put(ITEM, 5),
     "claim": claim,
+    "lease": lambda path: zk.NonBlockingLease(path, LEASE_TIME, ID),
+    "multi-lease": lambda path: zk.MultiNonBlockingLease(2, path, LEASE_TIME, ID),
+    "partition": lambda path: zk.SetPartitioner(path, ["a", "b"], identifier=ID, time_boundary=1).finish,
 }
 COUNT = {
     "member": lambda path: len(zk.ShallowParty(path)),

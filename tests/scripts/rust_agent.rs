@@ -11,15 +11,17 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio::sync::Notify;
-use zk_client::{BigEndian, Client, Parents};
+use zk_client::{BigEndian, Client, Parents, Raw};
 use zk_recipes::layout::Layout;
 use zk_recipes::{
-    AtomicLong, AtomicValue, Barrier, DelayQueue, DoubleBarrier, Group, LeaderLatch,
-    LeaderSelector, LockOptions, Mutex, PriorityQueue, Queue, QueueFormat, QueueOptions, Registry,
-    RwLock, Semaphore, ServiceInstance,
+    AtomicLong, AtomicValue, Barrier, DelayQueue, DoubleBarrier, Group, IdAllocator, IdOptions,
+    LeaderLatch, LeaderSelector, LockOptions, Mutex, Partitioner, PersistentNode, PriorityQueue,
+    Queue, QueueFormat, QueueOptions, Registry, RwLock, Semaphore, ServiceInstance, SharedCount,
+    TimeLease, TimeLeaseOptions, TtlNode, WorkOptions,
 };
 
 const ITEM: &str = "job";
+const LEASE_TIME: Duration = Duration::from_secs(60);
 
 /// Releases what a recipe holds.
 type Release = BoxFuture<'static, zk_recipes::Result<()>>;
@@ -56,6 +58,7 @@ async fn main() -> Result<()> {
         libraries: if layout == "all" { 3 } else { 2 },
         locks: LockOptions::default()
             .layout(locks)
+            .data(id)
             .parents(Parents::Persistent),
         simple: QueueOptions::default().format(simple),
         claimed: QueueOptions::default().format(claimed),
@@ -107,11 +110,22 @@ impl Agent {
                 latch.campaign().await?.release().boxed()
             }
             "selector" => lead(LeaderSelector::with(zk, path, locks)).await,
-            "double" => {
-                let barrier = DoubleBarrier::new(zk, path, self.libraries);
+            "double" | "double-alone" => {
+                let members = if recipe == "double" {
+                    self.libraries
+                } else {
+                    1
+                };
+                let barrier = DoubleBarrier::new(zk, path, members);
                 barrier.enter().await?.leave().boxed()
             }
             "member" => keep(Group::new(zk, path).join(&self.id, ITEM)),
+            "node" => keep(PersistentNode::new(zk, path, ITEM)),
+            "ttl-node" => keep(TtlNode::create(zk, path, ITEM, LEASE_TIME).await?),
+            "partition" => {
+                let options = WorkOptions::default().lock(locks);
+                keep(Partitioner::with(zk, path, ["a", "b"], options).join(&self.id))
+            }
             "instance" => {
                 let web = ServiceInstance::<Value>::new("web", &self.id);
                 let registration =
@@ -134,6 +148,28 @@ impl Agent {
         let (zk, simple, claimed) = (&self.zk, self.simple.clone(), self.claimed.clone());
         match recipe {
             "barrier" => Barrier::new(zk, path).wait().await?,
+            "set-barrier" => Barrier::new(zk, path).set().await?,
+            "revoke" => Mutex::with(zk, path, self.locks.clone()).revoke().await?,
+            "lease" => {
+                _ = TimeLease::new(zk, path, &self.id)
+                    .obtain(LEASE_TIME)
+                    .await?
+            }
+            "multi-lease" => {
+                let options = TimeLeaseOptions::default().count(2);
+                let lease = TimeLease::with(zk, path, &self.id, options);
+                lease.obtain(LEASE_TIME).await?;
+            }
+            "ids" => {
+                let options = IdOptions::default().block(16);
+                IdAllocator::with(zk, path, options).next().await?;
+            }
+            "value" => {
+                AtomicValue::with(zk, path, Raw)
+                    .set(&bytes::Bytes::from(ITEM))
+                    .await?
+            }
+            "shared-count" => SharedCount::new(zk, path).set(&5).await?,
             "counter" => {
                 _ = Counter::new(zk, path)
                     .update(|sum| sum.unwrap_or(0) + 1)

@@ -338,27 +338,35 @@ async fn all_done(waiting: Waiting) {
     }
 }
 
-/// Checks that each library creates the znodes of a golden file. Each line has a recipe, the path
-/// of its znode, and the data if other clients read it. `*` stands for a random id or a time.
+/// Checks that each library creates the znodes of a golden file. `golden/README.md` describes the
+/// format.
 async fn check_znodes(layout: &str, libraries: &[Library], golden: &str) {
     for library in libraries {
         let server = start_server().await;
         let zk = server.client().await.unwrap();
         let mut process = library.start(&server, LONG_SESSION_MS, layout, "id").await;
         for line in golden.lines() {
-            let words: Vec<_> = line.split(' ').collect();
-            process.call("take", words[0], words[0]).await;
+            let words: Vec<_> = line.split_whitespace().collect();
+            if !line.starts_with(' ') {
+                process.call("take", words[0], words[1]).await;
+                continue;
+            }
             let created = async {
                 loop {
                     let nodes = server.nodes().await.unwrap();
                     if let Some(path) = nodes.into_iter().find(|path| fits(path, words[1])) {
-                        return zk.get(path).await.unwrap().data;
+                        return zk.get(path).await.unwrap();
                     }
                     sleep(CHECK_EVERY).await;
                 }
             };
-            let what = format!("{} creates {line}", library.name());
-            let data = within(&what, created).await.escape_ascii().to_string();
+            let what = format!("{} creates {}", library.name(), line.trim());
+            let node = within(&what, created).await;
+            let is_ephemeral = node.stat.ephemeral_owner != 0;
+            assert_eq!(is_ephemeral, words[0] == "ephemeral", "{what}");
+            // Python writes blanks into JSON.
+            let data = node.data.escape_ascii().to_string();
+            let data = data.replace(": ", ":").replace(", ", ",");
             assert!(
                 words.get(2).is_none_or(|it| fits(&data, it)),
                 "{what}: {data}"
@@ -367,11 +375,12 @@ async fn check_znodes(layout: &str, libraries: &[Library], golden: &str) {
     }
 }
 
+/// In the pattern, `?` stands for one character. One `*` can stand for any text.
 fn fits(text: &str, pattern: &str) -> bool {
-    match pattern.split_once('*') {
-        Some((start, end)) => text.starts_with(start) && text.ends_with(end),
-        None => text == pattern,
-    }
+    let missing = (text.len() + 1).saturating_sub(pattern.len());
+    let pattern = pattern.replace('*', &"?".repeat(missing));
+    let mut pairs = text.chars().zip(pattern.chars());
+    text.len() == pattern.len() && pairs.all(|(found, wanted)| wanted == '?' || found == wanted)
 }
 
 enum Library {
@@ -473,7 +482,10 @@ impl Request {
 
 /// Starts a server that keeps empty containers. kazoo fails if the directory of a lock disappears.
 async fn start_server() -> TestServer {
-    let server = TestServer::start_with(|config| config.tree.reaper.check_interval *= 60);
+    let server = TestServer::start_with(|config| {
+        config.tree.reaper.check_interval *= 60;
+        config.tree.extended_types_enabled = true;
+    });
     server.await.unwrap()
 }
 
