@@ -47,10 +47,8 @@ async fn a_cache_outlives_many_lost_connections_in_a_row() {
     }
 }
 
-#[tokio::test]
-async fn a_tree_cache_reports_every_change_in_order() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_tree_cache_reports_every_change_in_order(zk: Client) {
     zk.create("/a", "1").await.unwrap();
     zk.create("/a/b", "2").await.unwrap();
     zk.create("/ab", "").await.unwrap();
@@ -64,14 +62,12 @@ async fn a_tree_cache_reports_every_change_in_order() {
     assert_eq!(next(&mut changes).await, r#"+/a/b/c b"4""#);
     zk.delete("/a/b/c").await.unwrap();
     assert_eq!(next(&mut changes).await, r#"-/a/b/c b"4""#);
-    drop(changes);
-    server.expect_left(&["/a", "/a/b", "/ab"]).await.unwrap();
+    zk.delete_all("/a").await.unwrap();
+    zk.delete("/ab").await.unwrap();
 }
 
-#[tokio::test]
-async fn a_children_cache_contains_only_the_children() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_children_cache_contains_only_the_children(zk: Client) {
     let mut cache = ChildrenCache::new(&zk, "/a");
     assert!(within(cache.synced()).await.unwrap().is_empty());
     zk.txn()
@@ -86,12 +82,11 @@ async fn a_children_cache_contains_only_the_children() {
     }
     assert_eq!(paths(&cache.borrow()), ["/a/1", "/a/2"]);
     assert_eq!(cache.borrow().get("/a/2").unwrap().data(), "two");
+    zk.delete_all("/a").await.unwrap();
 }
 
-#[tokio::test]
-async fn a_node_cache_follows_creations_and_deletions() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_node_cache_follows_creations_and_deletions(zk: Client) {
     let mut cache = NodeCache::new(&zk, "/a");
     assert_eq!(within(cache.synced()).await.unwrap(), None);
     within(cache.changed()).await.unwrap();
@@ -167,16 +162,13 @@ async fn a_cache_becomes_complete_after_a_lost_reply() {
     }
 }
 
-#[tokio::test]
-async fn a_cache_that_needs_too_much_memory_ends() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_cache_that_needs_too_much_memory_ends(zk: Client) {
     let options = CacheOptions::default().bytes_max(10_000);
-    let mut cache = NodeCache::with(&zk, "/a", options);
     zk.create("/a", vec![0; 5_000]).await.unwrap();
-    while cache.borrow().is_none() {
-        within(cache.changed()).await.unwrap();
-    }
+    let mut cache = NodeCache::with(&zk, "/a", options);
+    within(cache.changed()).await.unwrap();
+    assert!(cache.borrow().is_some());
     zk.set("/a", vec![0; 10_000]).await.unwrap();
     let error = within(cache.changed()).await.unwrap_err();
     assert!(
@@ -189,12 +181,11 @@ async fn a_cache_that_needs_too_much_memory_ends() {
         ),
         "{error}"
     );
+    zk.delete("/a").await.unwrap();
 }
 
-#[tokio::test]
-async fn an_invalid_path_is_an_error_of_the_first_wait() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn an_invalid_path_is_an_error_of_the_first_wait(zk: Client) {
     let cache = TreeCache::new(&zk, "a/");
     assert!(matches!(
         within(cache.synced()).await,
@@ -203,10 +194,8 @@ async fn an_invalid_path_is_an_error_of_the_first_wait() {
 }
 
 /// Writes two znodes in each transaction, and checks every version of the cache.
-#[tokio::test]
-async fn a_snapshot_contains_a_transaction_completely_or_not_at_all() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_snapshot_contains_a_transaction_completely_or_not_at_all(zk: Client) {
     for path in ["/a", "/a/1", "/a/2"] {
         zk.create(path, "0").await.unwrap();
     }
@@ -226,6 +215,7 @@ async fn a_snapshot_contains_a_transaction_completely_or_not_at_all() {
             assert_eq!(data("/a/1"), data("/a/2"));
         }
     }
+    zk.delete_all("/a").await.unwrap();
 }
 
 /// Changes a small tree at random, and often cuts the connection of the cache meanwhile.

@@ -61,10 +61,8 @@ async fn a_follower_receives_published_values() {
     assert_eq!(*within(values.next()).await.unwrap().unwrap(), limits(3));
 }
 
-#[tokio::test]
-async fn an_invalid_value_does_not_replace_a_valid_one() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn an_invalid_value_does_not_replace_a_valid_one(zk: Client) {
     let check = |value: &Limits| match value.connections {
         0 => Err("there must be connections".to_owned()),
         _ => Ok(()),
@@ -72,13 +70,15 @@ async fn an_invalid_value_does_not_replace_a_valid_one() {
     let mut config = Config::checked(&zk, "/c", ConfigOptions::default(), check);
     let store = ConfigStore::new(&zk, "/c");
     store.publish(&limits(1)).await.unwrap();
-    wait_for(&mut config, 1).await;
+    within(config.changed()).await.unwrap();
+    assert_eq!(*config.borrow().unwrap(), limits(1));
     for bad in [r#"{"connections":0}"#, "not JSON", "{}"] {
         zk.set("/c", bad).await.unwrap();
     }
     store.publish(&limits(2)).await.unwrap();
     within(config.changed()).await.unwrap();
     assert_eq!(*config.borrow().unwrap(), limits(2));
+    zk.delete_all("/c").await.unwrap();
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use serde_json::{Value, json};
+use zk_client::Client;
 use zk_recipes::{
     Ddns, DdnsOptions, Provider, ProviderOptions, Record, RecordType, Registry, RoundRobin,
     ServiceInstance,
@@ -60,10 +61,8 @@ async fn instances_come_and_go_with_their_sessions() {
     wait_for(&mut provider, &[]).await;
 }
 
-#[tokio::test]
-async fn failed_instances_are_left_out_unless_too_many_fail() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn failed_instances_are_left_out_unless_too_many_fail(zk: Client) {
     let registry = Registry::<Value>::new(&zk, "/services");
     for id in ["1", "2", "3", "4"] {
         registry.publish(instance(id)).await.unwrap();
@@ -92,12 +91,11 @@ async fn failed_instances_are_left_out_unless_too_many_fail() {
     let third = std::iter::repeat_with(|| provider.choose().unwrap()).find(|used| used.id == "3");
     third.unwrap().failed();
     assert_eq!(used(), ["1", "4"]);
+    zk.delete_all("/services").await.unwrap();
 }
 
-#[tokio::test]
-async fn disabled_and_unreadable_instances_are_not_used() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn disabled_and_unreadable_instances_are_not_used(zk: Client) {
     let registry = Registry::<Value>::new(&zk, "/services");
     let mut disabled = instance("1").payload(json!({ "zone": "a" }));
     disabled.enabled = false;
@@ -110,6 +108,7 @@ async fn disabled_and_unreadable_instances_are_not_used() {
     while provider.choose().is_none() {
         within(provider.changed()).await.unwrap();
     }
+    zk.delete_all("/services").await.unwrap();
 }
 
 /// Registers a host of the service `web.test` until it is removed.
@@ -145,10 +144,8 @@ async fn wait_for_records(names: &mut Ddns, name: &str, expected: &[&str]) {
     }
 }
 
-#[tokio::test]
-async fn a_service_has_a_record_of_each_type_for_each_host() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_service_has_a_record_of_each_type_for_each_host(zk: Client) {
     let registry = Registry::new(&zk, "/ddns");
     publish(&registry, "Host_1", "10.0.0.1", json!({ "weight": 3 })).await;
     publish(&registry, "2", "fd00::2", json!({ "priority": 1 })).await;
@@ -183,12 +180,11 @@ async fn a_service_has_a_record_of_each_type_for_each_host() {
     for name in ["mail.test", "4.web.test", "a.2.web.test", "est", ""] {
         assert_eq!(names.lookup(name, RecordType::A), None, "{name}");
     }
+    zk.delete_all("/ddns").await.unwrap();
 }
 
-#[tokio::test]
-async fn names_follow_the_registry_and_leave_out_hosts_that_fail() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn names_follow_the_registry_and_leave_out_hosts_that_fail(zk: Client) {
     let registry = Registry::new(&zk, "/ddns");
     let mut names = Ddns::new(&zk, "/ddns");
     within(names.synced()).await.unwrap();
@@ -223,12 +219,11 @@ async fn names_follow_the_registry_and_leave_out_hosts_that_fail() {
     drop(registration);
     wait_for_records(&mut names, "web.test", &["10.0.0.2"]).await;
     assert!(!registry.update("web.test", "1", fail).await.unwrap());
+    zk.delete_all("/ddns").await.unwrap();
 }
 
-#[tokio::test]
-async fn a_host_comes_first_in_proportion_to_its_weight() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_host_comes_first_in_proportion_to_its_weight(zk: Client) {
     let registry = Registry::new(&zk, "/ddns");
     for (id, weight, priority) in [("1", 1, 0), ("2", 9, 0), ("3", 0, 0), ("4", 100, 1)] {
         let payload = json!({ "weight": weight, "priority": priority });
@@ -247,6 +242,7 @@ async fn a_host_comes_first_in_proportion_to_its_weight() {
     let [_, one, two, never @ ..] = counts;
     assert!(one > 30 && two > 5 * one, "{counts:?}");
     assert_eq!(never, [0, 0]);
+    zk.delete_all("/ddns").await.unwrap();
 }
 
 /// The update replaces the data of a registration that it has not read.

@@ -123,10 +123,8 @@ async fn a_patient_node_waits_until_the_other_is_gone() {
     server.expect_left(&[]).await.unwrap();
 }
 
-#[tokio::test]
-async fn a_node_of_a_session_ends_with_it() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_node_of_a_session_ends_with_it(zk: Client, server: &TestServer) {
     let node = PersistentNode::new(&zk.session(), "/a", "");
     within(node.present()).await.unwrap();
     server.expire(zk.session().id()).await.unwrap();

@@ -462,10 +462,8 @@ async fn each_lock_of_a_multi_lock_has_a_token_below_that_of_its_next_holder() {
     assert!(Some(within(next).await.unwrap().unwrap().token()) > tokens[0]);
 }
 
-#[tokio::test]
-async fn permits_and_multi_locks_can_be_revoked() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn permits_and_multi_locks_can_be_revoked(zk: Client) {
     let (semaphore, multi) = (
         Semaphore::new(&zk, "/s", 1),
         MultiLock::new(&zk, ["/a", "/b"]),
@@ -492,10 +490,8 @@ async fn a_permit_is_taken_once_although_its_transaction_is_lost() {
     }
 }
 
-#[tokio::test]
-async fn a_writer_that_has_lost_the_lock_does_not_become_a_reader() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_writer_that_has_lost_the_lock_does_not_become_a_reader(zk: Client) {
     let lock = RwLock::new(&zk, DIR);
     let former = within(lock.write()).await.unwrap();
     zk.delete(former.path()).await.unwrap();

@@ -886,9 +886,8 @@ fn a_guard_may_be_dropped_outside_of_any_runtime() {
     runtime.block_on(server.expect_left(&[DIR])).unwrap();
 }
 
-#[tokio::test]
-async fn an_invalid_path_is_an_error_of_the_first_operation() {
-    let zk = server().await.client().await.unwrap();
+#[zk_testkit::test]
+async fn an_invalid_path_is_an_error_of_the_first_operation(zk: Client) {
     let error = within(Mutex::new(&zk, "locks").lock()).await.unwrap_err();
     assert!(matches!(kind(&error), Kind::InvalidPath(_)), "{error}");
 }

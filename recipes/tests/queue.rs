@@ -31,10 +31,8 @@ async fn names(zk: &Client, path: &str) -> Vec<String> {
     names
 }
 
-#[tokio::test]
-async fn items_are_taken_in_the_order_of_arrival() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn items_are_taken_in_the_order_of_arrival(zk: Client) {
     let queue = Queue::new(&zk, "/q");
     let mut items = queue.items();
     assert!(items.next().now_or_never().is_none());
@@ -45,14 +43,11 @@ async fn items_are_taken_in_the_order_of_arrival() {
         assert_eq!(take(&mut items).await, item.to_string());
     }
     assert!(queue.is_empty().await.unwrap());
-    drop((items, queue));
-    server.expect_left(&["/q", "/q-stamps"]).await.unwrap();
+    zk.delete("/q").await.unwrap();
 }
 
-#[tokio::test]
-async fn an_item_belongs_to_its_consumer_until_it_is_returned() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn an_item_belongs_to_its_consumer_until_it_is_returned(zk: Client) {
     let queue = Queue::new(&zk, "/q");
     for item in ["1", "2", "3"] {
         queue.put(item).await.unwrap();
@@ -71,11 +66,8 @@ async fn an_item_belongs_to_its_consumer_until_it_is_returned() {
     let third = next(&mut a).await;
     within(third.ack()).await.unwrap();
     assert!(queue.is_empty().await.unwrap());
-    drop((a, b, queue));
-    server
-        .expect_left(&["/q", "/q-claims", "/q-stamps"])
-        .await
-        .unwrap();
+    zk.delete("/q").await.unwrap();
+    zk.delete("/q-claims").await.unwrap();
 }
 
 #[tokio::test]
@@ -200,10 +192,8 @@ async fn an_item_that_is_delivered_too_often_moves_to_the_dead_items() {
     assert!(queue.is_empty().await.unwrap());
 }
 
-#[tokio::test]
-async fn producers_wait_while_the_queue_is_full() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn producers_wait_while_the_queue_is_full(zk: Client) {
     let queue = Queue::with(&zk, "/q", QueueOptions::default().items_max(2));
     queue.put("1").await.unwrap();
     queue.put("2").await.unwrap();
@@ -216,6 +206,7 @@ async fn producers_wait_while_the_queue_is_full() {
     within(waiting).await.unwrap().unwrap();
     assert_eq!(take(&mut items).await, "2");
     assert_eq!(take(&mut items).await, "3");
+    zk.delete("/q").await.unwrap();
 }
 
 #[tokio::test]
@@ -341,10 +332,8 @@ async fn the_items_of_each_producer_keep_their_order_and_no_shard_is_neglected()
     server.expect_left(&left).await.unwrap();
 }
 
-#[tokio::test]
-async fn a_typed_view_works_on_a_priority_queue() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_typed_view_works_on_a_priority_queue(zk: Client) {
     let ranked = PriorityQueue::new(&zk, "/q");
     for number in [3, 1, 2] {
         let job = zk_client::Codec::encode(&Json, &Job { number }).unwrap();
@@ -355,6 +344,7 @@ async fn a_typed_view_works_on_a_priority_queue() {
         let item = within(items.next()).await.unwrap().unwrap();
         assert_eq!(item, Job { number });
     }
+    zk.delete("/q").await.unwrap();
 }
 
 /// Four consumers with cut connections and expired sessions. Each item must be acknowledged exactly

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use zk_client::{Codec, Raw};
+use zk_client::{Client, Codec, Raw};
 use zk_recipes::{
     AtomicLong, AtomicValue, Error, IdAllocator, IdOptions, SharedCount, SharedValue, WorkerIds,
 };
@@ -41,20 +41,17 @@ async fn every_change_counts_once_although_replies_are_lost() {
     server.expect_left(&left).await.unwrap();
 }
 
-#[tokio::test]
-async fn a_counter_continues_after_its_stamp_was_deleted() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_counter_continues_after_its_stamp_was_deleted(zk: Client) {
     let counter = AtomicLong::new(&zk, "/counter");
     assert_eq!(counter.add(1).await.unwrap(), 1);
     zk.delete_all("/counter-stamps").await.unwrap();
     assert_eq!(within(counter.add(1)).await.unwrap(), 2);
+    zk.delete("/counter").await.unwrap();
 }
 
-#[tokio::test]
-async fn a_value_is_replaced_only_if_it_is_the_expected_one() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn a_value_is_replaced_only_if_it_is_the_expected_one(zk: Client) {
     let value = AtomicValue::<String>::new(&zk, "/v");
     let (a, b) = ("a".to_owned(), "b".to_owned());
     assert_eq!(value.get().await.unwrap(), None);
@@ -70,6 +67,7 @@ async fn a_value_is_replaced_only_if_it_is_the_expected_one() {
     // kazoo creates its counters with empty data.
     zk.set("/v", "").await.unwrap();
     assert_eq!(value.get().await.unwrap(), None);
+    zk.delete("/v").await.unwrap();
 }
 
 #[tokio::test]
@@ -105,7 +103,7 @@ async fn no_id_is_allocated_twice() {
     for _ in 0..3 {
         clients.push(server.client().await.unwrap());
     }
-    let take = async |zk: &zk_client::Client| {
+    let take = async |zk: &Client| {
         let ids = IdAllocator::with(zk, "/ids", IdOptions::default().block(7));
         let mut taken = Vec::new();
         for _ in 0..50 {

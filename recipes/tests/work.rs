@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 use tokio_util::task::AbortOnDropHandle;
-use zk_client::{Handle, Kind, Outcome, Parents};
+use zk_client::{Client, Handle, Kind, Outcome, Parents};
 use zk_recipes::layout::Layout;
 use zk_recipes::{
     CommitOptions, Decision, Error, LockOptions, LossReason, Partitioner, Proposal, Proposals,
@@ -55,10 +55,8 @@ async fn give_back(shares: &mut BTreeMap<String, Share>, count: usize) -> BTreeS
     given
 }
 
-#[tokio::test]
-async fn members_divide_the_items_evenly() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn members_divide_the_items_evenly(zk: Client) {
     let mut first = partitioner(&zk).join("host-1");
     let mut of_first = take(&mut first, 6).await;
 
@@ -79,10 +77,8 @@ async fn members_divide_the_items_evenly() {
     assert!(take(&mut first, 3).await.keys().eq(&given));
 }
 
-#[tokio::test]
-async fn an_item_passes_on_only_when_its_share_is_dropped() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn an_item_passes_on_only_when_its_share_is_dropped(zk: Client) {
     let mut first = partitioner(&zk).join("host-1");
     let of_first = take(&mut first, 6).await;
     let mut second = partitioner(&zk).join("host-2");
@@ -104,6 +100,7 @@ async fn an_item_passes_on_only_when_its_share_is_dropped() {
     drop(recalled);
     let share = next(&mut second).await;
     assert!(share.is_held());
+    zk.delete("/saved").await.unwrap();
 }
 
 #[tokio::test]
@@ -573,10 +570,8 @@ async fn a_time_lease_outlasts_the_session_of_its_holder() {
     assert!(lease(&zk, "host-2").obtain(HOUR).await.unwrap().is_some());
 }
 
-#[tokio::test]
-async fn the_count_limits_the_holders_of_a_time_lease() {
-    let server = server().await;
-    let zk = server.client().await.unwrap();
+#[zk_testkit::test]
+async fn the_count_limits_the_holders_of_a_time_lease(zk: Client) {
     let options = TimeLeaseOptions::default().count(2);
     let lease = |id: &str| TimeLease::with(&zk, "/l", id, options);
     let first = lease("host-1").obtain(HOUR).await.unwrap().unwrap();
@@ -587,6 +582,7 @@ async fn the_count_limits_the_holders_of_a_time_lease() {
     let renewed = lease("host-2").obtain(HOUR).await.unwrap().unwrap();
     assert_eq!(renewed.path(), second.path());
     assert!(lease("host-3").obtain(HOUR).await.unwrap().is_some());
+    zk.delete_all("/l").await.unwrap();
 }
 
 #[tokio::test]
