@@ -9,6 +9,14 @@ use serde::de::DeserializeOwned;
 use crate::ops::Node;
 
 /// Why a value cannot be encoded, or data cannot be decoded.
+///
+/// ```
+/// # use zk_client::*;
+/// let decode_port = |data: &[u8]| Utf8.decode(data)?.parse::<u16>().map_err(CodecError::new);
+/// assert_eq!(decode_port(b"2181")?, 2181);
+/// assert!(decode_port(b"http").is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[error("not a valid value: {0}")]
 pub struct CodecError(#[source] Box<dyn Error + Send + Sync>);
@@ -51,6 +59,13 @@ pub trait Codec<T> {
 }
 
 /// JSON, through `serde`.
+///
+/// ```
+/// # use zk_client::*;
+/// let hosts: Vec<String> = Json.decode(br#"["a", "b"]"#)?;
+/// assert_eq!(Json.encode(&hosts)?, r#"["a","b"]"#);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Json;
 
@@ -66,6 +81,13 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 }
 
 /// UTF-8 text.
+///
+/// ```
+/// # use zk_client::*;
+/// assert_eq!(Utf8.decode(b"ready")?, "ready");
+/// assert!(Utf8.decode(b"\xff").is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Utf8;
 
@@ -81,6 +103,12 @@ impl Codec<String> for Utf8 {
 }
 
 /// The data itself, without conversion.
+///
+/// ```
+/// # use zk_client::*;
+/// assert_eq!(Raw.decode(b"\xff")?, &b"\xff"[..]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Raw;
 
@@ -95,6 +123,12 @@ impl Codec<Bytes> for Raw {
 }
 
 /// Big-endian integers of four or eight bytes, as in Curator's counters.
+///
+/// ```
+/// # use zk_client::*;
+/// assert_eq!(BigEndian.encode(&258_i32)?, &[0, 0, 1, 2][..]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct BigEndian;
 
@@ -119,6 +153,13 @@ big_endian!(i32, i64);
 
 impl Node {
     /// Returns the value of the data; see [`Codec`].
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// let visits: i64 = zk.get("/visits").await?.decode(&BigEndian)?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`CodecError`] if the data is not valid.

@@ -113,6 +113,14 @@ impl Default for ClientConfig {
 
 /// An identity to prove. It consists of a scheme and a proof in the form of that scheme, such as
 /// `digest` and `user:password`. `Debug` hides the proof.
+///
+/// ```
+/// # use zk_client::*;
+/// let mut config = ClientConfig::default();
+/// config.auth.push(Credentials { scheme: "digest".into(), auth: "app:secret".into() });
+/// assert!(!format!("{config:?}").contains("secret"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Credentials {
@@ -129,6 +137,20 @@ impl fmt::Debug for Credentials {
 }
 
 /// Builds a [`Client`].
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # use std::time::Duration;
+/// # async fn doc() -> Result<()> {
+/// let zk = Client::builder()
+///     .connect("zk1,zk2,zk3/app")
+///     .session_timeout(Duration::from_secs(12))
+///     .connect_timeout(Duration::from_secs(60))
+///     .request_timeout(Duration::from_secs(5))
+///     .build()
+///     .await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Default)]
 #[must_use = "a builder does nothing before build()"]
 pub struct Builder {
@@ -164,6 +186,14 @@ pub(crate) struct Settings {
 
 impl Builder {
     /// Creates a builder with these settings.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc() -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// let config = serde_json::from_slice(&std::fs::read("zookeeper.json")?)?;
+    /// let zk = Builder::from_config(config).build().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn from_config(config: ClientConfig) -> Self {
         Self {
             config,
@@ -212,6 +242,14 @@ impl Builder {
     }
 
     /// See [`ClientConfig::backoff_min`] and [`ClientConfig::backoff_max`].
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # use std::time::Duration;
+    /// # fn doc() {
+    /// let builder = Client::builder().backoff(Duration::from_millis(50), Duration::from_secs(2));
+    /// # }
+    /// ```
     pub fn backoff(mut self, min: Duration, max: Duration) -> Self {
         self.config.backoff_min = min;
         self.config.backoff_max = max;
@@ -219,6 +257,14 @@ impl Builder {
     }
 
     /// See [`ClientConfig::in_flight_max`] and [`ClientConfig::in_flight_bytes_max`].
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc() {
+    /// // At most 100 requests, or 1 MiB of them, wait for a reply.
+    /// let builder = Client::builder().in_flight(100, 1 << 20);
+    /// # }
+    /// ```
     pub fn in_flight(mut self, requests_max: usize, bytes_max: usize) -> Self {
         self.config.in_flight_max = requests_max;
         self.config.in_flight_bytes_max = bytes_max;
@@ -226,6 +272,16 @@ impl Builder {
     }
 
     /// See [`ClientConfig::read_only`].
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc() -> Result<()> {
+    /// let zk = Client::builder().read_only(true).build().await?;
+    /// if zk.state() == (State::Connected { read_only: true }) {
+    ///     println!("the server has no quorum, so its data may be old");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn read_only(mut self, allowed: bool) -> Self {
         self.config.read_only = allowed;
         self
@@ -245,7 +301,14 @@ impl Builder {
         self
     }
 
-    /// Adds an identity to prove on every connection.
+    /// Adds an identity that the client proves on every connection.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc() -> Result<()> {
+    /// let zk = Client::builder().auth("digest", "app:secret").build().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn auth(mut self, scheme: impl Into<String>, auth: impl Into<Bytes>) -> Self {
         self.auths.push((scheme.into(), Redacted(auth.into())));
         self
@@ -253,6 +316,15 @@ impl Builder {
 
     /// Sets the ACL for znodes that are created without one. By default, everyone has all
     /// permissions.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc() {
+    /// // Only clients with the identity of this client can use its znodes.
+    /// let private = Acl::new(Perms::ALL, Id::new("auth", ""));
+    /// let builder = Client::builder().auth("digest", "app:secret").default_acl([private]);
+    /// # }
+    /// ```
     pub fn default_acl(mut self, acl: impl Into<Vec<Acl>>) -> Self {
         self.default_acl = Some(acl.into());
         self
@@ -260,18 +332,40 @@ impl Builder {
 
     /// Resumes the session of a [`SessionToken`] instead of opening a new one.
     /// [`build`](Self::build) fails with [`Kind::SessionEnded`] if that session has ended.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc() -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// let token = serde_json::from_slice(&std::fs::read("session.json")?)?;
+    /// let zk = Client::builder().connect("zk1,zk2,zk3").resume(token).build().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn resume(mut self, token: SessionToken) -> Self {
         self.resume = Some(token);
         self
     }
 
     /// Uses `resolver` instead of the system to look up the addresses of servers.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(registry: impl Resolve) -> Result<()> {
+    /// let zk = Client::builder().connect("zookeeper").resolver(registry).build().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn resolver(mut self, resolver: impl Resolve) -> Self {
         self.resolver = Some(Arc::new(resolver));
         self
     }
 
     /// Opens connections with `connector` instead of TCP.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(tunnel: impl Connect) -> Result<()> {
+    /// let zk = Client::builder().connect("10.0.0.1").connector(tunnel).build().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn connector(mut self, connector: impl Connect) -> Self {
         self.connector = Some(Arc::new(connector));
         self

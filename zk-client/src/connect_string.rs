@@ -5,10 +5,24 @@ use std::str::FromStr;
 
 use zk_proto::{Path, PathError};
 
-/// The port for servers without one.
+/// The port of a server if the connect string names none.
+///
+/// ```
+/// # use zk_client::*;
+/// let servers: ConnectString = "zk1".parse()?;
+/// assert_eq!(servers.hosts()[0].port, DEFAULT_PORT);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub const DEFAULT_PORT: u16 = 2181;
 
 /// The host name and port of a server.
+///
+/// ```
+/// # use zk_client::*;
+/// let servers: ConnectString = "zk1:2182".parse()?;
+/// assert_eq!(servers.hosts(), [HostPort { host: "zk1".into(), port: 2182 }]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct HostPort {
     /// A host name or an address, without brackets.
@@ -44,6 +58,12 @@ pub struct ConnectString {
 }
 
 /// Why a text is not a valid list of servers.
+///
+/// ```
+/// # use zk_client::*;
+/// let servers = "zk1:http".parse::<ConnectString>();
+/// assert!(matches!(servers, Err(ConnectStringError::BadPort(_))));
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectStringError {

@@ -9,9 +9,28 @@ use crate::connect_string::ConnectStringError;
 use crate::state::SessionEnd;
 
 /// The result of an operation.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// async fn version(zk: &Handle) -> zk_client::Result<i32> {
+///     Ok(zk.get("/config").await?.stat.version)
+/// }
+/// ```
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// Whether the servers may have applied a failed request.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) {
+/// if let Err(error) = zk.create("/jobs/job-", "resize").sequential().await {
+///     match error.outcome() {
+///         Outcome::NotApplied => println!("there is no job"),
+///         Outcome::Unknown => println!("the job may exist"),
+///     }
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
     /// The servers have not applied it and never will. You can repeat it.
@@ -21,6 +40,16 @@ pub enum Outcome {
 }
 
 /// Why a request failed.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// match zk.delete("/jobs").await {
+///     Err(error) if error.kind() == Kind::NotEmpty => println!("there are still jobs"),
+///     deleted => deleted?,
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Kind {
@@ -109,6 +138,12 @@ pub enum Kind {
 
 impl Kind {
     /// Whether the cause is temporary, so that the same request can succeed later.
+    ///
+    /// ```
+    /// # use zk_client::*;
+    /// assert!(Kind::ConnectionLoss.is_transient());
+    /// assert!(!Kind::NoNode.is_transient());
+    /// ```
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         match self {
@@ -151,6 +186,11 @@ impl Kind {
     }
 
     /// The error code of Apache ZooKeeper for this error. Command lines and other clients print it.
+    ///
+    /// ```
+    /// # use zk_client::*;
+    /// assert_eq!(Kind::NoNode.code(), ErrorCode::NO_NODE);
+    /// ```
     #[must_use]
     pub const fn code(&self) -> ErrorCode {
         match self {
@@ -189,6 +229,19 @@ impl PartialEq<Kind> for &Kind {
 }
 
 /// A failed operation.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) {
+/// if let Err(error) = zk.set("/config", "on").await {
+///     println!("{} of {:?} failed: {}", error.op(), error.path(), error.kind());
+///     println!("session {}, server {:?}, zxid {}", error.session(), error.server(), error.zxid());
+///     if error.outcome() == Outcome::Unknown {
+///         println!("the data may have changed");
+///     }
+/// }
+/// # }
+/// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct Error(Box<Inner>);
 
@@ -241,7 +294,7 @@ impl Error {
         self.0.path.as_deref()
     }
 
-    /// Why it failed.
+    /// Why the operation failed.
     #[must_use]
     pub fn kind(&self) -> &Kind {
         &self.0.kind
@@ -254,6 +307,16 @@ impl Error {
     }
 
     /// The index of the failed operation in a transaction, starting at zero.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// match zk.txn().check("/config", Some(3)).set("/config/limit", "100").await {
+    ///     Err(error) if error.txn_index() == Some(0) => println!("the check has failed"),
+    ///     results => println!("{:?}", results?),
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn txn_index(&self) -> Option<usize> {
         self.0.txn_index
@@ -302,6 +365,18 @@ impl Error {
     /// Whether it is safe and useful to repeat the request: the servers have not applied it, and
     /// the cause is temporary. An expired session is such a cause for a [`Client`](crate::Client),
     /// which opens the next session, but not for a [`SessionRef`](crate::SessionRef).
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let put = || zk.create("/jobs/job-", "resize").sequential();
+    /// let job = match put().await {
+    ///     // The second attempt cannot create a second job.
+    ///     Err(error) if error.is_retryable() => put().await,
+    ///     created => created,
+    /// }?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         use SessionEnd::{Expired, ExpiredLocally, HistoryLost};
@@ -314,6 +389,16 @@ impl Error {
     }
 
     /// The reason why a create failed, if it is one that callers often handle.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) {
+    /// let error = zk.create("/users/ada", "").await.err();
+    /// if error.and_then(|error| error.as_create()) == Some(CreateError::AlreadyExists) {
+    ///     println!("choose another name");
+    /// }
+    /// # }
+    /// ```
     #[must_use]
     pub fn as_create(&self) -> Option<CreateError> {
         Some(match self.0.kind {
@@ -378,7 +463,18 @@ impl Error {
     }
 }
 
-/// Reasons why a create failed that callers often handle.
+/// Common reasons why a create fails. Callers often handle them.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # fn doc(error: Error) {
+/// match error.as_create() {
+///     Some(CreateError::AlreadyExists) => println!("choose another name"),
+///     Some(CreateError::NotPermitted) => println!("log in first"),
+///     _ => println!("{error}"),
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum CreateError {

@@ -7,6 +7,19 @@ use zk_proto::{EventType, Zxid};
 use crate::state::SessionEnd;
 
 /// An event of a watch. Paths are relative to the root of the handle that set the watch.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # fn doc(event: WatchEvent) {
+/// match event {
+///     WatchEvent::Created { path, .. } => println!("read {path}"),
+///     WatchEvent::Changed { path, .. } => println!("read {path} again"),
+///     WatchEvent::Deleted { path, .. } => println!("forget {path}"),
+///     WatchEvent::Gap { .. } => println!("read everything again"),
+///     _ => {}
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WatchEvent {
@@ -49,6 +62,15 @@ pub enum WatchEvent {
 }
 
 /// Why a watch stream has a gap.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # fn doc(event: WatchEvent) {
+/// if let WatchEvent::Gap { cause: GapCause::Overflow, .. } = event {
+///     println!("this program reads the events too slowly");
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum GapCause {
@@ -91,6 +113,13 @@ impl WatchEvent {
     }
 
     /// The path of the znode. `None` for a gap.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc(event: WatchEvent) {
+    /// println!("read {} again", event.path().unwrap_or("everything"));
+    /// # }
+    /// ```
     #[must_use]
     pub fn path(&self) -> Option<&str> {
         match self {
@@ -103,6 +132,15 @@ impl WatchEvent {
     }
 
     /// Whether this is a gap.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc(event: WatchEvent) {
+    /// if event.is_gap() {
+    ///     println!("events may be missing: read everything again");
+    /// }
+    /// # }
+    /// ```
     #[must_use]
     pub const fn is_gap(&self) -> bool {
         matches!(self, Self::Gap { .. })
@@ -132,12 +170,31 @@ impl WatchEvent {
 }
 
 /// Why a watch has ended.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(changed: OneShot) {
+/// if let Err(WatchEnd(end)) = changed.await {
+///     println!("the session of the watch has ended: {end}");
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[error("the watch ended with its session: {0}")]
 pub struct WatchEnd(
-    /// Why its session ended.
+    /// Why the session of the watch has ended.
     pub SessionEnd,
 );
 
 /// An event, or the end of the watch.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(mut events: WatchStream) {
+/// let item: Option<WatchItem> = events.next().await;
+/// if let Some(Ok(event)) = item {
+///     println!("{event:?}");
+/// }
+/// # }
+/// ```
 pub type WatchItem = Result<WatchEvent, WatchEnd>;

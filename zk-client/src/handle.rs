@@ -46,6 +46,18 @@ pub(crate) struct Shared {
 ///
 /// The servers apply requests in the order in which you await them or call `submit()`. You do not
 /// need to wait for a reply before you submit the next request.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// async fn job_count(zk: &Handle) -> Result<usize> {
+///     Ok(zk.children("/jobs").await?.names.len())
+/// }
+///
+/// job_count(&zk).await?;
+/// job_count(&zk.session()).await?; // fails if this session has ended
+/// # Ok(()) }
+/// ```
 #[derive(Clone)]
 pub struct Handle(Arc<HandleInner>);
 
@@ -105,6 +117,14 @@ impl Handle {
     }
 
     /// The path that is the root of all paths in this handle. It is `/` for the whole tree.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc() -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// let zk = Client::connect("zk1,zk2,zk3/app").await?;
+    /// assert_eq!(zk.chroot("/jobs")?.root(), "/app/jobs");
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn root(&self) -> &str {
         self.0.chroot.as_deref().unwrap_or("/")
@@ -240,6 +260,16 @@ impl Handle {
     }
 
     /// The newest session, with the root of this handle. It may have ended.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let session = zk.session();
+    /// session.create("/workers/host-1", "starting").ephemeral().await?;
+    /// // This fails if the session has ended, even if another client has created the znode again.
+    /// session.set("/workers/host-1", "serving").await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn session(&self) -> SessionRef {
         let info = match &self.0.pin {
@@ -257,6 +287,17 @@ impl Handle {
     }
 
     /// Waits for a session that has not ended, and returns it. A [`SessionRef`] returns itself.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// loop {
+    ///     let session = zk.live_session().await?;
+    ///     session.create("/workers/w-", "").ephemeral().sequential().protected().await?;
+    ///     println!("registering again: {}", session.ended().await);
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Kind::Closed`] or [`Kind::AuthFailed`] if the client has stopped; for a [`SessionRef`],
@@ -297,12 +338,29 @@ impl Handle {
     }
 
     /// The state of the client.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc(zk: Client) {
+    /// let is_ready = matches!(zk.state(), State::Connected { .. });
+    /// # }
+    /// ```
     #[must_use]
     pub fn state(&self) -> State {
         *self.0.shared.state.borrow()
     }
 
     /// A stream of state changes from now on. It is empty if the client is closed.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) {
+    /// let mut states = zk.states();
+    /// while let Some(change) = states.next().await {
+    ///     println!("the client is {:?}", change.to);
+    /// }
+    /// # }
+    /// ```
     #[must_use]
     pub fn states(&self) -> StateStream {
         let changes = self.0.shared.changes.upgrade();
@@ -361,6 +419,15 @@ impl Deref for Client {
 
 impl Client {
     /// Returns a builder with default settings.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # use std::time::Duration;
+    /// # async fn doc() -> Result<()> {
+    /// let builder = Client::builder().connect("zk1,zk2,zk3");
+    /// let zk = builder.session_timeout(Duration::from_secs(12)).build().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn builder() -> Builder {
         Builder::default()
     }
@@ -418,6 +485,14 @@ impl Client {
     /// Returns a client whose root is `path`. It shares the session and everything else with this
     /// client.
     ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// let billing = zk.chroot("/billing")?;
+    /// billing.get("/config").await?; // reads /billing/config
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`PathError`].
     pub fn chroot(&self, path: &str) -> std::result::Result<Self, PathError> {
@@ -425,6 +500,14 @@ impl Client {
     }
 
     /// Proves an identity, now and on every later connection.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// zk.add_auth("digest", "admin:secret").await?;
+    /// zk.get("/secrets").await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Kind::AuthFailed`] if the server rejects the identity. The client then forgets it and
@@ -472,6 +555,15 @@ impl Client {
     /// can [`resume`](Builder::resume) the session within its timeout, or within its
     /// [disconnect timeout](crate::ClientConfig::disconnect_timeout). The client first waits up to
     /// `drain` for replies and for deletions in the background. Watches are not handed over.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(zk: Client) -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// let token = zk.detach(Duration::from_secs(5)).await?;
+    /// std::fs::write("session.json", serde_json::to_vec(&token)?)?; // for the next process
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Kind::SessionEnded`] if there is no session to hand over.
@@ -523,18 +615,40 @@ impl SessionRef {
     }
 
     /// The id of the session at the servers.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let owner = zk.get("/primary").await?.stat.ephemeral_owner;
+    /// let is_ours = SessionId(owner) == zk.session().id();
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn id(&self) -> SessionId {
         self.info().id
     }
 
     /// The number of the session within its client, starting with 1.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc(zk: Client) {
+    /// println!("{} earlier sessions have ended", zk.session().epoch() - 1);
+    /// # }
+    /// ```
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.info().epoch
     }
 
     /// The session timeout that the servers granted.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc(zk: Client) {
+    /// println!("the servers have granted {:?}", zk.session().timeout());
+    /// # }
+    /// ```
     #[must_use]
     pub fn timeout(&self) -> Duration {
         self.info().timeout
@@ -562,6 +676,15 @@ impl SessionRef {
     }
 
     /// Why the session has ended. `None` if the client does not know that it has ended.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc(session: SessionRef) {
+    /// if let Some(end) = session.end() {
+    ///     println!("the session has ended: {end}");
+    /// }
+    /// # }
+    /// ```
     #[must_use]
     pub fn end(&self) -> Option<SessionEnd> {
         self.info().end()
@@ -578,12 +701,29 @@ impl SessionRef {
     }
 
     /// Returns a token that is cancelled when the session ends.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc(session: SessionRef) {
+    /// let token = session.ended_token();
+    /// tokio::spawn(token.run_until_cancelled_owned(async { /* work for this session */ }));
+    /// # }
+    /// ```
     #[must_use]
     pub fn ended_token(&self) -> CancellationToken {
         self.info().ended().child_token()
     }
 
     /// Returns the same session with `path` as its root.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(session: SessionRef)
+    /// # -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// let workers = session.chroot("/workers")?;
+    /// workers.create("/host-1", "").ephemeral().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`PathError`].

@@ -69,6 +69,16 @@ impl Drop for Undo {
 /// A znode that the client deletes when this value is dropped. It does so in the background, and
 /// repeats the deletion after lost connections. This type is not `Clone`, but you can share it in
 /// an `Arc`. [`Create::owned`](crate::Create::owned) creates it.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let worker = zk.create("/workers/w-", "").ephemeral().sequential().owned().await?;
+/// println!("{} has the number {:?}", worker.path(), worker.created().seq());
+/// worker.session().set(worker.path(), "busy").version(worker.stat().version).await?;
+/// worker.release().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "the znode is deleted when this is dropped"]
 pub struct OwnedNode {
@@ -115,6 +125,15 @@ impl OwnedNode {
     }
 
     /// Keeps the znode when this value is dropped.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let upload = zk.create("/uploads/u-", "").sequential().owned().await?;
+    /// zk.set(upload.path(), "complete").await?; // after an error, the client deletes the znode
+    /// println!("{} stays", upload.keep().path());
+    /// # Ok(()) }
+    /// ```
     #[must_use = "the result contains the path of the znode"]
     pub fn keep(mut self) -> Created {
         self.undo.disarm();

@@ -23,6 +23,17 @@ pub(crate) type Convert<T> = fn(&Handle, Response) -> Option<T>;
 
 /// The future of a reply to a submitted request. Dropping it does not cancel the request, unless
 /// the documentation of the operation says so.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// // All requests share one round trip.
+/// let replies: [Pending<Node>; 3] = ["/a", "/b", "/c"].map(|path| zk.get(path).submit());
+/// for reply in replies {
+///     println!("{:?}", reply.await?.data);
+/// }
+/// # Ok(()) }
+/// ```
 #[must_use = "a reply is lost unless awaited"]
 pub struct Pending<T>(Inner<T>);
 

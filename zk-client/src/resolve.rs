@@ -14,6 +14,25 @@ use crate::connect_string::HostPort;
 ///
 /// The client uses the system's resolver unless [`Builder::resolver`](crate::Builder::resolver)
 /// sets another one, for example for a service registry.
+///
+/// ```
+/// # use zk_client::*;
+/// use std::{io, net::SocketAddr};
+/// use futures::future::BoxFuture;
+///
+/// /// Finds every server on this machine.
+/// #[derive(Debug)]
+/// struct Loopback;
+///
+/// impl Resolve for Loopback {
+///     fn resolve(&self, host: &HostPort) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> {
+///         let address = SocketAddr::from(([127, 0, 0, 1], host.port));
+///         Box::pin(async move { Ok(vec![address]) })
+///     }
+/// }
+///
+/// let builder = Client::builder().connect("zk1:2181,zk2:2182").resolver(Loopback);
+/// ```
 pub trait Resolve: fmt::Debug + Send + Sync + 'static {
     /// Returns the present addresses of a host name. After an error or an empty list, the client
     /// uses the previous addresses. Without any, the attempt has failed. The client drops the

@@ -9,6 +9,17 @@ use std::fmt;
 ///      ▲           │               │ session over
 ///      └───────────┴───────────────┘       any ──► Closed, AuthFailed
 /// ```
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # fn doc(zk: Client) {
+/// match zk.state() {
+///     State::Connected { .. } => println!("healthy"),
+///     State::Connecting | State::Suspended => println!("waiting for a server"),
+///     State::Closed | State::AuthFailed => println!("stopped"),
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum State {
     /// There is no session. The client is opening one.
@@ -27,6 +38,15 @@ pub enum State {
 }
 
 /// Why a session has ended.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(session: SessionRef) {
+/// if session.ended().await == SessionEnd::HistoryLost {
+///     println!("the ensemble has lost data, so fencing tokens start again");
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SessionEnd {
@@ -61,6 +81,17 @@ impl fmt::Display for SessionEnd {
 }
 
 /// The result of [`Client::close`](crate::Client::close).
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # use std::time::Duration;
+/// # async fn doc(zk: Client) {
+/// let report = zk.close(Duration::from_secs(5)).await;
+/// if !report.session_closed {
+///     println!("the ephemeral znodes stay until the session expires");
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "reports whether any work is unfinished"]
 pub struct CloseReport {

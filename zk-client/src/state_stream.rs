@@ -11,6 +11,13 @@ use tokio::time::Instant;
 use crate::state::State;
 
 /// A change of state.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # fn doc(change: StateChange) {
+/// println!("{:?} -> {:?} at the server {:?}", change.from, change.to, change.server);
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateChange {
     /// The state before.
@@ -27,6 +34,18 @@ pub struct StateChange {
 
 /// A stream of state changes, starting at its creation. If the reader is too slow, it misses the
 /// oldest changes, but never the newest one. The stream ends with the client.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) {
+/// let mut states: StateStream = zk.states();
+/// while let Some(change) = states.next().await {
+///     if change.to == State::Suspended {
+///         println!("the connection is lost");
+///     }
+/// }
+/// # }
+/// ```
 pub struct StateStream(BoxStream<'static, StateChange>);
 
 impl StateStream {

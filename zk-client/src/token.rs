@@ -11,6 +11,16 @@ use zk_proto::{SessionId, Zxid};
 
 /// A token with which another client can resume the session. Keep it secret, because it allows
 /// everyone to use the session. `Debug` hides the password, but serialization does not.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # use std::time::Duration;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let token = zk.detach(Duration::from_secs(5)).await?;
+/// println!("resume {} at {} within {:?}", token.id(), token.last_zxid(), token.timeout());
+/// let zk = Client::builder().connect("zk1,zk2,zk3").resume(token).build().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionToken {
     id: i64,

@@ -16,6 +16,12 @@ use tokio::net::TcpStream;
 
 /// A connection to a server. This trait is implemented for every stream that can be read and
 /// written.
+///
+/// ```
+/// # use zk_client::*;
+/// let (client_side, server_side) = tokio::io::duplex(4096);
+/// let transport: Box<dyn Transport> = Box::new(client_side);
+/// ```
 pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Transport for T {}

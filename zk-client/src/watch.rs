@@ -21,6 +21,18 @@ use crate::state::SessionEnd;
 /// The event of a one-shot watch, as a future. The watch survives lost connections. If a
 /// [`Client`](crate::Client) created it, it also survives expired sessions. It also reports a
 /// change that happened while there was no connection. Dropping the future removes the watch.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # use std::time::Duration;
+/// # async fn doc(zk: Client) -> std::result::Result<(), Box<dyn std::error::Error>> {
+/// let (config, changed) = zk.get("/config").watched().await?;
+/// match tokio::time::timeout(Duration::from_secs(60), changed).await {
+///     Ok(event) => println!("{:?}", event?),
+///     Err(_) => println!("no change; the client removes the watch"),
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "a watch that is dropped is removed"]
 pub struct OneShot {
@@ -74,6 +86,16 @@ impl Filter {
 /// connections. If a [`Client`](crate::Client) created it, it also survives expired sessions. It
 /// reports a [`WatchEvent::Gap`] if events may be missing. It ends after its first error, which
 /// contains the reason. Dropping the stream removes the watch.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> std::result::Result<(), Box<dyn std::error::Error>> {
+/// let mut events = zk.watch("/app").recursive().await?;
+/// while let Some(event) = events.next().await {
+///     println!("read {} again", event?.path().unwrap_or("everything"));
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "a watch that is dropped is removed"]
 pub struct WatchStream {

@@ -15,6 +15,13 @@ use crate::pending::{Outgoing, Pending, WhenFull};
 use crate::session::Attempt;
 
 /// The behavior of a create if parents of the znode are missing.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// zk.create("/app/config/limit", "100").parents(Parents::Persistent).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Parents {
@@ -29,6 +36,16 @@ pub enum Parents {
 }
 
 /// A created znode.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let job = zk.create("/jobs/job-", "resize").sequential().await?;
+/// println!("{} has the number {:?} and the zxid {}", job.name(), job.seq(), job.stat().czxid);
+/// zk.set(job.path(), "resize twice").await?;
+/// let path: String = job.into_path();
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Created {
     path: String,
@@ -87,6 +104,18 @@ pub(crate) fn sequence(asked: &str, created: &str) -> Option<i32> {
 }
 
 /// Creates a znode. By default it is persistent and gets the client's default ACL.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # use std::time::Duration;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// zk.create("/config", "on").await?;
+/// zk.create("/workers/w-", "").ephemeral().sequential().parents(Parents::Container).await?;
+/// zk.create("/uploads", "").container().await?;
+/// zk.create("/maintenance", "").ttl(Duration::from_secs(600)).await?;
+/// zk.create("/version", "7").acl([Acl::new(Perms::READ, Id::anyone())]).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "a request is sent by .await or .submit()"]
 pub struct Create {
@@ -153,6 +182,14 @@ impl Create {
     /// If you drop the future, or the request times out, the client deletes the znode in the
     /// background. If the connection is lost during several attempts, the create fails with
     /// [`Kind::ConnectionLoss`].
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let worker = zk.create("/workers/w-", "").ephemeral().sequential().protected().await?;
+    /// assert!(worker.name().starts_with("_c_"));
+    /// # Ok(()) }
+    /// ```
     pub fn protected(self) -> Self {
         self.protected_as(|uuid| format!("_c_{uuid}-"))
     }
@@ -181,6 +218,14 @@ impl Create {
     /// [`protected`](Self::protected). Any other znode must be protected or ephemeral. The client
     /// recognizes an ephemeral znode at a fixed path by its session, so do not create the same
     /// znode in another way at the same time.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let worker = zk.create("/workers/host-1", "").ephemeral().owned().await?;
+    /// drop(worker); // the client deletes the znode
+    /// # Ok(()) }
+    /// ```
     pub fn owned(self) -> CreateOwned {
         let create = if self.sequential && self.protection.is_none() {
             self.protected()
@@ -337,6 +382,15 @@ impl Prepared {
 
 /// Creates a znode that is deleted when its [`OwnedNode`] is dropped; see
 /// [`Create::owned`].
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # use std::time::Duration;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let create = zk.create("/workers/w-", "").ephemeral().sequential().owned();
+/// let worker: OwnedNode = create.timeout(Duration::from_secs(5)).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "a request is sent by .await or .submit()"]
 pub struct CreateOwned {

@@ -15,6 +15,14 @@ use crate::pending::{Convert, Outgoing, Pending, WhenFull};
 use crate::watch::{OneShot, Registration};
 
 /// The data and Stat of a znode.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let Node { data, stat, .. } = zk.get("/config").await?;
+/// println!("version {} is {data:?}", stat.version);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
     /// The data. It is empty if the znode has no data.
@@ -24,6 +32,14 @@ pub struct Node {
 }
 
 /// The children and Stat of a znode.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let Children { mut names, .. } = zk.children("/jobs").await?;
+/// names.sort();
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Children {
     /// The names of the children, without the path of the parent, in no particular order.
@@ -168,6 +184,14 @@ macro_rules! read {
         $(
             impl $builder {
                 /// Also sets a one-shot watch.
+                ///
+                /// ```no_run
+                #[doc = concat!("# async fn doc(request: zk_client::", stringify!($builder), ")")]
+                /// # -> zk_client::Result<()> {
+                /// let (reply, changed) = request.watched().await?;
+                /// println!("{reply:?} was valid until {:?}", changed.await);
+                /// # Ok(()) }
+                /// ```
                 pub fn watched(self) -> $watched {
                     $watched { handle: self.handle, path: self.path, timeout: self.timeout }
                 }
@@ -199,33 +223,94 @@ macro_rules! read {
 
 read! {
     /// Reads the Stat of a znode. Returns `None` if the znode does not exist.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let version = zk.exists("/config").await?.map(|stat| stat.version);
+    /// # Ok(()) }
+    /// ```
     Exists, EXISTS, Option<Stat>, to_stat_if_any,
     |path, watch| Request::Exists { path, watch },
     /// Like [`Exists`], with a one-shot watch. The watch fires when the znode is changed or
     /// deleted. If the znode does not exist, the watch fires when it is created.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// let (stat, created) = zk.exists("/ready").watched().await?;
+    /// if stat.is_none() {
+    ///     created.await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     watched ExistsWatched
 }
 
 read! {
     /// Reads the data of a znode.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let limit = zk.get("/limit").optional().await?.map_or("100".into(), |node| node.data);
+    /// # Ok(()) }
+    /// ```
     Get, GET_DATA, Node, to_node,
     |path, watch| Request::GetData { path, watch },
     /// Like [`Get`], with a one-shot watch. The watch fires when the data changes or the znode is
     /// deleted.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// loop {
+    ///     let (node, changed) = zk.get("/config").watched().await?;
+    ///     println!("{:?}", node.data);
+    ///     changed.await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     watched GetWatched
 }
 
 read! {
     /// Reads the names of a znode's children.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let jobs = zk.children("/jobs").optional().await?.map_or(0, |jobs| jobs.names.len());
+    /// # Ok(()) }
+    /// ```
     GetChildren, GET_CHILDREN2, Children, to_children,
     |path, watch| Request::GetChildren2 { path, watch },
     /// Like [`GetChildren`], with a one-shot watch. The watch fires when a child is created or
     /// deleted, or the znode itself is deleted.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> std::result::Result<(), Box<dyn std::error::Error>> {
+    /// loop {
+    ///     let (workers, changed) = zk.children("/workers").watched().await?;
+    ///     println!("{:?}", workers.names);
+    ///     changed.await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     watched GetChildrenWatched
 }
 
 read! {
     /// Reads the ACL of a znode.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let (acl, _stat) = zk.get_acl("/secrets").await?;
+    /// let is_open = acl.contains(&Acl::open());
+    /// # Ok(()) }
+    /// ```
     GetAcl, GET_ACL, (Vec<Acl>, Stat), to_acl,
     |path, _watch| Request::GetAcl { path }
 }
@@ -235,12 +320,30 @@ read! {
     /// received this request. Later reads in the same session reflect at least these. The leader
     /// does not contact a quorum, so a leader that is being replaced may still answer
     /// (ZOOKEEPER-1675). If that matters, send a write instead.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// // Both requests share one round trip.
+    /// let synced = zk.sync("/jobs").submit();
+    /// let jobs = zk.children("/jobs").await?;
+    /// synced.await?;
+    /// # Ok(()) }
+    /// ```
     Sync, SYNC, (), to_nothing,
     |path, _watch| Request::Sync { path }
 }
 
 /// Checks the version of a znode. The client sends a transaction with a single check, because
 /// servers reject a check outside of a transaction.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let unchanged = zk.check("/config").version(3);
+/// zk.txn().op(unchanged).set("/config/limit", "100").await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "a request is sent by .await or .submit()"]
 pub struct Check {
@@ -279,6 +382,15 @@ optional!(
 
 impl Handle {
     /// Reads the Stat of a znode. Returns `None` if the znode does not exist.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// if zk.exists("/maintenance").await?.is_some() {
+    ///     println!("closed for maintenance");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn exists(&self, path: impl Into<String>) -> Exists {
         Exists::new(self, path.into())
     }
@@ -298,21 +410,54 @@ impl Handle {
     }
 
     /// Reads the names of a znode's children.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// for name in zk.children("/workers").await?.names {
+    ///     println!("{name}");
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn children(&self, path: impl Into<String>) -> GetChildren {
         GetChildren::new(self, path.into())
     }
 
     /// Reads the ACL of a znode.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let (acl, stat) = zk.get_acl("/config").await?;
+    /// println!("version {} is {acl:?}", stat.aversion);
+    /// # Ok(()) }
+    /// ```
     pub fn get_acl(&self, path: impl Into<String>) -> GetAcl {
         GetAcl::new(self, path.into())
     }
 
     /// Waits until the server has applied every write that the leader has committed. See [`Sync`].
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// // Another process has reported that it has added a job.
+    /// zk.sync("/jobs").await?;
+    /// let jobs = zk.children("/jobs").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn sync(&self, path: impl Into<String>) -> Sync {
         Sync::new(self, path.into())
     }
 
     /// Checks that a znode exists or has a certain version.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// zk.check("/config").version(3).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn check(&self, path: impl Into<String>) -> Check {
         Check {
             handle: self.clone(),
@@ -373,6 +518,14 @@ impl Handle {
     /// Reads the data of a znode after a [`sync`](Self::sync). The client sends both requests
     /// together, so this takes one round trip. It takes two if there are too many unanswered
     /// requests or the handle is [patient](Self::patient).
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// // Another process has reported that it has changed the znode.
+    /// let config = zk.get_latest("/config").await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`sync`](Self::sync) and [`get`](Self::get).

@@ -56,6 +56,15 @@ pub struct Stamp {
 
 impl Stamp {
     /// The session in which outcomes are certain. Create another stamp after it has ended.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client, mut stamp: Stamp) -> Result<()> {
+    /// if stamp.session().end().is_some() {
+    ///     stamp = zk.stamp("/app/stamps").await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn session(&self) -> &SessionRef {
         self.node.session()
@@ -135,6 +144,15 @@ fn without_stamp(error: Error) -> Error {
 impl Handle {
     /// Creates a [`Stamp`], which makes the outcome of transactions certain. It is an ephemeral
     /// znode in `directory`. If the directory does not exist, it is created as a container.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let mut stamp = zk.stamp("/jobs-stamps").await?;
+    /// let put = zk.create("/jobs/job-", "resize").sequential();
+    /// stamp.commit(zk.txn().op(put)).await?; // exactly one job, also after a lost reply
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`create`](Self::create).

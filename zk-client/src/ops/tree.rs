@@ -48,6 +48,15 @@ pub struct Walk<T = ()> {
 }
 
 /// A znode on a [`Walk`].
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(mut walk: Walk) -> Result<()> {
+/// while let Some(Visited { path, children, .. }) = walk.next().await? {
+///     println!("{path} has {} children", children.len());
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Visited<T = ()> {
     /// The path.
@@ -63,6 +72,13 @@ pub struct Visited<T = ()> {
 impl<T> Walk<T> {
     /// Skips the znodes for which `skip` returns `true`, and everything below them. `skip` receives
     /// the path and the number of levels below the top.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # fn doc(zk: Client) {
+    /// let walk = zk.walk("/").skip(|path, depth| path == "/zookeeper" || depth > 2);
+    /// # }
+    /// ```
     pub fn skip(mut self, skip: impl Fn(&str, usize) -> bool + Send + Sync + 'static) -> Self {
         self.skip = Box::new(skip);
         self
@@ -126,6 +142,16 @@ impl<T> fmt::Debug for Walk<T> {
 
 impl Handle {
     /// Visits a znode and everything below it.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let mut walk = zk.walk("/app");
+    /// while let Some(znode) = walk.next().await? {
+    ///     println!("{}", znode.path);
+    /// }
+    /// # Ok(()) }
+    /// ```
     pub fn walk(&self, path: impl Into<String>) -> Walk {
         self.walk_with(path, |handle, path| {
             let children = handle.children(path).into_future();

@@ -16,6 +16,14 @@ use crate::pending::{Outgoing, Pending, WhenFull};
 use crate::session::ANY_VERSION;
 
 /// An operation of a transaction. You can create it from the builder of the same operation.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let ops: [TxnOp; 2] = [zk.delete("/todo/7").version(0).into(), zk.create("/done/7", "").into()];
+/// ops.into_iter().fold(zk.txn(), Txn::op).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct TxnOp(pub(crate) Result<MultiOp>);
 
@@ -64,6 +72,16 @@ impl From<Delete> for TxnOp {
 }
 
 /// The result of one operation of a transaction.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let results = zk.txn().op(zk.create("/jobs/job-", "resize").sequential()).await?;
+/// if let [TxnResult::Created { path, .. }] = &results[..] {
+///     println!("{path}");
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TxnResult {
@@ -148,6 +166,13 @@ impl Txn {
     }
 
     /// Deletes a znode with any version.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// zk.txn().delete("/todo/7").create("/done/7", "").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn delete(self, path: impl Into<String>) -> Self {
         let delete = self.handle.delete(path);
         self.op(delete)
@@ -172,7 +197,8 @@ impl Txn {
     /// Also creates a znode that is deleted when its owner is dropped. If the reply is lost, the
     /// client searches for this znode. If it finds the znode, the transaction was applied, and the
     /// results of the other operations are `None`. If it does not find the znode, the outcome is
-    /// [unknown](Outcome::Unknown), because another client may have deleted it.
+    /// [unknown](Outcome::Unknown), because another client may have deleted it. The znode must be
+    /// sequential or [protected](Create::protected).
     ///
     /// ```no_run
     /// # use zk_client::{Client, OwnedNode, Result};
@@ -193,23 +219,61 @@ impl Txn {
 
     /// Calls `add` with the transaction. This helps with functions that add operations, such as the
     /// `fence` of a lock.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let if_enabled = |txn: Txn| txn.check("/enabled", None);
+    /// zk.txn().with(if_enabled).set("/report", "done").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn with(self, add: impl FnOnce(Self) -> Self) -> Self {
         add(self)
     }
 
     /// The number of operations.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client, paths: Vec<String>) -> Result<()> {
+    /// let mut txn = zk.txn();
+    /// for path in paths {
+    ///     txn = txn.delete(path);
+    ///     if txn.len() == 100 {
+    ///         std::mem::replace(&mut txn, zk.txn()).await?;
+    ///     }
+    /// }
+    /// txn.await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn len(&self) -> usize {
         self.ops.len()
     }
 
     /// Whether the transaction has no operations.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(txn: Txn) -> Result<()> {
+    /// if !txn.is_empty() {
+    ///     txn.await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }
 
     /// Sends the transaction. This is the same as awaiting it.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// zk.txn().set("/from", "90").set("/to", "10").commit().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The error of the first operation that failed.
@@ -262,6 +326,14 @@ impl Txn {
 operation!(Txn => Vec<TxnResult>);
 
 /// A transaction that also creates an owned znode; see [`Txn::own`].
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let claim = zk.create("/claims/7", "").ephemeral().protected().owned();
+/// let (claim, _results) = zk.txn().check("/jobs/7", None).own(claim).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "a request is sent by .await or .submit()"]
 pub struct TxnOwned {
@@ -357,6 +429,19 @@ fn to_results(
 }
 
 /// The result of one read in a [`ReadTxn`].
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// for result in zk.read_txn().get("/config").children("/workers").await? {
+///     match result? {
+///         ReadResult::Node(node) => println!("{:?}", node.data),
+///         ReadResult::Children(names) => println!("{names:?}"),
+///         _ => {}
+///     }
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadResult {
@@ -368,6 +453,16 @@ pub enum ReadResult {
 
 /// Several reads in one request. Each read can fail separately. All of them reflect the same state
 /// of the tree.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let results = zk.read_txn().get("/config").children("/workers").await?;
+/// if let [Ok(ReadResult::Node(config)), Ok(ReadResult::Children(workers))] = &results[..] {
+///     println!("{workers:?} run with {:?}", config.data);
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use = "a request is sent by .await or .submit()"]
 pub struct ReadTxn {
@@ -456,6 +551,13 @@ fn to_read_result(
 
 impl Handle {
     /// Starts a transaction of writes.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// zk.txn().create("/users/ada", "").create("/users/ada/mail", "ada@example.com").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn txn(&self) -> Txn {
         Txn {
             handle: self.clone(),
@@ -467,6 +569,13 @@ impl Handle {
     }
 
     /// Starts a request with several reads.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let accounts = zk.read_txn().get("/accounts/3").get("/accounts/7").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn read_txn(&self) -> ReadTxn {
         ReadTxn {
             handle: self.clone(),

@@ -15,6 +15,15 @@ use crate::watch::{EventQueue, Filter, Registration, WatchStream};
 /// Sets a persistent watch and returns its events as a stream. By default, it reports all changes
 /// of the znode and of its list of children. All streams of a client for the same path and kind
 /// share one watch on the server.
+///
+/// ```no_run
+/// # use zk_client::*;
+/// # async fn doc(zk: Client) -> Result<()> {
+/// let everything = zk.watch("/app").recursive().await?;
+/// let values = zk.watch("/app/config").data().await?;
+/// let members = zk.watch("/app/workers").children().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "a request is sent by .await or .submit()"]
 pub struct Watch {

@@ -74,6 +74,15 @@ macro_rules! write {
 
 write! {
     /// Replaces a znode's data.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// // This fails with `Kind::BadVersion` if another client has written in between.
+    /// let node = zk.get("/state").await?;
+    /// zk.set("/state", "done").version(node.stat.version).await?;
+    /// # Ok(()) }
+    /// ```
     Set { data: Bytes }, SET_DATA, Stat, to_stat,
     /// Replaces the data only if it has this version.
     version,
@@ -82,6 +91,14 @@ write! {
 
 write! {
     /// Deletes a znode that has no children.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let job = zk.get("/jobs/7").await?;
+    /// zk.delete("/jobs/7").version(job.stat.version).await?;
+    /// # Ok(()) }
+    /// ```
     Delete {}, DELETE, (), to_nothing,
     /// Deletes the znode only if its data has this version.
     version,
@@ -92,6 +109,15 @@ optional!(Delete => ());
 
 write! {
     /// Replaces a znode's ACL.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let (mut acl, stat) = zk.get_acl("/config").await?;
+    /// acl.push(Acl::new(Perms::READ, Id::new("ip", "10.0.0.0/8")));
+    /// zk.set_acl("/config", acl).version(stat.aversion).await?;
+    /// # Ok(()) }
+    /// ```
     SetAcl { acl: Vec<Acl> }, SET_ACL, Stat, to_stat,
     /// Replaces the ACL only if it has this version (`aversion`).
     version,
@@ -100,6 +126,14 @@ write! {
 
 impl Handle {
     /// Replaces a znode's data.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let stat = zk.set("/config", "on").await?;
+    /// println!("version {}", stat.version);
+    /// # Ok(()) }
+    /// ```
     pub fn set(&self, path: impl Into<String>, data: impl Into<Bytes>) -> Set {
         Set {
             handle: self.clone(),
@@ -111,6 +145,14 @@ impl Handle {
     }
 
     /// Deletes a znode that has no children.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// zk.delete("/jobs/7").await?;
+    /// zk.delete("/jobs/8").optional().await?; // no error if the znode does not exist
+    /// # Ok(()) }
+    /// ```
     pub fn delete(&self, path: impl Into<String>) -> Delete {
         Delete {
             handle: self.clone(),
@@ -121,6 +163,13 @@ impl Handle {
     }
 
     /// Replaces a znode's ACL.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// zk.set_acl("/version", [Acl::new(Perms::READ, Id::anyone())]).await?;
+    /// # Ok(()) }
+    /// ```
     pub fn set_acl(&self, path: impl Into<String>, acl: impl Into<Vec<Acl>>) -> SetAcl {
         SetAcl {
             handle: self.clone(),
@@ -136,6 +185,14 @@ impl Handle {
     /// later sessions. It stops when the znode is gone, a server rejects the deletion, or the
     /// client is closed. Use this only for unique names, because it also deletes a znode that
     /// another client creates at this path in the meantime.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn doc(zk: Client) -> Result<()> {
+    /// let upload = zk.create("/uploads/u-", "").sequential().await?;
+    /// zk.discard(upload.path())?; // returns at once
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Kind::InvalidPath`](crate::Kind::InvalidPath). If a server rejects the deletion, the

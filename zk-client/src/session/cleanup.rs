@@ -19,6 +19,15 @@ const RUNNING_MAX: usize = 256;
 const RETRY_WAIT: Duration = Duration::from_secs(1);
 
 /// The znodes to delete. All paths are absolute.
+///
+/// ```no_run
+/// # use zk_client::{session::*, *};
+/// # use std::time::Duration;
+/// # fn doc(mut session: Session<u32>, now: Duration) {
+/// let uploads = CleanupTarget::Prefix { parent: "/uploads".into(), prefix: "host-1-".into() };
+/// session.clean_up(now, uploads, None, None);
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 pub enum CleanupTarget {
     /// The znode at this path.
@@ -136,6 +145,15 @@ impl<T> Cleanups<T> {
 impl<T> Session<T> {
     /// Deletes a znode, and tries again after a lost connection. With an `epoch`, this stops when
     /// that session ends. The token gets its result when the znode is gone or cannot be deleted.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # use std::time::Duration;
+    /// # fn doc(mut session: Session<&str>, now: Duration) {
+    /// let upload = CleanupTarget::Path("/uploads/u-0000000007".into());
+    /// session.clean_up(now, upload, None, Some("upload deleted"));
+    /// # }
+    /// ```
     pub fn clean_up(
         &mut self,
         now: Duration,

@@ -71,9 +71,38 @@ use watches::Watches;
 
 /// The maximal length of all paths in one setWatches request (`ClientCnxn.SET_WATCHES_MAX_LENGTH`,
 /// 3.9.5).
+///
+/// ```no_run
+/// # use zk_client::{session::*, *};
+/// # fn doc(paths: Vec<String>) {
+/// let bytes: usize = paths.iter().map(String::len).sum();
+/// println!("at least {} requests restore the watches", bytes.div_ceil(SET_WATCHES_BYTES_MAX));
+/// # }
+/// ```
 pub const SET_WATCHES_BYTES_MAX: usize = 128 << 10;
 
 /// The settings of a session.
+///
+/// ```
+/// # use zk_client::{session::*, *};
+/// # use std::time::Duration;
+/// let mut session = Session::<u32>::new(SessionConfig {
+///     timeout: Duration::from_secs(20),
+///     disconnect_timeout: None,
+///     read_only: false,
+///     request_bytes_max: 1 << 20,
+///     servers: 3,
+///     backoff_min: Duration::from_millis(50),
+///     backoff_max: Duration::from_secs(2),
+///     seed: 7,
+///     first_xid: 1,
+///     auths: Vec::new(),
+///     resume: None,
+/// });
+/// session.on_tick(Duration::ZERO);
+/// let mut actions = std::iter::from_fn(|| session.next_action());
+/// assert!(actions.any(|action| matches!(action, Action::Connect { .. })));
+/// ```
 #[derive(Debug, Clone)]
 pub struct SessionConfig {
     /// The session timeout to request.
@@ -104,6 +133,23 @@ pub struct SessionConfig {
 
 /// A request from the caller. `T` is the type of the caller's token, which identifies the request
 /// when its result is returned.
+///
+/// ```no_run
+/// # use zk_client::{session::*, *};
+/// # use std::time::Duration;
+/// # fn doc(mut session: Session<&str>, now: Duration) {
+/// let submission = Submission {
+///     token: "read the configuration",
+///     request: zk_proto::Request::GetData { path: "/config".into(), watch: false },
+///     pin: None,
+///     timeout: Some(Duration::from_secs(5)),
+///     watcher: None,
+///     cost: 1,
+///     attempt: None,
+/// };
+/// session.submit(now, submission);
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Submission<T> {
     /// Returned together with the result.
@@ -125,6 +171,15 @@ pub struct Submission<T> {
 }
 
 /// A successful reply.
+///
+/// ```no_run
+/// # use zk_client::{session::*, *};
+/// # fn doc(reply: Reply) {
+/// if let zk_proto::Response::Data(data, _stat) = reply.response {
+///     println!("{data:?} as of {}", reply.zxid);
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reply {
     /// The content of the reply. It is [`Response::Empty`] for an `exists` that found no znode.
@@ -137,6 +192,20 @@ pub struct Reply {
 
 /// An action that the caller must perform. Perform all actions in the order in which they are
 /// returned.
+///
+/// ```no_run
+/// # use zk_client::{session::*, *};
+/// # fn doc(mut session: Session<u32>) {
+/// while let Some(action) = session.next_action() {
+///     match action {
+///         Action::Connect { within, .. } => println!("connect within {within:?}"),
+///         Action::Disconnect => println!("close the socket"),
+///         Action::Complete { token, result } => println!("request {token}: {result:?}"),
+///         other => println!("{other:?}"),
+///     }
+/// }
+/// # }
+/// ```
 #[derive(Debug)]
 pub enum Action<T> {
     /// Connect to a server, then call [`Session::on_connected`] or [`Session::on_lost`].
@@ -212,6 +281,40 @@ pub enum Action<T> {
 
 /// The sessions of one client, of which at most one is open. All times are relative to an arbitrary
 /// start and never go back.
+///
+/// ```no_run
+/// # use zk_client::{session::*, *};
+/// # use std::time::Duration;
+/// # use std::time::Instant;
+/// # struct Network;
+/// # enum Event { Connected, Lost, Frame(bytes::Bytes), BadLength, Timeout }
+/// # impl Network {
+/// #     fn perform(&mut self, _: Action<u32>) {}
+/// #     fn write(&mut self, _: &[u8]) {}
+/// #     fn wait_until(&mut self, _: Option<Duration>) -> Event { Event::Timeout }
+/// # }
+/// # fn doc(config: SessionConfig, mut network: Network) {
+/// // `network` stands for your own sockets, or for a simulation.
+/// let start = Instant::now();
+/// let mut session = Session::new(config);
+/// while !session.is_over() {
+///     let event = network.wait_until(session.next_deadline());
+///     let now = start.elapsed();
+///     match event {
+///         Event::Connected => session.on_connected(now),
+///         Event::Lost => session.on_lost(now),
+///         Event::Frame(frame) => session.on_frame(now, &frame),
+///         Event::BadLength => session.on_violation(now),
+///         Event::Timeout => {}
+///     }
+///     session.on_tick(now);
+///     while let Some(action) = session.next_action() {
+///         network.perform(action);
+///     }
+///     network.write(&session.output().split());
+/// }
+/// # }
+/// ```
 #[derive(Debug)]
 pub struct Session<T> {
     config: SessionConfig,
@@ -386,6 +489,14 @@ impl<T> Session<T> {
     ///
     /// If the server has granted a disconnect timeout, the validity ends at most that long after
     /// the client sent the last answered request.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # use std::time::Duration;
+    /// # fn doc(session: Session<u32>, now: Duration) {
+    /// let may_use_locks = session.valid_until().is_some_and(|until| now < until);
+    /// # }
+    /// ```
     #[must_use]
     pub fn valid_until(&self) -> Option<Duration> {
         let open = self.open.as_ref()?;
@@ -394,6 +505,15 @@ impl<T> Session<T> {
 
     /// Starts to extend the validity of the session `epoch` regularly. This ends when
     /// [`unlease`](Self::unlease) was called as often as this method.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # fn doc(mut session: Session<u32>, action: Action<u32>) {
+    /// if let Action::Opened { epoch, .. } = action {
+    ///     session.lease(epoch);
+    /// }
+    /// # }
+    /// ```
     pub fn lease(&mut self, epoch: u64) {
         if let Some(open) = self.open.as_mut().filter(|_| epoch == self.epoch) {
             open.leases += 1;
@@ -401,6 +521,15 @@ impl<T> Session<T> {
     }
 
     /// Ends one [`lease`](Self::lease) of the session `epoch`.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # fn doc(mut session: Session<u32>, epoch: u64) {
+    /// session.lease(epoch);
+    /// // … hold a lock …
+    /// session.unlease(epoch);
+    /// # }
+    /// ```
     pub fn unlease(&mut self, epoch: u64) {
         if let Some(open) = self.open.as_mut().filter(|_| epoch == self.epoch) {
             open.leases -= 1;
@@ -409,6 +538,15 @@ impl<T> Session<T> {
 
     /// Sets the number of servers when their names are resolved. If an attempt to connect is in
     /// progress, its time starts now. Returns the time limit for an attempt.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # use std::time::Duration;
+    /// # fn doc(mut session: Session<u32>, now: Duration, addresses: Vec<std::net::SocketAddr>) {
+    /// let within = session.set_servers(now, addresses.len());
+    /// let socket = std::net::TcpStream::connect_timeout(&addresses[0], within);
+    /// # }
+    /// ```
     pub fn set_servers(&mut self, now: Duration, servers: usize) -> Duration {
         self.config.servers = servers;
         let within = self.attempt_timeout();
@@ -419,6 +557,15 @@ impl<T> Session<T> {
     }
 
     /// Whether there is a link on which the server has accepted all identities.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # fn doc(session: Session<u32>) {
+    /// if !session.is_ready() {
+    ///     println!("requests wait for a connection");
+    /// }
+    /// # }
+    /// ```
     #[must_use]
     pub fn is_ready(&self) -> bool {
         matches!(&self.phase, Phase::Linked(link) if link.has_proved_identities())
@@ -426,6 +573,13 @@ impl<T> Session<T> {
 
     /// The total cost of requests whose time limit has passed but which have no reply yet. They
     /// occupy the connection until the server replies or the connection is lost.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # fn doc(session: Session<u32>, waiting: usize, limit: usize) {
+    /// let has_room = waiting + session.late() < limit;
+    /// # }
+    /// ```
     #[must_use]
     pub fn late(&self) -> usize {
         match &self.phase {
@@ -442,6 +596,15 @@ impl<T> Session<T> {
 
     /// Submits a request. The client sends it at once if it has a link, and otherwise on the next
     /// link.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # use std::time::Duration;
+    /// # fn doc(mut session: Session<u32>, now: Duration, submission: Submission<u32>) {
+    /// session.submit(now, Submission { token: 7, ..submission });
+    /// // Later, the session returns `Action::Complete { token: 7, .. }`.
+    /// # }
+    /// ```
     pub fn submit(&mut self, now: Duration, submission: Submission<T>) {
         let Submission {
             token,
@@ -482,6 +645,14 @@ impl<T> Session<T> {
 
     /// Adds an identity and proves it on this link and on all later ones. The token gets its result
     /// when a server has accepted or rejected the identity.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # use std::time::Duration;
+    /// # fn doc(mut session: Session<&str>, now: Duration) {
+    /// session.add_auth(now, "digest".into(), "app:secret".into(), "log in");
+    /// # }
+    /// ```
     pub fn add_auth(&mut self, now: Duration, scheme: String, auth: Bytes, token: T) {
         if self.closing.is_some() || self.is_over() {
             let error = Error::not_applied(OpCode::AUTH, None, Kind::Closed);
@@ -516,6 +687,15 @@ impl<T> Session<T> {
 
     /// Removes a watcher. If no other watcher needs the server's watch, the client removes that
     /// too.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # use std::time::Duration;
+    /// # fn doc(mut session: Session<u32>, now: Duration, watcher: WatcherId) {
+    /// // The caller has dropped the stream of this watcher.
+    /// session.unwatch(now, watcher);
+    /// # }
+    /// ```
     pub fn unwatch(&mut self, now: Duration, watcher: WatcherId) {
         if let Some(request) = self.watches.unregister(watcher) {
             self.send_unwatch(now, request);

@@ -123,6 +123,17 @@ impl<T> Session<T> {
     }
 
     /// Reports that another server accepts writes. The client then leaves a read-only server.
+    ///
+    /// ```no_run
+    /// # use zk_client::{session::*, *};
+    /// # use std::time::Duration;
+    /// # fn doc(mut session: Session<u32>, now: Duration, answer: &str) {
+    /// // Another server has answered the four-letter word `isro`.
+    /// if answer == "rw" {
+    ///     session.on_writable_found(now);
+    /// }
+    /// # }
+    /// ```
     pub fn on_writable_found(&mut self, now: Duration) {
         if self.state != (State::Connected { read_only: true }) {
             return;
