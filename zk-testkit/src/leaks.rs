@@ -17,6 +17,15 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 impl TestServer {
     /// The paths of all znodes except `/` and the znodes of the server itself.
     ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// zk.create("/a", "").await?;
+    /// assert!(server.nodes().await?.contains("/a"));
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Io`].
     pub async fn nodes(&self) -> Result<BTreeSet<String>, Error> {
@@ -28,6 +37,15 @@ impl TestServer {
 
     /// The number of watches of all clients.
     ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let (_stat, _created) = zk.exists("/a").watched().await?;
+    /// assert_eq!(server.watches().await?, 1);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Io`].
     pub async fn watches(&self) -> Result<usize, Error> {
@@ -35,6 +53,14 @@ impl TestServer {
     }
 
     /// The number of open sessions.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer) -> Result<(), Box<dyn std::error::Error>> {
+    /// let _zk = server.client().await?;
+    /// assert_eq!(server.sessions().await?, 1);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Io`].
@@ -52,6 +78,14 @@ impl TestServer {
     }
 
     /// Waits up to 10 s until all clients have closed their sessions.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer) -> Result<(), Box<dyn std::error::Error>> {
+    /// drop(server.client().await?);
+    /// server.expect_no_sessions().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Leak`] with the number of open sessions, and [`Error::Io`].
@@ -72,6 +106,16 @@ impl TestServer {
     /// Waits up to 10 s until only the znodes `expected` exist and there are no watches. Deletions
     /// in the background can end during this time.
     ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// zk.create("/workers", "").await?;
+    /// drop(zk.create("/workers/host-1", "").ephemeral().owned().await?);
+    /// server.expect_left(&["/workers"]).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Leak`] with the missing and the additional znodes, and [`Error::Io`].
     pub async fn expect_left(&self, expected: &[&str]) -> Result<(), Error> {
@@ -79,6 +123,16 @@ impl TestServer {
     }
 
     /// Does the same as [`expect_left`](Self::expect_left) with another time limit.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(server: TestServer, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// zk.create("/notice", "").ttl(Duration::from_secs(30)).await?;
+    /// server.expect_left_within(Duration::from_secs(120), &[]).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The same errors as [`expect_left`](Self::expect_left).

@@ -47,7 +47,7 @@ pub use zk_proto::{ErrorCode, OpCode};
 /// background during the next 10 s. The server deletes empty containers, such as the directory of a
 /// lock, at once and not after a minute.
 ///
-/// ```
+/// ```no_run,test_harness
 /// use zk_client::Client;
 /// use zk_testkit::TestServer;
 ///

@@ -18,6 +18,19 @@ const FRAME_BYTES_MAX: usize = 64 << 20;
 /// A session without a client library. It sends no pings and does not reconnect, and every request
 /// waits for its reply. Use it for requests that a client library does not allow. If it is dropped,
 /// the session stays open until it expires.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # use std::time::Duration;
+/// # async fn doc(server: TestServer) -> Result<(), Box<dyn std::error::Error>> {
+/// use zk_proto::Request;
+/// let mut raw = RawSession::open(server.address(), Duration::from_secs(30)).await?;
+/// println!("session {}", raw.id());
+/// let reply = raw.call(&Request::GetData { path: "no slash".into(), watch: false }).await?;
+/// assert!(reply.is_err());
+/// raw.close().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct RawSession {
     stream: TcpStream,
@@ -40,6 +53,16 @@ impl RawSession {
 
     /// Resumes a session. Apache's servers derive the password from the session id, and so does
     /// this function. Returns `None` if the session has ended.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// // The server closes the client's connection, because the session has moved.
+    /// let raw = RawSession::resume(server.address(), zk.session().id()).await?;
+    /// assert!(raw.is_some());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The same errors as [`open`](Self::open).
@@ -85,6 +108,18 @@ impl RawSession {
     }
 
     /// Removes and returns the watch events that arrived before the last reply.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(mut raw: RawSession, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// use zk_proto::Request;
+    /// let _missing = raw.call(&Request::Exists { path: "/a".into(), watch: true }).await?;
+    /// zk.create("/a", "").await?;
+    /// let _synced = raw.call(&Request::Sync { path: "/".into() }).await?;
+    /// assert_eq!(raw.take_events().len(), 1);
+    /// # Ok(()) }
+    /// ```
     pub fn take_events(&mut self) -> Vec<WatcherEvent> {
         std::mem::take(&mut self.events)
     }

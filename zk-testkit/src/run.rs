@@ -11,6 +11,17 @@ use crate::server::{Error, TestServer, remove_containers_at_once};
 /// Runs a test as [`#[zk_testkit::test]`](macro@crate::test) does. `name` is the name of its root
 /// path.
 ///
+/// ```no_run
+/// # use zk_testkit::*;
+/// for data in ["", "text"] {
+///     zk_testkit::run("data_is_kept", async |zk, _server| {
+///         zk.create("/a", data).await?;
+///         assert_eq!(zk.get("/a").await?.data, data);
+///         zk.delete("/a").await
+///     });
+/// }
+/// ```
+///
 /// # Panics
 /// If the test fails, or leaves znodes, watches or sessions behind.
 pub fn run<T: Termination>(name: &str, test: impl AsyncFnOnce(Client, &TestServer) -> T) {

@@ -15,6 +15,15 @@ use crate::four_letter::ask;
 use crate::{FaultProxy, RawSession};
 
 /// Errors while a test is set up or checked.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # async fn doc(server: TestServer) {
+/// if let Err(Error::Leak(left)) = server.expect_left(&[]).await {
+///     panic!("the application has not deleted {left}");
+/// }
+/// # }
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -63,6 +72,14 @@ pub struct TestServer {
 impl TestServer {
     /// The length of a tick. Sessions expire in steps of one tick, and after two ticks at the
     /// earliest.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer) -> Result<(), Box<dyn std::error::Error>> {
+    /// let builder = zk_client::Client::builder().connect(server.address().to_string());
+    /// let short_lived = builder.session_timeout(10 * TestServer::TICK).build().await?;
+    /// # Ok(()) }
+    /// ```
     pub const TICK: Duration = Duration::from_millis(50);
 
     /// Starts a server on a free loopback port.
@@ -74,6 +91,15 @@ impl TestServer {
     }
 
     /// Starts a server with settings that `change` edits.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # use std::time::Duration;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let tick = Duration::from_secs(2);
+    /// let server = TestServer::start_with(|config| config.tick_time = tick).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// The same errors as [`start`](Self::start).
@@ -93,6 +119,13 @@ impl TestServer {
     }
 
     /// The address for clients.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer) -> Result<(), Box<dyn std::error::Error>> {
+    /// let zk = zk_client::Client::connect(format!("{}/app", server.address())).await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
@@ -100,6 +133,16 @@ impl TestServer {
 
     /// Stops the server. [`resume`](Self::resume) starts it again with the same sessions and
     /// znodes.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(mut server: TestServer, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// server.stop().await?;
+    /// assert!(zk.get("/a").timeout(Duration::from_secs(1)).await.is_err());
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Server`].
@@ -111,6 +154,17 @@ impl TestServer {
     }
 
     /// Starts a stopped server again, with the same data and port.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(mut server: TestServer, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// zk.create("/a", "1").await?;
+    /// server.stop().await?;
+    /// server.resume().await?;
+    /// assert_eq!(zk.patient().get("/a").await?.data, "1");
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Server`].
@@ -132,6 +186,14 @@ impl TestServer {
 
     /// A proxy in front of this server.
     ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer) -> Result<(), Box<dyn std::error::Error>> {
+    /// let proxy = server.proxy().await?;
+    /// let zk = zk_client::Client::connect(proxy.connect_string()).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Io`].
     pub async fn proxy(&self) -> Result<FaultProxy, Error> {
@@ -148,6 +210,13 @@ impl TestServer {
     }
 
     /// Sends a four-letter word and returns the answer.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(server: TestServer) -> Result<(), Box<dyn std::error::Error>> {
+    /// assert_eq!(server.ask("ruok").await?, "imok");
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Io`].

@@ -3,6 +3,20 @@
 use super::{Ensemble, Error};
 
 /// The settings of an [`Ensemble`]. Made by [`Ensemble::builder`].
+///
+/// ```no_run
+/// # use zk_testkit::container::*;
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let ensemble = Ensemble::builder()
+///     .servers(5)
+///     .image("zookeeper", "3.8")
+///     .tools("busybox", "1.36")
+///     .setting("reconfigEnabled=true")
+///     .env("JVMFLAGS", "-Xmx256m")
+///     .start()
+///     .await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Builder {
     pub(super) servers: u8,

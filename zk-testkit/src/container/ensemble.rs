@@ -26,6 +26,18 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_millis(20);
 
 /// An ensemble of servers in containers, on a network of its own. See the [module](super).
+///
+/// ```no_run
+/// # use zk_testkit::container::*;
+/// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+/// let ensemble = Ensemble::builder().start().await?;
+/// println!("clients connect to {}", ensemble.connect_string());
+/// for id in ensemble.ids() {
+///     println!("{} is {:?}", ensemble.address(id), ensemble.role(id).await);
+///     println!("{}", ensemble.server(id).log().await?);
+/// }
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Ensemble {
     network: Arc<Network>,
@@ -36,7 +48,7 @@ pub struct Ensemble {
 }
 
 impl Ensemble {
-    /// A builder whose default is an ensemble of three servers of the image `zookeeper:3.9`.
+    /// Returns a builder. By default, it starts three servers of the image `zookeeper:3.9`.
     #[must_use]
     pub fn builder() -> Builder {
         Builder::default()
@@ -117,6 +129,15 @@ impl Ensemble {
 
     /// Waits until these servers serve clients.
     ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+    /// ensemble.server(1).stop().await?;
+    /// ensemble.server(1).start().await?;
+    /// ensemble.wait_until_serving(&[1]).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::NotServing`] after a minute.
     ///
@@ -160,6 +181,15 @@ impl Ensemble {
     /// Cuts all connections between a server and the other servers, in both directions. Clients on
     /// the host can still reach every server.
     ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(ensemble: Ensemble, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// ensemble.isolate(ensemble.leader().await?).await?;
+    /// zk.patient().set("/a", "2").await?; // the other servers elect a leader
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Docker`].
     ///
@@ -175,6 +205,16 @@ impl Ensemble {
 
     /// Ends everything that [`isolate`](Self::isolate) and [`Container::cut`] did to the servers.
     ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+    /// ensemble.isolate(1).await?;
+    /// // … test the application …
+    /// ensemble.heal().await?;
+    /// ensemble.wait_until_serving(&ensemble.ids()).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Docker`].
     pub async fn heal(&self) -> Result<(), Error> {
@@ -183,6 +223,16 @@ impl Ensemble {
     }
 
     /// Stops a server, and starts another image on its data.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(mut ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+    /// for id in ensemble.ids() {
+    ///     ensemble.upgrade(id, "zookeeper", "3.9").await?;
+    ///     ensemble.wait_until_serving(&ensemble.ids()).await?;
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Docker`].
@@ -205,6 +255,14 @@ impl Ensemble {
 
     /// Kills a server, deletes its data, and starts it again, as after the loss of a disk.
     ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+    /// ensemble.lose_data(1).await?;
+    /// ensemble.wait_until_serving(&[1]).await?; // the leader has sent its data
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Docker`].
     ///
@@ -219,6 +277,15 @@ impl Ensemble {
     /// [`member`](Self::member) line with `reconfig`, which needs the setting
     /// `reconfigEnabled=true`.
     ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(mut ensemble: Ensemble, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let id = ensemble.add_server().await?;
+    /// zk.reconfig().joining(ensemble.member(id)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Docker`].
     pub async fn add_server(&mut self) -> Result<u8, Error> {
@@ -229,6 +296,15 @@ impl Ensemble {
     }
 
     /// Removes a server with its data. Remove it from the members first.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(mut ensemble: Ensemble, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// zk.reconfig().leaving("3").await?;
+    /// ensemble.remove_server(3).await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Docker`].
@@ -253,6 +329,14 @@ impl Ensemble {
 
     /// Runs an application in a container on the same network. The variable `ZK_SERVER` contains
     /// the [`connect_string`](Self::connect_string).
+    ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(mut ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+    /// let import = ensemble.run("my-app", "latest", &["import", "--once"]).await?;
+    /// assert_eq!(import.wait().await?, 0);
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Docker`].

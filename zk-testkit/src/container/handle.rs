@@ -17,6 +17,25 @@ const NOWHERE: &str = "02:00:00:00:00:00";
 ///
 /// Each method returns when Docker has completed the operation. Docker rejects impossible
 /// operations, such as pausing a stopped container.
+///
+/// ```no_run
+/// # use zk_testkit::container::*;
+/// # async fn doc(mut ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+/// let app = ensemble.run("my-app", "latest", &["serve"]).await?;
+/// println!("{} has the address {}", app.name(), app.address());
+///
+/// app.pause().await?; // as in a long garbage collection
+/// app.resume().await?;
+/// app.disconnect().await?;
+/// app.reconnect().await?;
+/// app.kill().await?;
+/// assert_eq!(app.wait().await?, 137);
+///
+/// app.start().await?;
+/// app.stop().await?;
+/// println!("{}", app.log().await?);
+/// # Ok(()) }
+/// ```
 #[derive(Debug, Clone)]
 pub struct Container {
     pub(super) network: Arc<Network>,
@@ -119,6 +138,14 @@ impl Container {
     /// Lasts until [`heal`](Self::heal), or until the container restarts. The host can still reach
     /// both.
     ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+    /// // Server 1 still receives the packets of server 2.
+    /// ensemble.server(1).cut(ensemble.server(2)).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Docker`].
     pub async fn cut(&self, to: &Self) -> Result<(), Error> {
@@ -127,6 +154,16 @@ impl Container {
     }
 
     /// Ends all [`cut`](Self::cut)s of this container.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::container::*;
+    /// # async fn doc(ensemble: Ensemble, app: Container)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// app.cut(ensemble.server(1)).await?;
+    /// // … the application moves to another server …
+    /// app.heal().await?;
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Docker`].

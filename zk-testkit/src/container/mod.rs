@@ -43,6 +43,15 @@ pub use ensemble::Ensemble;
 pub use handle::Container;
 
 /// Errors of ensembles in containers.
+///
+/// ```no_run
+/// # use zk_testkit::container::*;
+/// # async fn doc() {
+/// if let Err(Error::NotServing { server, log, .. }) = Ensemble::builder().start().await {
+///     panic!("{server} does not serve clients:\n{log}");
+/// }
+/// # }
+/// ```
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -52,12 +52,31 @@ impl EnsembleBuilder {
     }
 
     /// Edits the settings of all members. The ensemble sets directories and membership itself.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let builder = Ensemble::builder(3).settings(|config| config.read_only_mode_enabled = true);
+    /// let ensemble = builder.start().await?;
+    /// # Ok(()) }
+    /// ```
     pub fn settings(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
         self
     }
 
     /// Lets the leader delete empty containers within a tick, and not after a minute.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let ensemble = Ensemble::builder(3).remove_containers_at_once().start().await?;
+    /// let zk = ensemble.client().await?;
+    /// zk.create("/locks", "").container().await?;
+    /// zk.txn().create("/locks/a", "").delete("/locks/a").await?;
+    /// zk.wait_until_deleted("/locks").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn remove_containers_at_once(self) -> Self {
         self.settings(remove_containers_at_once)
     }

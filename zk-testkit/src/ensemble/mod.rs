@@ -63,20 +63,34 @@ impl Ensemble {
     /// As [`EnsembleBuilder::start`].
     ///
     /// # Panics
-    /// With fewer than two servers.
+    /// If there are fewer than two servers.
     pub async fn start(servers: u8) -> Result<Self, Error> {
         Self::builder(servers).start().await
     }
 
     /// Prepares an ensemble with other settings.
     ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// let ensemble = Ensemble::builder(5).remove_containers_at_once().start().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
-    /// With fewer than two servers.
+    /// If there are fewer than two servers.
     pub fn builder(servers: u8) -> EnsembleBuilder {
         EnsembleBuilder::new(servers)
     }
 
     /// The addresses of all members, separated by commas.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+    /// let zk = zk_client::Client::connect(ensemble.connect_string()).await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn connect_string(&self) -> String {
         let addresses = self.members.values().map(|it| it.address.to_string());
@@ -112,6 +126,16 @@ impl Ensemble {
 
     /// Ends a session at once, as [`TestServer::expire`](crate::TestServer::expire) does.
     ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(ensemble: Ensemble, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let session = zk.session();
+    /// ensemble.expire(session.id()).await?;
+    /// session.ended().await;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// [`Error::SessionOver`], [`Error::NoLeader`], [`Error::Io`].
     pub async fn expire(&self, session: SessionId) -> Result<(), Error> {
@@ -145,6 +169,25 @@ impl Ensemble {
 }
 
 /// One server of an [`Ensemble`]. A call has no effect if the member is already in that state.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # use std::time::Duration;
+/// # async fn doc(mut ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+/// let member = ensemble.member(1);
+/// let zk = zk_client::Client::connect(member.address().to_string()).await?;
+///
+/// member.delay(Duration::from_millis(100)); // a slow network
+/// member.delay(Duration::ZERO);
+/// member.disconnect();
+/// member.reconnect();
+/// member.pause().await;
+/// member.resume();
+/// member.kill().await;
+/// member.start().await?;
+/// member.stop().await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 pub struct Member {
     config: Config,
@@ -161,6 +204,15 @@ impl Member {
     }
 
     /// A proxy in front of this member. Use it for faults of one client, such as a lost reply.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(mut ensemble: Ensemble) -> Result<(), Box<dyn std::error::Error>> {
+    /// let proxy = ensemble.member(1).proxy().await?;
+    /// let zk = zk_client::Client::connect(proxy.connect_string()).await?;
+    /// proxy.cut(); // the other clients keep their connections
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// [`Error::Io`].

@@ -9,6 +9,14 @@ use zk_proto::{
 const MULTI_OPS_MAX: usize = 100_000;
 
 /// The direction of a frame.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # fn doc(proxy: FaultProxy) {
+/// // The server applies the requests, but the client receives no replies.
+/// let _held = proxy.hold(Direction::ToClient);
+/// # }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     /// From the client to the server.
@@ -18,6 +26,17 @@ pub enum Direction {
 }
 
 /// A frame that a [`FaultProxy`](crate::FaultProxy) forwarded.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # fn doc(proxy: FaultProxy) {
+/// let frames = proxy.frames();
+/// let reads = frames.iter().filter(|frame| frame.is_request(OpCode::GET_DATA)).count();
+/// let replies = frames.iter().filter(|frame| frame.is_reply(OpCode::GET_DATA)).count();
+/// assert_eq!(reads, replies);
+/// assert!(!frames.iter().any(|frame| frame.is_event()));
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq)]
 pub struct Frame {
     /// The number of the connection. The first accepted connection has the number 0.
@@ -27,6 +46,17 @@ pub struct Frame {
 }
 
 /// The decoded content of a frame.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # fn doc(proxy: FaultProxy) {
+/// for frame in proxy.frames() {
+///     if let Content::Request { request, .. } = frame.content {
+///         println!("{request:?}");
+///     }
+/// }
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq)]
 pub enum Content {
     /// The client's first frame.

@@ -81,17 +81,42 @@ impl FaultProxy {
     }
 
     /// The connect string for clients, which is [`address`](Self::address) as text.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy) -> Result<(), Box<dyn std::error::Error>> {
+    /// let zk = zk_client::Client::connect(proxy.connect_string()).await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn connect_string(&self) -> String {
         self.address.to_string()
     }
 
     /// Forwards later connections to another server.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # fn doc(proxy: FaultProxy, mut ensemble: Ensemble) {
+    /// // Moves the client to member 2.
+    /// proxy.set_server(ensemble.member(2).address());
+    /// proxy.cut();
+    /// # }
+    /// ```
     pub fn set_server(&self, server: SocketAddr) {
         self.control.send_modify(|control| control.server = server);
     }
 
     /// Cuts all connections.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// proxy.cut();
+    /// zk.patient().get("/a").await?; // the client reconnects
+    /// # Ok(()) }
+    /// ```
     pub fn cut(&self) {
         self.control
             .send_modify(|control| control.cut_below = control.accepted);
@@ -105,6 +130,16 @@ impl FaultProxy {
 
     /// Cuts the connection when the next request for `op` arrives. The server does not receive the
     /// request.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let _lost = proxy.drop_request(OpCode::DELETE);
+    /// assert!(zk.delete("/a").await.is_err());
+    /// assert!(zk.patient().exists("/a").await?.is_some());
+    /// # Ok(()) }
+    /// ```
     pub fn drop_request(&self, op: OpCode) -> Fault {
         self.arm(Trigger::Request(op))
     }
@@ -141,11 +176,30 @@ impl FaultProxy {
 
     /// Counts the bytes in `direction` from now on, and cuts the connection immediately after byte
     /// number `bytes`.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// // The client receives only a part of the next frame.
+    /// let _torn = proxy.cut_after(Direction::ToClient, 10);
+    /// zk.patient().get("/a").await?;
+    /// # Ok(()) }
+    /// ```
     pub fn cut_after(&self, direction: Direction, bytes: usize) -> Fault {
         self.arm(Trigger::Bytes(direction, bytes))
     }
 
     /// Opens a new session when a client next tries to resume one. Some servers do this by mistake.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy) {
+    /// let replaced = proxy.new_session_on_resume();
+    /// proxy.cut();
+    /// replaced.struck().await;
+    /// # }
+    /// ```
     pub fn new_session_on_resume(&self) -> Fault {
         self.arm(Trigger::Resume)
     }
@@ -158,6 +212,16 @@ impl FaultProxy {
     }
 
     /// Holds all frames in `direction`, including pings, until the handle is dropped.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy, zk: zk_client::Client) {
+    /// // Without traffic, the session expires.
+    /// let session = zk.session();
+    /// let _held = [proxy.hold(Direction::ToServer), proxy.hold(Direction::ToClient)];
+    /// session.ended().await;
+    /// # }
+    /// ```
     pub fn hold(&self, direction: Direction) -> Hold {
         self.control
             .send_modify(|control| *control.holds_mut(direction) += 1);
@@ -168,6 +232,15 @@ impl FaultProxy {
     }
 
     /// Delays each frame in `direction` by `delay`. Zero ends the delay.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # use std::time::Duration;
+    /// # async fn doc(proxy: FaultProxy, zk: zk_client::Client) {
+    /// proxy.delay(Direction::ToClient, Duration::from_secs(2));
+    /// assert!(zk.get("/a").timeout(Duration::from_secs(1)).await.is_err());
+    /// # }
+    /// ```
     pub fn delay(&self, direction: Direction, delay: Duration) {
         self.control
             .send_modify(|control| control.set_delay(direction, delay));
@@ -175,6 +248,14 @@ impl FaultProxy {
 
     /// Closes new connections immediately, until the handle is dropped. Existing connections stay
     /// open.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy) {
+    /// let _refusal = proxy.refuse();
+    /// assert!(zk_client::Client::connect(proxy.connect_string()).await.is_err());
+    /// # }
+    /// ```
     pub fn refuse(&self) -> Refusal {
         self.control.send_modify(|control| control.refusals += 1);
         Refusal(Arc::clone(&self.control))
@@ -197,6 +278,14 @@ impl FaultProxy {
     }
 
     /// All forwarded frames, in order.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # fn doc(proxy: FaultProxy) {
+    /// let has_written = proxy.frames().iter().any(|frame| frame.is_request(OpCode::SET_DATA));
+    /// assert!(!has_written);
+    /// # }
+    /// ```
     #[must_use]
     pub fn frames(&self) -> Vec<Frame> {
         self.control.borrow().frames.clone()
@@ -204,12 +293,32 @@ impl FaultProxy {
 
     /// Waits until a request for `op` is forwarded. It counts from this call, not from the first
     /// poll.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy, zk: zk_client::Client)
+    /// # -> Result<(), Box<dyn std::error::Error>> {
+    /// let sent = proxy.wait_for(OpCode::DELETE);
+    /// zk.discard("/uploads/7")?;
+    /// sent.await;
+    /// # Ok(()) }
+    /// ```
     pub fn wait_for(&self, op: OpCode) -> impl Future<Output = Frame> + Send + use<> {
         self.wait_for_frame(move |frame| frame.is_request(op))
     }
 
     /// Waits until a matching frame is forwarded. It counts from this call, not from the first
     /// poll.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy) {
+    /// let is_connected = |frame: &Frame| matches!(frame.content, Content::Connected(_));
+    /// let reconnected = proxy.wait_for_frame(is_connected);
+    /// proxy.cut();
+    /// reconnected.await;
+    /// # }
+    /// ```
     pub fn wait_for_frame<F>(&self, mut matches: F) -> impl Future<Output = Frame> + Send + use<F>
     where
         F: FnMut(&Frame) -> bool + Send,
@@ -233,6 +342,14 @@ impl FaultProxy {
     }
 
     /// Waits until exactly `count` connections are open.
+    ///
+    /// ```no_run
+    /// # use zk_testkit::*;
+    /// # async fn doc(proxy: FaultProxy, zk: zk_client::Client) {
+    /// drop(zk);
+    /// proxy.wait_for_connections(0).await;
+    /// # }
+    /// ```
     pub async fn wait_for_connections(&self, count: usize) {
         let mut control = self.control.subscribe();
         if control
@@ -246,6 +363,16 @@ impl FaultProxy {
 }
 
 /// A fault that occurs at a later operation. Dropping the handle cancels it.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # async fn doc(proxy: FaultProxy, zk: zk_client::Client) {
+/// let fault: Fault = proxy.drop_reply(OpCode::SET_DATA);
+/// let reply = zk.set("/a", "2").submit();
+/// fault.struck().await;
+/// assert!(reply.await.is_err());
+/// # }
+/// ```
 #[derive(Debug)]
 #[must_use = "dropping the handle calls the fault off"]
 pub struct Fault(oneshot::Receiver<()>);
@@ -261,6 +388,18 @@ impl Fault {
 }
 
 /// The proxy holds frames while this handle exists.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # async fn doc(proxy: FaultProxy, zk: zk_client::Client, other: zk_client::Client)
+/// # -> Result<(), Box<dyn std::error::Error>> {
+/// let hold: Hold = proxy.hold(Direction::ToServer);
+/// let late = zk.set("/a", "late").submit();
+/// other.set("/a", "early").await?;
+/// drop(hold);
+/// late.await?;
+/// # Ok(()) }
+/// ```
 #[derive(Debug)]
 #[must_use = "dropping the handle releases the frames"]
 pub struct Hold {
@@ -276,6 +415,16 @@ impl Drop for Hold {
 }
 
 /// The proxy refuses connections while this handle exists.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # fn doc(proxy: FaultProxy) {
+/// let refusal: Refusal = proxy.refuse();
+/// proxy.cut();
+/// // … test the application without a connection …
+/// drop(refusal);
+/// # }
+/// ```
 #[derive(Debug)]
 #[must_use = "dropping the handle lets connections in"]
 pub struct Refusal(Shared);
@@ -287,6 +436,16 @@ impl Drop for Refusal {
 }
 
 /// The proxy does not answer on new connections while this handle exists.
+///
+/// ```no_run
+/// # use zk_testkit::*;
+/// # fn doc(proxy: FaultProxy) {
+/// let silence: Silence = proxy.silence();
+/// proxy.cut();
+/// // … each attempt to connect runs into its time limit …
+/// drop(silence);
+/// # }
+/// ```
 #[derive(Debug)]
 #[must_use = "dropping the handle ends the silence"]
 pub struct Silence(Shared);
