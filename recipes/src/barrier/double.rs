@@ -67,6 +67,14 @@ impl DoubleBarrier {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = LockOptions::default().data("host-1");
+    /// let barrier = DoubleBarrier::with(&zk, "/computation", 3, options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(
         zk: &Handle,

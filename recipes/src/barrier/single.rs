@@ -75,6 +75,15 @@ impl Barrier {
     /// Whether the barrier is set. The connected server answers from its own state, which may be
     /// slightly old.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(barrier: Barrier) -> Result<()> {
+    /// if barrier.is_set().await? {
+    ///     println!("closed for maintenance");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Errors
     /// As [`set`](Self::set).
     pub async fn is_set(&self) -> Result<bool> {

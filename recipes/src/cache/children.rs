@@ -37,6 +37,14 @@ impl ChildrenCache {
 
     /// Like [`new`](Self::new), with options.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = CacheOptions::default().bytes_max(1 << 20);
+    /// let workers = ChildrenCache::with(&zk, "/workers", options);
+    /// # }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     #[must_use]

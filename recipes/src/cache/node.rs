@@ -45,6 +45,13 @@ impl NodeCache {
 
     /// Like [`new`](Self::new), with options.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let setting = NodeCache::with(&zk, "/setting", CacheOptions::default().bytes_max(4096));
+    /// # }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     #[must_use]

@@ -48,6 +48,14 @@ impl TreeCache {
 
     /// Like [`new`](Self::new), with options.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = CacheOptions::default().bytes_max(1 << 30);
+    /// let catalogue = TreeCache::with(&zk, "/catalogue", options);
+    /// # }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     #[must_use]

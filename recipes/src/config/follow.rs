@@ -155,6 +155,14 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Config
     /// Starts to follow the value at `path`. If the path is invalid, the first wait returns an
     /// error.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let limit = Config::<u32>::new(&zk, "/config/limit");
+    /// println!("the limit is {}", limit.ready().await?);
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     #[must_use]

@@ -43,6 +43,15 @@ impl Default for LockOptions {
 impl LockOptions {
     /// Sets the library with which the znodes are compatible. It determines their names. Default:
     /// Curator.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc() {
+    /// // For a lock that Python programs also take:
+    /// let options = LockOptions::default().layout(layout::Layout::Kazoo);
+    /// let options = options.parents(zk_client::Parents::Persistent);
+    /// # }
+    /// ```
     pub fn layout(mut self, layout: Layout) -> Self {
         self.layout = layout;
         self
@@ -64,6 +73,14 @@ impl LockOptions {
 
     /// Sets how the client creates the directory if it does not exist. Default: as a container. A
     /// lock that is shared with kazoo needs [`Parents::Persistent`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc() {
+    /// // The lock fails unless an administrator has created its directory.
+    /// let options = LockOptions::default().parents(zk_client::Parents::Require);
+    /// # }
+    /// ```
     pub fn parents(mut self, parents: Parents) -> Self {
         self.parents = parents;
         self
@@ -71,6 +88,15 @@ impl LockOptions {
 
     /// Sets the ACL of this client's znodes. The other clients need permission to read them.
     /// Default: the ACL of the client.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc() {
+    /// use zk_client::{Acl, Id, Perms};
+    /// let own = Acl::new(Perms::ALL, Id::new("auth", ""));
+    /// let options = LockOptions::default().acl([own, Acl::new(Perms::READ, Id::anyone())]);
+    /// # }
+    /// ```
     pub fn acl(mut self, acl: impl Into<Vec<Acl>>) -> Self {
         self.acl = Some(acl.into());
         self

@@ -142,6 +142,15 @@ impl Snapshot {
     }
 
     /// Whether the snapshot contains no znodes.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(workers: ChildrenCache) -> Result<()> {
+    /// if workers.synced().await?.is_empty() {
+    ///     println!("no worker is alive");
+    /// }
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

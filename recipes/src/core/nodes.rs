@@ -48,6 +48,13 @@ impl CachedNode {
     }
 
     /// The last component of the path.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(workers: Snapshot) {
+    /// let ids: Vec<&str> = workers.iter().map(|worker| worker.name()).collect();
+    /// # }
+    /// ```
     #[must_use]
     pub fn name(&self) -> &str {
         self.path.rsplit('/').next().unwrap_or("")

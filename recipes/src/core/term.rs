@@ -47,6 +47,13 @@ pub struct FencingToken(i64);
 
 impl FencingToken {
     /// The token as a number.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(guard: LockGuard) {
+    /// let header = format!("Fencing-Token: {}", guard.token().get());
+    /// # }
+    /// ```
     #[must_use]
     pub const fn get(self) -> i64 {
         self.0
@@ -225,6 +232,13 @@ impl Term {
     }
 
     /// The path of the holder's znode, relative to the root of the recipe's client.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client, guard: LockGuard) -> Result<()> {
+    /// println!("in the queue since {}", zk.get(guard.path()).await?.stat.ctime);
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn path(&self) -> &str {
         &self.first.path

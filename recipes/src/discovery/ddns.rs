@@ -35,7 +35,8 @@ options! {
     /// ```no_run
     /// # use zk_recipes::*;
     /// # async fn doc(zk: zk_client::Client) -> Result<()> {
-    /// let names = Ddns::with(&zk, "/ddns", DdnsOptions::default().records_max(1));
+    /// let options = DdnsOptions::default().records_max(1).unhealthy_share_max(0.25);
+    /// let names = Ddns::with(&zk, "/ddns", options);
     /// # Ok(()) }
     /// ```
     #[derive(Copy)]
@@ -160,6 +161,13 @@ impl Ddns {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let names = Ddns::with(&zk, "/ddns", DdnsOptions::default().records_max(1));
+    /// # }
+    /// ```
     ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.

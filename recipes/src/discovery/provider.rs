@@ -27,7 +27,10 @@ options! {
     /// # use zk_recipes::*;
     /// # use std::time::Duration;
     /// # async fn doc(registry: Registry) -> Result<()> {
-    /// let options = ProviderOptions::default().failures_max(5).rest(Duration::from_secs(10));
+    /// let options = ProviderOptions::default()
+    ///     .failures_max(5)
+    ///     .rest(Duration::from_secs(10))
+    ///     .resting_share_max(0.25);
     /// let provider = registry.provider_with("web", Random, options);
     /// # Ok(()) }
     /// ```

@@ -69,6 +69,14 @@ impl LeaderLatch {
     }
 
     /// Returns a candidate with options. Its id is [`LockOptions::data`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let options = LockOptions::default().data("host-1").loss(LossPolicy::OnSuspend);
+    /// let leader = LeaderLatch::with(&zk, "/election", options).campaign().await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: LockOptions) -> Self {
         Self(Contest::new(zk, path, options))

@@ -44,6 +44,14 @@ impl LeaderSelector {
     }
 
     /// Returns a candidate with options. Its id is [`LockOptions::data`].
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = LockOptions::default().data("host-1").loss(LossPolicy::OnSuspend);
+    /// let selector = LeaderSelector::with(&zk, "/election", options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: LockOptions) -> Self {
         Self {
@@ -54,6 +62,15 @@ impl LeaderSelector {
 
     /// Sets a pause between two terms of this client. During the pause, the client is not a
     /// candidate.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let selector = LeaderSelector::new(&zk, "/election", "host-1");
+    /// let selector = selector.pause(Duration::from_secs(5));
+    /// # }
+    /// ```
     #[must_use]
     pub const fn pause(mut self, pause: Duration) -> Self {
         self.pause = pause;

@@ -79,6 +79,15 @@ impl Fleet {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = FleetOptions::default().grace(Duration::from_secs(30));
+    /// let fleet = Fleet::with(&zk, "/fleet", options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: FleetOptions) -> Self {
         Self {

@@ -59,6 +59,15 @@ impl PersistentNode {
 
     /// Like [`new`](Self::new), with options.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let options = PersistentNodeOptions::default().wait(true);
+    /// let primary = PersistentNode::with(&zk, "/primary", "host-1", options);
+    /// primary.present().await?; // waits until the znode of another client is gone
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     pub fn with(
@@ -81,13 +90,27 @@ impl PersistentNode {
         Self(Presence::start(plan, data.into()))
     }
 
-    /// The path.
+    /// The path of the znode.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(node: PersistentNode) {
+    /// println!("{} has ended: {}", node.path(), node.ended().await);
+    /// # }
+    /// ```
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.path()
     }
 
     /// Whether the znode exists, according to the last replies and events.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(registration: PersistentNode) {
+    /// let health = if registration.is_present() { "registered" } else { "not registered" };
+    /// # }
+    /// ```
     #[must_use]
     pub fn is_present(&self) -> bool {
         self.0.is_present()

@@ -118,12 +118,28 @@ impl TtlNode {
     }
 
     /// Whether the znode is ephemeral, because the server has no znodes with a TTL.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(node: TtlNode) {
+    /// if node.is_ephemeral() {
+    ///     println!("the znode does not survive an expired session");
+    /// }
+    /// # }
+    /// ```
     #[must_use]
     pub const fn is_ephemeral(&self) -> bool {
         matches!(self.keeper, Keeper::Ephemeral { .. })
     }
 
-    /// The path.
+    /// The path of the znode.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client, node: TtlNode) -> Result<()> {
+    /// println!("{:?}", zk.get(node.path()).await?.data);
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn path(&self) -> &str {
         &self.path

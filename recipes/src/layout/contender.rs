@@ -64,6 +64,12 @@ pub enum LockKind {
 
 impl Layout {
     /// The part of the name between the protection and the sequence number.
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// assert_eq!(Layout::Curator.marker(LockKind::Lock), "lock-");
+    /// assert_eq!(Layout::Kazoo.marker(LockKind::Lock), "__lock__");
+    /// ```
     #[must_use]
     pub const fn marker(self, kind: LockKind) -> &'static str {
         match (self, kind) {
@@ -123,9 +129,12 @@ pub enum Access {
 /// The parsed name of a contender.
 ///
 /// ```
-/// use zk_recipes::layout::Contender;
-/// assert_eq!(Contender::parse("lock-0000000017").map(|lock| lock.seq()), Some(17));
+/// # use zk_recipes::layout::*;
+/// let reader = Contender::parse("__READ__0000000017").ok_or("a foreign name")?;
+/// assert_eq!((reader.name(), reader.seq()), ("__READ__0000000017", 17));
+/// assert_eq!((reader.family(), reader.access()), (Family::Curator, Access::Shared));
 /// assert_eq!(Contender::parse("config"), None);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Contender<'a> {
@@ -249,8 +258,11 @@ pub enum Place<'a> {
 /// The contenders of one directory in order, and the number of foreign names.
 ///
 /// ```
-/// let queue = zk_recipes::layout::Queue::new(["lock-0000000002", "config", "lock-0000000001"]);
-/// assert_eq!((queue.first(), queue.foreign()), (Some("lock-0000000001"), 1));
+/// # use zk_recipes::layout::*;
+/// let queue = Queue::new(["lock-0000000002", "config", "lock-0000000001"]);
+/// assert_eq!(queue.first(), Some("lock-0000000001"));
+/// assert_eq!(queue.place("lock-0000000002"), Place::Behind("lock-0000000001"));
+/// assert_eq!((queue.contenders().len(), queue.foreign()), (2, 1));
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Queue<'a> {
@@ -293,6 +305,12 @@ impl<'a> Queue<'a> {
     /// Whether the order of the sequence numbers is the order of creation. This is no longer
     /// certain when the numbers have reached their limit. Then the znodes' `czxid` determines the
     /// order. See [`sort_by_zxid`](Self::sort_by_zxid).
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// assert!(Queue::new(["lock-0000000001", "lock-0000000002"]).is_certain());
+    /// assert!(!Queue::new(["lock-2147483647", "latch-2147483647"]).is_certain());
+    /// ```
     #[must_use]
     pub fn is_certain(&self) -> bool {
         let mut seqs = self.contenders.iter().map(|contender| contender.seq);
@@ -301,6 +319,15 @@ impl<'a> Queue<'a> {
 
     /// Sorts by the zxid of the transaction that created each contender. Contenders without a
     /// `czxid` no longer exist and are removed.
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// use std::collections::HashMap;
+    /// let czxids = HashMap::from([("lock-2147483647", 8), ("latch-2147483647", 9)]);
+    /// let mut queue = Queue::new(czxids.keys().copied());
+    /// queue.sort_by_zxid(|name| czxids.get(name).copied());
+    /// assert_eq!(queue.first(), Some("lock-2147483647"));
+    /// ```
     pub fn sort_by_zxid<Z: Ord>(&mut self, czxid: impl Fn(&str) -> Option<Z>) {
         self.contenders
             .retain(|contender| czxid(contender.name).is_some());
@@ -332,6 +359,12 @@ impl<'a> Queue<'a> {
     }
 
     /// The number of readers before the first writer. These readers hold the lock.
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// let queue = Queue::new(["__READ__0000000001", "__WRIT__0000000002", "__READ__0000000003"]);
+    /// assert_eq!(queue.readers(), 1);
+    /// ```
     #[must_use]
     pub fn readers(&self) -> usize {
         let is_reader = |contender: &&Contender<'_>| contender.access == Access::Shared;
@@ -341,6 +374,13 @@ impl<'a> Queue<'a> {
     /// Returns a family whose clients cannot order the names of `layout`. Such a client may hold
     /// the lock at the same time as this client. kazoo ignores names without `lock__`, and Curator
     /// puts names with `lock__` last.
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// let queue = Queue::new(["0123456789abcdef0123456789abcdef__lock__0000000001"]);
+    /// assert_eq!(queue.blind_family(Layout::Curator), Some(Family::Kazoo));
+    /// assert_eq!(queue.blind_family(Layout::Kazoo), None);
+    /// ```
     #[must_use]
     pub fn blind_family(&self, layout: Layout) -> Option<Family> {
         let is_blind = |contender: &&Contender<'_>| match layout {

@@ -84,6 +84,12 @@ const END: u8 = 2;
 impl QueueFormat {
     /// The name prefix with which to create a sequential znode. `None` if the format does not
     /// support the rank.
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// assert_eq!(QueueFormat::Simple.prefix(Rank::Arrival).as_deref(), Some("qn-"));
+    /// assert_eq!(QueueFormat::Simple.prefix(Rank::Priority(7)), None);
+    /// ```
     #[must_use]
     pub fn prefix(self, rank: Rank) -> Option<String> {
         Some(match (self, rank) {
@@ -105,6 +111,12 @@ impl QueueFormat {
     }
 
     /// Parses the name of an item. Returns `None` for a foreign name.
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// assert_eq!(QueueFormat::Simple.parse("qn-0000000017").map(|key| key.seq), Some(17));
+    /// assert_eq!(QueueFormat::Simple.parse("config"), None);
+    /// ```
     #[must_use]
     pub fn parse(self, name: &str) -> Option<ItemKey> {
         let rest = name.strip_prefix(match self {
@@ -148,6 +160,12 @@ impl QueueFormat {
     }
 
     /// Encodes an item as the data of a znode.
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// assert_eq!(QueueFormat::Kazoo.encode("job".into()), "job");
+    /// assert_eq!(QueueFormat::Curator.encode("job".into()), "\0\x01\0\x01\x01\0\0\0\x03job\x02");
+    /// ```
     #[must_use]
     pub fn encode(self, item: Bytes) -> Bytes {
         if self != Self::Curator {
@@ -164,6 +182,13 @@ impl QueueFormat {
 
     /// Decodes the items in the data of a znode. Curator's `putMulti` writes several items into one
     /// znode. Returns `None` if the data has another format.
+    ///
+    /// ```
+    /// # use zk_recipes::layout::*;
+    /// let data = QueueFormat::Curator.encode("job".into());
+    /// assert_eq!(QueueFormat::Curator.decode(data), Some(vec!["job".into()]));
+    /// assert_eq!(QueueFormat::Curator.decode("job".into()), None);
+    /// ```
     #[must_use]
     pub fn decode(self, mut data: Bytes) -> Option<Vec<Bytes>> {
         if self != Self::Curator {

@@ -38,6 +38,14 @@ impl MultiLock {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = LockOptions::default().data("host-1");
+    /// let accounts = MultiLock::with(&zk, ["/accounts/7", "/accounts/3"], &options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with<P: Into<String>>(
         zk: &Handle,

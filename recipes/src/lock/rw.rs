@@ -47,6 +47,13 @@ impl RwLock {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let lock = RwLock::with(&zk, "/locks/catalogue", LockOptions::default().data("host-1"));
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: LockOptions) -> Self {
         Self(Contest::new(zk, path, options))

@@ -79,6 +79,14 @@ impl Semaphore {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = LockOptions::default().data("host-1");
+    /// let downloads = Semaphore::with(&zk, "/limits/downloads", 5, options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(
         zk: &Handle,

@@ -272,6 +272,14 @@ impl<T> Delivery<T> {
 
     /// The item. If another program has written several items into one znode, this is the first of
     /// them.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(job: Delivery<u64>) -> Result<()> {
+    /// println!("resizing image {}", job.item());
+    /// job.ack().await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn item(&self) -> &T {
         let first = self.items.first();
@@ -279,6 +287,16 @@ impl<T> Delivery<T> {
     }
 
     /// All items of the znode. There is only one, unless Curator's `putMulti` wrote the znode.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(job: Delivery<u64>) -> Result<()> {
+    /// for image in job.items() {
+    ///     println!("resizing image {image}");
+    /// }
+    /// job.ack().await?; // removes all of them
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn items(&self) -> &[T] {
         &self.items
@@ -286,6 +304,15 @@ impl<T> Delivery<T> {
 
     /// How many times the item was delivered before. The queue counts this only with
     /// [`deliveries_max`](crate::QueueOptions::deliveries_max).
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(job: Delivery) {
+    /// if job.earlier_deliveries() > 0 {
+    ///     println!("another consumer may have done a part of the work");
+    /// }
+    /// # }
+    /// ```
     #[must_use]
     pub const fn earlier_deliveries(&self) -> u32 {
         self.earlier

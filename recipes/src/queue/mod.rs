@@ -57,7 +57,14 @@ options! {
     /// # use zk_recipes::*;
     /// # use std::time::Duration;
     /// # async fn doc(zk: zk_client::Client) -> Result<()> {
-    /// let options = QueueOptions::default().deliveries_max(5).work_max(Duration::from_secs(60));
+    /// let options = QueueOptions::default()
+    ///     .format(QueueFormat::Curator)
+    ///     .claims("/jobs-running".to_owned())
+    ///     .work_max(Duration::from_secs(60))
+    ///     .deliveries_max(5)
+    ///     .dead("/jobs-failed".to_owned())
+    ///     .items_max(1000)
+    ///     .shards(4);
     /// let queue = Queue::with(&zk, "/jobs", options);
     /// # Ok(()) }
     /// ```
@@ -159,6 +166,13 @@ impl Queue {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let queue = Queue::with(&zk, "/jobs", QueueOptions::default().items_max(1000));
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: QueueOptions) -> Self {
         let (path, options) = (path.into(), Arc::new(options));
@@ -265,6 +279,15 @@ impl Queue {
     }
 
     /// Whether the queue contains no items.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(queue: Queue) -> Result<()> {
+    /// if queue.is_empty().await? {
+    ///     println!("all jobs are done");
+    /// }
+    /// # Ok(()) }
+    /// ```
     ///
     /// # Errors
     /// As [`len`](Self::len).

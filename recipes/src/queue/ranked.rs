@@ -32,6 +32,14 @@ impl PriorityQueue {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let options = QueueOptions::default().format(QueueFormat::KazooLocking);
+    /// PriorityQueue::with(&zk, "/jobs", options).put(5, "for a consumer in Python").await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: QueueOptions) -> Self {
         Self(Queue::with(zk, path, options))
@@ -87,6 +95,14 @@ impl DelayQueue {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = QueueOptions::default().deliveries_max(3);
+    /// let reminders = DelayQueue::with(&zk, "/reminders", options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: QueueOptions) -> Self {
         Self(Queue::with(zk, path, options))

@@ -137,6 +137,15 @@ impl TwoPhaseCommit {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = CommitOptions::default().timeout(Duration::from_secs(5));
+    /// let transfers = TwoPhaseCommit::with(&zk, "/transfers", options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: CommitOptions) -> Self {
         let path = path.into();

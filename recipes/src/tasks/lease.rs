@@ -38,8 +38,9 @@ options! {
     ///
     /// ```no_run
     /// # fn doc(zk: &zk_client::Client) {
+    /// use std::time::Duration;
     /// use zk_recipes::{TimeLease, TimeLeaseOptions};
-    /// let options = TimeLeaseOptions::default().count(3);
+    /// let options = TimeLeaseOptions::default().count(3).skew(Duration::from_secs(60));
     /// let lease = TimeLease::with(zk, "/leases/import", "host-1", options);
     /// # }
     /// ```
@@ -127,6 +128,15 @@ impl TimeLease {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = TimeLeaseOptions::default().skew(Duration::from_secs(60));
+    /// let lease = TimeLease::with(&zk, "/leases/cleanup", "host-1", options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(
         zk: &Handle,

@@ -26,8 +26,9 @@ options! {
     /// ```no_run
     /// # fn doc(zk: &zk_client::Client) {
     /// use std::time::Duration;
-    /// use zk_recipes::{TaskPool, WorkOptions};
-    /// let options = WorkOptions::default().settle(Duration::from_secs(10));
+    /// use zk_recipes::{LockOptions, LossPolicy, TaskPool, WorkOptions};
+    /// let lock = LockOptions::default().loss(LossPolicy::OnSuspend);
+    /// let options = WorkOptions::default().lock(lock).settle(Duration::from_secs(10));
     /// let pool = TaskPool::with(zk, "/copy", options);
     /// # }
     /// ```

@@ -69,6 +69,15 @@ impl Partitioner {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = WorkOptions::default().settle(Duration::from_secs(10));
+    /// let partitioner = Partitioner::with(&zk, "/import", ["orders", "customers"], options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with<I: Into<String>>(
         zk: &Handle,
@@ -151,7 +160,14 @@ guard! {
 }
 
 impl Share {
-    /// The item.
+    /// The item that this member holds.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(share: Share) -> Result<()> {
+    /// share.run(async { println!("importing {}", share.item()) }).await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn item(&self) -> &str {
         &self.1

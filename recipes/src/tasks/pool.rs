@@ -117,6 +117,15 @@ impl TaskPool {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # use std::time::Duration;
+    /// # fn doc(zk: zk_client::Client) {
+    /// let options = WorkOptions::default().settle(Duration::from_secs(10));
+    /// let pool = TaskPool::with(&zk, "/copy", options);
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: WorkOptions) -> Self {
         Self {

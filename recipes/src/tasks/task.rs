@@ -154,6 +154,13 @@ impl TaskGuard {
     }
 
     /// The name of the task.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(guard: TaskGuard) {
+    /// println!("{} has stopped: {}", guard.name(), guard.lost().await);
+    /// # }
+    /// ```
     #[must_use]
     pub fn name(&self) -> &str {
         &self.1.places.name
@@ -161,6 +168,13 @@ impl TaskGuard {
 
     /// The task. If it changes, this guard is recalled, and the next guard contains the changed
     /// task.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(guard: TaskGuard) {
+    /// println!("copying {}", guard.task().data);
+    /// # }
+    /// ```
     #[must_use]
     pub const fn task(&self) -> &Task {
         &self.1.task
@@ -168,6 +182,13 @@ impl TaskGuard {
 
     /// The last position that was [saved](Self::save) before this member began. It is empty if no
     /// position was saved. An earlier worker cannot save a later position any more.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(guard: TaskGuard) {
+    /// let first_row: u64 = String::from_utf8_lossy(guard.position()).parse().unwrap_or(0);
+    /// # }
+    /// ```
     #[must_use]
     pub const fn position(&self) -> &Bytes {
         &self.1.position

@@ -59,6 +59,14 @@ impl<T, C: Codec<T> + Default> AtomicValue<T, C> {
 
 impl<T, C: Codec<T>> AtomicValue<T, C> {
     /// Like [`new`](Self::new), with a codec.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let motto = AtomicValue::with(&zk, "/motto", zk_client::Utf8);
+    /// motto.set(&"stored without quotes".to_owned()).await?;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
         Self {

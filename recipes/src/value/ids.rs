@@ -54,6 +54,14 @@ impl IdAllocator {
     }
 
     /// Like [`new`](Self::new), with options.
+    ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # fn doc(zk: zk_client::Client) {
+    /// // This client reserves no numbers in advance, so each number costs a write.
+    /// let invoices = IdAllocator::with(&zk, "/ids/invoices", IdOptions::default().block(1));
+    /// # }
+    /// ```
     #[must_use]
     pub fn with(zk: &Handle, path: impl Into<String>, options: IdOptions) -> Self {
         Self {

@@ -53,6 +53,14 @@ impl<T, C: Codec<T> + Default> SharedValue<T, C> {
 impl<T, C: Codec<T>> SharedValue<T, C> {
     /// Like [`new`](Self::new), with a codec.
     ///
+    /// ```no_run
+    /// # use zk_recipes::*;
+    /// # async fn doc(zk: zk_client::Client) -> Result<()> {
+    /// let motto = SharedValue::with(&zk, "/motto", zk_client::Utf8);
+    /// let text: Option<String> = motto.synced().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
     /// # Panics
     /// If this is called outside of a Tokio runtime.
     #[must_use]
