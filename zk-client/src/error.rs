@@ -322,13 +322,15 @@ impl Error {
         self.0.txn_index
     }
 
-    /// The id of the request's session. It is zero if there was none.
+    /// The id of the request's session. It is zero if there was none, or if a server has rejected
+    /// an operation of a transaction.
     #[must_use]
     pub fn session(&self) -> SessionId {
         self.0.session
     }
 
-    /// The server that sent the error, or to which the connection was lost.
+    /// The server that sent the error, or to which the connection was lost. It is `None` if a
+    /// server has rejected an operation of a transaction.
     #[must_use]
     pub fn server(&self) -> Option<SocketAddr> {
         self.0.server

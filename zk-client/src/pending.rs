@@ -96,7 +96,8 @@ impl<T: Send + 'static> Pending<T> {
     ) -> Pending<U> {
         Pending::steps(async move {
             let (value, zxid) = self.reply().await?;
-            Ok((change(value)?, zxid))
+            let changed = change(value).map_err(|error| error.with_zxid(zxid))?;
+            Ok((changed, zxid))
         })
     }
 

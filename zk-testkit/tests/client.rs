@@ -99,3 +99,10 @@ async fn lost_replies_do_not_repeat_or_lose_an_increment() {
     let expected = (WRITERS * INCREMENTS).to_string();
     assert_eq!(&counter.data[..], expected.as_bytes());
 }
+
+#[zk_testkit::test]
+async fn the_error_of_a_rejected_transaction_has_the_zxid_of_its_reply(zk: Client) {
+    let earlier = zk.set("/", "1").await.unwrap().mzxid;
+    let error = zk.txn().delete("/missing").await.unwrap_err();
+    assert!(error.zxid() >= earlier, "{}", error.zxid());
+}
