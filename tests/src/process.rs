@@ -415,7 +415,10 @@ fn apache_launcher() -> &'static Path {
         fs::create_dir_all(&folder).expect("the build folder is writable");
         let compiled = compile_java(&script("ApacheServer.java"), CLASSPATH);
         let class = "ApacheServer.class";
-        fs::copy(compiled.path().join(class), folder.join(class)).expect("the class is compiled");
+        // Another process may run the same tests, and must never read half of the class.
+        let copy = folder.join(std::process::id().to_string());
+        fs::copy(compiled.path().join(class), &copy).expect("the class is compiled");
+        fs::rename(copy, folder.join(class)).expect("the build folder is writable");
         folder
     })
 }

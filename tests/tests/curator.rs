@@ -1,6 +1,5 @@
 //! Apache Curator works with our server as with Apache's, and its mutex and ours exclude each
 //! other. A path has one holder at a time, in the order in which the znodes were created.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
