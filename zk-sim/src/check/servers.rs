@@ -310,11 +310,11 @@ impl Checks {
         {
             self.reach(Sometimes::Diff);
         }
+        let witness = self.witness(no);
+        let last_input = std::mem::replace(&mut witness.last_input, local.monotonic);
         if !leads(core) {
             return;
         }
-        let witness = self.witness(no);
-        let last_input = std::mem::replace(&mut witness.last_input, local.monotonic);
         if core.has_long_txn() {
             witness.busy += local.monotonic.saturating_sub(last_input);
         }
