@@ -1,5 +1,8 @@
 //! Looking up the addresses of servers.
 
+#[cfg(feature = "srv")]
+mod srv;
+
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -51,32 +54,11 @@ impl Resolve for SystemResolver {
         async move {
             #[cfg(feature = "srv")]
             if host.starts_with('_') {
-                return look_up_services(&host).await;
+                return srv::look_up(&host).await;
             }
             let found = tokio::net::lookup_host((host, port)).await?;
             Ok(found.collect())
         }
         .boxed()
     }
-}
-
-/// Returns the addresses of all servers in the SRV records of a name. The client ignores priorities
-/// and weights, because it spreads over all servers.
-#[cfg(feature = "srv")]
-async fn look_up_services(name: &str) -> io::Result<Vec<SocketAddr>> {
-    use hickory_resolver::TokioResolver;
-    use hickory_resolver::proto::rr::RData;
-
-    let resolver = TokioResolver::builder_tokio().map_err(io::Error::other)?;
-    let resolver = resolver.build().map_err(io::Error::other)?;
-    let services = resolver.srv_lookup(name).await.map_err(io::Error::other)?;
-    let mut addresses = Vec::new();
-    for record in services.answers() {
-        if let RData::SRV(service) = &record.data {
-            let found = resolver.lookup_ip(service.target.clone()).await;
-            let found = found.map_err(io::Error::other)?;
-            addresses.extend(found.iter().map(|ip| SocketAddr::new(ip, service.port)));
-        }
-    }
-    Ok(addresses)
 }
