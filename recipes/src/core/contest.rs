@@ -261,7 +261,7 @@ impl Contest {
 /// `None` if that znode is gone.
 pub(crate) async fn create_if_held(fence: Txn, create: CreateOwned) -> Result<Option<OwnedNode>> {
     let create = || fence.clone().own(create.clone());
-    match Retry::limited().repeat(create).await {
+    match Retry::for_caller().repeat(create).await {
         Ok((node, _)) => Ok(Some(node)),
         Err(error) => match (error.kind(), error.txn_index()) {
             (Kind::NoNode, Some(index)) if index < fence.len() => Ok(None),

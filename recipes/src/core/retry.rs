@@ -7,43 +7,67 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::{debug, warn};
 use zk_client::Kind;
 
+use crate::core::term::now;
 use crate::error::{Error, Result};
 
 /// The pause doubles after each error, from the first value up to the second.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How many attempts of a [limited](Retry::limited) retry may end with a lost connection.
-const LOSSES_MAX: u32 = 8;
+/// A retry with a limit gives up after this many errors of the kinds that it counts.
+const ERRORS_MAX: u32 = 8;
+
+/// A background task can use one retry for weeks. After this time without an error, the earlier
+/// errors no longer count.
+const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// Decides whether and when a recipe makes its next attempt.
 #[derive(Debug)]
 pub(crate) struct Retry {
+    counted: &'static [Kind],
+    pause_max: Duration,
     pause: Duration,
-    /// `None` if there is no limit.
-    losses_left: Option<u32>,
+    errors: u32,
+    last_error: Option<Instant>,
 }
 
 impl Retry {
     /// Continues until the cause is gone. This is for reads and short writes.
     pub(crate) const fn endless() -> Self {
-        Self {
-            pause: PAUSE_MIN,
-            losses_left: None,
-        }
+        Self::counting(&[])
     }
 
-    /// Gives up after [`LOSSES_MAX`] lost connections. This is for writes whose size the user
+    /// Gives up after [`ERRORS_MAX`] lost connections. This is for writes whose size the user
     /// determines. A server closes the connection each time that it receives a request that is too
     /// long, and all other requests of the client then fail too.
     pub(crate) const fn limited() -> Self {
+        Self::counting(&[Kind::ConnectionLoss])
+    }
+
+    /// Like [`limited`](Self::limited), but also counts timeouts. This is for a write whose caller
+    /// waits. A slow ensemble may apply each attempt after its timeout.
+    pub(crate) const fn for_caller() -> Self {
+        Self::counting(&[Kind::ConnectionLoss, Kind::Timeout])
+    }
+
+    const fn counting(counted: &'static [Kind]) -> Self {
         Self {
+            counted,
+            pause_max: PAUSE_MAX,
             pause: PAUSE_MIN,
-            losses_left: Some(LOSSES_MAX),
+            errors: 0,
+            last_error: None,
         }
+    }
+
+    /// Lowers the longest pause, for work that has a deadline.
+    pub(crate) fn pausing_at_most(mut self, pause: Duration) -> Self {
+        self.pause_max = pause.clamp(PAUSE_MIN, PAUSE_MAX);
+        self
     }
 
     /// Waits before the next attempt. Returns the error if there must be no further attempt.
@@ -70,19 +94,21 @@ impl Retry {
     }
 
     async fn pause(&mut self, error: zk_client::Error) -> zk_client::Result<()> {
-        if error.kind() == Kind::ConnectionLoss {
-            self.losses_left = self.losses_left.map(|left| left.saturating_sub(1));
+        let before = self.last_error.replace(now());
+        if before.is_some_and(|before| now() - before > FORGET_AFTER) {
+            (self.pause, self.errors) = (PAUSE_MIN, 0);
         }
-        if !error.is_transient() || self.losses_left == Some(0) {
+        self.errors += u32::from(self.counted.contains(error.kind()));
+        if !error.is_transient() || self.errors >= ERRORS_MAX {
             return Err(error);
         }
-        if self.pause < PAUSE_MAX {
+        if self.pause < self.pause_max {
             debug!(%error, "a request of a recipe has failed; trying again");
         } else {
             warn!(%error, "requests of a recipe keep failing; trying again");
         }
         tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        self.pause = (self.pause * 2).min(self.pause_max);
         Ok(())
     }
 }
@@ -93,4 +119,44 @@ where
     F: IntoFuture<Output = zk_client::Result<T>>,
 {
     Retry::endless().repeat(request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use zk_client::Client;
+    use zk_testkit::{Direction, TestServer};
+
+    use super::*;
+
+    /// Returns the error of a request that has timed out, and pauses the clock.
+    async fn timeout() -> zk_client::Error {
+        let server = TestServer::start().await.unwrap();
+        let proxy = server.proxy().await.unwrap();
+        let zk = Client::connect(proxy.connect_string()).await.unwrap();
+        let _held = proxy.hold(Direction::ToServer);
+        let error = zk.get("/").timeout(PAUSE_MIN).await.unwrap_err();
+        assert_eq!(error.kind(), Kind::Timeout);
+        tokio::time::pause();
+        error
+    }
+
+    #[tokio::test]
+    async fn only_a_retry_for_a_caller_gives_up_after_timeouts() {
+        let error = timeout().await;
+        let (mut limited, mut for_caller) = (Retry::limited(), Retry::for_caller());
+        for errors in 1..=ERRORS_MAX {
+            limited.pause(error.clone()).await.unwrap();
+            let gives_up = for_caller.pause(error.clone()).await.is_err();
+            assert_eq!(gives_up, errors == ERRORS_MAX);
+        }
+    }
+
+    #[tokio::test]
+    async fn rare_errors_never_reach_the_limit() {
+        let (error, mut retry) = (timeout().await, Retry::for_caller());
+        for _ in 0..ERRORS_MAX {
+            retry.pause(error.clone()).await.unwrap();
+            tokio::time::sleep(FORGET_AFTER).await;
+        }
+    }
 }

@@ -8,7 +8,7 @@ use tracing::warn;
 use zk_client::{Handle, Kind, Parents};
 
 use super::PersistentNode;
-use crate::core::retry::repeat;
+use crate::core::retry::Retry;
 use crate::error::{Error, Result};
 use crate::layout::child;
 
@@ -157,7 +157,8 @@ impl Renewed {
     async fn keep(self) {
         loop {
             tokio::time::sleep(self.ttl / 2).await;
-            if let Err(error) = repeat(|| self.renew()).await {
+            let retry = Retry::endless().pausing_at_most(self.ttl / 20);
+            if let Err(error) = retry.repeat(|| self.renew()).await {
                 warn!(path = self.path, %error, "the znode is no longer renewed");
                 return;
             }

@@ -249,7 +249,7 @@ impl TaskGuard {
         let session = self.0.session();
         let txn = self.fence(session.patient().txn());
         let txn = write(txn.op(session.check(&*self.1.places.task)));
-        match Retry::limited().repeat(|| txn.clone()).await {
+        match Retry::for_caller().repeat(|| txn.clone()).await {
             Err(error) if error.kind() == Kind::NoNode || session.end().is_some() => {
                 Err(self.loss_or_removal().into())
             }
