@@ -165,6 +165,23 @@ async fn an_election_survives_the_deletion_of_its_directory() {
 }
 
 #[tokio::test]
+async fn a_release_by_a_follower_does_not_end_its_next_term() {
+    let server = server().await;
+    let (a, b) = (
+        Faulty::lasting(&server).await,
+        Faulty::lasting(&server).await,
+    );
+    let first = within(latch(&a, "a").campaign()).await.unwrap();
+    let mut roles = latch(&b, "b").roles();
+    follower(&mut roles).await;
+    roles.release();
+    first.release().await.unwrap();
+    let term = leader(&mut roles).await;
+    b.catch_up().await;
+    assert_eq!((term.loss(), b.requests(OpCode::DELETE)), (None, 0));
+}
+
+#[tokio::test]
 async fn roles_end_with_the_client() {
     let server = server().await;
     let client = Faulty::lasting(&server).await;

@@ -242,13 +242,15 @@ async fn take_part(
     loop {
         let won = contest.win_in_background(LockKind::Latch, node.take());
         let leading = timed("leader", won).await?;
+        // Only a release from now on concerns this term.
+        let released = release.notified();
         status.send_replace(Status::Leader(leading.term().observe()));
         tokio::select! {
             _ = leading.term().lost() => {
                 status.send_replace(Status::Follower);
                 node = leading.into_nodes().next();
             }
-            () = release.notified() => {
+            () = released => {
                 status.send_replace(Status::Follower);
                 leading.release().await?;
             }
@@ -270,8 +272,9 @@ async fn take_part(
 /// while let Some(role) = roles.next().await {
 ///     if let Role::Leader(term) = role? {
 ///         // If the leadership is lost, the loop continues with the next role.
-///         let _lost = term.run(async { /* lead */ }).await;
-///         roles.release();
+///         if term.run(async { /* lead */ }).await.is_ok() {
+///             roles.release();
+///         }
 ///     }
 /// }
 /// # Ok(())
@@ -317,8 +320,7 @@ impl Roles {
     }
 
     /// Gives up the leadership in the background. The candidate then queues behind the other
-    /// candidates. If the candidate does not lead, it gives up the leadership as soon as it gets
-    /// it.
+    /// candidates. If the candidate does not lead, this has no effect.
     ///
     /// ```no_run
     /// # use zk_recipes::*;
@@ -329,7 +331,7 @@ impl Roles {
     /// # Ok(()) }
     /// ```
     pub fn release(&self) {
-        self.release.notify_one();
+        self.release.notify_waiters();
     }
 }
 
