@@ -170,6 +170,28 @@ async fn a_consumer_that_takes_too_long_loses_the_item() {
 }
 
 #[tokio::test]
+async fn a_consumer_that_stops_polling_does_not_keep_an_item() {
+    let server = server().await;
+    let (zk, faulty) = (
+        server.client().await.unwrap(),
+        Faulty::lasting(&server).await,
+    );
+    for steps in 0.. {
+        let path = format!("/q{steps}");
+        let queue = Queue::new(&zk, &*path);
+        queue.put("1").await.unwrap();
+        let options = QueueOptions::default().work_max(Duration::from_millis(200));
+        let mut idle = Queue::with(&faulty.zk, path, options).deliveries();
+        let cancelled = std::pin::pin!(idle.next());
+        let Some(()) = faulty.delay_step(steps, cancelled, async {}).await else {
+            break;
+        };
+        faulty.catch_up().await;
+        next(&mut queue.deliveries()).await.ack().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn an_item_that_is_delivered_too_often_moves_to_the_dead_items() {
     let server = server().await;
     let zk = server.client().await.unwrap();

@@ -34,6 +34,9 @@ named_stream! {
     /// The items of a [`Queue`](crate::Queue), each claimed for this consumer. The stream ends only
     /// after an error. If you drop it, no item is lost.
     ///
+    /// If you drop the future of `next` and keep the stream, an item can stay claimed for your next
+    /// call. [`work_max`](crate::QueueOptions::work_max) limits that time.
+    ///
     /// ```no_run
     /// # use zk_recipes::*;
     /// # async fn doc(queue: Queue) -> Result<()> {
@@ -48,7 +51,7 @@ named_stream! {
 
 named_stream! {
     /// The items of a [`Queue`](crate::Queue) in batches, each item claimed for this consumer. No
-    /// batch is empty. The stream ends only after an error. If you drop it, no item is lost.
+    /// batch is empty. In other respects, the stream behaves like [`Deliveries`].
     ///
     /// ```no_run
     /// # use zk_recipes::*;
@@ -94,21 +97,22 @@ struct Consumer<T> {
     decode: Decode<T>,
 }
 
-impl<T> Consumer<T> {
+impl<T: Send + 'static> Consumer<T> {
     async fn next(&mut self, count: usize) -> Result<Vec<Delivery<T>>> {
         let (mut batch, mut retry) = (Vec::new(), Retry::endless());
         while batch.is_empty() {
             let names = self.shards.next(count).await?;
-            let store = self.shards.store();
-            let session = store.zk.live_session().await?;
-            let claims = (names.iter()).map(|name| store.claim(&session, name, &self.decode));
-            let claims = join_all(claims).await;
+            let session = self.shards.store().zk.live_session().await?;
+            let claims = self.claim(session.clone(), names.clone()).await;
+            let claims = claims.map_err(|_| Error::Stopped)?;
             let is_taken = |claimed: &_| matches!(claimed, Ok(Claimed::ByAnother | Claimed::Gone));
             self.shards.on_attempt(!claims.iter().any(is_taken));
             let shelf = self.shards.shelf().await?;
             let mut failure = None;
             for (name, claimed) in names.iter().zip(claims) {
                 match claimed {
+                    // The claim has ended while nobody polled the stream.
+                    Ok(Claimed::Item(delivery)) if delivery.loss().is_some() => {}
                     Ok(Claimed::Item(delivery)) => batch.push(delivery),
                     Ok(Claimed::ByAnother) => shelf.is_claimed(name),
                     Ok(Claimed::Gone) => shelf.is_gone(name),
@@ -119,12 +123,27 @@ impl<T> Consumer<T> {
                     Err(error) => failure = Some(error),
                 }
             }
-            // A permanent error occurs again in the next call, after the items were delivered.
-            if let Some(error) = failure.filter(|_| batch.is_empty()) {
-                retry.pause_after(error).await?;
+            match failure {
+                Some(error) if batch.is_empty() => retry.pause_after(error).await?,
+                Some(error) => warn!(%error, "leaving an item out of the batch: cannot claim it"),
+                None => {}
             }
         }
         Ok(batch)
+    }
+
+    /// Claims items in a task, so that the time limit of each claim begins even if nobody polls the
+    /// stream.
+    fn claim(
+        &self,
+        session: SessionRef,
+        names: Vec<String>,
+    ) -> AbortOnDropHandle<Vec<Result<Claimed<T>>>> {
+        let (store, decode) = (Arc::clone(self.shards.store()), Arc::clone(&self.decode));
+        AbortOnDropHandle::new(tokio::spawn(async move {
+            let claims = (names.iter()).map(|name| store.claim(&session, name, &decode));
+            join_all(claims).await
+        }))
     }
 }
 
