@@ -62,6 +62,21 @@ async fn a_follower_receives_published_values() {
 }
 
 #[zk_testkit::test]
+async fn a_new_follower_that_refuses_the_staged_value_uses_the_published_one(zk: Client) {
+    let store = ConfigStore::new(&zk, "/c");
+    store.publish(&1_u32).await.unwrap();
+    store.stage(&0, 1.0).await.unwrap();
+    let check = |value: &u32| match value {
+        0 => Err("zero is not allowed".to_owned()),
+        _ => Ok(()),
+    };
+    let config = Config::checked(&zk, "/c", ConfigOptions::default(), check);
+    assert_eq!(*within(config.ready()).await.unwrap(), 1);
+    zk.delete_all("/c").await.unwrap();
+    zk.delete_all("/c-stamps").await.unwrap();
+}
+
+#[zk_testkit::test]
 async fn an_invalid_value_does_not_replace_a_valid_one(zk: Client) {
     let check = |value: &Limits| match value.connections {
         0 => Err("there must be connections".to_owned()),

@@ -339,15 +339,17 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Follow
         }
     }
 
-    /// Returns the value that applies to this client, if it is valid.
+    /// Returns the staged value if it applies to this client and is valid. Otherwise returns the
+    /// published value, if that is valid.
     fn choose(&self, snapshot: &Snapshot) -> Option<T> {
         let staged_path = child(&self.path, STAGED);
         if let Some(node) = snapshot.get(&staged_path) {
             let staged = self.parse::<Staged<T>>(&staged_path, node.data());
             if let Some(Staged { share, value }) = staged
                 && self.takes_part(node.stat().czxid.0, share)
+                && let Some(value) = self.checked(&staged_path, value)
             {
-                return self.checked(&staged_path, value);
+                return Some(value);
             }
         }
         // If the client created this znode only as the parent of the others, it has no data yet.
