@@ -25,6 +25,16 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 /// # Ok(())
 /// # }
 /// ```
+///
+/// Some functions are not `async` but start a task, such as the constructors of the recipes'
+/// caches. They panic outside of a runtime, so call them in an `async` block:
+///
+/// ```
+/// use zk_client::Wait;
+/// # let start_cache = || tokio::spawn(async {});
+/// let cache = async { start_cache() }.wait();
+/// # cache.wait().unwrap(); // The task runs after the block has ended.
+/// ```
 pub trait Wait: IntoFuture + Sized {
     /// Waits for the result. The client's own thread does the work.
     ///

@@ -14,6 +14,9 @@ use crate::error::Result;
 /// Clones are cheap. Each clone records separately which changes it has [seen](Self::changed). When
 /// the last clone is dropped, the copy is no longer updated.
 ///
+/// With Apache's servers before 3.9, do not use another kind of cache or a `Config` for the same
+/// path in the same client. These servers keep only one of the two watches (ZOOKEEPER-4466).
+///
 /// ```no_run
 /// # async fn doc(zk: zk_client::Client) -> zk_recipes::Result<()> {
 /// use zk_recipes::NodeCache;

@@ -42,7 +42,8 @@ impl WorkerIds {
         }
     }
 
-    /// Leases a free number. If no number is free, this waits for one.
+    /// Leases a free number. If no number is free, this waits for one. All waiting clients wake
+    /// when a number becomes free, so do not use this as a semaphore.
     ///
     /// ```no_run
     /// # use zk_recipes::*;
