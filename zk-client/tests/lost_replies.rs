@@ -505,6 +505,8 @@ async fn paths_are_relative_to_the_root_of_the_handle() {
     link.reply(xid, Err(ErrorCode::NO_NODE)).await;
     let error = get.await.unwrap_err();
     assert_eq!((error.path(), error.kind()), (Some("/"), &Kind::NoNode));
+    let message = r#"getData "/" below "/app/part": no such znode"#;
+    assert_eq!(error.to_string(), message);
     let (xid, _) = link.expect(OpCode::GET_DATA).await;
     link.reply(xid, Ok(Response::Data(None, Stat::default())))
         .await;

@@ -43,7 +43,7 @@ impl MakeWriter<'_> for Text {
 }
 
 #[tokio::test]
-async fn requests_create_spans_and_an_ended_session_logs_a_warning() {
+async fn requests_create_spans_and_failures_log_warnings() {
     let text = Text::default();
     let subscriber = tracing_subscriber::fmt()
         .with_max_level(tracing::Level::DEBUG)
@@ -52,7 +52,17 @@ async fn requests_create_spans_and_an_ended_session_logs_a_warning() {
         .with_writer(text.clone());
     subscriber.init();
     let fake = Fake::start().await;
-    let (zk, mut link) = fake.client().await;
+    let accept_late = async {
+        for _ in 0..2 {
+            drop(fake.take().await);
+        }
+        fake.accept(SESSION).await
+    };
+    let (zk, mut link) = tokio::join!(fake.builder().build(), accept_late);
+    let zk = zk.unwrap();
+    let unreachable = "WARN zk_client: cannot connect to any server; trying again reason=";
+    let log = text.read();
+    assert_eq!(log.matches(unreachable).count(), 1, "{log}");
     let session = zk.session();
     let get = zk.get("/a").submit();
     let (xid, _) = link.expect(OpCode::GET_DATA).await;
