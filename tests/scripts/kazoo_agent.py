@@ -105,6 +105,7 @@ TAKE = {
     "read": lambda path: hold(zk.ReadLock(path)),
     "write": lambda path: hold(zk.WriteLock(path)),
     "semaphore": semaphore,
+    "semaphore-of-12": lambda path: hold(zk.Semaphore(path, ID, max_leases=12)),
     "latch": latch,
     "selector": lead,
     "barrier": lambda path: zk.Barrier(path).wait(),

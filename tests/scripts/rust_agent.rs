@@ -10,14 +10,14 @@ use anyhow::{Context, Result, bail, ensure};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::Value;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use zk_client::{BigEndian, Client, Parents, Raw};
 use zk_recipes::layout::Layout;
 use zk_recipes::{
-    AtomicLong, AtomicValue, Barrier, DelayQueue, DoubleBarrier, Group, IdAllocator, IdOptions,
-    LeaderLatch, LeaderSelector, LockOptions, Mutex, Partitioner, PersistentNode, PriorityQueue,
-    Queue, QueueFormat, QueueOptions, Registry, RwLock, Semaphore, ServiceInstance, SharedCount,
-    TimeLease, TimeLeaseOptions, TtlNode, WorkOptions,
+    AtomicLong, AtomicValue, Barrier, DelayQueue, DoubleBarrier, Group, Guard, IdAllocator,
+    IdOptions, LeaderLatch, LeaderSelector, LockOptions, Mutex, Partitioner, PersistentNode,
+    PriorityQueue, Queue, QueueFormat, QueueOptions, Registry, RwLock, Semaphore, ServiceInstance,
+    SharedCount, Term, TimeLease, TimeLeaseOptions, TtlNode, WorkOptions,
 };
 
 const ITEM: &str = "job";
@@ -36,6 +36,8 @@ struct Agent {
     simple: QueueOptions,
     claimed: QueueOptions,
     held: tokio::sync::Mutex<BTreeMap<String, Release>>,
+    /// The term of the last guard at each path.
+    terms: std::sync::Mutex<BTreeMap<String, Term>>,
 }
 
 #[tokio::main]
@@ -63,6 +65,7 @@ async fn main() -> Result<()> {
         simple: QueueOptions::default().format(simple),
         claimed: QueueOptions::default().format(claimed),
         held: BTreeMap::new().into(),
+        terms: BTreeMap::new().into(),
     });
     for line in std::io::stdin().lines() {
         let (line, agent) = (line?, Arc::clone(&agent));
@@ -83,6 +86,7 @@ impl Agent {
         let (recipe, path) = key.split_once(' ').context("no path")?;
         match verb {
             "count" => return Ok(self.count(recipe, path).await?.to_string()),
+            "check" => return self.check(path).map(str::to_owned),
             "take" => {
                 let release = self.take(recipe, path).await?;
                 self.held.lock().await.insert(key.to_owned(), release);
@@ -98,18 +102,22 @@ impl Agent {
     async fn take(&self, recipe: &str, path: &str) -> Result<Release> {
         let (zk, locks) = (&self.zk, self.locks.clone());
         Ok(match recipe {
-            "mutex" => Box::pin(Mutex::with(zk, path, locks).lock().await?.release()),
-            "read" => Box::pin(RwLock::with(zk, path, locks).read().await?.release()),
-            "write" => Box::pin(RwLock::with(zk, path, locks).write().await?.release()),
+            "mutex" => self.hold(path, Mutex::with(zk, path, locks).lock().await?),
+            "read" => self.hold(path, RwLock::with(zk, path, locks).read().await?),
+            "write" => self.hold(path, RwLock::with(zk, path, locks).write().await?),
             "semaphore" => {
                 let semaphore = Semaphore::with(zk, path, 1, locks);
-                semaphore.acquire().await?.release().boxed()
+                self.hold(path, semaphore.acquire().await?)
             }
             "latch" => {
                 let latch = LeaderLatch::with(zk, path, locks);
-                latch.campaign().await?.release().boxed()
+                self.hold(path, latch.campaign().await?)
             }
-            "selector" => lead(LeaderSelector::with(zk, path, locks)).await,
+            "selector" => {
+                let (term, release) = lead(LeaderSelector::with(zk, path, locks)).await?;
+                self.observe(path, &term);
+                release
+            }
             "double" | "double-alone" => {
                 let members = if recipe == "double" {
                     self.libraries
@@ -137,10 +145,30 @@ impl Agent {
                 let mut jobs = Queue::with(zk, path, self.claimed.clone()).deliveries();
                 let job = jobs.next().await.context("the queue has ended")??;
                 ensure!(job.data() == ITEM.as_bytes());
+                self.observe(path, &job);
                 job.ack().boxed()
             }
             _ => self.act(recipe, path).await.map(keep)?,
         })
+    }
+
+    fn hold(&self, path: &str, guard: impl Guard + 'static) -> Release {
+        self.observe(path, &guard);
+        guard.release().boxed()
+    }
+
+    fn observe(&self, path: &str, term: &Term) {
+        let mut terms = self.terms.lock().expect("no request panics");
+        terms.insert(path.to_owned(), term.observe());
+    }
+
+    fn check(&self, path: &str) -> Result<&'static str> {
+        let terms = self.terms.lock().expect("no request panics");
+        let term = terms.get(path).context("it was never held")?;
+        if term.is_held() {
+            return Ok("held");
+        }
+        term.loss().map(|_| "lost").context("it is released")
     }
 
     /// Uses a recipe that holds nothing afterwards.
@@ -215,19 +243,22 @@ fn keep(value: impl Send + 'static) -> Release {
     })
 }
 
-async fn lead(selector: LeaderSelector) -> Release {
-    let (leads, released) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (leading, release) = (Arc::clone(&leads), Arc::clone(&released));
+/// Waits for the first term of a selector.
+async fn lead(selector: LeaderSelector) -> Result<(Term, Release)> {
+    let (leads, mut terms) = mpsc::channel(1);
+    let released = Arc::new(Notify::new());
+    let release = Arc::clone(&released);
     let running = tokio::spawn(async move {
-        let lead = |_term| {
-            leads.notify_one();
+        let lead = |term| {
+            let _only_first_is_read = leads.try_send(term);
             released.notified().map(ControlFlow::Break)
         };
         selector.run(lead).await
     });
-    leading.notified().await;
-    Box::pin(async move {
+    let term = terms.recv().await.context("the selector has failed")?;
+    let release = async move {
         release.notify_one();
         running.await.expect("the selector does not panic")
-    })
+    };
+    Ok((term, release.boxed()))
 }

@@ -12,6 +12,7 @@
 //! | `take` | waits for something and holds it, puts an item, or increments a counter | `done` |
 //! | `give` | releases what `take` holds | `done` |
 //! | `count` | reads a counter, or counts members or instances | the number |
+//! | `check` | inspects the guard of the last `take`; only in Rust | `held` or `lost` |
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -3,6 +3,7 @@
 //! occurs. There are never two holders, nothing is lost, and nothing hangs.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use tokio::sync::oneshot::Receiver;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::sleep;
 use zk_client::Client;
-use zk_recipes::Barrier;
+use zk_recipes::layout::Layout;
+use zk_recipes::{Barrier, Limit, LockOptions, Semaphore};
 use zk_testkit::{Content, FaultProxy, TestServer};
 use zk_tests::{Agent, Needs, script};
 
@@ -184,8 +186,18 @@ impl Round<'_> {
         for waiting in [blocked, leaving, readers] {
             all_done(waiting).await;
         }
-        for (waiting, (name, recipe)) in queues.into_iter().zip(CONFLICTS) {
-            self.hold_in_turn(waiting, recipe, name).await;
+        let mut heirs = Vec::new();
+        for waiting in &mut queues {
+            heirs.push(next_holder(waiting).await);
+        }
+        if self.has_claims() && self.fault.ends_holder() {
+            self.all[1].call("take", "claim", "claim").await;
+        }
+        if self.fault == Fault::HolderStopped {
+            self.resume_holder(&heirs).await;
+        }
+        for ((heir, waiting), (name, recipe)) in heirs.into_iter().zip(queues).zip(CONFLICTS) {
+            self.hold_in_turn(heir, waiting, recipe, name).await;
         }
         self.expect_nothing_lost().await;
     }
@@ -242,6 +254,65 @@ impl Round<'_> {
         }
     }
 
+    /// Resumes the stopped holder after the takeover, and checks that it takes nothing away from
+    /// the new holders. `heirs` contains the new holder for each of the `CONFLICTS`.
+    async fn resume_holder(&mut self, heirs: &[usize]) {
+        let before = self.held_znodes().await;
+        let claim = self.has_claims().then_some(("claim", 1));
+        let locks = CONFLICTS.into_iter().map(|(held, _)| held);
+        let holders: Vec<_> = locks
+            .clone()
+            .zip(heirs.iter().copied())
+            .chain(claim)
+            .collect();
+        let old = &mut *self.all[0];
+        // These requests wait in the pipe. The answers must be right before any server replies.
+        let mut checks = Vec::new();
+        if old.is_rust() {
+            for (name, _) in &holders {
+                checks.push(old.ask("check", name, name).await);
+            }
+        }
+        let renewed = old.reconnected();
+        old.agent.signal(Signal::CONT);
+        for mut check in checks {
+            assert_eq!(check.answer().await, "lost", "{}", check.what);
+        }
+        within(&self.root, renewed).await;
+        // An answer proves that the process uses a new session.
+        old.ask("count", "counter", "counter").await.answer().await;
+        // Our selector is a candidate again, and would end only after its next term.
+        for recipe in locks.filter(|recipe| *recipe != "selector") {
+            old.call("give", recipe, recipe).await;
+        }
+        // Curator's consumer would delete the item and the claim of the new holder.
+        if old.is_rust() && claim.is_some() {
+            let Request { what, answer } = old.ask("give", "claim", "claim").await;
+            let answer = within(&what, answer).await.unwrap();
+            assert!(answer.starts_with("failed"), "{what}: {answer}");
+        }
+
+        let after = self.held_znodes().await;
+        let deleted: Vec<_> = before.difference(&after).collect();
+        assert!(deleted.is_empty(), "the old holder has deleted {deleted:?}");
+        for (name, heir) in holders {
+            if self.all[heir].is_rust() {
+                let mut check = self.all[heir].ask("check", name, name).await;
+                assert_eq!(check.answer().await, "held", "{}", check.what);
+            }
+        }
+    }
+
+    /// The znodes of the locks and elections, and of the queue with claims.
+    async fn held_znodes(&self) -> BTreeSet<String> {
+        let locks = CONFLICTS.into_iter().map(|(held, _)| held);
+        let names = locks.chain(["unread", "claim", "claim-claims"]);
+        let parents: Vec<_> = names.map(|name| format!("{}/{name}/", self.root)).collect();
+        let mut nodes = self.server.nodes().await.unwrap();
+        nodes.retain(|path| parents.iter().any(|parent| path.starts_with(parent)));
+        nodes
+    }
+
     async fn release_everything(&mut self) {
         let claim = self.has_claims().then_some("claim");
         let locks = CONFLICTS.into_iter().map(|(held, _)| held);
@@ -251,19 +322,20 @@ impl Round<'_> {
         self.all[0].call("give", "write", "unread").await;
     }
 
-    /// Checks that the waiting processes get a lock one after the other.
-    async fn hold_in_turn(&mut self, mut waiting: Waiting, recipe: &str, name: &str) {
+    /// Checks that the waiting processes get a lock from `holder`, one after the other.
+    async fn hold_in_turn(
+        &mut self,
+        mut holder: usize,
+        mut waiting: Waiting,
+        recipe: &str,
+        name: &str,
+    ) {
         while !waiting.is_empty() {
-            let answers = waiting
-                .iter_mut()
-                .map(|(_, request)| Box::pin(request.done()));
-            let place = select_all(answers).await.1;
-            let (holder, _) = waiting.remove(place);
-            if !waiting.is_empty() {
-                assert_waiting(&mut waiting).await;
-            }
+            assert_waiting(&mut waiting).await;
             self.all[holder].call("give", recipe, name).await;
+            holder = next_holder(&mut waiting).await;
         }
+        self.all[holder].call("give", recipe, name).await;
     }
 
     async fn expect_nothing_lost(&mut self) {
@@ -271,9 +343,7 @@ impl Round<'_> {
         self.expect_count("counter", 2 * self.all.len()).await;
         all_done(self.ask_from(1, "take", "simple", "simple").await).await;
         if self.has_claims() && self.fault.ends_holder() {
-            for verb in ["take", "give"] {
-                self.all[1].call(verb, "claim", "claim").await;
-            }
+            self.all[1].call("give", "claim", "claim").await;
         }
         let items = if self.layout == "kazoo" {
             "claim/entries"
@@ -332,6 +402,15 @@ async fn assert_waiting(waiting: impl IntoIterator<Item = &mut (usize, Request)>
     }
 }
 
+/// Waits for the first answer, removes its request, and returns the index of its process.
+async fn next_holder(waiting: &mut Waiting) -> usize {
+    let answers = waiting
+        .iter_mut()
+        .map(|(_, request)| Box::pin(request.done()));
+    let place = select_all(answers).await.1;
+    waiting.remove(place).0
+}
+
 async fn all_done(waiting: Waiting) {
     for (_, mut request) in waiting {
         request.done().await;
@@ -372,11 +451,32 @@ async fn check_znodes(layout: &str, libraries: &[Library], golden: &str) {
                 "{what}: {data}"
             );
         }
+        check_limit(&zk, library, &mut process).await;
     }
 }
 
+/// Checks that our semaphore follows a limit that another library has written.
+async fn check_limit(zk: &Client, library: &Library, process: &mut Process) {
+    let (recipe, layout, limit, free) = match library {
+        Library::Rust => return,
+        Library::Java(_) => (
+            "shared-count",
+            Layout::Curator,
+            Limit::Shared("/limit".into()),
+            5,
+        ),
+        // kazoo holds one of the permits.
+        Library::Python(_) => ("semaphore-of-12", Layout::Kazoo, Limit::Stored, 11),
+    };
+    process.call("take", recipe, "limit").await;
+    let semaphore = Semaphore::with(zk, "/limit", limit, LockOptions::default().layout(layout));
+    let _permits = within(recipe, semaphore.acquire_many(free)).await.unwrap();
+    let excess = within(recipe, semaphore.try_acquire()).await.unwrap();
+    assert!(excess.is_none(), "{recipe} allows more than {free} permits");
+}
+
 /// In the pattern, `?` stands for one character. One `*` can stand for any text.
-fn fits(text: &str, pattern: &str) -> bool {
+pub(crate) fn fits(text: &str, pattern: &str) -> bool {
     let missing = (text.len() + 1).saturating_sub(pattern.len());
     let pattern = pattern.replace('*', &"?".repeat(missing));
     let mut pairs = text.chars().zip(pattern.chars());
@@ -458,6 +558,10 @@ impl Process {
         self.ask(verb, recipe, name).await.done().await;
     }
 
+    fn is_rust(&self) -> bool {
+        self.name == Library::Rust.name()
+    }
+
     fn reconnected(&self) -> impl Future + use<> {
         (self.proxy).wait_for_frame(|frame| matches!(frame.content, Content::Connected(_)))
     }
@@ -489,7 +593,7 @@ async fn start_server() -> TestServer {
     server.await.unwrap()
 }
 
-async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
     let limited = tokio::time::timeout(Duration::from_secs(30), future).await;
     limited.unwrap_or_else(|_| panic!("not done after 30 s: {what}"))
 }
