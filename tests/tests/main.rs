@@ -9,6 +9,7 @@ mod crash;
 mod curator;
 mod differential;
 mod documents;
+mod encodings;
 mod faults;
 mod four_letter;
 mod four_letter_members;

@@ -1,0 +1,127 @@
+//! Recipes that have no counterpart in Curator or kazoo keep the znodes of
+//! `golden/recipes/own.txt`. Otherwise, clients of different versions cannot work together.
+#![expect(clippy::unwrap_used, reason = "a test")]
+
+use std::time::Duration;
+
+use serde_json::json;
+use zk_client::Client;
+use zk_recipes::{
+    CommitOptions, ConfigStore, Fleet, Queue, QueueOptions, Standby, Task, TaskPool,
+    TwoPhaseCommit, WorkOptions,
+};
+use zk_testkit::TestServer;
+
+use crate::interop::{fits, within};
+
+#[tokio::test]
+async fn our_own_recipes_write_the_golden_znodes() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let mut dump = Dump {
+        server,
+        zk: zk.clone(),
+        lines: Vec::new(),
+    };
+    within("tasks", tasks(&zk, &mut dump)).await;
+    within("commit", two_phases(&zk, &mut dump, "commit", true)).await;
+    within("abort", two_phases(&zk, &mut dump, "abort", false)).await;
+    within("fleet", fleet(&zk, &mut dump)).await;
+    within("config", config(&zk, &mut dump)).await;
+    within("dead items", dead_items(&zk, &mut dump)).await;
+
+    let golden = include_str!("../golden/recipes/own.txt");
+    let found = dump.lines.join("\n");
+    for (line, pattern) in dump.lines.iter().zip(golden.lines()) {
+        assert!(fits(line, pattern), "expected `{pattern}` in\n{found}");
+    }
+    assert_eq!(dump.lines.len(), golden.lines().count(), "{found}");
+}
+
+async fn tasks(zk: &Client, dump: &mut Dump) {
+    let pool = TaskPool::with(zk, "/pool", WorkOptions::default().settle(Duration::ZERO));
+    pool.publish("cold", &Task::new("copy")).await.unwrap();
+    for (name, standby) in [("hot", Standby::Hot), ("warm", Standby::Warm)] {
+        let task = Task::new("copy").standby(standby).paused(true);
+        pool.publish(name, &task).await.unwrap();
+    }
+    let mut tasks = pool.join("id");
+    let task = tasks.next().await.unwrap().unwrap();
+    task.save("41").await.unwrap();
+    dump.add("a task with progress, and two paused tasks", "/pool")
+        .await;
+}
+
+async fn two_phases(zk: &Client, dump: &mut Dump, name: &str, vote_of_b: bool) {
+    let path = format!("/{name}");
+    let options = CommitOptions::default().timeout(Duration::from_secs(3600));
+    let commit = TwoPhaseCommit::with(zk, &*path, options);
+    let (mut a, mut b) = (commit.join("a"), commit.join("b"));
+    let vote = async {
+        let a = a.next().await.unwrap().unwrap();
+        let b = b.next().await.unwrap().unwrap();
+        if vote_of_b {
+            dump.add("a proposal", &path).await;
+        }
+        tokio::try_join!(a.vote(true), b.vote(vote_of_b))
+    };
+    tokio::try_join!(commit.propose("pay", ["a", "b"]), vote).unwrap();
+    dump.add(&format!("the decision to {name}"), &format!("{path}/txns"))
+        .await;
+}
+
+async fn fleet(zk: &Client, dump: &mut Dump) {
+    let agent = Fleet::new(zk, "/fleet").start("id", "serving");
+    agent.online().await.unwrap();
+    dump.add("an agent that is online", "/fleet").await;
+    agent.leave().await.unwrap();
+    dump.add("an agent that has left", "/fleet/left").await;
+}
+
+async fn config(zk: &Client, dump: &mut Dump) {
+    let store = ConfigStore::new(zk, "/config");
+    store.publish(&json!({"limit": 1})).await.unwrap();
+    store.stage(&json!({"limit": 2}), 0.25).await.unwrap();
+    dump.add("a staged value", "/config").await;
+    store.promote().await.unwrap();
+    dump.add("a promoted value", "/config").await;
+}
+
+async fn dead_items(zk: &Client, dump: &mut Dump) {
+    let queue = Queue::with(zk, "/queue", QueueOptions::default().deliveries_max(1));
+    queue.put("bad").await.unwrap();
+    let bad = queue.deliveries().next().await.unwrap().unwrap();
+    bad.nack().await.unwrap();
+    queue.put("good").await.unwrap();
+    let _good = queue.deliveries().next().await.unwrap().unwrap();
+    dump.add("an item that was delivered too often", "/queue-dead")
+        .await;
+}
+
+/// Collects lines in the format of the golden file.
+struct Dump {
+    server: TestServer,
+    zk: Client,
+    lines: Vec<String>,
+}
+
+impl Dump {
+    /// Adds the znode `root` and its descendants. Only its owner reads a stamp, so stamps are left
+    /// out.
+    async fn add(&mut self, state: &str, root: &str) {
+        self.lines.push(state.to_owned());
+        for path in self.server.nodes().await.unwrap() {
+            let is_inside = format!("{path}/").starts_with(&format!("{root}/"));
+            if !is_inside || path.contains("-stamps") {
+                continue;
+            }
+            let node = self.zk.get(&*path).await.unwrap();
+            let mode = match node.stat.ephemeral_owner {
+                0 => "persistent",
+                _ => "ephemeral",
+            };
+            let line = format!("  {mode} {path} {}", node.data.escape_ascii());
+            self.lines.push(line.trim_end().to_owned());
+        }
+    }
+}
