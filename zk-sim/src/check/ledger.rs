@@ -226,9 +226,12 @@ impl Checks {
     /// check with a description.
     fn out_of_order(&mut self, header: &TxnHeader, txn: &Txn) -> Option<(&'static str, String)> {
         // A request through a server that the session has left may arrive late. The ensemble
-        // refuses it.
-        let SentRequest { floor, request, .. } = self.asked.get(&(header.session, header.cxid))?;
-        if header.cxid.0 == 0 || refusal(txn, request, &self.members).is_some_and(is_of_session) {
+        // refuses it. A follower refuses such a request of its observer with BADARGUMENTS, also if
+        // it is a reconfig: see `refusal`.
+        let SentRequest { floor, .. } = self.asked.get(&(header.session, header.cxid))?;
+        let may_be_late = matches!(*txn, Txn::Error(code)
+            if code == ErrorCode::BAD_ARGUMENTS || is_of_session(level(code)));
+        if header.cxid.0 == 0 || may_be_late {
             return None;
         }
         if header.zxid <= *floor {
