@@ -282,16 +282,12 @@ impl Leader {
             self.close(ctx, link);
             return;
         };
-        // A learner that is not a member may come from another ensemble, so its epoch does not
-        // count.
-        let accepted = if ctx.member.is_member(server) {
-            accepted.epoch()
-        } else {
-            0
-        };
+        let accepted = accepted.epoch();
         let ours = ctx.member.accepted;
         let accepted_max = ours.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX - 1);
-        if matches!(self.stage, LeaderStage::Discovery) && accepted > accepted_max {
+        let sets_epoch =
+            matches!(self.stage, LeaderStage::Discovery) && ctx.member.is_member(server);
+        if sets_epoch && accepted > accepted_max {
             let warning = QuorumWarning::EpochFarAhead {
                 server,
                 accepted,
@@ -375,13 +371,16 @@ impl Leader {
     }
 
     /// Once a quorum is connected, chooses an epoch newer than all epochs that the connected
-    /// servers accepted.
+    /// members accepted. Other learners may come from another ensemble, so their epochs do not
+    /// count.
     fn try_begin_epoch(&mut self, ctx: &mut Context<'_>) {
         let is_here = |id| id == ctx.member.id || self.has(id, LearnerStage::Introduced);
         if !ctx.member.quorums.has_all_by(is_here) {
             return;
         }
-        let accepted = self.learners.values().map(|learner| learner.accepted);
+        let members = (self.learners.values())
+            .filter(|learner| learner.server.is_some_and(|id| ctx.member.is_member(id)));
+        let accepted = members.map(|learner| learner.accepted);
         let newest = accepted.fold(ctx.member.accepted, u32::max);
         self.epoch = newest
             .checked_add(1)
@@ -453,12 +452,12 @@ impl Leader {
             .collect()
     }
 
-    /// Sends the epoch to a learner. A follower that has accepted a newer epoch first waits until a
-    /// quorum has answered another ping. That proves to the follower that this leader was not
+    /// Sends the epoch to a learner. A learner that has accepted a newer epoch first waits until a
+    /// quorum has answered another ping. That proves to the learner that this leader was not
     /// replaced by a leader of the newer epoch.
     fn offer_epoch(&mut self, ctx: &mut Context<'_>, link: QuorumLink) {
         let learner = self.learners.get_mut(&link).expect("the link is open");
-        if learner.is_observer || learner.accepted <= self.epoch {
+        if learner.accepted <= self.epoch {
             return self.send_epoch(ctx.replica, link);
         }
         learner.awaited_round = Some(self.round + 1);
@@ -466,7 +465,7 @@ impl Leader {
         self.send_confirmed_epochs(ctx);
     }
 
-    /// Sends the epoch to the followers whose round of pings a quorum has answered.
+    /// Sends the epoch to the learners whose round of pings a quorum has answered.
     fn send_confirmed_epochs(&mut self, ctx: &mut Context<'_>) {
         let is_confirmed = |round| is_confirmed(ctx.member, &self.learners, self.epoch, round);
         let links: Vec<_> = (self.learners.iter())
@@ -479,14 +478,19 @@ impl Leader {
     }
 
     /// Sends the new epoch to a learner (LEADERINFO). A follower that has accepted a newer epoch
-    /// must not acknowledge proposals of this one, so the leader treats it as an observer.
+    /// must not acknowledge proposals of this one, so the leader treats it as an observer. An
+    /// observer with a newer epoch gets the same offer, because it may be a voter in its own
+    /// membership.
     fn send_epoch(&mut self, replica: &mut Replica, link: QuorumLink) {
         let (epoch, zxid) = (self.epoch, self.epoch_zxid());
         let learner = self.learners.get_mut(&link).expect("the link is open");
         learner.stage = LearnerStage::EpochSent;
         learner.awaited_round = None;
-        let without_vote = !learner.is_observer && learner.accepted > epoch;
-        if let (true, Some(server)) = (without_vote, learner.server) {
+        let without_vote = learner.accepted > epoch;
+        if without_vote
+            && !learner.is_observer
+            && let Some(server) = learner.server
+        {
             learner.is_observer = true;
             let accepted = learner.accepted;
             let warning = QuorumWarning::FollowsWithoutVote {
@@ -649,7 +653,7 @@ impl Leader {
                 learner.deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
                 send(ctx.replica, link, FromLeader::UpToDate.to_bytes());
             }
-            // Only active learners answer the pings for which a follower with a newer epoch waits.
+            // Only active learners answer the pings for which a learner with a newer epoch waits.
             if (self.learners.values()).any(|learner| learner.awaited_round.is_some()) {
                 self.ping(ctx.replica);
             }

@@ -81,6 +81,41 @@ fn a_follower_that_accepted_a_newer_epoch_follows_without_a_vote() {
     ensemble.assert_agreed();
 }
 
+/// The server connects a second time to request the snapshot, and is an observer by then.
+#[test]
+fn a_follower_without_a_vote_receives_a_snapshot() {
+    let mut ensemble = Ensemble::elected(3, 0);
+    let follower = ensemble.followers()[0];
+    let mut client = ensemble.connect(ensemble.leader());
+    ensemble.call(&mut client, create("/a")).unwrap();
+    ensemble.kill(follower);
+    let disk = ensemble.disk_mut(follower);
+    disk.accepted += 2;
+    // Without a log, the server cannot check the leader's header of their last common transaction.
+    disk.snapshot = Some(disk.history());
+    disk.log.clear();
+    ensemble.roles_left.clear();
+    ensemble.start(follower);
+    ensemble.run(Duration::from_secs(1));
+    assert_eq!(ensemble.roles_left, []);
+    assert!(ensemble.core(follower).is_serving());
+}
+
+#[test]
+fn a_removed_server_that_accepted_a_newer_epoch_follows_without_a_vote() {
+    let mut ensemble = reconfigurable(4, 0);
+    let removed = ensemble.followers()[0];
+    ensemble.kill(removed);
+    ensemble.disk_mut(removed).accepted += 2;
+    let mut client = ensemble.connect(ensemble.leader());
+    let leave = reconfig(None, Some(&removed.to_string()));
+    ensemble.call(&mut client, leave).unwrap();
+    ensemble.start(removed);
+    ensemble.run(Duration::from_secs(1));
+    assert!(ensemble.core(removed).is_serving());
+    ensemble.assert_voters_without(removed);
+}
+
 #[test]
 fn a_write_is_not_committed_by_a_follower_without_a_vote() {
     let mut ensemble = Ensemble::elected(3, 0);
