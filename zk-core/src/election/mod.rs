@@ -318,6 +318,12 @@ impl Election {
         self.excluded.insert(self.config.me, until);
     }
 
+    /// The vote in the last notification of a peer.
+    #[must_use]
+    pub fn last_vote_of(&self, peer: ServerId) -> Option<Vote> {
+        self.peers.last_vote(peer).map(|received| received.vote)
+    }
+
     /// Whether a quorum serves clients under `leader` in `epoch`, according to the last
     /// notifications of the other servers. This server does not count. If `epoch` is older than
     /// this server's history, the quorum may have lost data. This is no proof: notifications can be

@@ -569,7 +569,8 @@ impl Member {
         if let LeaveReason::OlderThanHistory {
             seen, is_confirmed, ..
         } = reason
-            && (is_confirmed || self.has_older_quorum_lasted(seen, now))
+            && (is_confirmed && !self.has_elected_newer(seen)
+                || self.has_older_quorum_lasted(seen, now))
         {
             // Epochs only grow as long as a quorum keeps its data, so most servers have lost
             // theirs. This server must stop. It would win the next election, and the writes that
@@ -614,9 +615,16 @@ impl Member {
         self.settle(replica, now);
     }
 
+    /// Whether the elected leader has reported a newer epoch than `epoch` in the election. Then the
+    /// learner may have reached the leader of another ensemble, whose confirmation proves nothing.
+    fn has_elected_newer(&self, epoch: u32) -> bool {
+        let leader = self.leader().expect("a learner has a leader");
+        (self.election.last_vote_of(leader)).is_some_and(|vote| vote.epoch > i64::from(epoch))
+    }
+
     /// Whether a quorum has reported for so long that it serves in `epoch` that its leader cannot
-    /// be an outdated one. This replaces the confirmation that Apache's leaders do not send, and
-    /// that observers do not get.
+    /// be an outdated one. This replaces the confirmation that Apache's leaders and observer
+    /// masters do not send.
     fn has_older_quorum_lasted(&mut self, epoch: u32, now: Now) -> bool {
         let leader = self.leader().expect("a learner has a leader");
         if !self.election.has_serving_quorum(leader, epoch) {

@@ -154,3 +154,28 @@ fn forged_votes_do_not_change_the_membership() {
         assert_eq!(ensemble.disk(id).next_config, None);
     }
 }
+
+/// The leader's quorum address may lead to another ensemble, for example after its IP address was
+/// reused.
+#[test]
+fn the_leader_of_a_younger_ensemble_does_not_stop_a_member() {
+    let mut ensemble = Ensemble::elected(3, 0);
+    ensemble.restart();
+    let follower = ensemble.followers()[0];
+    ensemble.kill(follower);
+    ensemble.start(follower);
+    while ensemble.core(follower).state() != Some(ServerState::Following) {
+        assert!(ensemble.deliver_next());
+    }
+    let link = ensemble.link_of(follower);
+    let packets = vec![FromLeader::LeaderInfo {
+        zxid: Zxid::of_epoch(1),
+        protocol_version: zk_proto::quorum::PROTOCOL_VERSION,
+        without_vote: true,
+        accepts_disconnects: true,
+    }];
+    ensemble.quorum_input(follower, QuorumInput::FromLeader { link, packets });
+    ensemble.run(Duration::from_secs(5));
+    assert_eq!(ensemble.outvoted, []);
+    assert!(ensemble.core(follower).is_serving());
+}
