@@ -85,7 +85,7 @@ type Check<T> = Box<dyn Fn(&T) -> std::result::Result<(), String> + Send + Sync>
 ///
 /// If a value cannot be decoded or does not pass the [check](Self::checked), the `Config` logs a
 /// warning and keeps the last valid value. It also keeps this value while there is no connection,
-/// and after the znode was deleted.
+/// and after the znode was deleted. Instead of an invalid staged value, it uses the published one.
 ///
 /// Clones are cheap. Each clone records separately which values it has [seen](Self::changed).
 ///
@@ -373,7 +373,7 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Follow
         match serde_json::from_slice(json) {
             Ok(value) => Some(value),
             Err(error) => {
-                warn!(path, %error, "keeping the last configuration: the new one cannot be read");
+                warn!(path, %error, "ignoring a configuration that cannot be read");
                 None
             }
         }
@@ -385,7 +385,7 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Follow
             Err(reason) => {
                 warn!(
                     path,
-                    reason, "keeping the last configuration: the new one is refused"
+                    reason, "ignoring a configuration that the check refuses"
                 );
                 None
             }

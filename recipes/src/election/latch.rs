@@ -246,13 +246,15 @@ async fn take_part(
         let released = release.notified();
         status.send_replace(Status::Leader(leading.term().observe()));
         tokio::select! {
-            _ = leading.term().lost() => {
-                status.send_replace(Status::Follower);
-                node = leading.into_nodes().next();
-            }
+            // A release also applies if the term is lost at the same time.
+            biased;
             () = released => {
                 status.send_replace(Status::Follower);
                 leading.release().await?;
+            }
+            _ = leading.term().lost() => {
+                status.send_replace(Status::Follower);
+                node = leading.into_nodes().next();
             }
         }
     }

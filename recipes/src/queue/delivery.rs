@@ -35,7 +35,8 @@ named_stream! {
     /// after an error. If you drop it, no item is lost.
     ///
     /// If you drop the future of `next` and keep the stream, an item can stay claimed for your next
-    /// call. [`work_max`](crate::QueueOptions::work_max) limits that time.
+    /// call. [`work_max`](crate::QueueOptions::work_max) limits that time. The claim then counts
+    /// as a delivery for [`deliveries_max`](crate::QueueOptions::deliveries_max).
     ///
     /// ```no_run
     /// # use zk_recipes::*;
@@ -104,15 +105,22 @@ impl<T: Send + 'static> Consumer<T> {
             let names = self.shards.next(count).await?;
             let session = self.shards.store().zk.live_session().await?;
             let claims = self.claim(session.clone(), names.clone()).await;
-            let claims = claims.map_err(|_| Error::Stopped)?;
+            let claims = claims.map_err(|error| match error.try_into_panic() {
+                Ok(panic) => std::panic::resume_unwind(panic),
+                Err(_) => Error::Stopped,
+            })?;
             let is_taken = |claimed: &_| matches!(claimed, Ok(Claimed::ByAnother | Claimed::Gone));
             self.shards.on_attempt(!claims.iter().any(is_taken));
             let shelf = self.shards.shelf().await?;
             let mut failure = None;
             for (name, claimed) in names.iter().zip(claims) {
                 match claimed {
-                    // The claim has ended while nobody polled the stream.
-                    Ok(Claimed::Item(delivery)) if delivery.loss().is_some() => {}
+                    Ok(Claimed::Item(delivery)) if delivery.loss().is_some() => {
+                        warn!(
+                            name,
+                            "the claim has ended before the stream was polled again"
+                        );
+                    }
                     Ok(Claimed::Item(delivery)) => batch.push(delivery),
                     Ok(Claimed::ByAnother) => shelf.is_claimed(name),
                     Ok(Claimed::Gone) => shelf.is_gone(name),

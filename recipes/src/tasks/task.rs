@@ -209,7 +209,8 @@ impl TaskGuard {
     ///
     /// # Errors
     /// [`Error::Lost`] if another member may work on the task, or if the task was removed. The
-    /// position may still have been saved before the loss.
+    /// position may still have been saved before the loss. [`Error::Client`] after several lost
+    /// connections or timeouts; the position may have been saved then too.
     ///
     /// # Cancel safety
     /// If you drop the future, the position may have been saved.
