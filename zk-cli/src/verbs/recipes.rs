@@ -277,8 +277,10 @@ pub(super) async fn config(session: &Session, out: Printer, verb: ConfigVerb) ->
             None => Err(CliError::Missing(path)),
         },
         ConfigVerb::Set { stage, path, value } => {
-            let value = serde_json::from_str(&value)
-                .map_err(|error| CliError::Usage(format!("the value is not JSON: {error}")))?;
+            let value = serde_json::from_str(&value).map_err(|error| {
+                let hint = r#"write a text as '"text"'"#;
+                CliError::Usage(format!("the value is not JSON: {error}; {hint}"))
+            })?;
             match stage {
                 Some(share) => store(path.clone()).stage(&value, share).await?,
                 None => store(path.clone()).publish(&value).await?,
