@@ -385,7 +385,7 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + Sync + 'static> Follow
             Err(reason) => {
                 warn!(
                     path,
-                    reason, "ignoring a configuration that the check refuses"
+                    reason, "ignoring a configuration that the check refused"
                 );
                 None
             }
