@@ -74,7 +74,7 @@ async fn a_wait_and_a_term_are_spans() {
     assert_eq!(warnings, 1, "a wait warns only once");
 }
 
-/// Waits for a lock behind a contender whose sequence number has overflown, and looks at the queue
+/// Waits for a lock behind a contender whose sequence number has overflowed, and looks at the queue
 /// twice.
 async fn wait_past_the_sequence_limit(server: &zk_testkit::TestServer) {
     let client = Faulty::lasting(server).await;

@@ -409,7 +409,7 @@ fn apache(settings: &ServerSettings, config: &Path) -> Command {
 fn apache_launcher() -> &'static Path {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     FOLDER.get_or_init(|| {
-        // Nobody removes a temporary folder in a static, so the class goes to the build folder.
+        // A static is never dropped, so a temporary folder would stay. Use the build folder.
         let test = std::env::current_exe().expect("a test runs from a file");
         let folder = test.with_extension("classes");
         fs::create_dir_all(&folder).expect("the build folder is writable");

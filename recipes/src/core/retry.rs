@@ -48,8 +48,8 @@ impl Retry {
         Self::counting(&[Kind::ConnectionLoss])
     }
 
-    /// Like [`limited`](Self::limited), but also counts timeouts. This is for a write whose caller
-    /// waits. A slow ensemble may apply each attempt after its timeout.
+    /// Like [`limited`](Self::limited), but also counts timeouts. A slow ensemble may apply each
+    /// attempt after its timeout, and the caller would then wait for ever.
     pub(crate) const fn for_caller() -> Self {
         Self::counting(&[Kind::ConnectionLoss, Kind::Timeout])
     }

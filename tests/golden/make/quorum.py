@@ -49,7 +49,8 @@ class Relay:
     """Stands in for one port of one server towards all others."""
 
     def __init__(self, wires, kind, server, at, upstream, rewrites):
-        """`rewrites` has pairs: the address that a dialler sends as its own, and the address that the relay passes on instead."""
+        """`rewrites` has pairs: the address that a dialler sends as its own, and the address
+        that the relay passes on instead."""
         self.wires = wires
         self.rewrites = [(own.encode(), relayed.encode()) for own, relayed in rewrites]
         assert all(len(own) == len(relayed) for own, relayed in self.rewrites)

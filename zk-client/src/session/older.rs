@@ -23,7 +23,7 @@ use super::request::is_repeatable;
 use super::{Action, Phase, Repeat, Session};
 use crate::error::Kind;
 
-/// The fate of a request that the server has certainly not applied, once the link ends.
+/// How the client treats a request that the server has certainly not applied, when the link ends.
 #[derive(Debug)]
 pub(super) enum Refusal {
     Resend,

@@ -28,9 +28,9 @@ impl Vote {
         epoch: i64::MIN,
     };
 
-    /// Whether this vote is *void*: its zxid is −1. Apache's server sends such a vote if it expects
-    /// data on its disk and finds none (`db.autocreate=false`). That server may have lost committed
-    /// transactions, so no server adopts or counts its vote. [`Vote::NONE`] is not void.
+    /// Whether this vote is *void*: its zxid is −1. Apache's server sends such a vote if it
+    /// expects data on its disk and finds none (`db.autocreate=false`). That server may have lost
+    /// committed transactions, so no server adopts or counts its vote. [`Vote::NONE`] is not void.
     pub(super) fn is_void(&self) -> bool {
         self.zxid == Zxid(-1)
     }

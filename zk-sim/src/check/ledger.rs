@@ -226,7 +226,7 @@ impl Checks {
     /// check with a description.
     fn out_of_order(&mut self, header: &TxnHeader, txn: &Txn) -> Option<(&'static str, String)> {
         // A request through a server that the session has left may arrive late. The ensemble
-        // refuses it. A follower refuses such a request of its observer with BADARGUMENTS, also if
+        // refuses it. A follower refuses such a request of its observer with BADARGUMENTS, even if
         // it is a reconfig: see `refusal`.
         let SentRequest { floor, .. } = self.asked.get(&(header.session, header.cxid))?;
         let may_be_late = matches!(*txn, Txn::Error(code)
