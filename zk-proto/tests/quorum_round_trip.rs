@@ -105,7 +105,7 @@ fn from_leader() -> impl Strategy<Value = FromLeader> {
             .prop_map(|(zxid, common)| FromLeader::Trunc { zxid, common }),
         zxid().prop_map(|zxid| FromLeader::Snap { zxid }),
         (zxid(), ".{0,20}").prop_map(|(zxid, config)| FromLeader::NewLeader { zxid, config }),
-        Just(FromLeader::UpToDate),
+        option::of(".{0,20}").prop_map(|in_force| FromLeader::UpToDate { in_force }),
         (zxid(), data()).prop_map(|(zxid, record)| FromLeader::Proposal { zxid, record }),
         zxid().prop_map(|zxid| FromLeader::Commit { zxid }),
         (zxid(), server())

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString as _};
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::quorum::{EnsembleConfig, LearnerInfo, PROTOCOL_VERSION};
+use zk_proto::quorum::{EnsembleConfig, FromLeader, LearnerInfo, PROTOCOL_VERSION};
 use zk_proto::{ServerId, Zxid};
 
 use crate::quorum::Quorums;
@@ -319,6 +319,13 @@ impl MemberState {
         }
         let (text, version) = (&self.ensemble_text, self.ensemble.version());
         replica.tree.set_config(text, version, now.wall_ms);
+    }
+
+    /// The packet that allows a learner to serve clients. During a reconfig, NEWLEADER contains
+    /// only the proposed membership, so this packet adds the membership in force.
+    pub(crate) fn up_to_date(&self) -> FromLeader {
+        let in_force = self.proposed.is_some().then(|| self.ensemble_text.clone());
+        FromLeader::UpToDate { in_force }
     }
 
     /// Whether all writes to the disk are complete.

@@ -60,7 +60,11 @@ pub enum FromLeader {
         config: String,
     },
     /// UPTODATE (12): the learner can serve clients now.
-    UpToDate,
+    UpToDate {
+        /// The text of the [`EnsembleConfig`](super::EnsembleConfig) in force, if a reconfig is
+        /// proposed and not committed. Apache's servers neither send nor read this.
+        in_force: Option<String>,
+    },
     /// PROPOSAL (2): the learner must log and acknowledge this transaction.
     Proposal {
         /// The id of the transaction.
@@ -155,7 +159,10 @@ impl Record for FromLeader {
                 zxid,
                 config: utf8(packet.data.as_deref().unwrap_or_default())?,
             },
-            kind::UP_TO_DATE => Self::UpToDate,
+            // text of the config, or null
+            kind::UP_TO_DATE => Self::UpToDate {
+                in_force: packet.data.as_deref().map(utf8).transpose()?,
+            },
             // record
             kind::PROPOSAL => Self::Proposal {
                 zxid,
@@ -222,7 +229,10 @@ impl Record for FromLeader {
             Self::NewLeader { zxid, config } => {
                 put(kind::NEW_LEADER, *zxid, Some(&[config.as_bytes()]));
             }
-            Self::UpToDate => put(kind::UP_TO_DATE, Zxid(-1), None),
+            Self::UpToDate { in_force } => match in_force {
+                Some(text) => put(kind::UP_TO_DATE, Zxid(-1), Some(&[text.as_bytes()])),
+                None => put(kind::UP_TO_DATE, Zxid(-1), None),
+            },
             Self::Proposal { zxid, record } => put(kind::PROPOSAL, *zxid, Some(&[record])),
             Self::Commit { zxid } => put(kind::COMMIT, *zxid, None),
             Self::CommitAndActivate { zxid, leader } => {

@@ -34,6 +34,8 @@ pub(super) struct Syncing {
     proposals: Proposals,
     /// The membership that the leader sent with NEWLEADER. UPTODATE puts it in force.
     config: Option<EnsembleConfig>,
+    /// The membership that the leader sent with UPTODATE, if a reconfig is under way.
+    in_force: Option<EnsembleConfig>,
 }
 
 #[derive(Debug)]
@@ -91,6 +93,7 @@ impl Syncing {
             stage: SyncStage::Accepting,
             proposals: Proposals::default(),
             config: None,
+            in_force: None,
         };
         if epoch > ctx.member.accepted {
             (ctx.member).promise(ctx.replica, EpochPromise::Accepted(epoch));
@@ -205,7 +208,8 @@ impl Syncing {
                 self.stage = SyncStage::Logging { until };
                 self.on_flushed(ctx);
             }
-            Received::Other(FromLeader::UpToDate) if self.is_synced() => {
+            Received::Other(FromLeader::UpToDate { in_force }) if self.is_synced() => {
+                self.in_force = in_force.and_then(|text| text.parse().ok());
                 return Ok(Progress::UpToDate);
             }
             // The leader would take an answer for the acknowledgement of NEWLEADER. Apache's
@@ -315,9 +319,15 @@ impl Syncing {
             version <= applied || version.epoch() < epoch || version.counter() == 0
         };
         // Until then, the last membership of the history is in force. This server may have received
-        // that reconfig with a plain COMMIT, which activates nothing.
+        // that reconfig with a plain COMMIT, which activates nothing. Our servers send the
+        // membership in force with UPTODATE, and Apache's do not. The tree has it too, unless an
+        // operator has replaced this server's membership file.
+        let in_force = self.in_force.take().filter(is_committed);
         let config = match self.config.take() {
-            Some(config) if !is_committed(&config) => ctx.replica.tree.config(),
+            Some(config) if !is_committed(&config) => {
+                let known = in_force.into_iter().chain(ctx.replica.tree.config());
+                known.max_by_key(EnsembleConfig::version)
+            }
             config => config,
         };
         self.role.activate(ctx, config, self.role.leader)?;

@@ -244,7 +244,7 @@ impl Ensemble {
                 (FromLeader::NewLeader { .. }, _) => {
                     self.proposed.insert(link, BTreeSet::new());
                 }
-                (FromLeader::UpToDate, _) => {
+                (FromLeader::UpToDate { .. }, _) => {
                     self.proposed.remove(&link);
                 }
                 (FromLeader::Proposal { zxid, .. }, Some(proposed)) => {

@@ -212,6 +212,38 @@ fn a_learner_that_synchronizes_during_a_reconfig_waits_for_its_commit() {
     ensemble.assert_voters_without(removed);
 }
 
+/// The operator has given the removed server a membership file without a version. The server's
+/// history is complete, so it receives no snapshot and no transaction with the membership in force.
+#[test]
+fn a_removed_server_that_returns_during_a_reconfig_shows_the_membership_in_force() {
+    for has_observer_masters in [false, true] {
+        let mut ensemble = reconfigurable(4, 0);
+        ensemble.settings.has_observer_masters = has_observer_masters;
+        ensemble.restart();
+        let leader = ensemble.leader();
+        let (removed, next) = (ensemble.followers()[0], ensemble.followers()[1]);
+        let mut client = ensemble.connect(leader);
+        let leave = |id: ServerId| reconfig(None, Some(&id.to_string()));
+        ensemble.call(&mut client, leave(removed)).unwrap();
+        let in_force = ensemble.core(leader).tree().config();
+        ensemble.kill(removed);
+        ensemble.faults.slow_disks = true;
+        ensemble.send(&mut client, leave(next));
+        ensemble.settle();
+
+        let others = ensemble.all_but(removed).into_iter().map(participant);
+        let lines: Vec<_> = others.chain([observer(removed)]).collect();
+        ensemble.disk_mut(removed).config = Some(lines.join("\n").parse().unwrap());
+        ensemble.start(removed);
+        for _ in 0..10 {
+            ensemble.run(Duration::from_millis(20));
+            ensemble.flush(removed);
+        }
+        assert!(ensemble.core(removed).is_serving());
+        assert_eq!(ensemble.core(removed).tree().config(), in_force);
+    }
+}
+
 /// Only a quorum of either membership knows whether the reconfig was committed. The joining server
 /// may be needed for that quorum.
 #[test]
