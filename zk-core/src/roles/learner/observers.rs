@@ -6,7 +6,7 @@
 //! were its own. The leader's answers arrive in the order of the requests, so the follower knows
 //! which observer waits for each.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -36,6 +36,9 @@ pub(super) struct Observers {
     /// moved here. The leader sees all of them as sessions of this follower, so it does not notice
     /// when a client moves.
     owners: BTreeMap<SessionId, Owner>,
+    /// The sessions in `owners` whose createSession this server has forwarded. They are no longer
+    /// local, even before that transaction is committed.
+    created: BTreeSet<SessionId>,
 }
 
 impl Observers {
@@ -46,6 +49,7 @@ impl Observers {
             informs: BytesMut::new(),
             next_beat: ctx.now.monotonic + ctx.member.settings.tick / 2,
             owners: BTreeMap::new(),
+            created: BTreeSet::new(),
         }
     }
 
@@ -60,7 +64,7 @@ impl Observers {
     /// Adds a committed transaction to the next INFORM packets.
     pub(super) fn on_committed(&mut self, txn: &Unapplied) {
         if matches!(txn.txn, Txn::CloseSession { .. }) {
-            self.owners.remove(&txn.header.session);
+            self.forget_session(txn.header.session);
         }
         if !self.links.is_empty() {
             put_inform(&mut self.informs, txn.header.zxid, &txn.record);
@@ -131,26 +135,40 @@ impl Observers {
         }
     }
 
+    fn forget_session(&mut self, session: SessionId) {
+        self.owners.remove(&session);
+        self.created.remove(&session);
+    }
+
+    /// Whether the client of a session has left the observer at `link`. A local session never
+    /// leaves its observer, even if a handshake for it has reached another server.
+    fn has_left(&self, replica: &Replica, session: SessionId, link: QuorumLink) -> bool {
+        let is_elsewhere = |owner: &Owner| *owner != Owner::Learner(link);
+        self.owners.get(&session).is_some_and(is_elsewhere)
+            && (self.created.contains(&session) || replica.sessions.is_global(session))
+    }
+
     /// Passes on the leader's answer whether a session is open. The observer that the client has
     /// left receives it too. Our observers then close the client's old connection. Apache's ignore
-    /// the packet.
+    /// the packet. `is_newest` is set if no later REVALIDATE for the session waits for an answer.
     pub(super) fn on_revalidated(
         &mut self,
         ctx: &mut Context<'_>,
         asked: &Revalidation,
         valid: bool,
+        is_newest: bool,
     ) {
         let session = asked.session;
         let packet = FromLeader::Revalidated { session, valid };
         if let Owner::Learner(link) = asked.to {
             self.answer(ctx, link, &packet);
         }
-        match asked.from {
-            _ if !valid => {
-                self.owners.remove(&session);
-            }
-            Some(left) => self.answer(ctx, left, &packet),
-            None => {}
+        if valid && let Some(left) = asked.from {
+            self.answer(ctx, left, &packet);
+        }
+        // The owner differs if an observer has upgraded the session since this REVALIDATE.
+        if !valid && is_newest && self.owners.get(&session) == Some(&asked.to) {
+            self.forget_session(session);
         }
     }
 
@@ -323,10 +341,11 @@ impl Serving {
                 ..
             } => {
                 observers.owners.insert(session, owner);
+                observers.created.insert(session);
                 packet
             }
             FromLearner::Request { session, xid, .. }
-                if (observers.owners.get(&session)).is_some_and(|other| *other != owner) =>
+                if observers.has_left(ctx.replica, session, link) =>
             {
                 // The client is connected to another server now. Its old request must not be
                 // executed after its newer ones. But the observer waits for a transaction, so this

@@ -194,11 +194,11 @@ impl Serving {
             ctx.replica.leave_awaiting(session);
             return;
         };
+        let is_newest = !self.revalidations.iter().any(is_it);
         if let Some(observers) = &mut self.observers {
-            observers.on_revalidated(ctx, &asked, valid);
+            observers.on_revalidated(ctx, &asked, valid, is_newest);
         }
         let waits_for_sync = self.role.is_observer && valid;
-        let is_newest = !self.revalidations.iter().any(is_it);
         if asked.to == Owner::Here && is_newest && !waits_for_sync {
             ctx.replica.resume(session, valid);
         }

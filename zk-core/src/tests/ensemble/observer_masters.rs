@@ -10,6 +10,18 @@ fn with_observer_masters(observers: i64) -> Ensemble {
     ensemble
 }
 
+/// An ensemble with one observer, the follower from which it learns, and a client that has a local
+/// session at the observer.
+fn with_local_session() -> (Ensemble, ServerId, Client) {
+    let mut ensemble = with_observer_masters(1);
+    ensemble.core_config.local_sessions = crate::LocalSessions::Upgraded;
+    ensemble.restart();
+    let observer = ServerId(4);
+    let follower = ensemble.masters()[&observer];
+    let client = ensemble.connect(observer);
+    (ensemble, follower, client)
+}
+
 impl Ensemble {
     fn observers(&self) -> Vec<ServerId> {
         let is_observer = |id: &ServerId| {
@@ -190,6 +202,30 @@ fn a_follower_refuses_a_client_that_has_moved_to_its_observer() {
     let follower = &ensemble.servers[&follower];
     assert!(!follower.accepted.contains_key(&left));
     assert!(follower.closed.contains(&left));
+}
+
+/// The client tries to resume its session at the follower, gives up, and stays at the observer. Its
+/// write reaches the follower before the leader has answered the follower's REVALIDATE.
+#[test]
+fn a_local_session_of_an_observer_writes_while_the_follower_revalidates_it() {
+    let (mut ensemble, follower, mut client) = with_local_session();
+    ensemble.begin_connect(follower, resume(&client));
+    ensemble.call(&mut client, create("/x")).unwrap();
+    ensemble.assert_agreed();
+}
+
+#[test]
+fn a_late_request_of_a_session_that_is_being_upgraded_is_not_applied() {
+    let (mut ensemble, follower, mut client) = with_local_session();
+    ensemble.faults.slow_disks = true;
+    ensemble.send(&mut client, create_mode("/early", CreateMode::Ephemeral));
+    ensemble.settle();
+    ensemble.send(&mut client, create("/late"));
+    ensemble.connect_as(follower, resume(&client));
+    ensemble.faults.slow_disks = false;
+    ensemble.flush_all(ensemble.ids());
+    ensemble.settle();
+    assert_eq!(ensemble.has(follower, ["/early", "/late"]), [true, false]);
 }
 
 /// The client tries to resume its session at one observer, gives up, and connects to another. The
