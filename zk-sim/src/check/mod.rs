@@ -75,6 +75,9 @@ pub(crate) struct Checks {
     began: BTreeSet<SessionId>,
     /// Sessions that only one server knew: local sessions, and those of servers without a leader.
     local: BTreeSet<SessionId>,
+    /// Local sessions that a client has tried to resume at another server. If that server has
+    /// refused one, the leader ends the session when it becomes global.
+    strayed: BTreeSet<SessionId>,
     /// Sessions whose clients have changed servers.
     moved: BTreeSet<SessionId>,
     /// For sessions with a disconnect timeout: the time until which the client relies on the
@@ -117,6 +120,7 @@ impl Checks {
             recipes: Recipes::default(),
             began: BTreeSet::new(),
             local: BTreeSet::new(),
+            strayed: BTreeSet::new(),
             moved: BTreeSet::new(),
             relied_on: BTreeMap::new(),
             newest_xid: BTreeMap::new(),

@@ -55,11 +55,19 @@ impl Checks {
         });
     }
 
+    /// Notes that a client tries to resume its session at another server than before.
+    pub(crate) fn on_moving(&mut self, session: SessionId) {
+        if self.local.contains(&session) {
+            self.strayed.insert(session);
+        }
+    }
+
     /// Notes that a client has resumed its session. `has_moved` is set if it changed servers.
     pub(crate) fn on_resumed(&mut self, session: SessionId, has_moved: bool) {
         self.reach(Sometimes::SessionResumed);
         if has_moved {
             self.moved.insert(session);
+            self.strayed.remove(&session);
         }
     }
 
@@ -192,7 +200,7 @@ impl Checks {
     /// session may have expired because of a fault.
     pub(crate) fn on_refused(&mut self, now: Time, session: SessionId, served_at: Time) {
         let was_calm = self.calm_since.is_some_and(|since| since <= served_at);
-        if was_calm && !self.local.contains(&session) {
+        if was_calm && !self.local.contains(&session) && !self.strayed.contains(&session) {
             let is_open = self.is_open(session);
             let what = format!(
                 "session {session} was ended without a fault, open in the history: {is_open}"

@@ -356,6 +356,9 @@ impl Client {
             Some(session) => (session.id, session.password.clone()),
             None => (SessionId(0), Bytes::from_static(&[0; 16])),
         };
+        if self.dialled != self.was_at {
+            ctx.checks.on_moving(session_id);
+        }
         let whole_ms = |time: Duration| i32::try_from(time.as_millis()).expect("a short timeout");
         let disconnect_timeout = ctx.plan.disconnect_timeout(self.no, self.timeout);
         let request = ConnectRequest {
