@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use crate::common::{RawClient, WAIT_MAX, create, get, handshake};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::tempdir;
-use zk_proto::{CreateMode, Request, SessionId};
+use zk_proto::{CreateMode, ErrorCode, Request, SessionId};
 use zk_server::FULL_VERSION;
 
 /// The program, without settings from the environment.
@@ -320,6 +320,22 @@ async fn a_server_stops_with_a_reason_at_the_file_size_limit() {
     let (child, address, _) = foreground(dir.path(), "");
     let (mut client, _) = RawClient::log_in(address).await;
     client.call(get(&format!("/{}", acknowledged - 1))).await;
+    assert_eq!(stop(child, Signal::TERM), Some(0));
+}
+
+#[tokio::test]
+async fn the_log_names_the_limit_that_a_create_with_a_long_path_exceeds() {
+    let dir = tempdir().unwrap();
+    let (child, address, log) = foreground(dir.path(), "");
+    let (mut client, _) = RawClient::log_in(address).await;
+    let path = format!("/{}", "a".repeat(70_000));
+    let request = create(&path, b"", CreateMode::Persistent);
+    client.send(&[request]).await;
+    assert_eq!(client.reply().await.0.err, ErrorCode::BAD_ARGUMENTS);
+    line_in(
+        &log,
+        "refusing a request that exceeds the limit length of a path",
+    );
     assert_eq!(stop(child, Signal::TERM), Some(0));
 }
 

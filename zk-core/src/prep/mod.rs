@@ -406,7 +406,9 @@ impl Prep {
             write!(path, "{cversion:010}").expect("a string takes any text");
         }
         is_path(&path)?;
-        self.check_length(&path)?;
+        if self.is_path_too_long(&path) {
+            return Err(context.reached(Limit::Path));
+        }
         if self.outstanding.contains(context.tree, &path) {
             return Err(ErrorCode::NODE_EXISTS);
         }
@@ -575,12 +577,9 @@ impl Prep {
         }
     }
 
-    fn check_length(&self, path: &str) -> Result<(), ErrorCode> {
+    fn is_path_too_long(&self, path: &str) -> bool {
         let depth = path.bytes().filter(|&byte| byte == b'/').count();
-        if path.len() > self.rules.path_bytes_max || depth > self.rules.path_depth_max {
-            return Err(ErrorCode::BAD_ARGUMENTS);
-        }
-        Ok(())
+        path.len() > self.rules.path_bytes_max || depth > self.rules.path_depth_max
     }
 
     /// Checks a change against the quota of the path (`ZooKeeperServer.checkQuota`). Apache's
