@@ -624,6 +624,21 @@ mod tests {
     }
 
     #[test]
+    fn a_change_needs_a_watch_on_its_znode_its_parent_or_a_recursive_ancestor() {
+        let mut watches = Watches::new(HashKey::new(1));
+        assert!(!watches.may_trigger("/a"));
+        watches.add(1, "/a", About::Data, Modes::STANDARD);
+        watches.add(1, "/b", About::Children, Modes::STANDARD);
+        watches.add(1, "/c", About::Data, Modes::RECURSIVE);
+        for path in ["/a", "/b/x", "/c/x/y"] {
+            assert!(watches.may_trigger(path), "{path}");
+        }
+        for path in ["/d", "/d/a", "/cc/x/y"] {
+            assert!(!watches.may_trigger(path), "{path}");
+        }
+    }
+
+    #[test]
     fn many_watches_of_a_closed_connection_end_at_once_and_are_freed_in_portions() {
         let many = 10 * FORGOTTEN_AT_ONCE;
         let mut watches = Watches::new(HashKey::new(1));

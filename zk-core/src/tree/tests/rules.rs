@@ -750,3 +750,19 @@ fn load(nodes: &[(String, StatPersisted)]) -> Result<Replay, RecoveryError> {
     }
     loader.finish_snapshot(Zxid(100), None)
 }
+
+/// Each change has a copy of its path, and a session can own many ephemerals with long paths.
+#[test]
+fn the_end_of_a_session_reports_only_the_watched_ephemerals() {
+    let mut tree = Tree::new(OPTIONS);
+    let session = SessionId(5);
+    for path in ["/a", "/b", "/c"] {
+        apply_for(&mut tree, session, &ephemeral(path));
+    }
+    let header = header(tree.last_zxid().0 + 1, session, OpCode::CLOSE_SESSION);
+    let close = Txn::CloseSession { paths: None };
+    let applied = tree.apply_watched(&header, &close, &|path| path == "/b");
+    let paths: Vec<_> = applied.changes.iter().map(|it| &*it.path).collect();
+    assert_eq!(paths, ["/b"]);
+    assert_eq!(tree.sessions_with_ephemerals().count(), 0);
+}
