@@ -1,0 +1,81 @@
+//! Most members lose their disks and accept new writes. A member that returns with the old data
+//! must stop and keep its data, and the new writes must survive.
+#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
+
+use std::time::Duration;
+
+use zk_proto::{Acl, Create, CreateMode, OpCode, Request};
+use zk_tests::{Ensemble, EnsembleSettings, Flavour, RawClient};
+
+const SOON: Duration = Duration::from_secs(60);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
+/// The exit code of a server that cannot use its data.
+const UNUSABLE_DATA: i32 = 3;
+
+#[test]
+fn a_member_with_old_data_stops_and_the_new_writes_survive() {
+    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[Flavour::Ours; 3]));
+    // Each election adds one to the epoch, so the old data has a higher epoch than the new data.
+    for _ in 0..4 {
+        let leader = ensemble.wait_for_all(SOON);
+        ensemble.kill(leader);
+        ensemble.wait_until_serving(&ensemble.running(), SOON);
+        ensemble.spawn(leader);
+    }
+    ensemble.wait_for_all(SOON);
+    create(&ensemble, 3, "/old");
+    restart_on_empty_disks(&mut ensemble, &[1, 2]);
+    create(&ensemble, 1, "/new");
+
+    for _ in 0..2 {
+        ensemble.spawn(3);
+        assert_eq!(ensemble.wait_until_ended(3, SOON), Some(UNUSABLE_DATA));
+    }
+    let output = ensemble.output(3);
+    assert!(
+        output.contains("cannot take part in the ensemble"),
+        "{output}"
+    );
+    for sid in [1, 2] {
+        assert!(exists(&ensemble, sid, "/new") && !exists(&ensemble, sid, "/old"));
+    }
+
+    // The operator chooses the old data, as docs/operating.md describes.
+    std::fs::remove_file(ensemble.data_dir(3).join("version-2/outvotedEpoch")).unwrap();
+    restart_on_empty_disks(&mut ensemble, &[1, 3]);
+    assert!(exists(&ensemble, 1, "/old"));
+}
+
+/// Kills all members, deletes the data of members 1 and 2, and starts the members `sids`.
+fn restart_on_empty_disks(ensemble: &mut Ensemble, sids: &[u8]) {
+    for sid in ensemble.running() {
+        ensemble.kill(sid);
+    }
+    for sid in [1, 2] {
+        ensemble.wipe(sid);
+    }
+    for &sid in sids {
+        ensemble.spawn(sid);
+    }
+    ensemble.wait_until_serving(sids, SOON);
+}
+
+fn create(ensemble: &Ensemble, sid: u8, path: &str) {
+    let create = Create {
+        op: OpCode::CREATE,
+        path: path.to_owned(),
+        data: None,
+        acl: vec![Acl::open()],
+        flags: CreateMode::Persistent.to_flags(),
+        ttl_ms: 0,
+    };
+    let mut client = RawClient::connect(ensemble.address(sid), SESSION_TIMEOUT).unwrap();
+    client.get(Request::Create(create)).unwrap();
+}
+
+fn exists(ensemble: &Ensemble, sid: u8, path: &str) -> bool {
+    let (path, watch) = (path.to_owned(), false);
+    let mut client = RawClient::connect(ensemble.address(sid), SESSION_TIMEOUT).unwrap();
+    let reply = client.call(Request::Exists { path, watch }).unwrap();
+    reply.response.is_some()
+}
