@@ -5,6 +5,7 @@ mod bench;
 mod dump;
 mod files;
 mod hold;
+mod lost_data;
 mod recipes;
 mod shell;
 mod terminal;
