@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use zk_sim::{FaultKinds, Options, TraceLevel, run};
+use zk_sim::{FaultKinds, Options, Sometimes, TraceLevel, run};
 
 const SEEDS: u64 = 100;
 const THREADS: usize = 2;
@@ -39,6 +39,20 @@ fn seeds_that_failed_once_do_not_fail_again() {
             "seed {seed}, which once found: {found}"
         );
     }
+}
+
+/// The command `zk-sim` requires all states only from runs of thousands of worlds.
+#[test]
+fn the_first_seeds_restart_after_a_snapshot_transfer_and_lose_most_disks() {
+    let mut missing = vec![Sometimes::RestartAfterSnap, Sometimes::MajorityLostDisks];
+    for seed in 0..SEEDS {
+        let never_reached = run(seed, options(false)).coverage.never_reached(false);
+        missing.retain(|state| never_reached.contains(state));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no world reached {missing:?}");
 }
 
 fn run_all_twice(seeds: u64, recipes: bool) {
