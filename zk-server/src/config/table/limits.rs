@@ -26,7 +26,8 @@ pub(super) const KEYS: &[Key] = &[
         None,
         |c, v| set_record_bytes(&mut c.limits, v),
         "Bytes by which records in logs and between servers may exceed `jute.maxbuffer`. At least \
-         1024; not set, it equals `jute.maxbuffer`.",
+         1024; not set, it equals `jute.maxbuffer`. The server refuses a write with a longer \
+         record with MARSHALLINGERROR.",
     ),
     Key::honoured(
         "limits.frameBytesBeforeLogin",

@@ -58,8 +58,8 @@ pub(super) const KEYS: &[Key] = &[
         |c, v| c.storage.snap_count = v.count(),
         "The server writes a snapshot after a random number of transactions between half of this \
          and all of it. At least 2. If the last snapshot is longer than 1 MiB, the server also \
-         waits until the log is longer than that snapshot, so that writes do not get slower as \
-         the tree grows.",
+         waits until the log is longer than that snapshot, so that the cost of snapshots per \
+         write stays bounded as the tree grows.",
     ),
     Key::honoured(
         "snapSizeLimitInKb",
