@@ -119,6 +119,10 @@ impl Server {
         if !are_others_equal {
             return ctx.after(OPERATOR_LOOKS, Event::OperatorLooks(self.no));
         }
+        // A fault may have restarted the server since it refused its data.
+        if self.process.is_some() {
+            self.crash(ctx, Crash::Process);
+        }
         ctx.trace(About::Server(self.no), || {
             "starts again without data".into()
         });
@@ -127,9 +131,7 @@ impl Server {
         }
         self.rot = None;
         self.has_lost_data = false;
-        if self.process.is_none() {
-            self.start(ctx);
-        }
+        self.start(ctx);
     }
 
     /// The newest transaction on its disk; `None` while the history is being replaced or truncated.
