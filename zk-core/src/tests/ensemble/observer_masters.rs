@@ -78,6 +78,21 @@ impl Ensemble {
             });
         sent.flatten().collect()
     }
+
+    /// Delivers the packets in flight. The packets that they cause stay in flight.
+    fn deliver_one_hop(&mut self) {
+        for _ in 0..self.in_flight.len() {
+            self.deliver_next();
+        }
+    }
+
+    /// Whether a packet on its way to the leader contains this path.
+    fn is_in_flight_to_leader(&self, path: &str) -> bool {
+        let has_path = |bytes: &[u8]| bytes.windows(path.len()).any(|at| at == path.as_bytes());
+        self.in_flight.iter().any(|(_, to, data)| {
+            *to == self.leader() && matches!(data, InFlight::Packets(bytes) if has_path(bytes))
+        })
+    }
 }
 
 #[test]
@@ -226,6 +241,22 @@ fn a_late_request_of_a_session_that_is_being_upgraded_is_not_applied() {
     ensemble.flush_all(ensemble.ids());
     ensemble.settle();
     assert_eq!(ensemble.has(follower, ["/early", "/late"]), [true, false]);
+}
+
+/// The client tries twice to resume its session at the follower: before and after the upgrade. The
+/// leader's refusal of the first attempt reaches the follower only after the second. Our leader
+/// then ends the session and applies neither write, so the test checks the packets.
+#[test]
+fn a_follower_does_not_forward_a_late_request_after_an_outdated_refusal() {
+    let (mut ensemble, follower, mut client) = with_local_session();
+    ensemble.begin_connect(follower, resume(&client));
+    ensemble.send(&mut client, create_mode("/early", CreateMode::Ephemeral));
+    ensemble.deliver_one_hop();
+    assert!(ensemble.is_in_flight_to_leader("/early"));
+    ensemble.send(&mut client, create("/late"));
+    ensemble.begin_connect(follower, resume(&client));
+    ensemble.deliver_one_hop();
+    assert!(!ensemble.is_in_flight_to_leader("/late"));
 }
 
 /// The client tries to resume its session at one observer, gives up, and connects to another. The
