@@ -12,6 +12,7 @@ mod documents;
 mod encodings;
 mod faults;
 mod file_systems;
+mod foreign_learners;
 mod four_letter;
 mod four_letter_members;
 mod gaps;
