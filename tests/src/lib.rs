@@ -20,6 +20,7 @@ mod load;
 mod needs;
 mod process;
 mod raw;
+mod requests;
 mod tree;
 mod wire;
 
@@ -35,5 +36,6 @@ pub use load::{Ledger, Load, LoadSettings, prepare_load};
 pub use needs::Needs;
 pub use process::{Flavour, ServerProcess, ServerSettings, program};
 pub use raw::{RawClient, RawReply};
+pub use requests::{create, create_op};
 pub use tree::{SUPER_DIGEST, Tree, Znode, assert_same_tree, become_super_user, read_tree};
 pub use wire::{Dialogue, Received, Sessions, Wire};

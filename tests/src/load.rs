@@ -28,12 +28,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use zk_proto::{
-    Acl, Create, CreateMode, ErrorCode, MultiOp, MultiResult, OpCode, Perms, Request, Response,
-    SessionId, Stat,
+    Acl, CreateMode, ErrorCode, MultiOp, MultiResult, Perms, Request, Response, SessionId, Stat,
 };
 
-use crate::RawClient;
 use crate::tree::Tree;
+use crate::{RawClient, create_op};
 
 const ROOT: &str = "/load";
 /// The number of znodes that a writer keeps before it deletes the oldest one.
@@ -150,14 +149,14 @@ impl Default for LoadSettings {
 /// An I/O error if the server cannot be reached, or if a znode cannot be created.
 pub fn prepare_load(address: SocketAddr, settings: &LoadSettings) -> io::Result<Vec<Ledger>> {
     let mut client = RawClient::connect(address, settings.session_timeout)?;
-    client.get(create(ROOT.to_owned(), CreateMode::Persistent))?;
+    client.get(create(ROOT, CreateMode::Persistent))?;
     let mut ledgers = Vec::new();
     for writer in 0..settings.writers {
         let ledger = Ledger {
             writer,
             ..Ledger::default()
         };
-        client.get(create(ledger.root(), CreateMode::Persistent))?;
+        client.get(create(&ledger.root(), CreateMode::Persistent))?;
         ledgers.push(ledger);
     }
     client.get(Request::CloseSession)?;
@@ -407,11 +406,11 @@ impl Writer {
         let mut plan = vec![
             Step::new(set, Effect::Set(version + 1)),
             Step::new(
-                create(plain.clone(), CreateMode::Persistent),
+                create(&plain, CreateMode::Persistent),
                 Effect::Created(plain.clone()),
             ),
             Step::new(
-                create(format!("{root}/s-"), CreateMode::PersistentSequential),
+                create(&format!("{root}/s-"), CreateMode::PersistentSequential),
                 Effect::Numbered,
             ),
             Step::new(create_and_set(&multi), Effect::Created(multi)),
@@ -423,7 +422,7 @@ impl Writer {
                 },
                 Effect::Changed,
             ),
-            Step::new(create(ephemeral, CreateMode::Ephemeral), Effect::Changed),
+            Step::new(create(&ephemeral, CreateMode::Ephemeral), Effect::Changed),
             Step::new(
                 Request::GetData {
                     path: root,
@@ -539,19 +538,8 @@ impl Step {
     }
 }
 
-fn creation(path: String, mode: CreateMode) -> Create {
-    Create {
-        op: OpCode::CREATE2,
-        data: data_of(&path),
-        path,
-        acl: vec![Acl::open()],
-        flags: mode.to_flags(),
-        ttl_ms: 0,
-    }
-}
-
-fn create(path: String, mode: CreateMode) -> Request {
-    Request::Create(creation(path, mode))
+fn create(path: &str, mode: CreateMode) -> Request {
+    crate::create(path, data_of(path).as_deref(), mode)
 }
 
 fn create_and_set(path: &str) -> Request {
@@ -560,7 +548,7 @@ fn create_and_set(path: &str) -> Request {
         data: data_of(path),
         version: 0,
     };
-    let create = creation(path.to_owned(), CreateMode::Persistent);
+    let create = create_op(path, data_of(path).as_deref(), CreateMode::Persistent);
     Request::Multi(vec![MultiOp::Create(create), set])
 }
 

@@ -12,12 +12,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use tempfile::TempDir;
 use zk_proto::{
-    Acl, Auth, ConnectRequest, Create, CreateMode, ErrorCode, MultiOp, OpCode, Request, Response,
-    SessionId, Stat, Zxid,
+    Acl, Auth, ConnectRequest, CreateMode, ErrorCode, MultiOp, Request, Response, SessionId, Stat,
+    Zxid,
 };
 use zk_tests::{
     Flavour, GoldenAcl, GoldenNode, GoldenStat, Needs, RawClient, Received, ServerProcess,
-    ServerSettings, Wire, golden_folder, golden_nodes, leave_ensemble,
+    ServerSettings, Wire, create, create_op, golden_folder, golden_nodes, leave_ensemble,
 };
 
 /// The super user of the golden directories, `super:golden`.
@@ -189,21 +189,6 @@ ours_serves! {
     ours_serves_snapshots_compressed_by_snappy: "snappy";
 }
 
-fn create(path: &str, data: Option<&'static [u8]>, mode: CreateMode) -> Create {
-    Create {
-        op: match mode {
-            CreateMode::Container => OpCode::CREATE_CONTAINER,
-            mode if mode.is_ttl() => OpCode::CREATE_TTL,
-            _ => OpCode::CREATE2,
-        },
-        path: path.to_owned(),
-        data: data.map(Bytes::from_static),
-        acl: vec![Acl::open()],
-        flags: mode.to_flags(),
-        ttl_ms: if mode.is_ttl() { 3_600_000 } else { 0 },
-    }
-}
-
 /// Creates a tree with every kind of znode, and also sends writes and multis that are refused. The
 /// session stays open.
 fn fill(client: &mut RawClient) {
@@ -224,9 +209,7 @@ fn fill(client: &mut RawClient) {
             CreateMode::Persistent,
         ),
     ] {
-        client
-            .get(Request::Create(create(path, data, mode)))
-            .unwrap();
+        client.get(create(path, data, mode)).unwrap();
     }
     let path = String::from;
     let refused = client
@@ -265,7 +248,7 @@ fn fill(client: &mut RawClient) {
         .unwrap();
     let ops = |last: MultiOp| {
         vec![
-            MultiOp::Create(create("/m", Some(b"m"), CreateMode::Persistent)),
+            MultiOp::Create(create_op("/m", Some(b"m"), CreateMode::Persistent)),
             MultiOp::Check {
                 path: path("/a"),
                 version: 2,
@@ -345,8 +328,9 @@ fn apache_serves_our_snapshots() {
         let server = ServerProcess::start(Flavour::Ours, &settings);
         let mut client = super_client(&server);
         for path in ["/more", "/more/still"] {
-            let node = create(path, None, CreateMode::Persistent);
-            client.get(Request::Create(node)).unwrap();
+            client
+                .get(create(path, None, CreateMode::Persistent))
+                .unwrap();
         }
         wait_for_snapshot_after(copy.path(), before);
         let written = tree(&mut client);
@@ -398,8 +382,9 @@ fn ours_handles_the_gaps_that_apache_leaves_in_its_logs() {
         let mut client = super_client(&server);
         fill(&mut client);
         leave_a_hole(&server);
-        let node = create("/behind", None, CreateMode::Persistent);
-        client.get(Request::Create(node)).unwrap();
+        client
+            .get(create("/behind", None, CreateMode::Persistent))
+            .unwrap();
         let written = tree(&mut client);
         server.kill();
 

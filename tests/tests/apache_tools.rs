@@ -11,8 +11,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use zk_proto::{Acl, Create, CreateMode, Id, MultiOp, OpCode, Perms, Request, Zxid};
-use zk_tests::{Flavour, Needs, RawClient, ServerProcess, ServerSettings, java};
+use zk_proto::{Acl, CreateMode, Id, MultiOp, Perms, Request, Zxid};
+use zk_tests::{Flavour, Needs, RawClient, ServerProcess, ServerSettings, create, java};
 
 const WRITES: usize = 900;
 
@@ -211,19 +211,7 @@ impl Writer {
     }
 
     fn create(path: &str, mode: CreateMode) -> Request {
-        let op = match mode {
-            CreateMode::Container => OpCode::CREATE_CONTAINER,
-            mode if mode.is_ttl() => OpCode::CREATE_TTL,
-            _ => OpCode::CREATE2,
-        };
-        Request::Create(Create {
-            op,
-            path: path.to_owned(),
-            data: Some(Bytes::from(path.to_owned())),
-            acl: vec![Acl::open()],
-            flags: mode.to_flags(),
-            ttl_ms: if mode.is_ttl() { 1_000_000 } else { 0 },
-        })
+        create(path, Some(path.as_bytes()), mode)
     }
 
     fn tree_at(&self, zxid: Zxid) -> BTreeMap<String, Bytes> {

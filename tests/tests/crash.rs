@@ -15,8 +15,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
-use zk_proto::{Acl, Create, CreateMode, OpCode, Request, Response, Stat};
-use zk_tests::{Flavour, RawClient, ServerProcess, ServerSettings};
+use zk_proto::{CreateMode, Request, Response, Stat};
+use zk_tests::{Flavour, RawClient, ServerProcess, ServerSettings, create};
 
 const ROUNDS: usize = 200;
 const WRITERS: usize = 8;
@@ -38,17 +38,6 @@ struct Ledger {
     checked: usize,
 }
 
-fn create(path: String, data: Option<Bytes>, mode: CreateMode) -> Request {
-    Request::Create(Create {
-        op: OpCode::CREATE2,
-        path,
-        data,
-        acl: vec![Acl::open()],
-        flags: mode.to_flags(),
-        ttl_ms: 0,
-    })
-}
-
 fn counter(writer: usize) -> String {
     format!("/counter-{writer}")
 }
@@ -64,7 +53,7 @@ fn write(address: SocketAddr, writer: usize, mut ledger: Ledger) -> Ledger {
         for slot in 0..WINDOW {
             if slot % 4 == 3 {
                 let path = format!("/created-{writer}/n-");
-                window.push(create(path, None, CreateMode::PersistentSequential));
+                window.push(create(&path, None, CreateMode::PersistentSequential));
                 counts.push(None);
                 ledger.creates_sent += 1;
             } else {
@@ -158,13 +147,12 @@ fn every_acknowledged_write_survives_two_hundred_kills() {
     let mut server = ServerProcess::start(Flavour::Ours, &settings);
     let mut client = RawClient::connect(server.address(), SESSION_TIMEOUT).unwrap();
     for writer in 0..WRITERS {
-        let data = Some(Bytes::from_static(b"0"));
         client
-            .get(create(counter(writer), data, CreateMode::Persistent))
+            .get(create(&counter(writer), Some(b"0"), CreateMode::Persistent))
             .unwrap();
         let parent = format!("/created-{writer}");
         client
-            .get(create(parent, None, CreateMode::Persistent))
+            .get(create(&parent, None, CreateMode::Persistent))
             .unwrap();
     }
 

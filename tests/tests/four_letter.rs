@@ -11,10 +11,9 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tempfile::TempDir;
 use zk_proto::{
-    Acl, ConnectRequest, Create, CreateMode, OpCode, PASSWORD_BYTES, Record, Request, SessionId,
-    Zxid, write_frame,
+    ConnectRequest, CreateMode, PASSWORD_BYTES, Record, Request, SessionId, Zxid, write_frame,
 };
-use zk_tests::{Flavour, Needs, RawClient, ServerProcess, ServerSettings};
+use zk_tests::{Flavour, Needs, RawClient, ServerProcess, ServerSettings, create};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
@@ -63,11 +62,11 @@ impl Subject {
         let connect = || RawClient::connect(self.server.address(), SESSION_TIMEOUT).unwrap();
         let (mut first, mut second) = (connect(), connect());
         for request in [
-            create("/a", CreateMode::Persistent),
-            create("/a", CreateMode::Persistent),
-            create("/a/b", CreateMode::Persistent),
-            create("/a/e", CreateMode::Ephemeral),
-            create("/f", CreateMode::Ephemeral),
+            create("/a", Some(b"data"), CreateMode::Persistent),
+            create("/a", Some(b"data"), CreateMode::Persistent),
+            create("/a/b", Some(b"data"), CreateMode::Persistent),
+            create("/a/e", Some(b"data"), CreateMode::Ephemeral),
+            create("/f", Some(b"data"), CreateMode::Ephemeral),
             get_data("/a", true),
             get_data("/a/b", true),
             Request::Exists {
@@ -82,7 +81,7 @@ impl Subject {
             first.call(request).unwrap();
         }
         for request in [
-            create("/g", CreateMode::Ephemeral),
+            create("/g", Some(b"data"), CreateMode::Ephemeral),
             get_data("/a", true),
             get_data("/missing", false),
             Request::SetData {
@@ -152,17 +151,6 @@ impl Subject {
         }
         blocks.concat().concat()
     }
-}
-
-fn create(path: &str, mode: CreateMode) -> Request {
-    Request::Create(Create {
-        op: OpCode::CREATE,
-        path: path.to_owned(),
-        data: Some(Bytes::from_static(b"data")),
-        acl: vec![Acl::open()],
-        flags: mode.to_flags(),
-        ttl_ms: 0,
-    })
 }
 
 fn get_data(path: &str, watch: bool) -> Request {

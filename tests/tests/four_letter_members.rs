@@ -4,8 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use zk_proto::{Acl, Create, CreateMode, OpCode, Request};
-use zk_tests::{Ensemble, EnsembleSettings, Flavour, Mode, Needs, RawClient};
+use zk_proto::CreateMode;
+use zk_tests::{Ensemble, EnsembleSettings, Flavour, Mode, Needs, RawClient, create};
 
 const SOON: Duration = Duration::from_secs(60);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,17 +43,6 @@ const OF_OBSERVER: [(&str, i64); 5] = [
     ("cnt_unavailable_time", 1),
 ];
 
-fn create(path: &str) -> Request {
-    Request::Create(Create {
-        op: OpCode::CREATE,
-        path: path.to_owned(),
-        data: None,
-        acl: vec![Acl::open()],
-        flags: CreateMode::PersistentSequential.to_flags(),
-        ttl_ms: 0,
-    })
-}
-
 /// An ensemble with an observer, and a client that has written through a follower.
 struct Subject {
     ensemble: Ensemble,
@@ -76,7 +65,9 @@ impl Subject {
         let follower = ensemble.sids().into_iter().find(is_follower).unwrap();
         let mut client = RawClient::connect(ensemble.address(follower), SESSION_TIMEOUT).unwrap();
         for _ in 0..WRITES {
-            client.get(create("/some-")).unwrap();
+            client
+                .get(create("/some-", None, CreateMode::PersistentSequential))
+                .unwrap();
         }
         Self {
             ensemble,
@@ -125,7 +116,10 @@ fn mntr_contains_the_figures_of_each_role() {
             &session.password,
         )
         .unwrap();
-        subject.client.get(create("/more-")).unwrap();
+        subject
+            .client
+            .get(create("/more-", None, CreateMode::PersistentSequential))
+            .unwrap();
         subject.assert_reached(subject.leader, &OF_LEADER);
         subject.assert_reached(subject.follower, &OF_FOLLOWER);
         subject.assert_reached(OBSERVER, &OF_OBSERVER);

@@ -4,11 +4,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use zk_proto::{Acl, Create, CreateMode, OpCode, Request};
+use zk_proto::{CreateMode, Request};
 use zk_tests::{
     Ensemble, EnsembleSettings, FaultyDisk, Flavour, Load, LoadSettings, Needs, RawClient,
-    SyncFault, check_members, prepare_load,
+    SyncFault, check_members, create, prepare_load,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -128,12 +127,6 @@ fn a_learner_that_receives_a_large_snapshot_delays_no_write() {
 }
 
 fn create_large() -> Request {
-    Request::Create(Create {
-        op: OpCode::CREATE2,
-        path: String::from("/large-"),
-        data: Some(Bytes::from(vec![b'x'; 512 << 10])),
-        acl: vec![Acl::open()],
-        flags: CreateMode::PersistentSequential.to_flags(),
-        ttl_ms: 0,
-    })
+    let data = vec![b'x'; 512 << 10];
+    create("/large-", Some(&data), CreateMode::PersistentSequential)
 }

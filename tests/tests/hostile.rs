@@ -16,10 +16,11 @@ use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
 use tempfile::TempDir;
 use zk_proto::{
-    Acl, Auth, Create, CreateMode, MultiOp, OpCode, Record, Request, RequestHeader, Writer, Xid,
-    write_frame,
+    Auth, CreateMode, MultiOp, OpCode, Record, Request, RequestHeader, Writer, Xid, write_frame,
 };
-use zk_tests::{Ensemble, EnsembleSettings, Flavour, RawClient, ServerProcess, ServerSettings};
+use zk_tests::{
+    Ensemble, EnsembleSettings, Flavour, RawClient, ServerProcess, ServerSettings, create,
+};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// How much the memory of a server may grow under one kind of attack. The attacks send much more
@@ -78,7 +79,9 @@ impl Target {
 /// Writes and reads one znode until the attack is over.
 fn work(address: SocketAddr, over: &AtomicBool) -> u64 {
     let mut client = RawClient::connect(address, SESSION_TIMEOUT).unwrap();
-    client.get(create("/good")).unwrap();
+    client
+        .get(create("/good", None, CreateMode::Persistent))
+        .unwrap();
     let mut answered = 0;
     while !over.load(Ordering::Relaxed) {
         let path = || String::from("/good");
@@ -99,17 +102,6 @@ fn work(address: SocketAddr, over: &AtomicBool) -> u64 {
         answered += 2;
     }
     answered
-}
-
-fn create(path: &str) -> Request {
-    Request::Create(Create {
-        op: OpCode::CREATE,
-        path: path.to_owned(),
-        data: None,
-        acl: vec![Acl::open()],
-        flags: CreateMode::Persistent.to_flags(),
-        ttl_ms: 0,
-    })
 }
 
 fn socket(address: SocketAddr) -> TcpStream {
@@ -218,8 +210,8 @@ fn the_server_survives_a_frame_that_is_cut_anywhere() {
     let target = Target::start();
     let mut whole = handshake();
     let mut content = BytesMut::new();
-    create("/cut").encode(&mut content);
-    whole.extend_from_slice(&frame(OpCode::CREATE, &content));
+    create("/cut", None, CreateMode::Persistent).encode(&mut content);
+    whole.extend_from_slice(&frame(OpCode::CREATE2, &content));
     for cut in 0..whole.len() {
         send_and_drain(target.address(), &whole[..cut]);
     }
@@ -232,7 +224,7 @@ fn deep_paths_and_huge_multis_are_answered() {
     let mut client = RawClient::connect(target.address(), SESSION_TIMEOUT).unwrap();
     let deep = "/d".repeat(100_000);
     for request in [
-        create(&deep),
+        create(&deep, None, CreateMode::Persistent),
         Request::GetData {
             path: deep.clone(),
             watch: true,
@@ -289,7 +281,9 @@ fn a_client_that_never_reads_is_disconnected_before_the_server_grows() {
     let target = Target::start();
     let mut client = RawClient::connect(target.address(), SESSION_TIMEOUT).unwrap();
     let data = Some(Bytes::from(vec![1; 500_000]));
-    client.get(create("/big")).unwrap();
+    client
+        .get(create("/big", None, CreateMode::Persistent))
+        .unwrap();
     client
         .get(Request::SetData {
             path: "/big".into(),
@@ -330,7 +324,9 @@ fn a_client_with_many_identities_does_not_cut_off_its_follower() {
     let follower = *ensemble.others(leader).first().unwrap();
     let address = ensemble.address(follower);
     let mut other = RawClient::connect(address, SESSION_TIMEOUT).unwrap();
-    other.get(create("/other")).unwrap();
+    other
+        .get(create("/other", None, CreateMode::Persistent))
+        .unwrap();
     let mut client = RawClient::connect(address, SESSION_TIMEOUT).unwrap();
     for number in 0..IDENTITIES {
         let user = format!("{number}{}:password", "u".repeat(700));

@@ -6,10 +6,9 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use zk_proto::{Acl, Create, CreateMode, OpCode, Request};
+use zk_proto::{CreateMode, Request};
 use zk_tests::{
-    Ensemble, EnsembleSettings, Flavour, Needs, RawClient, Tree, check_files, check_members,
+    Ensemble, EnsembleSettings, Flavour, Needs, RawClient, Tree, check_files, check_members, create,
 };
 
 use Flavour::{Apache, Ours};
@@ -65,21 +64,14 @@ fn write(address: SocketAddr, count: usize) {
     let mut client = RawClient::connect(address, SESSION_TIMEOUT).unwrap();
     for _ in 0..count {
         client
-            .get(create("/some-", CreateMode::PersistentSequential))
+            .get(create(
+                "/some-",
+                Some(b"some"),
+                CreateMode::PersistentSequential,
+            ))
             .unwrap();
     }
     client.get(Request::CloseSession).unwrap();
-}
-
-fn create(path: &str, mode: CreateMode) -> Request {
-    Request::Create(Create {
-        op: OpCode::CREATE2,
-        path: path.to_owned(),
-        data: Some(Bytes::from_static(b"some")),
-        acl: vec![Acl::open()],
-        flags: mode.to_flags(),
-        ttl_ms: 0,
-    })
 }
 
 /// How often the logs of the servers show that the learner was synchronized in this way.
@@ -125,7 +117,9 @@ fn lead_and_lose(ensemble: &mut Ensemble) {
     ensemble.make_lead(LEARNER, SOON, |address| write(address, 1));
     let others = ensemble.others(LEARNER);
     let mut client = RawClient::connect(ensemble.address(LEARNER), SESSION_TIMEOUT).unwrap();
-    client.get(create("/kept", CreateMode::Persistent)).unwrap();
+    client
+        .get(create("/kept", Some(b"some"), CreateMode::Persistent))
+        .unwrap();
     client.get(Request::CloseSession).unwrap();
     let mut client = RawClient::connect(ensemble.address(LEARNER), SESSION_TIMEOUT).unwrap();
     for other in &others {
@@ -133,7 +127,7 @@ fn lead_and_lose(ensemble: &mut Ensemble) {
     }
     let before = log_bytes(ensemble);
     client
-        .send(&[create("/lost", CreateMode::Ephemeral)])
+        .send(&[create("/lost", Some(b"some"), CreateMode::Ephemeral)])
         .unwrap();
     let began = Instant::now();
     while log_bytes(ensemble) == before {

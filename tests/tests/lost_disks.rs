@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use zk_proto::{Acl, Create, CreateMode, OpCode, Request};
-use zk_tests::{Ensemble, EnsembleSettings, Flavour, RawClient};
+use zk_proto::{CreateMode, Request};
+use zk_tests::{Ensemble, EnsembleSettings, Flavour, RawClient, create};
 
 const SOON: Duration = Duration::from_secs(60);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -23,9 +23,9 @@ fn a_member_with_old_data_stops_and_the_new_writes_survive() {
         ensemble.spawn(leader);
     }
     ensemble.wait_for_all(SOON);
-    create(&ensemble, 3, "/old");
+    write(&ensemble, 3, "/old");
     restart_on_empty_disks(&mut ensemble, &[1, 2]);
-    create(&ensemble, 1, "/new");
+    write(&ensemble, 1, "/new");
 
     for _ in 0..2 {
         ensemble.spawn(3);
@@ -60,17 +60,11 @@ fn restart_on_empty_disks(ensemble: &mut Ensemble, sids: &[u8]) {
     ensemble.wait_until_serving(sids, SOON);
 }
 
-fn create(ensemble: &Ensemble, sid: u8, path: &str) {
-    let create = Create {
-        op: OpCode::CREATE,
-        path: path.to_owned(),
-        data: None,
-        acl: vec![Acl::open()],
-        flags: CreateMode::Persistent.to_flags(),
-        ttl_ms: 0,
-    };
+fn write(ensemble: &Ensemble, sid: u8, path: &str) {
     let mut client = RawClient::connect(ensemble.address(sid), SESSION_TIMEOUT).unwrap();
-    client.get(Request::Create(create)).unwrap();
+    client
+        .get(create(path, None, CreateMode::Persistent))
+        .unwrap();
 }
 
 fn exists(ensemble: &Ensemble, sid: u8, path: &str) -> bool {

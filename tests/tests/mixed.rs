@@ -11,11 +11,10 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use zk_proto::{Acl, Create, CreateMode, OpCode, Request};
+use zk_proto::{CreateMode, Request};
 use zk_tests::{
     Ensemble, EnsembleSettings, Flavour, Ledger, Load, LoadSettings, Needs, RawClient, check_files,
-    check_members, prepare_load,
+    check_members, create, prepare_load,
 };
 
 use Flavour::{Apache, Ours};
@@ -121,15 +120,10 @@ impl Life {
 /// Makes one write through the member at `address`.
 fn write(address: SocketAddr) {
     let mut client = RawClient::connect(address, SESSION_TIMEOUT).unwrap();
-    let create = Request::Create(Create {
-        op: OpCode::CREATE2,
-        path: String::from("/through-"),
-        data: Some(Bytes::from(address.to_string())),
-        acl: vec![Acl::open()],
-        flags: CreateMode::PersistentSequential.to_flags(),
-        ttl_ms: 0,
-    });
-    client.get(create).unwrap();
+    let (data, mode) = (address.to_string(), CreateMode::PersistentSequential);
+    client
+        .get(create("/through-", Some(data.as_bytes()), mode))
+        .unwrap();
     client.get(Request::CloseSession).unwrap();
 }
 

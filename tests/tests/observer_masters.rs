@@ -3,26 +3,16 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use zk_proto::{Acl, Create, CreateMode, OpCode, Request, SessionId};
-use zk_tests::{Ensemble, EnsembleSettings, Flavour, Mode, Needs, RawClient, check_members};
+use zk_proto::{CreateMode, Request, SessionId};
+use zk_tests::{
+    Ensemble, EnsembleSettings, Flavour, Mode, Needs, RawClient, check_members, create,
+};
 
 use Flavour::{Apache, Ours};
 
 const SOON: Duration = Duration::from_secs(60);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 const OBSERVERS: [u8; 2] = [3, 4];
-
-fn create(path: &str, mode: CreateMode) -> Request {
-    Request::Create(Create {
-        op: OpCode::CREATE,
-        path: path.to_owned(),
-        data: Some(Bytes::from_static(b"seen")),
-        acl: vec![Acl::open()],
-        flags: mode.to_flags(),
-        ttl_ms: 0,
-    })
-}
 
 /// Two voters, so that there is one follower, and an observer of each kind.
 fn start(voters: Flavour) -> Ensemble {
@@ -48,7 +38,9 @@ fn assert_follower_has_observers(ensemble: &Ensemble) {
 fn use_through_observers(ensemble: &Ensemble, path: &str) {
     let [first, second] = OBSERVERS;
     let mut client = RawClient::connect(ensemble.address(first), SESSION_TIMEOUT).unwrap();
-    client.get(create(path, CreateMode::Ephemeral)).unwrap();
+    client
+        .get(create(path, Some(b"seen"), CreateMode::Ephemeral))
+        .unwrap();
     for sid in [second, 1, 2, first] {
         let (id, password) = {
             let session = client.session();
@@ -62,7 +54,9 @@ fn use_through_observers(ensemble: &Ensemble, path: &str) {
         client.get(Request::Sync { path: path.clone() }).unwrap();
         let watch = false;
         client.get(Request::GetData { path, watch }).unwrap();
-        client.get(create(&beside, CreateMode::Persistent)).unwrap();
+        client
+            .get(create(&beside, Some(b"seen"), CreateMode::Persistent))
+            .unwrap();
     }
     client.get(Request::CloseSession).unwrap();
 }
@@ -91,7 +85,9 @@ fn learn_from(voters: Flavour) {
     let mut client = RawClient::connect(ensemble.address(1), SESSION_TIMEOUT).unwrap();
     for n in 0..20 {
         let path = format!("/meanwhile-{n}");
-        client.get(create(&path, CreateMode::Persistent)).unwrap();
+        client
+            .get(create(&path, Some(b"seen"), CreateMode::Persistent))
+            .unwrap();
     }
     client.get(Request::CloseSession).unwrap();
     for observer in OBSERVERS {

@@ -5,13 +5,12 @@
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use rand::RngExt as _;
 use tempfile::tempdir;
-use zk_proto::{Acl, Create, CreateMode, OpCode, Request};
+use zk_proto::{CreateMode, Request};
 use zk_tests::{
     Ensemble, EnsembleSettings, Flavour, Mode, Needs, RawClient, ServerProcess, ServerSettings,
-    Status, check_members,
+    Status, check_members, create,
 };
 
 use Flavour::Ours;
@@ -19,17 +18,6 @@ use Flavour::Ours;
 const SOON: Duration = Duration::from_secs(60);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_EVERY: Duration = Duration::from_millis(20);
-
-fn create(path: &str) -> Request {
-    Request::Create(Create {
-        op: OpCode::CREATE,
-        path: path.to_owned(),
-        data: Some(Bytes::new()),
-        acl: vec![Acl::open()],
-        flags: CreateMode::Persistent.to_flags(),
-        ttl_ms: 0,
-    })
-}
 
 fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
@@ -56,7 +44,9 @@ fn servers_without_weight_do_not_count_for_a_quorum() {
     }
     ensemble.wait_until_serving(&[1, 2], SOON);
     let mut client = RawClient::connect(ensemble.address(1), SESSION_TIMEOUT).unwrap();
-    client.get(create("/by-two-of-five")).unwrap();
+    client
+        .get(create("/by-two-of-five", None, CreateMode::Persistent))
+        .unwrap();
     for sid in [3, 4, 5] {
         ensemble.spawn(sid);
     }
@@ -88,7 +78,9 @@ fn a_quorum_needs_a_majority_in_a_majority_of_groups() {
     }
     ensemble.wait_until_serving(&[4, 5], SOON);
     let mut client = RawClient::connect(ensemble.address(4), SESSION_TIMEOUT).unwrap();
-    client.get(create("/by-two-groups")).unwrap();
+    client
+        .get(create("/by-two-groups", None, CreateMode::Persistent))
+        .unwrap();
     for sid in [1, 2, 3] {
         ensemble.spawn(sid);
     }
@@ -128,7 +120,10 @@ fn a_leader_that_does_not_serve_refuses_clients() {
     for sid in ensemble.sids() {
         let client = RawClient::connect(ensemble.address(sid), SESSION_TIMEOUT);
         if followers(&ensemble).contains(&sid) {
-            client.unwrap().get(create(&format!("/by-{sid}"))).unwrap();
+            client
+                .unwrap()
+                .get(create(&format!("/by-{sid}"), None, CreateMode::Persistent))
+                .unwrap();
         } else {
             assert!(client.is_err(), "leader {sid} accepts a client");
         }
@@ -172,7 +167,9 @@ fn members_are_found_by_name_after_their_address_has_changed() {
     ensemble.spawn(1);
     ensemble.make_lead(1, SOON, |address| {
         let mut client = RawClient::connect(address, SESSION_TIMEOUT).unwrap();
-        client.get(create("/after-the-move")).unwrap();
+        client
+            .get(create("/after-the-move", None, CreateMode::Persistent))
+            .unwrap();
     });
     check_members(&ensemble, &[]);
 }

@@ -1,0 +1,30 @@
+//! Requests that many tests send.
+
+use bytes::Bytes;
+use zk_proto::{Acl, Create, CreateMode, OpCode, Request};
+
+/// The time to live of a znode whose mode has one. No test runs for so long.
+const TTL_MS: i64 = 3_600_000;
+
+/// A request that creates a znode, as [`create_op`] describes it.
+#[must_use]
+pub fn create(path: &str, data: Option<&[u8]>, mode: CreateMode) -> Request {
+    Request::Create(create_op(path, data, mode))
+}
+
+/// An operation that creates a znode with the open ACL. Its reply contains the path and the stat.
+#[must_use]
+pub fn create_op(path: &str, data: Option<&[u8]>, mode: CreateMode) -> Create {
+    Create {
+        op: match mode {
+            CreateMode::Container => OpCode::CREATE_CONTAINER,
+            mode if mode.is_ttl() => OpCode::CREATE_TTL,
+            _ => OpCode::CREATE2,
+        },
+        path: path.to_owned(),
+        data: data.map(Bytes::copy_from_slice),
+        acl: vec![Acl::open()],
+        flags: mode.to_flags(),
+        ttl_ms: if mode.is_ttl() { TTL_MS } else { 0 },
+    }
+}
