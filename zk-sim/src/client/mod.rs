@@ -377,8 +377,8 @@ impl Client {
         let mut frame = BytesMut::new();
         write_frame(&mut frame, |out| request.encode(out));
         ctx.send(conn, Side::Dialler, frame.freeze());
-        // A new session needs up to eight messages and a sync. A client that waits for a shorter
-        // time would almost never get one.
+        // A new session needs up to eight messages and two disk syncs. A client that waits for a
+        // shorter time would almost never get one.
         let usual = ctx.plan.net.delay_more * 8 + ctx.plan.disk.sync * 2;
         let until = ctx.now + usual.max(self.timeout / 2);
         self.stage = ClientState::Greeting { conn, until };
