@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use tokio::io::AsyncWriteExt;
+use zk_client::Client;
 use zk_proto::{Acl, Id, Perms};
 use zk_testkit::TestServer;
 
@@ -163,12 +164,7 @@ async fn znodes_are_created_while_the_input_pauses() {
     let mut lines = load.stdin.take().unwrap();
     let first = b"{\"path\":\"/0\"}\n{\"path\":\"/1\"}\n";
     lines.write_all(first).await.unwrap();
-    let created = async {
-        while client.exists("/0").await.unwrap().is_none() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(WITHIN, created).await.unwrap();
+    wait_for_znode(&client, "/0").await;
     drop(lines);
     assert!(finish(load).await.text().starts_with("2 created"));
 }
@@ -183,14 +179,15 @@ async fn a_load_that_loses_its_server_has_the_exit_code_for_connections() {
         .spawn()
         .unwrap();
     let mut lines = load.stdin.take().unwrap();
-    let many = (0..300).map(|number| format!("{{\"path\":\"/{number}\"}}\n"));
-    let many = many.collect::<String>();
-    lines.write_all(many.as_bytes()).await.unwrap();
-    while client.exists("/0").await.unwrap().is_none() {
-        tokio::task::yield_now().await;
-    }
+    let line = |number| format!("{{\"path\":\"/{number}\"}}\n");
+    // After two lines, `zk load` waits for more input. If it waited for a reply instead, it
+    // could end as soon as the server stops, and the second write would find a closed pipe.
+    let two = (0..2).map(line).collect::<String>();
+    lines.write_all(two.as_bytes()).await.unwrap();
+    wait_for_znode(&client, "/0").await;
     server.stop().await.unwrap();
-    lines.write_all(b"{\"path\":\"/last\"}\n").await.unwrap();
+    let many = (2..300).map(line).collect::<String>();
+    lines.write_all(many.as_bytes()).await.unwrap();
     drop(lines);
     let run = finish(load).await;
     assert_eq!(run.code, Some(3), "{}", run.err);
@@ -211,4 +208,13 @@ async fn dump_fails_if_the_server_hides_a_part_of_an_acl() {
             .code,
         Some(0)
     );
+}
+
+async fn wait_for_znode(client: &Client, path: &str) {
+    let created = async {
+        while client.exists(path).await.unwrap().is_none() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(WITHIN, created).await.unwrap();
 }
