@@ -35,14 +35,16 @@ async fn no_item_of_a_queue_is_lost_when_its_consumers_fail() {
     let client = ensemble.client().await.unwrap();
     let queue = Queue::new(&client, "/queue");
     let items: BTreeSet<_> = (0..3000).map(|item| format!("item {item}")).collect();
-    let puts = items.iter().map(|item| queue.put(item.clone()));
-    try_join_all(puts).await.unwrap();
 
     let mut consumers = Vec::new();
     for _ in 0..4 {
         let take = ["queue", "take", "--count", "3000", "/queue"];
         consumers.push(zk(&mut ensemble, &take).await);
     }
+    // The items come last. Otherwise the first consumer could take all of them and exit while the
+    // other containers start.
+    let puts = items.iter().map(|item| queue.put(item.clone()));
+    try_join_all(puts).await.unwrap();
     let [killed, paused, disconnected, _] = &consumers[..] else {
         panic!("there are four consumers")
     };
