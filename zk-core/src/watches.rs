@@ -36,13 +36,14 @@ use hashbrown::HashTable;
 use crate::WatchSummary;
 use crate::hash::HashKey;
 use crate::slab::Slab;
+use crate::turn_budget::steps_at;
 
 /// Number of hash tables of paths. Each one grows separately, so that growing is never one long
 /// step.
 const SHARDS: u64 = 256;
 /// Paths in one page of memory.
 const PAGE: usize = 256;
-/// Maximum number of watches of closed connections that one call removes.
+/// Number of watches of closed connections that one portion removes.
 const FORGOTTEN_AT_ONCE: usize = 128;
 
 /// The list of a path in which a watcher is.
@@ -231,6 +232,9 @@ impl Watches {
 
     /// Adds one mode to the connection's watch of a path. `mode` must be a single mode.
     pub(crate) fn add(&mut self, slot: u32, path: &str, about: About, mode: Modes) {
+        // A request can add more watches than a portion frees. Without this, a client could fill
+        // the memory with watches, one connection after the other.
+        self.forget(steps_at(path));
         let number = self.number(path);
         let watcher = self.watcher_or_insert(slot);
         let list = self.watched.get_mut(number).list_mut(about);
@@ -305,7 +309,11 @@ impl Watches {
 
     /// Frees the next portion of the watches of closed connections.
     pub(crate) fn forget_some(&mut self) {
-        let mut left = FORGOTTEN_AT_ONCE;
+        self.forget(FORGOTTEN_AT_ONCE);
+    }
+
+    /// Frees up to `left` watches of closed connections.
+    fn forget(&mut self, mut left: usize) {
         while let Some(&watcher) = self.leaving.front() {
             let places = self.watchers.get(watcher);
             let first = |of: &BTreeMap<u32, u32>| of.keys().next_back().copied();
@@ -765,6 +773,20 @@ mod tests {
         assert!(watches.remove(1, "/a", About::Data, Modes::RECURSIVE));
         assert_eq!(data(&mut watches, "/a/b"), []);
         assert_eq!(data(&mut watches, "/a"), [1]);
+    }
+
+    #[test]
+    fn the_watches_of_closed_connections_do_not_accumulate() {
+        const EACH: usize = 10 * FORGOTTEN_AT_ONCE;
+        let mut watches = Watches::new(HashKey::new(1));
+        for connection in 0..5 {
+            for number in 0..EACH {
+                let path = alloc::format!("/{connection}/{number}");
+                watches.add(1, &path, About::Data, Modes::STANDARD);
+            }
+            assert_eq!(watches.summary().paths, EACH);
+            watches.remove_all(1);
+        }
     }
 
     #[test]
