@@ -4,6 +4,7 @@
 //! No code iterates over such a table in its own order. So the effects of the core do not depend on
 //! the key.
 
+use alloc::string::String;
 use core::hash::{BuildHasher, Hasher as _};
 
 use siphasher::sip::SipHasher13;
@@ -20,7 +21,8 @@ impl HashKey {
     /// The hash of a znode's place in the tree: its parent and its name.
     pub(crate) fn place(&self, parent: u32, name: &[u8]) -> u64 {
         let mut hasher = self.0;
-        hasher.write(&parent.to_ne_bytes());
+        // SipHash reads words of eight bytes, and is faster if the name begins a new word.
+        hasher.write_u64(parent.into());
         hasher.write(name);
         hasher.finish()
     }
@@ -37,9 +39,7 @@ impl HashKey {
         slashes.chain([path.len()]).filter_map(move |end| {
             hasher.write(path.as_bytes().get(hashed..end)?);
             hashed = end;
-            let mut whole = hasher;
-            whole.write_u8(0xff);
-            Some((path.get(..end)?, whole.finish()))
+            Some((path.get(..end)?, finish_text(hasher)))
         })
     }
 }
@@ -52,10 +52,72 @@ impl BuildHasher for HashKey {
     }
 }
 
+/// Computes [`hash_one`](BuildHasher::hash_one) of paths, and reuses the hashed prefix of the last
+/// long path. A write hashes its path and the parent's path several times, and a closing session
+/// hashes the paths of many siblings. Comparing a long prefix is much faster than hashing it again.
+#[derive(Debug)]
+pub(crate) struct PathHasher {
+    key: HashKey,
+    prefix: String,
+    after_prefix: SipHasher13,
+}
+
+impl PathHasher {
+    /// Up to this length, hashing a whole path is as fast as reusing a prefix.
+    const SHORT_BYTES: usize = 256;
+
+    pub(crate) const fn new(key: HashKey) -> Self {
+        Self {
+            after_prefix: key.0,
+            prefix: String::new(),
+            key,
+        }
+    }
+
+    pub(crate) fn hash(&mut self, path: &str) -> u64 {
+        if path.len() <= Self::SHORT_BYTES {
+            return self.key.hash_one(path);
+        }
+        let rest = path.strip_prefix(self.prefix.as_str()).unwrap_or_else(|| {
+            self.prefix.clear();
+            self.after_prefix = self.key.0;
+            path
+        });
+        let (ancestors, name) = rest.split_at(rest.rfind('/').unwrap_or(0));
+        self.prefix.push_str(ancestors);
+        self.after_prefix.write(ancestors.as_bytes());
+        let mut whole = self.after_prefix;
+        whole.write(name.as_bytes());
+        finish_text(whole)
+    }
+}
+
+/// Ends the hash of a text in the same way as `str::hash`.
+fn finish_text(mut hasher: SipHasher13) -> u64 {
+    hasher.write_u8(0xff);
+    hasher.finish()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use alloc::vec::Vec;
+
+    #[test]
+    fn the_hash_of_a_path_does_not_depend_on_the_path_before() {
+        let key = HashKey::new(7);
+        let long = "/ü€".repeat(PathHasher::SHORT_BYTES);
+        let ends = ["", "/", "/a", "/ab", "/a/b", "/a/b/c", "a", "a/b", "/b/b"];
+        let mut paths = ends.map(|end| [&long, end].concat()).to_vec();
+        paths.extend(["/a".into(), long.replace('/', "-"), long.replace('ü', "ö")]);
+        let mut hasher = PathHasher::new(key.clone());
+        for first in &paths {
+            for second in &paths {
+                assert_eq!(hasher.hash(first), key.hash_one(first));
+                assert_eq!(hasher.hash(second), key.hash_one(second));
+            }
+        }
+    }
 
     #[test]
     fn prefixes_have_the_hashes_of_whole_paths() {

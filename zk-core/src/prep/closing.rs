@@ -64,6 +64,9 @@ impl Prep {
             let next = next.into_iter().map(|(path, _)| path);
             paths.extend(next.inspect(|path| closing.bytes += LENGTH_BYTES + path.len()));
         }
+        if closing.bytes > self.rules.txn_bytes_max {
+            closing.paths = None;
+        }
         if closing.owned.is_left() {
             self.closing = Some(closing);
             return None;
@@ -74,7 +77,7 @@ impl Prep {
     fn closed(&mut self, closing: Closing) -> Prepared {
         let session = closing.owned.session();
         let is_too_long = closing.bytes > self.rules.txn_bytes_max;
-        let paths = closing.paths.filter(|_| !is_too_long);
+        let paths = closing.paths;
         let txn = Txn::CloseSession { paths };
         let op = OpCode::CLOSE_SESSION;
         let prepared = self.prepared(session, closing.xid, closing.time_ms, op, txn);
@@ -87,10 +90,8 @@ impl Prep {
 
     fn delete_ephemerals(&mut self, tree: &Tree, owned: &[(String, Node)]) {
         let zxid = self.last_zxid.next();
-        let parent = |(path, _): &(String, Node)| parent_of(path).map(str::len);
-        let are_siblings = |a: &(String, Node), b: &(String, Node)| {
-            parent(a) == parent(b) && parent_of(&a.0) == parent_of(&b.0)
-        };
+        let are_siblings =
+            |(a, _): &(String, Node), (b, _): &(String, Node)| parent_of(a) == parent_of(b);
         for siblings in owned.chunk_by(are_siblings) {
             let parent_path = siblings.first().and_then(|(path, _)| parent_of(path));
             let parent_path = parent_path.expect("an ephemeral is below the root");

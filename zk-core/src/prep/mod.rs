@@ -561,7 +561,7 @@ impl Prep {
         Ok((OpCode::SET_ACL, Txn::SetAcl { path, acl, version }))
     }
 
-    fn node(&self, tree: &Tree, path: &str) -> Result<Node, ErrorCode> {
+    fn node(&mut self, tree: &Tree, path: &str) -> Result<Node, ErrorCode> {
         self.outstanding.node(tree, path).ok_or(ErrorCode::NO_NODE)
     }
 
@@ -578,7 +578,7 @@ impl Prep {
     }
 
     fn is_path_too_long(&self, path: &str) -> bool {
-        let depth = path.bytes().filter(|&byte| byte == b'/').count();
+        let depth = memchr::memchr_iter(b'/', path.as_bytes()).count();
         path.len() > self.rules.path_bytes_max || depth > self.rules.path_depth_max
     }
 
@@ -683,7 +683,7 @@ impl WriteContext<'_> {
 /// The text does not have to be a valid path. Apache's server answers NONODE for an unknown parent
 /// before it checks the path.
 fn parent_of(path: &str) -> Option<&str> {
-    if path.contains('\0') {
+    if memchr::memchr(0, path.as_bytes()).is_some() {
         return None;
     }
     match path.rfind('/')? {

@@ -9,17 +9,16 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::hash::BuildHasher as _;
 use core::ops::Bound;
 
-use hashbrown::HashMap;
-use hashbrown::hash_map::RawEntryMut;
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 use smol_str::SmolStr;
 use zk_proto::{SessionId, StatPersisted, Zxid};
 
 use crate::ChangeCounts;
-use crate::hash::HashKey;
-use crate::tree::{self, ContentDigest, SharedAcl, Tree};
+use crate::hash::PathHasher;
+use crate::tree::{self, ContentDigest, Paths, SharedAcl, Tree};
 use crate::turn_budget::steps_at;
 
 /// A znode after the outstanding changes.
@@ -39,6 +38,15 @@ struct Change {
     node: Option<Node>,
 }
 
+/// The newest change of a path.
+#[derive(Debug)]
+struct Newest {
+    path: SmolStr,
+    /// The table grows without hashing the path again, because a path can be long.
+    hash: u64,
+    change: Change,
+}
+
 /// One change, in the order in which the changes were made.
 #[derive(Debug)]
 struct Step {
@@ -53,7 +61,8 @@ struct Step {
 
 #[derive(Debug)]
 pub(super) struct OutstandingChanges {
-    changes: HashMap<SmolStr, Change, HashKey>,
+    changes: HashTable<Newest>,
+    hasher: PathHasher,
     steps: VecDeque<Step>,
     /// The number of steps that were ever added.
     steps_added: u64,
@@ -72,6 +81,7 @@ pub(super) struct OutstandingChanges {
 pub(super) struct Owned {
     session: SessionId,
     next: NextOwned,
+    paths: Paths,
 }
 
 #[derive(Debug)]
@@ -85,10 +95,11 @@ enum NextOwned {
 }
 
 impl Owned {
-    pub(super) const fn by(session: SessionId) -> Self {
+    pub(super) fn by(session: SessionId) -> Self {
         Self {
             session,
             next: NextOwned::InTree(0),
+            paths: Paths::default(),
         }
     }
 
@@ -114,7 +125,8 @@ impl OutstandingChanges {
     /// Begins without outstanding changes.
     pub(super) fn new(tree: &Tree) -> Self {
         Self {
-            changes: HashMap::with_hasher(tree.hash_key().clone()),
+            changes: HashTable::new(),
+            hasher: PathHasher::new(tree.hash_key().clone()),
             steps: VecDeque::new(),
             steps_added: 0,
             created: BTreeMap::new(),
@@ -137,19 +149,25 @@ impl OutstandingChanges {
     }
 
     /// The znode at `path` after the outstanding changes. The path of the root is `/`.
-    pub(super) fn node(&self, tree: &Tree, path: &str) -> Option<Node> {
-        if let Some(change) = self.changes.get(path) {
+    pub(super) fn node(&mut self, tree: &Tree, path: &str) -> Option<Node> {
+        if let Some(change) = self.newest(path) {
             return change.node.clone();
         }
         tree.get(path).map(Node::from)
     }
 
     /// Whether there is a znode at `path` after the outstanding changes.
-    pub(super) fn contains(&self, tree: &Tree, path: &str) -> bool {
-        match self.changes.get(path) {
+    pub(super) fn contains(&mut self, tree: &Tree, path: &str) -> bool {
+        match self.newest(path) {
             Some(change) => change.node.is_some(),
             None => tree.get(path).is_some(),
         }
+    }
+
+    fn newest(&mut self, path: &str) -> Option<&Change> {
+        let hash = self.hasher.hash(path);
+        let newest = self.changes.find(hash, |newest| newest.is_of(hash, path))?;
+        Some(&newest.change)
     }
 
     /// Creates a znode. `owner` is the session of an ephemeral.
@@ -184,22 +202,28 @@ impl OutstandingChanges {
     }
 
     fn put(&mut self, zxid: Zxid, path: &str, node: Option<Node>, created: Option<SessionId>) {
-        let hash = self.changes.hasher().hash_one(path);
+        let hash = self.hasher.hash(path);
         let change = Change { zxid, node };
-        let entry = self.changes.raw_entry_mut();
-        let (path, replaced) = match entry.from_key_hashed_nocheck(hash, path) {
-            RawEntryMut::Occupied(mut entry) => {
-                let replaced = entry.insert(change);
+        let is_of_path = |newest: &Newest| newest.is_of(hash, path);
+        let (path, replaced) = match self.changes.entry(hash, is_of_path, |newest| newest.hash) {
+            Entry::Occupied(entry) => {
+                let newest = entry.into_mut();
+                let replaced = core::mem::replace(&mut newest.change, change);
                 // If a transaction changes the same path several times, these changes are one step,
                 // and are undone together.
                 if created.is_none() && replaced.zxid == zxid {
                     return;
                 }
-                (entry.key().clone(), Some(replaced))
+                (newest.path.clone(), Some(replaced))
             }
-            RawEntryMut::Vacant(entry) => {
-                let (path, _) = entry.insert_hashed_nocheck(hash, path.into(), change);
-                (path.clone(), None)
+            Entry::Vacant(entry) => {
+                let path = SmolStr::new(path);
+                entry.insert(Newest {
+                    path: path.clone(),
+                    hash,
+                    change,
+                });
+                (path, None)
             }
         };
         self.steps_added += 1;
@@ -224,10 +248,8 @@ impl OutstandingChanges {
                 return true;
             };
             steps += steps_at(&step.path);
-            let entry = self.changes.raw_entry_mut();
-            if let RawEntryMut::Occupied(entry) =
-                entry.from_key_hashed_nocheck(step.hash, &step.path)
-                && entry.get().zxid == step.zxid
+            if let Ok(entry) = (self.changes).find_entry(step.hash, |newest| step.is_at(newest))
+                && entry.get().change.zxid == step.zxid
             {
                 entry.remove();
             }
@@ -253,10 +275,12 @@ impl OutstandingChanges {
         self.digest = self.undo.digest;
         while let Some(replaced) = self.undo.replaced.pop() {
             let step = self.steps.pop_back().expect("each change is a step");
+            let entry = (self.changes).find_entry(step.hash, |newest| step.is_at(newest));
+            let entry = entry.expect("a change stays until its transaction is applied");
             match replaced {
-                Some(change) => self.changes.insert(step.path.clone(), change),
-                None => self.changes.remove(&step.path),
-            };
+                Some(change) => entry.into_mut().change = change,
+                None => drop(entry.remove()),
+            }
             self.uncount(step);
         }
     }
@@ -289,7 +313,7 @@ impl OutstandingChanges {
     /// The next ephemerals of the session, with their paths. Returns as many as about `steps_max`
     /// steps can read.
     pub(super) fn next_owned(
-        &self,
+        &mut self,
         tree: &Tree,
         owned: &mut Owned,
         steps_max: usize,
@@ -308,13 +332,13 @@ impl OutstandingChanges {
     /// The next path at which the session owns a znode or has created one, with the znode after the
     /// outstanding changes. These can also have deleted the znode, or replaced it with one of
     /// another owner.
-    fn next_candidate(&self, tree: &Tree, owned: &mut Owned) -> Option<(String, Option<Node>)> {
+    fn next_candidate(&mut self, tree: &Tree, owned: &mut Owned) -> Option<(String, Option<Node>)> {
         let session = owned.session;
         if let NextOwned::InTree(from) = owned.next {
             if let Some((id, node)) = tree.ephemeral_from(session, from) {
                 owned.next = NextOwned::InTree(id + 1);
-                let path = node.path();
-                let change = self.changes.get(path.as_str());
+                let path = owned.paths.of(node);
+                let change = self.newest(&path);
                 let node = change.map_or_else(|| Some(node.into()), |change| change.node.clone());
                 return Some((path, node));
             }
@@ -330,10 +354,11 @@ impl OutstandingChanges {
             owned.next = NextOwned::End;
             return None;
         };
+        let path = path.clone();
         owned.next = NextOwned::Created(path.clone());
-        let in_tree = tree.get(path);
+        let in_tree = tree.get(&path);
         let is_in_tree = in_tree.is_some_and(|node| node.persisted().ephemeral_owner == session.0);
-        let change = self.changes.get(path).filter(|_| !is_in_tree);
+        let change = self.newest(&path).filter(|_| !is_in_tree);
         let node = change.and_then(|change| change.node.clone());
         Some((path.as_str().into(), node))
     }
@@ -344,6 +369,21 @@ impl OutstandingChanges {
             && self.steps.is_empty()
             && self.created.is_empty()
             && self.created_bytes.is_empty()
+    }
+}
+
+impl Newest {
+    fn is_of(&self, hash: u64, path: &str) -> bool {
+        self.hash == hash && self.path == path
+    }
+}
+
+impl Step {
+    /// Whether `newest` is a change of the same path. A step usually shares the memory of a long
+    /// path with the table, so comparing the addresses is enough.
+    fn is_at(&self, newest: &Newest) -> bool {
+        core::ptr::eq(self.path.as_str(), newest.path.as_str())
+            || newest.is_of(self.hash, &self.path)
     }
 }
 

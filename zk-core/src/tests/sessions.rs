@@ -304,6 +304,32 @@ fn the_end_of_a_session_also_deletes_its_pending_ephemerals() {
 }
 
 #[test]
+fn the_end_of_a_session_deletes_ephemerals_below_several_long_parents() {
+    let mut world = World::new();
+    let client = world.connect();
+    let outer = ["/", &"o".repeat(1_000)].concat();
+    let inner = [&outer, "/", &"i".repeat(1_000)].concat();
+    for parent in [&outer, &inner] {
+        world.call(&client, create(parent)).unwrap();
+    }
+    let parents = [&inner, &inner, "", &outer, &inner, ""];
+    let names = ["/a", "/b", "/c", "/d", "/e", "/f"];
+    let paths = parents.into_iter().zip(names);
+    let paths: Vec<_> = paths
+        .map(|(parent, name)| [parent, name].concat())
+        .collect();
+    for path in &paths {
+        let ephemeral = create_mode(path, CreateMode::Ephemeral);
+        world.call(&client, ephemeral).unwrap();
+    }
+    world.send(&client, Request::CloseSession);
+    assert_eq!(closed_paths(&world), paths);
+    world.flush();
+    assert_eq!(world.server.tree().ephemeral_count(), 0);
+    assert!(world.server.is_idle());
+}
+
+#[test]
 fn an_ephemeral_of_a_multi_that_failed_is_not_listed() {
     let mut world = World::new();
     let client = world.connect();

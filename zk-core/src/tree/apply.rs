@@ -18,7 +18,7 @@ use zk_proto::{
 use crate::turn_budget::{steps_at, steps_of_part};
 
 use super::acl::{AclId, SharedAcl};
-use super::{CONFIG_PATH, ROOT, Tree, split};
+use super::{CONFIG_PATH, Paths, ROOT, Tree, split};
 
 /// The result of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +85,8 @@ pub enum ChangeKind {
 pub(crate) struct PartlyApplied {
     /// Number of applied parts: operations of a multi, or deleted ephemerals of a closing session.
     parts: usize,
+    /// Builds the paths of the ephemerals of a closing session.
+    paths: Paths,
     outcomes: Vec<Outcome>,
     changes: Vec<Change>,
     had_children: bool,
@@ -186,7 +188,7 @@ impl Tree {
                     let _missing_in_a_replay = self.delete(path, header.zxid, notes);
                     Some(steps_at(path))
                 }
-                None => self.delete_owned(header.session, header.zxid, notes),
+                None => self.delete_owned(header.session, header.zxid, &mut applied.paths, notes),
             },
             _ => unreachable!("only a multi or a closeSession can be long"),
         }
@@ -481,14 +483,18 @@ impl Tree {
     fn close_session(
         &mut self,
         session: SessionId,
-        paths: &[String],
+        listed: &[String],
         zxid: Zxid,
         notes: &mut Notes<'_, '_>,
     ) {
-        for path in paths {
+        for path in listed {
             let _missing_in_a_replay = self.delete(path, zxid, notes);
         }
-        while self.delete_owned(session, zxid, notes).is_some() {}
+        let mut paths = Paths::default();
+        while self
+            .delete_owned(session, zxid, &mut paths, notes)
+            .is_some()
+        {}
     }
 
     /// Deletes one ephemeral of the session. Returns its steps, or `None` if none is left. Only one
@@ -497,10 +503,11 @@ impl Tree {
         &mut self,
         session: SessionId,
         zxid: Zxid,
+        paths: &mut Paths,
         notes: &mut Notes<'_, '_>,
     ) -> Option<usize> {
         let id = self.ephemeral_ids(session).next()?;
-        let path = self.path(id);
+        let path = paths.of(self.node(id));
         self.raise_pzxid(self.nodes.get(id).parent, zxid);
         self.delete_found(&path, id, notes);
         Some(steps_at(&path))

@@ -1,8 +1,9 @@
 //! Numbered slots in pages. A clone of the pages is a view that never changes. After that, the
 //! first write to each page copies it. This module does not know the content of the slots.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
+
+use triomphe::Arc;
 
 /// The number that stands for no slot.
 pub(super) const NIL: u32 = u32::MAX;
@@ -137,7 +138,7 @@ impl<T: Clone, const PAGE: usize> Arena<T, PAGE> {
     /// Bytes of the pages, including their reference counts.
     #[cfg(test)]
     pub(super) fn allocated_bytes(&self) -> usize {
-        let page = size_of::<Page<T, PAGE>>() + 3 * size_of::<usize>();
+        let page = size_of::<Page<T, PAGE>>() + 2 * size_of::<usize>();
         (self.end as usize).div_ceil(PAGE) * page
     }
 

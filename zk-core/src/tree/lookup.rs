@@ -15,7 +15,7 @@ use super::node::Nodes;
 use crate::hash::HashKey;
 
 const SHARDS: u64 = 1024;
-const ALL_SHARDS: &str = "shard_of returns a number below SHARDS";
+const ALL_SHARDS: &str = "a hash chooses a shard below SHARDS";
 /// Number of nodes that are sorted by shard before they are added.
 const BATCH: u32 = 1 << 16;
 /// The shards reserve memory in advance if each gets at least this many nodes.
@@ -24,7 +24,22 @@ const RESERVED_MIN: usize = 8;
 #[derive(Debug)]
 pub(super) struct Lookup {
     key: HashKey,
-    shards: Box<[HashTable<u32>]>,
+    shards: Box<[HashTable<Slot>]>,
+}
+
+/// A node in a shard. The slot keeps the hash, so a shard grows without reading any node. Each such
+/// read would be a cache miss.
+#[derive(Debug, Clone, Copy)]
+struct Slot {
+    id: u32,
+    hash: u32,
+}
+
+/// The hash of a place, in two independent parts.
+#[derive(Debug, Clone, Copy)]
+struct Hash {
+    shard: usize,
+    in_shard: u32,
 }
 
 /// The place of a node that exists or will be created. The hash is computed once for all operations
@@ -33,7 +48,7 @@ pub(super) struct Lookup {
 pub(super) struct Place<'a> {
     pub(super) parent: u32,
     pub(super) name: &'a str,
-    hash: u64,
+    hash: Hash,
 }
 
 impl Lookup {
@@ -52,28 +67,22 @@ impl Lookup {
         Place {
             parent,
             name,
-            hash: self.key.place(parent, name.as_bytes()),
+            hash: Hash::of(&self.key, parent, name.as_bytes()),
         }
     }
 
     pub(super) fn find(&self, nodes: &Nodes, place: Place<'_>) -> Option<u32> {
-        let shard = self.shards.get(shard_of(place.hash))?;
-        shard
-            .find(place.hash, |&id| is_at(nodes, id, place))
-            .copied()
+        let Place { parent, name, hash } = place;
+        let is_there = |slot: &Slot| slot.is_at(nodes, hash, parent, name.as_bytes());
+        let shard = self.shards.get(hash.shard).expect(ALL_SHARDS);
+        Some(shard.find(widen(hash.in_shard), is_there)?.id)
     }
 
-    /// Adds a node, which must already be in `nodes`.
-    pub(super) fn insert(&mut self, nodes: &Nodes, place: Place<'_>, id: u32) {
-        let key = &self.key;
-        let hash_of = |&id: &u32| {
-            let node = nodes.get(id);
-            key.place(node.parent, node.name_bytes())
-        };
-        let shard = self.shards.get_mut(shard_of(place.hash));
-        shard
-            .expect(ALL_SHARDS)
-            .insert_unique(place.hash, id, hash_of);
+    /// Adds a node at a place where there is none.
+    pub(super) fn insert(&mut self, place: Place<'_>, id: u32) {
+        let hash = place.hash.in_shard;
+        let shard = self.shard_mut(place.hash);
+        shard.insert_unique(widen(hash), Slot { id, hash }, Slot::wide_hash);
     }
 
     /// Adds a range of nodes, which must already be in `nodes`. This is much faster than adding
@@ -82,33 +91,34 @@ impl Lookup {
     /// # Errors
     /// The number of a node whose parent has another child with the same name.
     pub(super) fn extend(&mut self, nodes: &Nodes, ids: Range<u32>) -> Result<(), u32> {
-        let Self { key, shards } = self;
-        let hash_of = |&id: &u32| {
-            let node = nodes.get(id);
-            key.place(node.parent, node.name_bytes())
-        };
-        let each = ids.len() / shards.len();
+        let each = ids.len() / self.shards.len();
         if each >= RESERVED_MIN {
-            for shard in shards.iter_mut() {
-                shard.reserve(each + each / 8, hash_of);
+            for shard in &mut self.shards {
+                shard.reserve(each + each / 8, Slot::wide_hash);
             }
         }
         for start in ids.clone().step_by(BATCH as usize) {
+            let with_hash = |id| {
+                let node = nodes.get(id);
+                (Hash::of(&self.key, node.parent, node.name_bytes()), id)
+            };
             let batch = start..ids.end.min(start.saturating_add(BATCH));
-            let mut batch: Vec<(u64, u32)> = batch.map(|id| (hash_of(&id), id)).collect();
+            let mut batch: Vec<(Hash, u32)> = batch.map(with_hash).collect();
             // In this order, the processor loads each shard once for a batch, and not once for each
             // node.
-            batch.sort_unstable_by_key(|&(hash, _)| shard_of(hash));
+            batch.sort_unstable_by_key(|(hash, _)| hash.shard);
             for (hash, id) in batch {
-                let shard = shards.get_mut(shard_of(hash)).expect(ALL_SHARDS);
-                let node = nodes.get(id);
-                let same = |&other: &u32| {
-                    let other = nodes.get(other);
-                    other.parent == node.parent && other.name_bytes() == node.name_bytes()
+                let is_twin = |slot: &Slot| {
+                    let node = nodes.get(id);
+                    slot.is_at(nodes, hash, node.parent, node.name_bytes())
                 };
-                match shard.entry(hash, same, hash_of) {
+                let slot = Slot {
+                    id,
+                    hash: hash.in_shard,
+                };
+                match (self.shard_mut(hash)).entry(slot.wide_hash(), is_twin, Slot::wide_hash) {
                     Entry::Occupied(_) => return Err(id),
-                    Entry::Vacant(vacant) => vacant.insert(id),
+                    Entry::Vacant(vacant) => vacant.insert(slot),
                 };
             }
         }
@@ -124,30 +134,49 @@ impl Lookup {
             .sum()
     }
 
-    /// Removes a node, which must still be in `nodes`.
+    /// Removes the node at a place.
     ///
     /// # Panics
     /// If the node is not in the table.
-    pub(super) fn remove(&mut self, nodes: &Nodes, place: Place<'_>) {
-        self.shards
-            .get_mut(shard_of(place.hash))
-            .and_then(|shard| {
-                shard
-                    .find_entry(place.hash, |&id| is_at(nodes, id, place))
-                    .ok()
-            })
+    pub(super) fn remove(&mut self, place: Place<'_>, id: u32) {
+        let shard = self.shard_mut(place.hash);
+        let found = shard.find_entry(widen(place.hash.in_shard), |slot| slot.id == id);
+        found
             .expect("every node but the root is in the table")
             .remove();
     }
+
+    fn shard_mut(&mut self, hash: Hash) -> &mut HashTable<Slot> {
+        self.shards.get_mut(hash.shard).expect(ALL_SHARDS)
+    }
 }
 
-fn is_at(nodes: &Nodes, id: u32, place: Place<'_>) -> bool {
-    let node = nodes.get(id);
-    node.parent == place.parent && node.name_bytes() == place.name.as_bytes()
+impl Slot {
+    /// Whether the node has this parent and name. Reads the node only if the hashes are equal.
+    fn is_at(self, nodes: &Nodes, hash: Hash, parent: u32, name: &[u8]) -> bool {
+        self.hash == hash.in_shard && {
+            let node = nodes.get(self.id);
+            node.parent == parent && node.name_bytes() == name
+        }
+    }
+
+    fn wide_hash(&self) -> u64 {
+        widen(self.hash)
+    }
 }
 
-/// Chooses a shard by the middle bits of the hash. Inside a shard, hashbrown uses the low bits and
-/// the highest ones.
-fn shard_of(hash: u64) -> usize {
-    usize::try_from((hash >> 32) % SHARDS).expect("there are few shards")
+impl Hash {
+    #[expect(clippy::cast_possible_truncation, reason = "splits the bits of a hash")]
+    fn of(key: &HashKey, parent: u32, name: &[u8]) -> Self {
+        let hash = key.place(parent, name);
+        Self {
+            shard: ((hash >> 32) % SHARDS) as usize,
+            in_shard: hash as u32,
+        }
+    }
+}
+
+/// Repeats a hash in both halves, because hashbrown uses the lowest and the highest bits.
+fn widen(hash: u32) -> u64 {
+    u64::from(hash) << 32 | u64::from(hash)
 }

@@ -48,7 +48,7 @@ pub use load::{Loader, Recovered, RecoveryError, Replay};
 pub(crate) use quota::{QUOTA_PATH, QUOTA_TEXT_BYTES_MAX, QuotaNode};
 pub use quota::{Quota, QuotaFigures};
 pub use read::Node;
-pub(crate) use read::{ChildNames, ReapPlace};
+pub(crate) use read::{ChildNames, Paths, ReapPlace};
 pub use view::{NodeWalk, TreeView};
 
 /// The znode that shows the membership of the ensemble to clients.
@@ -156,9 +156,13 @@ impl Tree {
         if path.is_empty() || path == "/" {
             return Some(ROOT);
         }
-        path.strip_prefix('/')?
-            .split('/')
-            .try_fold(ROOT, |parent, name| self.child(parent, name))
+        let names = path.strip_prefix('/')?;
+        let (mut id, mut start) = (ROOT, 0);
+        for end in memchr::memchr_iter(b'/', names.as_bytes()) {
+            id = self.child(id, names.get(start..end)?)?;
+            start = end + 1;
+        }
+        self.child(id, names.get(start..)?)
     }
 
     fn child(&self, parent: u32, name: &str) -> Option<u32> {
@@ -183,7 +187,7 @@ impl Tree {
     ) -> u32 {
         let Place { parent, name, .. } = place;
         let id = self.add(path, parent, name, data, acl, stat);
-        self.lookup.insert(self.nodes.pages(), place, id);
+        self.lookup.insert(place, id);
         let bytes = self.nodes.get(id).data_len() as i64;
         self.count_above(id, 1, bytes);
         id
@@ -253,7 +257,7 @@ impl Tree {
         self.digest = self.digest.wrapping_sub(record.digest().into());
         self.content_size -= (utf16_len(path) + record.data_len()) as u64;
         let place = self.lookup.place(record.parent, record.name());
-        self.lookup.remove(self.nodes.pages(), place);
+        self.lookup.remove(place, id);
         match self.owner(id) {
             EphemeralOwner::Persistent => {}
             EphemeralOwner::Container => {

@@ -8,7 +8,7 @@ use super::acl::AclId;
 use super::arena::{Arena, NIL, Pages};
 use super::digest::{self, ContentDigest};
 
-/// Records in a page. With its reference counts, a page is an allocation of 4 KiB.
+/// Records in a page. With its reference count, a page fits into an allocation of 4 KiB.
 pub(super) const NODE_PAGE: usize = 34;
 pub(super) type Nodes = Pages<Record, NODE_PAGE>;
 pub(super) type NodeArena = Arena<Record, NODE_PAGE>;
@@ -111,7 +111,7 @@ impl Record {
         );
         let counted = if digest::is_counted(path) { COUNTED } else { 0 };
         let mut record = Self {
-            bytes: Arc::default(),
+            bytes: join(name.as_bytes(), data),
             bytes_below: 0,
             stat: stat.into(),
             bits: u32::try_from(name.len()).expect("checked above") | counted,
@@ -124,26 +124,19 @@ impl Record {
             prev: NIL,
             next: NIL,
         };
-        record.fill(path, name.as_bytes(), data);
+        record.on_new_data(path, data);
         record
     }
 
     /// Replaces the data.
     pub(super) fn set_data(&mut self, path: &str, data: Option<&[u8]>) {
-        let old = Arc::clone(&self.bytes);
-        self.fill(path, old.get(..self.name_len()).expect(NAME_FIRST), data);
+        self.bytes = join(self.name_bytes(), data);
+        self.on_new_data(path, data);
     }
 
-    fn fill(&mut self, path: &str, name: &[u8], data: Option<&[u8]>) {
+    /// Updates the fields that depend on the data.
+    fn on_new_data(&mut self, path: &str, data: Option<&[u8]>) {
         self.bits = (self.bits & !NULL_DATA) | if data.is_none() { NULL_DATA } else { 0 };
-        let content = data.unwrap_or_default();
-        // This is a single allocation. Collecting into a Vec first would need a second one and a
-        // copy.
-        self.bytes = core::iter::repeat_n(0, name.len() + content.len()).collect();
-        let bytes = Arc::get_mut(&mut self.bytes).expect("the allocation is not shared yet");
-        let (name_bytes, data_bytes) = bytes.split_at_mut(name.len());
-        name_bytes.copy_from_slice(name);
-        data_bytes.copy_from_slice(content);
         if self.bits & COUNTED != 0 {
             self.content_crc = digest::content_crc(path, data);
         }
@@ -210,6 +203,18 @@ impl Record {
 }
 
 const NAME_FIRST: &str = "the bytes start with the name";
+
+/// Copies a name and data into a single allocation. Collecting into a `Vec` first would need a
+/// second allocation and a second copy.
+fn join(name: &[u8], data: Option<&[u8]>) -> Arc<[u8]> {
+    let data = data.unwrap_or_default();
+    let mut joined: Arc<[u8]> = core::iter::repeat_n(0, name.len() + data.len()).collect();
+    let bytes = Arc::get_mut(&mut joined).expect("the allocation is not shared yet");
+    let (name_bytes, data_bytes) = bytes.split_at_mut(name.len());
+    name_bytes.copy_from_slice(name);
+    data_bytes.copy_from_slice(data);
+    joined
+}
 
 /// Adds a node after its last sibling.
 pub(super) fn insert(nodes: &mut NodeArena, record: Record) -> u32 {

@@ -177,7 +177,7 @@ impl Tree {
         })
     }
 
-    fn node(&self, id: u32) -> Node<'_> {
+    pub(super) fn node(&self, id: u32) -> Node<'_> {
         Node {
             tree: self,
             id,
@@ -277,6 +277,42 @@ impl<'a> Node<'a> {
     #[must_use]
     pub fn digest(&self) -> u32 {
         self.record.digest()
+    }
+}
+
+/// Builds the paths of many znodes. Consecutive siblings reuse the path of their parent, because
+/// building a path with a thousand levels is slow.
+///
+/// The tree must not create a znode while this value is in use. That znode could take the number of
+/// a deleted parent.
+#[derive(Debug)]
+pub(crate) struct Paths {
+    parent: u32,
+    /// Empty for the root.
+    parent_path: String,
+}
+
+impl Default for Paths {
+    fn default() -> Self {
+        Self {
+            parent: ROOT,
+            parent_path: String::new(),
+        }
+    }
+}
+
+impl Paths {
+    /// The path of a znode below the root.
+    pub(crate) fn of(&mut self, node: Node<'_>) -> String {
+        let parent = node.record.parent;
+        if parent != self.parent {
+            self.parent = parent;
+            self.parent_path = match parent {
+                ROOT => String::new(),
+                _ => node.tree.path(parent),
+            };
+        }
+        [&self.parent_path, "/", node.record.name()].concat()
     }
 }
 
