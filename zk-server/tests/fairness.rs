@@ -113,7 +113,7 @@ async fn a_client_waits_for_only_one_long_request_of_another_client() {
 }
 
 #[tokio::test]
-async fn requests_are_executed_even_if_the_client_disconnects() {
+async fn a_session_is_closed_although_its_client_does_not_wait_for_replies() {
     let dir = tempdir().unwrap();
     let server = start(dir.path(), |_| {}).await;
     let (mut client, _) = RawClient::log_in(server.local_addr()).await;

@@ -82,7 +82,8 @@ impl Identities {
         }
     }
 
-    fn bytes(&self) -> usize {
+    /// The length of all identities.
+    pub(crate) fn bytes(&self) -> usize {
         self.ids.iter().map(id_bytes).sum()
     }
 

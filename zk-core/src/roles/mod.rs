@@ -254,6 +254,14 @@ impl Core {
             || self.replica.postponed.has_requests_of(conn)
     }
 
+    /// The length of the identities of a connection's client, in bytes. A learner sends them to the
+    /// leader with each write. Returns 0 for an unknown connection.
+    #[must_use]
+    pub fn identity_bytes(&self, conn: ConnId) -> usize {
+        let conns = &self.replica.conns;
+        (conns.slot_of(conn)).map_or(0, |slot| conns.get(slot).who.bytes())
+    }
+
     /// The part that processes client requests, and the replica.
     fn processor(&mut self) -> (RequestProcessor<'_>, &mut Replica) {
         let processor = match &mut self.mode {

@@ -14,6 +14,9 @@ const STEPS_MAX: usize = 512;
 /// A write counts for at most this time for each step, which is several times the core's work on
 /// it. After that time the write waits for a disk, and further writes can share the next sync.
 const COUNTS_PER_STEP: Duration = Duration::from_micros(8);
+/// No write counts for longer. A client that disconnects gets no reply, so only the time ends its
+/// write here. Without this limit, one request could hold back all long writes for seconds.
+const COUNTS_MAX: Duration = Duration::from_millis(100);
 
 /// The long writes of this server's clients that the core has received and not answered. There are
 /// only a few, because each has many steps.
@@ -40,12 +43,16 @@ impl LongWrites {
             conn,
             xid,
             steps,
-            counts_until: now + counts_for,
+            counts_until: now + counts_for.min(COUNTS_MAX),
         });
     }
 
+    /// A reply ends only the oldest write with its xid, because a client can repeat an xid.
     pub(super) fn on_reply(&mut self, conn: ConnId, xid: Xid) {
-        (self.0).retain(|write| (write.conn, write.xid) != (conn, xid));
+        let is_answered = |write: &LongWrite| (write.conn, write.xid) == (conn, xid);
+        if let Some(place) = self.0.iter().position(is_answered) {
+            self.0.remove(place);
+        }
     }
 
     /// When the next write stops counting, even without a reply.
@@ -55,5 +62,31 @@ impl LongWrites {
 
     pub(super) fn on_time(&mut self, now: Duration) {
         self.0.retain(|write| now < write.counts_until);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_ends_only_one_of_the_writes_with_the_same_xid() {
+        let mut writes = LongWrites::default();
+        for steps in [1, STEPS_MAX] {
+            writes.add(Duration::ZERO, ConnId(1), Xid(1), steps);
+        }
+        writes.on_reply(ConnId(1), Xid(1));
+        assert!(!writes.has_room());
+        writes.on_reply(ConnId(1), Xid(1));
+        assert!(writes.has_room());
+    }
+
+    #[test]
+    fn a_huge_write_without_a_reply_holds_others_back_only_briefly() {
+        let mut writes = LongWrites::default();
+        writes.add(Duration::ZERO, ConnId(1), Xid(1), 1_000_000);
+        assert!(!writes.has_room());
+        writes.on_time(COUNTS_MAX);
+        assert!(writes.has_room());
     }
 }

@@ -39,8 +39,8 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 use zk_core::{ConnId, Core, Incoming, Input, Now, QuorumInput, QuorumLink};
-use zk_proto::ConnectRequest;
 use zk_proto::quorum::{FromLeader, FromLearner, ServerState};
+use zk_proto::{ConnectRequest, Request};
 
 use crate::error::ServerError;
 use crate::net::ClientLink;
@@ -97,15 +97,6 @@ pub(crate) enum ToCore {
         /// Whether the client closed it.
         by_client: bool,
     },
-}
-
-impl ToCore {
-    fn conn(&self) -> ConnId {
-        match self {
-            Self::Connect { link, .. } => link.id,
-            Self::Requests { conn, .. } | Self::Disconnected { conn, .. } => *conn,
-        }
-    }
 }
 
 /// A question about the core's state. The loop answers it even while clients wait for the disk.
@@ -511,20 +502,9 @@ impl Turn {
                 self.outbound.add_client(link);
                 self.handle(now, input);
             }
-            // Process the connection's postponed requests first, because one of them may end the
-            // session. If they may be held, wait behind them, so that the loop can sleep.
-            ToCore::Disconnected { conn, .. }
-                if !is_stopping
-                    && self.outbound.has_postponed(conn)
-                    && !self.outbound.is_closing(conn) =>
-            {
-                self.postpone(message, !self.held.is_empty());
-            }
             ToCore::Disconnected { conn, by_client } => {
                 if self.outbound.has_postponed(conn) {
-                    // The core accepts no more requests of it, and each can take a megabyte.
-                    self.held.retain(|held| held.conn() != conn);
-                    self.later.retain(|later| later.conn() != conn);
+                    self.drop_postponed(now, conn);
                 }
                 if self.outbound.remove_client(conn) {
                     self.handle(now, Input::Disconnected { conn, by_client });
@@ -539,13 +519,40 @@ impl Turn {
         }
     }
 
+    /// Drops the postponed requests of a connection that has ended, except for a closeSession.
+    ///
+    /// The limits on connections no longer cover this client. If the loop served its requests, a
+    /// client could fill the memory with unread replies, one connection after the other.
+    fn drop_postponed(&mut self, now: Now, conn: ConnId) {
+        let mut requests = Vec::new();
+        for queue in [&mut self.held, &mut self.later] {
+            queue.retain_mut(|message| match message {
+                ToCore::Requests {
+                    conn: of,
+                    requests: postponed,
+                    ..
+                } if *of == conn => {
+                    requests.append(postponed);
+                    false
+                }
+                _ => true,
+            });
+        }
+        requests.retain(|incoming| matches!(incoming.request, Ok(Request::CloseSession)));
+        let is_accepted = self.retires_until.is_none() && !self.outbound.is_closing(conn);
+        if is_accepted && !requests.is_empty() {
+            self.outbound.on_requests(conn, &requests);
+            self.handle(now, Input::Requests { conn, requests });
+        }
+    }
+
     /// Passes a connection's requests to the core in parts, and weighs the replies after each part.
     /// After long work or large replies, the remaining requests wait for a later turn.
     fn on_requests(&mut self, now: Now, conn: ConnId, mut requests: Vec<Incoming>, sent_ms: u64) {
         let queued_ms = whole_ms(now.monotonic).saturating_sub(sent_ms);
         let mut has_much = false;
         while !requests.is_empty() && !self.outbound.is_closing(conn) {
-            let part = turn_budget::next(&requests);
+            let part = turn_budget::next(&requests, self.forwarded_identity_bytes(conn));
             let is_busy = self.core.is_under_way(conn);
             let is_held = matches!(part.work, Work::LongWrite { .. })
                 && !self.outbound.long_writes.has_room();
@@ -585,6 +592,15 @@ impl Turn {
             self.later.push_back(nothing);
         } else {
             self.outbound.end_message(conn);
+        }
+    }
+
+    /// The length of the identities that this server sends to the leader with each write.
+    fn forwarded_identity_bytes(&self, conn: ConnId) -> usize {
+        if self.outbound.forwards_writes() {
+            self.core.identity_bytes(conn)
+        } else {
+            0
         }
     }
 

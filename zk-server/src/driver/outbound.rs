@@ -187,6 +187,11 @@ impl Outbound {
             .is_some_and(|client| client.has_postponed)
     }
 
+    /// Whether this server forwards the writes of its clients to a leader.
+    pub(super) const fn forwards_writes(&self) -> bool {
+        self.ensemble.is_some() && !self.leads
+    }
+
     /// Whether the core has closed the connection. It then accepts no more requests from it.
     pub(super) fn is_closing(&self, conn: ConnId) -> bool {
         self.clients.get(&conn).is_some_and(|client| client.closes)

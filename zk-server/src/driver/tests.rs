@@ -6,7 +6,7 @@ use std::path::Path;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use zk_core::{CloseReason, Effect};
-use zk_proto::{MultiOp, Request, RequestHeader, SessionId, Xid, Zxid};
+use zk_proto::{MultiOp, Request, RequestHeader, SessionId, SetWatches, Xid, Zxid};
 use zk_storage::memory::MemoryFileSystem;
 
 use super::*;
@@ -107,15 +107,13 @@ async fn the_cost_of_a_long_request_does_not_grow_with_the_number_of_clients() {
             path: "/".to_owned(),
         };
         for conn in ids() {
-            let asked = requests(conn, [long.clone(), long.clone()]);
+            let asked = requests(conn, [long.clone(), long.clone(), Request::CloseSession]);
             server.core.send(asked).await.unwrap();
-            let gone = ToCore::Disconnected {
-                conn,
-                by_client: true,
-            };
-            server.core.send(gone).await.unwrap();
         }
-        wait_until(&server, |core| core.session_of(ConnId(CLIENTS)).is_none()).await;
+        wait_until(&server, |core| {
+            core.last_zxid().0.cast_unsigned() == 2 * CLIENTS
+        })
+        .await;
     };
     timeout(Duration::from_secs(10), all)
         .await
@@ -185,11 +183,6 @@ async fn a_short_write_waits_for_only_one_long_write() {
 #[tokio::test]
 async fn long_writes_do_not_wait_for_a_disk_that_hangs() {
     let mut stepped = Stepped::with_long_writes().await;
-    let gone = ToCore::Disconnected {
-        conn: GREEDY,
-        by_client: true,
-    };
-    stepped.run(vec![gone]);
     for made in [2, 3] {
         let due = stepped.turn.next_deadline().unwrap();
         assert!(due < stepped.now.monotonic + Duration::from_millis(10));
@@ -197,6 +190,41 @@ async fn long_writes_do_not_wait_for_a_disk_that_hangs() {
         stepped.run(Vec::new());
         assert_eq!(stepped.turn.core.outstanding(), made);
     }
+}
+
+#[tokio::test]
+async fn the_loop_keeps_only_the_close_session_of_a_client_that_has_left() {
+    let mut stepped = Stepped::with_long_writes().await;
+    let last = requests(GOOD, [multi(600), multi(600), Request::CloseSession]);
+    let by_client = true;
+    let gone = |conn| ToCore::Disconnected { conn, by_client };
+    stepped.run(vec![last, gone(GREEDY), gone(GOOD)]);
+    assert!(stepped.turn.held.is_empty());
+    stepped.flush(Zxid(4));
+    assert_eq!(stepped.turn.core.outstanding(), 0);
+    assert_eq!(stepped.turn.core.sessions().count(), 1);
+}
+
+#[tokio::test]
+async fn the_core_stops_a_long_read_when_its_client_has_left() {
+    let mut stepped = Stepped::with_long_writes().await;
+    let watches = Request::SetWatches(SetWatches {
+        exist: (0..20_000).map(|number| format!("/{number}")).collect(),
+        ..SetWatches::default()
+    });
+    let Stepped { turn, now } = &mut stepped;
+    turn.on_clients(
+        *now,
+        &mut vec![requests(GOOD, [watches, Request::CloseSession])],
+    );
+    assert!(turn.core.is_under_way(GOOD));
+    let gone = ToCore::Disconnected {
+        conn: GOOD,
+        by_client: true,
+    };
+    turn.on_clients(*now, &mut vec![gone]);
+    assert!(!turn.core.is_under_way(GOOD));
+    assert!(turn.later.is_empty());
 }
 
 #[tokio::test]

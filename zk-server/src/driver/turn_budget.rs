@@ -18,6 +18,13 @@ const OPS_MAX: usize = 64;
 const PATH_BYTES_MAX: usize = 1024;
 /// This part of a path is about as much work as one operation of a multi.
 const PATH_BYTES_PER_STEP: usize = 256;
+/// Looking up this many levels of a path is about as much work as one operation of a multi.
+const LEVELS_PER_STEP: usize = 3;
+/// A forwarded request with longer identities is a long write, because the leader decodes them for
+/// each request. One identity of the scheme `digest` has about 50 bytes.
+const IDENTITY_BYTES_MAX: usize = 1024;
+/// Forwarding this part of the identities is about as much work as one operation of a multi.
+const IDENTITY_BYTES_PER_STEP: usize = 64;
 
 /// The first requests of a list.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,8 +35,10 @@ pub(super) struct Part {
     pub(super) work: Work,
 }
 
-/// Returns the requests that the core receives next.
-pub(super) fn next(requests: &[Incoming]) -> Part {
+/// Returns the requests that the core receives next. `identity_bytes` is the length of the
+/// identities that this server forwards with each write of the client.
+pub(super) fn next(requests: &[Incoming], identity_bytes: usize) -> Part {
+    let work = |request| with_identities(request, identity_bytes);
     let first = requests.iter().take(REQUESTS_MAX);
     let works = first.map(|incoming| incoming.request.as_ref().map_or(Work::Little, work));
     for (before, work) in works.enumerate() {
@@ -72,8 +81,32 @@ impl Work {
     }
 }
 
+/// The work of a request, including the work of forwarding long identities.
+fn with_identities(request: &Request, identity_bytes: usize) -> Work {
+    let is_forwarded = matches!(
+        request,
+        Request::Create(_)
+            | Request::Delete { .. }
+            | Request::SetData { .. }
+            | Request::SetAcl { .. }
+            | Request::Multi(_)
+            | Request::Reconfig(_)
+            | Request::Sync { .. }
+    );
+    let work = work(request);
+    if identity_bytes <= IDENTITY_BYTES_MAX || !is_forwarded {
+        return work;
+    }
+    let own_steps = match work {
+        Work::LongWrite { steps } => steps,
+        Work::Little | Work::Reply | Work::LongRead => 1,
+    };
+    Work::LongWrite {
+        steps: own_steps + identity_bytes / IDENTITY_BYTES_PER_STEP,
+    }
+}
+
 fn work(request: &Request) -> Work {
-    let steps_at = |path: &str| 1 + path.len() / PATH_BYTES_PER_STEP;
     let long_path = request.path().filter(|path| path.len() > PATH_BYTES_MAX);
     match (request, long_path) {
         (Request::Multi(ops), _) => match ops.iter().map(|op| steps_at(op.path())).sum() {
@@ -101,6 +134,15 @@ fn work(request: &Request) -> Work {
         ) => Work::Reply,
         _ => Work::Little,
     }
+}
+
+/// The steps of an operation on the znode at `path`. A path below 256 bytes is one step.
+fn steps_at(path: &str) -> usize {
+    if path.len() < PATH_BYTES_PER_STEP {
+        return 1;
+    }
+    let levels = memchr::memchr_iter(b'/', path.as_bytes()).count();
+    1 + path.len() / PATH_BYTES_PER_STEP + levels / LEVELS_PER_STEP
 }
 
 /// Counts the watches that a client sets again.
@@ -136,7 +178,7 @@ mod tests {
 
     fn part(requests: impl IntoIterator<Item = Request>) -> (usize, Work) {
         let requests: Vec<_> = requests.into_iter().map(incoming).collect();
-        let Part { requests, work } = next(&requests);
+        let Part { requests, work } = next(&requests, 0);
         (requests, work)
     }
 
@@ -151,11 +193,33 @@ mod tests {
     #[test]
     fn a_multi_with_a_few_long_paths_is_a_long_write() {
         let delete = MultiOp::Delete {
-            path: "/a".repeat(50 * PATH_BYTES_PER_STEP / 2),
+            path: format!("/{}", "a".repeat(50 * PATH_BYTES_PER_STEP)),
             version: -1,
         };
         let multi = Request::Multi(vec![delete; 2]);
         assert_eq!(part([multi]), (1, Work::LongWrite { steps: 102 }));
+    }
+
+    #[test]
+    fn the_levels_of_a_long_path_count_as_work() {
+        let delete = |path| Request::Delete { path, version: -1 };
+        let flat = delete(format!("/{}", "a".repeat(1_799)));
+        let deep = delete("/a".repeat(900));
+        assert_eq!(part([flat]), (1, Work::LongWrite { steps: 8 }));
+        assert_eq!(part([deep]), (1, Work::LongWrite { steps: 308 }));
+    }
+
+    #[test]
+    fn long_forwarded_identities_make_writes_long_but_not_reads() {
+        let path = || String::from("/a");
+        let write = [incoming(Request::Delete {
+            path: path(),
+            version: -1,
+        })];
+        let read = [incoming(Request::GetAcl { path: path() })];
+        assert_eq!(next(&write, IDENTITY_BYTES_MAX).work, Work::Little);
+        assert_eq!(next(&write, 6_400).work, Work::LongWrite { steps: 101 });
+        assert_eq!(next(&read, 6_400).work, Work::Little);
     }
 
     #[test]
@@ -216,7 +280,7 @@ mod tests {
             needed: 4,
             left: 0,
         });
-        let part = next(&[Incoming { header, request }]);
+        let part = next(&[Incoming { header, request }], 0);
         assert_eq!((part.requests, part.work), (1, Work::Little));
     }
 }
