@@ -24,6 +24,7 @@ const SESSION_TIMEOUT_MS: i32 = 30_000;
 pub(crate) struct Client {
     socket: TcpStream,
     input: BytesMut,
+    session: SessionId,
 }
 
 /// Opens a socket to a server.
@@ -37,12 +38,17 @@ pub(crate) fn socket(server: SocketAddr) -> io::Result<TcpStream> {
 
 /// The frame that opens a session.
 pub(crate) fn handshake() -> BytesMut {
+    handshake_of(SessionId(0), [0; PASSWORD_BYTES])
+}
+
+/// The frame that resumes a session. With the id 0, it opens a new one.
+pub(crate) fn handshake_of(session_id: SessionId, password: [u8; PASSWORD_BYTES]) -> BytesMut {
     let request = ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: Zxid::ZERO,
         timeout_ms: SESSION_TIMEOUT_MS,
-        session_id: SessionId(0),
-        password: Bytes::from_static(&[0; PASSWORD_BYTES]),
+        session_id,
+        password: Bytes::copy_from_slice(&password),
         read_only: Some(false),
         disconnect: None,
     };
@@ -98,6 +104,7 @@ impl Client {
         let mut client = Self {
             socket: socket(server)?,
             input: BytesMut::new(),
+            session: SessionId(0),
         };
         client.send(&handshake())?;
         let answer = client.frame()?;
@@ -105,7 +112,13 @@ impl Client {
         if answer.timeout_ms <= 0 {
             return Err(invalid("the server opened no session"));
         }
+        client.session = answer.session_id;
         Ok(client)
+    }
+
+    /// The id of the session.
+    pub(crate) const fn session(&self) -> SessionId {
+        self.session
     }
 
     /// Sends frames.

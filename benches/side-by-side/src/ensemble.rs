@@ -222,11 +222,11 @@ fn sessions(options: &Options, flavour: Flavour, figures: &mut Figures) -> anyho
     Ok(())
 }
 
-struct Ensemble(Vec<Server>);
+pub(crate) struct Ensemble(pub(crate) Vec<Server>);
 
 impl Ensemble {
     /// Starts servers with empty data directories, and waits until all serve clients.
-    fn start(options: &Options, flavour: Flavour) -> anyhow::Result<Self> {
+    pub(crate) fn start(options: &Options, flavour: Flavour) -> anyhow::Result<Self> {
         let mut lines = "initLimit=10\nsyncLimit=5\n".to_owned();
         for id in 1..=SERVERS {
             let (quorum, election) = (free_address()?, free_address()?);

@@ -4,12 +4,14 @@
     reason = "starts processes, measures time, asks over sockets"
 )]
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -291,9 +293,17 @@ pub(crate) fn bench(
     serde_json::from_slice(&output.stdout).context("zk bench printed no report")
 }
 
-/// Returns a free loopback address.
+/// Returns a free loopback address that no earlier call has returned. The system can offer the same
+/// port again while the server that got it has not started yet.
 pub(crate) fn free_address() -> std::io::Result<SocketAddr> {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()
+    static RETURNED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+    let mut returned = RETURNED.lock().expect("nothing panics with this lock");
+    loop {
+        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+        if returned.insert(address.port()) {
+            return Ok(address);
+        }
+    }
 }
 
 fn in_bytes(kib: Option<u64>) -> anyhow::Result<f64> {

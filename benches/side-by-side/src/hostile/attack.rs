@@ -14,10 +14,12 @@ use rand::{Rng, RngExt, SeedableRng};
 use rustix::process::setpriority_process;
 use zk_proto::{
     Acl, AddWatch, AddWatchMode, Auth, Create, CreateMode, Id, MultiOp, OpCode, Perms, ReadOp,
-    Request, SetWatches,
+    Request, SessionId, SetWatches, session_password,
 };
 
-use crate::client::{Client, create, frame, frame_of, handshake, send_and_drain, socket};
+use crate::client::{
+    Client, create, frame, frame_of, handshake, handshake_of, send_and_drain, socket,
+};
 
 /// The number of threads of an attack. Each has its own connections.
 const THREADS: u64 = 4;
@@ -46,6 +48,8 @@ const WATCHERS: usize = 25;
 /// A kind of hostile client.
 pub(super) struct Attack {
     pub(super) name: &'static str,
+    /// Whether all clients connect to a follower in a three-server ensemble.
+    pub(super) is_at_follower: bool,
     prepare: fn(SocketAddr) -> anyhow::Result<()>,
     round: fn(SocketAddr, &mut Held) -> anyhow::Result<()>,
 }
@@ -69,57 +73,34 @@ pub(super) const ATTACKS: &[Attack] = &[
     attack("slow sockets (2,000)", slow),
     attack("deep paths (100,000 levels)", deep_paths),
     attack("multis of 100,000 writes", refused_multi),
-    Attack {
-        name: "multis of 10,000 writes",
-        prepare: prepare_multi,
-        round: huge_multi,
-    },
+    attack("multis of 10,000 writes", huge_multi).after(prepare_multi),
     attack("sessions opened and dropped", reconnects),
-    Attack {
-        name: "lists of 100,000 children, taken",
-        prepare: prepare_children,
-        round: lists,
-    },
-    Attack {
-        name: "lists of 100,000 children, not taken",
-        prepare: prepare_children,
-        round: lists_not_taken,
-    },
-    Attack {
-        name: "multiReads of 1,000 × 1 MB",
-        prepare: prepare_large,
-        round: large_multi_reads,
-    },
-    Attack {
-        name: "10,000 watches on an ACL of 1,000 entries, set in a loop",
-        prepare: prepare_long_acl,
-        round: watches_on_long_acl,
-    },
+    attack("lists of 100,000 children, taken", lists).after(prepare_children),
+    attack("lists of 100,000 children, not taken", lists_not_taken).after(prepare_children),
+    attack("multiReads of 1,000 × 1 MB", large_multi_reads).after(prepare_large),
+    attack(
+        "10,000 watches on an ACL of 1,000 entries, set in a loop",
+        watches_on_long_acl,
+    )
+    .after(prepare_long_acl),
     attack("watches on paths of 1 MB", watches_on_long_paths),
     attack("watches set in a loop", watches),
-    Attack {
-        name: "writes that 100 sessions watch",
-        prepare: prepare_watched,
-        round: watched_writes,
-    },
+    attack("50,000 watches, then a new connection", abandoned_watches),
+    attack("writes that 100 sessions watch", watched_writes).after(prepare_watched),
     attack(
         "multis that name all identities in each ACL",
         identities_in_acls,
     ),
+    attack("writes below a quota with a long text", writes_below_quota).after(prepare_quota),
     Attack {
-        name: "writes below a quota with a long text",
-        prepare: prepare_quota,
-        round: writes_below_quota,
+        is_at_follower: true,
+        ..attack(
+            "writes of a client with 60 identities, at a follower",
+            writes_with_identities,
+        )
     },
-    attack(
-        "writes of a client with 60 identities",
-        writes_with_identities,
-    ),
-    Attack {
-        name: "sessions that end with deep ephemerals",
-        prepare: prepare_deep_parent,
-        round: deep_ephemerals,
-    },
+    attack("handshakes with guessed session ids", guessed_sessions),
+    attack("sessions that end with deep ephemerals", deep_ephemerals).after(prepare_deep_parent),
 ];
 
 const fn attack(
@@ -128,12 +109,17 @@ const fn attack(
 ) -> Attack {
     Attack {
         name,
+        is_at_follower: false,
         prepare: |_| Ok(()),
         round,
     }
 }
 
 impl Attack {
+    const fn after(self, prepare: fn(SocketAddr) -> anyhow::Result<()>) -> Self {
+        Self { prepare, ..self }
+    }
+
     /// Creates the znodes that the attack needs.
     pub(super) fn prepare(&self, server: SocketAddr) -> anyhow::Result<()> {
         (self.prepare)(server)
@@ -449,6 +435,15 @@ fn watches(server: SocketAddr, held: &mut Held) -> anyhow::Result<()> {
     held.exchange(server, PIPELINE)
 }
 
+fn abandoned_watches(server: SocketAddr, held: &mut Held) -> anyhow::Result<()> {
+    let path = |number| format!("/{}-{}-{number}", held.thread, held.rounds);
+    let watches = SetWatches {
+        exist: (0..50_000).map(path).collect(),
+        ..SetWatches::default()
+    };
+    Ok(Client::open(server)?.call(&Request::SetWatches(watches))?)
+}
+
 /// Opens the session of the thread, if there is none, and adds identities with names of this
 /// length.
 fn authenticate(
@@ -536,6 +531,18 @@ fn writes_with_identities(server: SocketAddr, held: &mut Held) -> anyhow::Result
         held.frames = BytesMut::from(write.repeat(WRITES).as_slice());
     }
     held.exchange(server, WRITES)
+}
+
+/// Tries to take over the sessions whose ids follow the attacker's id. The good client opens its
+/// sessions during the attack, so it loses its connections if the server assigns sequential ids.
+fn guessed_sessions(server: SocketAddr, held: &mut Held) -> anyhow::Result<()> {
+    const GUESSES: u64 = 32;
+    let own = held.client(server)?.session();
+    let guess = SessionId(own.0.wrapping_add_unsigned(1 + held.rounds % GUESSES));
+    Ok(send_and_drain(
+        server,
+        &handshake_of(guess, session_password(guess)),
+    )?)
 }
 
 /// A path of 60 KiB with 990 parts.

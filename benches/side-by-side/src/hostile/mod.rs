@@ -6,18 +6,21 @@
 //! the last two phases, the attack takes the same resources from the machine, mainly CPU time. So
 //! their ratio shows the influence that the server itself allows. The program prints a Markdown
 //! table with the good client's latencies, this ratio, and the CPU time and the peak memory of the
-//! attacked server.
+//! attacked server. One attack aims at the link to the leader. For that attack, the program starts
+//! two ensembles and uses one follower of each.
 #![expect(clippy::print_stdout, reason = "a program that prints a table")]
 #![expect(clippy::disallowed_methods, reason = "measures time")]
 
 mod attack;
 mod good;
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
 use crate::Options;
+use crate::ensemble::Ensemble;
 use crate::server::{Flavour, Server};
 use attack::{ATTACKS, Attack};
 
@@ -36,6 +39,16 @@ struct Row {
     elsewhere: good::Latencies,
     beside: good::Latencies,
     peak_bytes: f64,
+}
+
+/// The context of an error that the good client got while its server was attacked.
+#[derive(Debug)]
+struct AttackSucceeded;
+
+impl fmt::Display for AttackSucceeded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the attack succeeded")
+    }
 }
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
@@ -60,8 +73,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
              |---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|"
         );
         for attack in ATTACKS.iter().filter(|attack| attack.name.contains(only)) {
-            let row = measure(options, flavour, attack).context(attack.name)?;
-            println!("{}", line(&row));
+            match measure(options, flavour, attack) {
+                Ok(row) => println!("{}", line(&row)),
+                // Some attacks succeed against Apache's server. That is a result, too.
+                Err(error) if flavour == Flavour::Apache && error.is::<AttackSucceeded>() => {
+                    println!("| {} | {error:#} |", attack.name);
+                }
+                Err(error) => return Err(error.context(attack.name)),
+            }
         }
         println!();
     }
@@ -70,7 +89,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 
 fn measure(options: &Options, flavour: Flavour, attack: &Attack) -> anyhow::Result<Row> {
     eprintln!("{flavour}: {}", attack.name);
-    let server = Server::start(flavour, options)?;
+    let (server, _rest) = start_target(options, flavour, attack)?;
     let address = server.address();
     good::prepare(address)?;
     attack.prepare(address)?;
@@ -78,7 +97,7 @@ fn measure(options: &Options, flavour: Flavour, attack: &Attack) -> anyhow::Resu
         Flavour::Ours => LEAD,
         Flavour::Apache => LEAD_OF_JAVA,
     };
-    let other = Server::start(flavour, options)?;
+    let (other, rest_of_other) = start_target(options, flavour, attack)?;
     attack.prepare(other.address())?;
     good::work(address, lead)?;
     let alone = good::work(address, options.duration)?;
@@ -88,10 +107,11 @@ fn measure(options: &Options, flavour: Flavour, attack: &Attack) -> anyhow::Resu
     };
     let (elsewhere, _) = attack.beside(other.address(), work)?;
     other.stop().map(drop)?;
+    drop(rest_of_other);
     let (beside, rounds) = attack.beside(address, || {
-        good::work(address, LEAD)?;
+        good::work(address, LEAD).context(AttackSucceeded)?;
         let (start, cpu) = (Instant::now(), server.cpu_time()?);
-        let latencies = good::work(address, options.duration)?;
+        let latencies = good::work(address, options.duration).context(AttackSucceeded)?;
         let cpu = server.cpu_time()?.saturating_sub(cpu);
         Ok((latencies, cpu.as_secs_f64() / start.elapsed().as_secs_f64()))
     })?;
@@ -109,6 +129,22 @@ fn measure(options: &Options, flavour: Flavour, attack: &Attack) -> anyhow::Resu
     good::work(address, good::PERIOD)?;
     server.stop().map(drop)?;
     Ok(row)
+}
+
+/// Starts a server for an attack. Returns it with the other members of its ensemble, if it has any.
+fn start_target(
+    options: &Options,
+    flavour: Flavour,
+    attack: &Attack,
+) -> anyhow::Result<(Server, Vec<Server>)> {
+    if !attack.is_at_follower {
+        return Ok((Server::start(flavour, options)?, Vec::new()));
+    }
+    let Ensemble(mut servers) = Ensemble::start(options, flavour)?;
+    let follows = |server: &Server| server.mode().is_some_and(|mode| mode == "follower");
+    let follower = servers.iter().position(follows);
+    let follower = servers.swap_remove(follower.context("no server is a follower")?);
+    Ok((follower, servers))
 }
 
 fn line(row: &Row) -> String {
