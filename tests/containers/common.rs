@@ -87,11 +87,10 @@ impl Image {
         let tag = format!("{purpose}-{}", std::process::id());
         let (name, root) = (format!("{IMAGE}:{tag}"), root.to_str().unwrap());
         let dockerfile = format!("FROM {IMAGE}:{TAG}\nHEALTHCHECK NONE\nCOPY . /\n");
-        run(
-            "docker",
-            &["build", "--tag", &name, "--file", "-", root],
-            &dockerfile,
-        );
+        // With the cache, the images of two tests share a layer. One test could then remove that
+        // layer while the other test builds on it.
+        let build = ["build", "--no-cache", "--tag", &name, "--file", "-", root];
+        run("docker", &build, &dockerfile);
         Self { tag }
     }
 }
