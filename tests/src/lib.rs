@@ -22,6 +22,7 @@ mod process;
 mod raw;
 mod requests;
 mod tree;
+mod wait;
 mod wire;
 
 pub use agent::{Agent, script};
@@ -38,4 +39,5 @@ pub use process::{Flavour, ServerProcess, ServerSettings, program};
 pub use raw::{RawClient, RawReply};
 pub use requests::{create, create_op};
 pub use tree::{SUPER_DIGEST, Tree, Znode, assert_same_tree, become_super_user, read_tree};
+pub use wait::wait_until;
 pub use wire::{Dialogue, Received, Sessions, Wire};

@@ -57,6 +57,10 @@ impl RawClient {
 
     /// Resumes a session. If the session is over, [`session`](Self::session) has the id zero.
     ///
+    /// The xids begin at 1 again, and the handshake names no zxid. To send requests at another
+    /// member of an ensemble, use [`reconnect`](Self::reconnect): an Apache learner that is behind
+    /// takes an earlier write with the same xid for the new request, and can answer twice.
+    ///
     /// # Errors
     /// If the socket fails, or the server closes it.
     pub fn resume(
@@ -127,10 +131,25 @@ impl RawClient {
         })
     }
 
+    /// Turns off the pings that the client sends while it waits for a slow reply, for tests that
+    /// count packets.
+    ///
+    /// # Errors
+    /// If the socket fails.
+    pub fn without_pings(self) -> io::Result<Self> {
+        self.socket.set_read_timeout(Some(self.answer_timeout))?;
+        Ok(self)
+    }
+
     /// The answer to the handshake.
     #[must_use]
     pub const fn session(&self) -> &ConnectResponse {
         &self.session
+    }
+
+    /// The highest zxid in the replies so far.
+    pub(crate) const fn seen(&self) -> Zxid {
+        self.seen
     }
 
     /// The events that were received so far, each with the zxid of its header.

@@ -107,15 +107,7 @@ fn flavours(test: &str) -> Vec<Flavour> {
 fn mntr_contains_the_figures_of_each_role() {
     for flavour in flavours("mntr_contains_the_figures_of_each_role") {
         let mut subject = Subject::start(flavour, "false");
-        let session = subject.client.session().clone();
-        let observer = subject.ensemble.address(OBSERVER);
-        subject.client = RawClient::resume(
-            observer,
-            SESSION_TIMEOUT,
-            session.session_id,
-            &session.password,
-        )
-        .unwrap();
+        subject.client = subject.ensemble.move_session(&subject.client, OBSERVER);
         subject
             .client
             .get(create("/more-", None, CreateMode::PersistentSequential))

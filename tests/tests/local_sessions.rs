@@ -125,10 +125,7 @@ fn upgraded_through_all(ensemble: &Ensemble) {
         assert_eq!(stat.ephemeral_owner, id.0);
 
         let other = ensemble.others(sid)[0];
-        let (address, answer_timeout) = (ensemble.address(other), SESSION_TIMEOUT);
-        let moved = RawClient::reconnect(Some(&client), address, SESSION_TIMEOUT, answer_timeout);
-        let mut moved = moved.unwrap();
-        assert_eq!(moved.session().session_id, id);
+        let mut moved = ensemble.move_session(&client, other);
         assert!(moved.get(exists).is_ok());
         moved.get(Request::CloseSession).unwrap();
         for any in ensemble.sids() {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use zk_proto::{CreateMode, Request, SessionId};
+use zk_proto::{CreateMode, Request};
 use zk_tests::{
     Ensemble, EnsembleSettings, Flavour, Mode, Needs, RawClient, check_members, create,
 };
@@ -42,13 +42,7 @@ fn use_through_observers(ensemble: &Ensemble, path: &str) {
         .get(create(path, Some(b"seen"), CreateMode::Ephemeral))
         .unwrap();
     for sid in [second, 1, 2, first] {
-        let (id, password) = {
-            let session = client.session();
-            (session.session_id, session.password.clone())
-        };
-        let address = ensemble.address(sid);
-        client = RawClient::resume(address, SESSION_TIMEOUT, id, &password).unwrap();
-        assert_ne!(client.session().session_id, SessionId(0), "at {sid}");
+        client = ensemble.move_session(&client, sid);
         let path = path.to_owned();
         let beside = format!("{path}-seen-by-{sid}");
         client.get(Request::Sync { path: path.clone() }).unwrap();

@@ -3,32 +3,20 @@
 #![expect(clippy::disallowed_methods, reason = "a test")]
 
 use std::net::TcpListener;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::RngExt as _;
 use tempfile::tempdir;
 use zk_proto::{CreateMode, Request};
 use zk_tests::{
     Ensemble, EnsembleSettings, Flavour, Mode, Needs, RawClient, ServerProcess, ServerSettings,
-    Status, check_members, create,
+    Status, check_members, create, wait_until,
 };
 
 use Flavour::Ours;
 
 const SOON: Duration = Duration::from_secs(60);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
-const POLL_EVERY: Duration = Duration::from_millis(20);
-
-fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_so() {
-        assert!(
-            began.elapsed() < SOON,
-            "this did not happen in time: {what}"
-        );
-        std::thread::sleep(POLL_EVERY);
-    }
-}
 
 /// Three of the five servers have weight. Two of these are a quorum, and all others together are
 /// none.
@@ -54,7 +42,7 @@ fn servers_without_weight_do_not_count_for_a_quorum() {
     for sid in [1, 2] {
         ensemble.kill(sid);
     }
-    wait_until("three servers without a quorum stop serving", || {
+    wait_until("three servers without a quorum stop serving", SOON, || {
         [3, 4, 5].iter().all(|sid| ensemble.status(*sid).is_none())
     });
     for sid in [1, 2] {
@@ -88,7 +76,7 @@ fn a_quorum_needs_a_majority_in_a_majority_of_groups() {
     for sid in [4, 5] {
         ensemble.kill(sid);
     }
-    wait_until("a single group stops serving", || {
+    wait_until("a single group stops serving", SOON, || {
         [1, 2, 3].iter().all(|sid| ensemble.status(*sid).is_none())
     });
     for sid in [4, 5] {
@@ -116,7 +104,9 @@ fn a_leader_that_does_not_serve_refuses_clients() {
             .filter(follows)
             .collect::<Vec<_>>()
     };
-    wait_until("two servers follow", || followers(&ensemble).len() == 2);
+    wait_until("two servers follow", SOON, || {
+        followers(&ensemble).len() == 2
+    });
     for sid in ensemble.sids() {
         let client = RawClient::connect(ensemble.address(sid), SESSION_TIMEOUT);
         if followers(&ensemble).contains(&sid) {
@@ -221,7 +211,7 @@ fn members_are_found_by_names_and_addresses_of_either_family() {
         let srvr = servers.iter().map(|server| server.ask("srvr").ok());
         srvr.map(|srvr| Some(Status::parse(&srvr?)?.mode)).collect()
     };
-    wait_until("all three servers serve", || {
+    wait_until("all three servers serve", SOON, || {
         modes().iter().all(Option::is_some)
     });
     assert_eq!(

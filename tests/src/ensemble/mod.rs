@@ -24,11 +24,12 @@ pub use state::{Figures, Mode, Status};
 use subnet::{Port, Subnet};
 
 use crate::process::{Flavour, ServerProcess, ServerSettings};
+use crate::raw::RawClient;
 use crate::tree::SUPER_DIGEST;
+use crate::wait::{POLL_EVERY, wait_until};
 
 /// How long a member may take to answer. It may be paused or busy.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// Whether a member votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -447,12 +448,29 @@ impl Ensemble {
 
     /// The answer of a member to `mntr`.
     ///
+    /// # Panics
     /// If it does not answer.
-    /// When it does not.
     #[must_use]
     pub fn figures(&self, sid: u8) -> Figures {
         let answer = self.process(sid).ask("mntr");
         Figures::parse(&answer.unwrap_or_else(|error| panic!("mntr of member {sid}: {error}")))
+    }
+
+    /// Resumes the session of `client` at a member, after the member has applied every transaction
+    /// that the client has seen. Before that, the member would refuse the client.
+    ///
+    /// # Panics
+    /// If the member does not catch up within the session timeout, or does not resume the session.
+    #[must_use]
+    pub fn move_session(&self, client: &RawClient, sid: u8) -> RawClient {
+        let session = client.session();
+        let timeout = Duration::from_millis(session.timeout_ms.unsigned_abs().into());
+        let has_caught_up = || (self.status(sid)).is_some_and(|it| it.zxid >= client.seen());
+        wait_until(&format!("member {sid} catches up"), timeout, has_caught_up);
+        let moved = RawClient::reconnect(Some(client), self.address(sid), timeout, timeout)
+            .unwrap_or_else(|error| panic!("member {sid} refused the session: {error}"));
+        assert_eq!(moved.session().session_id, session.session_id, "at {sid}");
+        moved
     }
 
     /// Waits until exactly one of `sids` leads, and the others follow or observe it. Returns the
