@@ -73,8 +73,9 @@ public final class CuratorState {
         DistributedDelayQueue<String> delayed =
             QueueBuilder.builder(client, null, TEXT, "/curator/delayed").buildDelayQueue();
         delayed.start();
-        delayed.put("later", System.currentTimeMillis() + 500);
-        delayed.put("now", System.currentTimeMillis());
+        long now = System.currentTimeMillis();
+        delayed.put("later", now + 500);
+        delayed.put("now", now);
         delayed.flushPuts(WAIT_S, TimeUnit.SECONDS);
         new SimpleDistributedQueue(client, "/curator/simple").offer(TEXT.serialize("simple"));
         SharedCount count = new SharedCount(client, "/curator/count", 0);

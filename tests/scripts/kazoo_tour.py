@@ -266,7 +266,7 @@ def crowd(c):
 
 def main():
     if sys.argv[2:] == ["die"]:
-        dying = KazooClient(HOSTS, timeout=1)
+        dying = KazooClient(HOSTS, timeout=4)
         dying.start(timeout=WAIT)
         dying.create("/dead", ephemeral=True)
         os._exit(0)

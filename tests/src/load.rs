@@ -227,8 +227,8 @@ impl Load {
         }
     }
 
-    /// Lets every writer finish its current requests, and write nothing until `meanwhile` has
-    /// returned.
+    /// Keeps the writers from sending new requests until `meanwhile` has returned. Requests that
+    /// were sent before may still be applied meanwhile.
     pub fn rest<T>(&self, meanwhile: impl FnOnce() -> T) -> T {
         self.rest.store(true, Ordering::Relaxed);
         let result = meanwhile();

@@ -59,7 +59,10 @@ impl Subject {
     /// closed.
     fn work(&mut self) {
         self.ask("srst");
-        let connect = || RawClient::connect(self.server.address(), SESSION_TIMEOUT).unwrap();
+        let connect = || {
+            let client = RawClient::connect(self.server.address(), SESSION_TIMEOUT);
+            client.and_then(RawClient::without_pings).unwrap()
+        };
         let (mut first, mut second) = (connect(), connect());
         for request in [
             create("/a", Some(b"data"), CreateMode::Persistent),
@@ -100,7 +103,8 @@ impl Subject {
         let session = second.session().clone();
         let resume = |password| {
             let address = self.server.address();
-            RawClient::resume(address, SESSION_TIMEOUT, session.session_id, password).unwrap()
+            let client = RawClient::resume(address, SESSION_TIMEOUT, session.session_id, password);
+            client.and_then(RawClient::without_pings).unwrap()
         };
         let mut again = resume(&session.password);
         again.call(get_data("/a", true)).unwrap();

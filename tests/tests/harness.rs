@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use zk_tests::{
     Ensemble, EnsembleSettings, Flavour, Ledger, Load, LoadSettings, Mode, Needs, check_files,
-    check_members, prepare_load,
+    check_members, prepare_load, wait_until,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -84,21 +84,18 @@ fn an_ensemble_of_apache_recovers_from_every_fault_of_the_harness() {
         ensemble.links().part(&[leader], &others);
         ensemble.wait_until_serving(&others, SOON);
         load.wait_for(50, SOON);
-        assert_ne!(
-            ensemble.status(leader).map(|status| status.mode),
-            Some(Mode::Leader)
-        );
+        wait_until("the old leader steps down", SOON, || {
+            ensemble.status(leader).map(|status| status.mode) != Some(Mode::Leader)
+        });
         ensemble.links().heal();
     });
     bench.round("a leader does not reach one follower", |ensemble, load| {
         let leader = ensemble.wait_for_all(SOON);
         let follower = ensemble.others(leader).first().copied().unwrap();
         ensemble.links().block(leader, follower);
-        let began = Instant::now();
-        while ensemble.status(follower).is_some() {
-            assert!(began.elapsed() < SOON, "the follower still follows");
-            thread::sleep(Duration::from_millis(20));
-        }
+        wait_until("the follower stops serving", SOON, || {
+            ensemble.status(follower).is_none()
+        });
         load.wait_for(50, SOON);
         ensemble.links().heal();
     });

@@ -4,11 +4,12 @@
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use zk_proto::{CreateMode, Request};
 use zk_tests::{
-    Ensemble, EnsembleSettings, Flavour, Needs, RawClient, Tree, check_files, check_members, create,
+    Ensemble, EnsembleSettings, Flavour, Needs, RawClient, Tree, check_files, check_members,
+    create, wait_until,
 };
 
 use Flavour::{Apache, Ours};
@@ -125,15 +126,12 @@ fn lead_and_lose(ensemble: &mut Ensemble) {
     for other in &others {
         ensemble.links().block(LEARNER, *other);
     }
-    let before = log_bytes(ensemble);
     client
         .send(&[create("/lost", Some(b"some"), CreateMode::Ephemeral)])
         .unwrap();
-    let began = Instant::now();
-    while log_bytes(ensemble) == before {
-        assert!(began.elapsed() < SOON, "the leader has logged nothing");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    wait_until("the leader logs /lost", SOON, || {
+        has_logged(ensemble, b"/lost")
+    });
     ensemble.kill(LEARNER);
     // Packets on their way are lost, not delayed.
     ensemble.links().cut(&[LEARNER], &others);
@@ -141,21 +139,15 @@ fn lead_and_lose(ensemble: &mut Ensemble) {
     ensemble.links().heal();
 }
 
-/// The number of bytes in the log that are not zero.
-fn log_bytes(ensemble: &Ensemble) -> usize {
+/// Whether a log file of the learner contains this path.
+fn has_logged(ensemble: &Ensemble, path: &[u8]) -> bool {
     let folder = ensemble.data_dir(LEARNER).join("version-2");
     let logs = std::fs::read_dir(folder)
         .unwrap()
         .map(|entry| entry.unwrap().path());
     let logs = logs.filter(|path| path.to_string_lossy().contains("/log."));
-    logs.map(|log| {
-        std::fs::read(log)
-            .unwrap()
-            .iter()
-            .filter(|byte| **byte != 0)
-            .count()
-    })
-    .sum()
+    logs.map(|log| std::fs::read(log).unwrap())
+        .any(|log| log.windows(path.len()).any(|bytes| bytes == path))
 }
 
 fn every_way(test: &str, leader: Flavour, learner: Flavour) {

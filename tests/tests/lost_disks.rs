@@ -23,6 +23,9 @@ fn a_member_with_old_data_stops_and_the_new_writes_survive() {
         ensemble.spawn(leader);
     }
     ensemble.wait_for_all(SOON);
+    // Without member 1, the write needs the disk of member 3.
+    ensemble.kill(1);
+    ensemble.wait_until_serving(&[2, 3], SOON);
     write(&ensemble, 3, "/old");
     restart_on_empty_disks(&mut ensemble, &[1, 2]);
     write(&ensemble, 1, "/new");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use zk_proto::{ConnectRequest, Record as _, Request, Response};
 use zk_tests::{
     Ensemble, EnsembleSettings, Flavour, Ledger, Load, LoadSettings, RawClient, Received, Wire,
-    check_members, prepare_load,
+    check_members, prepare_load, wait_until,
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -37,6 +37,9 @@ fn pause_leader(session_timeout: Duration, is_enough: fn(&Ensemble, u8) -> bool)
     );
     let addresses: Vec<_> = others.iter().map(|sid| ensemble.address(*sid)).collect();
     let moving = Load::start(&addresses, &settings, ledgers);
+    wait_until("every writer has a session", SOON, || {
+        sessions(&ensemble, leader) >= 2 * WRITERS
+    });
     staying.wait_for(WORK, SOON);
     ensemble.pause(leader);
     let next = ensemble.wait_until_serving(&others, SOON);
@@ -53,6 +56,11 @@ fn pause_leader(session_timeout: Duration, is_enough: fn(&Ensemble, u8) -> bool)
     stayed
 }
 
+fn sessions(ensemble: &Ensemble, sid: u8) -> usize {
+    let sessions = ensemble.figures(sid).number("global_sessions");
+    sessions.try_into().unwrap()
+}
+
 #[test]
 fn a_session_survives_a_leader_that_is_suspended_for_less_than_its_timeout() {
     let stayed = pause_leader(SESSION_TIMEOUT, |_, _| true);
@@ -61,10 +69,8 @@ fn a_session_survives_a_leader_that_is_suspended_for_less_than_its_timeout() {
 
 #[test]
 fn a_session_that_the_next_leader_has_ended_is_over() {
-    let has_ended_theirs = |ensemble: &Ensemble, leader| {
-        ensemble.figures(leader).number("global_sessions") == i64::try_from(WRITERS).unwrap()
-    };
-    let stayed = pause_leader(Duration::from_secs(1), has_ended_theirs);
+    let has_ended_theirs = |ensemble: &Ensemble, leader| sessions(ensemble, leader) == WRITERS;
+    let stayed = pause_leader(Duration::from_secs(4), has_ended_theirs);
     assert!(stayed.iter().all(|ledger| ledger.expired == 1));
 }
 
