@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::common::{RawClient, WAIT_MAX, ask, create, create_ttl, get, handshake};
 use bytes::Bytes;
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use zk_proto::{
     Acl, Auth, Create, CreateMode, ErrorCode, Id, OpCode, Perms, Reconfig, Request, Txn, TxnRecord,
     Zxid,
@@ -264,11 +264,14 @@ async fn old_snapshots_and_their_logs_are_removed_in_the_background() {
         };
         for _ in 0..12 {
             let before = newest();
-            for _ in 0..3 {
+            // Only a write starts a snapshot, and only after the previous snapshot is complete.
+            let began = Instant::now();
+            while newest() <= before {
+                assert!(began.elapsed() < WAIT_MAX, "no snapshot after {before:?}");
                 number += 1;
                 client.call(node(&format!("/{number}"))).await;
+                sleep(Duration::from_millis(5)).await;
             }
-            wait_until("another snapshot", || newest() > before).await;
         }
         wait_until(lines, || kept.contains(&snapshots())).await;
     }

@@ -133,7 +133,9 @@ async fn dashboards_and_alerts_find_plausible_values_under_load() {
             head.contains("content-type: text/plain; version=0.0.4"),
             "{head}"
         );
-        if value(&text, "updatelatency_count").unwrap() > WRITES {
+        // The server reads these figures at different moments.
+        let has_writes = |name| value(&text, name).unwrap() > WRITES;
+        if has_writes("updatelatency_count") && has_writes("znode_count") {
             break text;
         }
         assert!(began.elapsed() < WAIT_MAX, "{text}");

@@ -80,12 +80,13 @@ async fn a_silent_session_expires_with_its_ephemeral_nodes() {
         config.sessions.min_timeout = std::time::Duration::from_millis(40);
     })
     .await;
+    let (mut other, _) = RawClient::log_in(server.local_addr()).await;
     let mut silent = RawClient::connect(server.local_addr()).await;
     let mut request = handshake();
-    request.timeout_ms = 100;
+    // The session must outlast the sync of its create, even on a slow disk.
+    request.timeout_ms = 2_000;
     silent.shake(&request).await.unwrap();
     silent.call(create("/e", b"", CreateMode::Ephemeral)).await;
-    let (mut other, _) = RawClient::log_in(server.local_addr()).await;
     let watch = Request::Exists {
         path: "/e".to_owned(),
         watch: true,

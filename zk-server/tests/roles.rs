@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 
 use crate::common::ensemble::Ensemble;
-use crate::common::{ask, create};
+use crate::common::{WAIT_MAX, ask, create};
 use tempfile::tempdir;
+use tokio::time::Instant;
 use zk_proto::CreateMode;
 
 /// A recorded answer of Apache's server.
@@ -48,7 +49,15 @@ async fn the_answers_of_a_leader_and_its_followers_contain_their_role() {
         assert_eq!(proposals.is_some(), is_leader, "{srvr}");
         assert_eq!(ask(address, "isro").await, "rw");
 
-        let mntr = ask(address, "mntr").await;
+        // The write needs only one of the followers, so the other one may be behind.
+        let began = Instant::now();
+        let mntr = loop {
+            let mntr = ask(address, "mntr").await;
+            let has_write = figure(&mntr, "learner_proposal_received_count") == Some("2");
+            if is_leader || has_write || began.elapsed() > WAIT_MAX {
+                break mntr;
+            }
+        };
         let expect = |name: &str, value: Option<&str>| {
             assert_eq!(figure(&mntr, name), value, "{name} of a {role}: {mntr}");
         };
