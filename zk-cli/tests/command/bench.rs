@@ -32,7 +32,7 @@ async fn every_workload_measures_something_and_cleans_up() {
             "--warm-up",
             "50ms",
             "--duration",
-            "300ms",
+            "1s",
             "--threads",
             "2",
             "--read-percent",

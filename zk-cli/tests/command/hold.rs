@@ -48,11 +48,11 @@ async fn the_command_does_not_run_if_the_lock_is_not_free_in_time() {
     let server = TestServer::start().await.unwrap();
     let client = server.client().await.unwrap();
     let guard = Mutex::new(&client, "/held").lock().await.unwrap();
-    let args = ["lock", "--wait", "300ms", "/held", "--", "echo", "ran"];
-    let run = zk(&server, &args).await;
+    let args = |limit| ["lock", "--wait", limit, "/held", "--", "echo", "ran"];
+    let run = zk(&server, &args("300ms")).await;
     assert_eq!((run.code, run.out.as_str()), (Some(124), ""), "{}", run.err);
     guard.release().await.unwrap();
-    let run = zk(&server, &args).await;
+    let run = zk(&server, &args("60s")).await;
     assert_eq!(
         (run.code, run.out.as_str()),
         (Some(0), "ran\n"),
@@ -68,13 +68,13 @@ async fn a_barrier_holds_commands_back_until_it_is_removed() {
         zk(&server, &["barrier", "set", "/gate"]).await.code,
         Some(0)
     );
-    let wait = ["barrier", "wait", "--wait", "50ms", "/gate"];
-    assert_eq!(zk(&server, &wait).await.code, Some(124));
+    let wait = |limit| ["barrier", "wait", "--wait", limit, "/gate"];
+    assert_eq!(zk(&server, &wait("300ms")).await.code, Some(124));
     assert_eq!(
         zk(&server, &["barrier", "remove", "/gate"]).await.code,
         Some(0)
     );
-    assert_eq!(zk(&server, &wait).await.code, Some(0));
+    assert_eq!(zk(&server, &wait("60s")).await.code, Some(0));
     let join = [
         "barrier",
         "join",

@@ -114,5 +114,6 @@ async fn the_commands_in_the_readme_work() {
     let run = finish(shell.kill_on_drop(true).spawn().unwrap()).await;
     let text = run.text();
     assert!(text.starts_with("Created /a\nhello\n"), "{text}");
-    assert!(text.ends_with("alone\n"), "{text}");
+    // The watch in the background may print its event later.
+    assert!(text.lines().any(|line| line == "alone"), "{text}");
 }
