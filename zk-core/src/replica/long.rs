@@ -26,6 +26,10 @@ const STEPS: u64 = 4_000;
 /// Steps of one portion of a multiRead. They are enough for a thousand paths of ten parts.
 const MULTI_READ_STEPS: u64 = 16_000;
 
+/// Steps for setting one watch and for freeing one of a closed connection. Together they take about
+/// 1 µs, because the tables of watches are rarely in the processor's caches.
+const STEPS_PER_WATCH: u64 = 20;
+
 /// A partly served request.
 #[derive(Debug)]
 pub(crate) struct UnderWay {
@@ -103,7 +107,7 @@ impl Replica {
                         return Some(Ok(Response::Empty));
                     };
                     self.restore(slot, &path, restored, restoring.since);
-                    steps_of(&path)
+                    STEPS_PER_WATCH + steps_of(&path)
                 }
                 Work::Read(read) => match read.step(self.reader(slot)) {
                     Ok(Some(steps)) => steps,

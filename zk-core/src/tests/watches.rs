@@ -569,7 +569,8 @@ fn many_watches_are_set_in_portions_and_replies_keep_their_order() {
     world.flush();
     let is_unfinished = |world: &World| world.server.next_deadline() == Some(Duration::ZERO);
     assert!(is_unfinished(&world));
-    assert!(world.server.watch_summary().data_watches < paths.len());
+    // A portion should take about 0.2 ms.
+    assert!(world.server.watch_summary().data_watches <= 200);
     let asked_meanwhile = world.send(&client, get_data("/", false));
     world
         .call(&other, create("/4999"))
