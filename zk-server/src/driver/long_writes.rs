@@ -3,11 +3,16 @@
 //! All writes have one order. A short write therefore waits for every long write that the core has
 //! received before it. So the loop holds long writes back until the earlier ones are answered, and
 //! short writes of other clients pass them.
+//!
+//! A client that waits for each reply would still get only one short write between two long ones.
+//! So if a long write has delayed a short one, the loop pauses before the next long write.
 
 use std::time::Duration;
 
-use zk_core::ConnId;
+use zk_core::{ConnId, Incoming};
 use zk_proto::Xid;
+
+use crate::stats::Timed;
 
 /// The loop passes another long write to the core only while the unanswered ones have fewer steps.
 const STEPS_MAX: usize = 512;
@@ -17,51 +22,81 @@ const COUNTS_PER_STEP: Duration = Duration::from_micros(8);
 /// No write counts for longer. A client that disconnects gets no reply, so only the time ends its
 /// write here. Without this limit, one request could hold back all long writes for seconds.
 const COUNTS_MAX: Duration = Duration::from_millis(100);
+/// The pause after a long write is the duration of the write, divided by this number.
+const PAUSE_DIVISOR: u32 = 4;
+/// The loop leaves out shorter pauses, because its timer would round them up.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// The long writes of this server's clients that the core has received and not answered. There are
-/// only a few, because each has many steps.
+/// The long writes of this server's clients that the core has received and not answered, or whose
+/// pause is not over. There are only a few, because each has many steps.
 #[derive(Debug, Default)]
-pub(super) struct LongWrites(Vec<LongWrite>);
+pub(super) struct LongWrites {
+    writes: Vec<LongWrite>,
+    /// The beginning of the loop's turn.
+    now: Duration,
+}
 
 #[derive(Debug)]
 struct LongWrite {
     conn: ConnId,
-    xid: Xid,
+    /// `None` after the reply.
+    xid: Option<Xid>,
     steps: usize,
+    began: Duration,
     counts_until: Duration,
+    delays_others: bool,
 }
 
 impl LongWrites {
     /// Whether the core may receive another long write.
     pub(super) fn has_room(&self) -> bool {
-        self.0.iter().map(|write| write.steps).sum::<usize>() < STEPS_MAX
+        self.writes.iter().map(|write| write.steps).sum::<usize>() < STEPS_MAX
     }
 
-    pub(super) fn add(&mut self, now: Duration, conn: ConnId, xid: Xid, steps: usize) {
+    pub(super) fn add(&mut self, conn: ConnId, xid: Xid, steps: usize) {
         let counts_for = COUNTS_PER_STEP * u32::try_from(steps).unwrap_or(u32::MAX);
-        self.0.push(LongWrite {
+        self.writes.push(LongWrite {
             conn,
-            xid,
+            xid: Some(xid),
             steps,
-            counts_until: now + counts_for.min(COUNTS_MAX),
+            began: self.now,
+            counts_until: self.now + counts_for.min(COUNTS_MAX),
+            delays_others: false,
         });
+    }
+
+    /// Records short requests that the core receives now.
+    pub(super) fn on_short_requests(&mut self, conn: ConnId, requests: &[Incoming]) {
+        let is_write = |incoming: &Incoming| Timed::of(incoming.header.op) == Timed::Update;
+        for write in self.writes.iter_mut().filter(|write| write.conn != conn) {
+            write.delays_others |= requests.iter().any(is_write);
+        }
     }
 
     /// A reply ends only the oldest write with its xid, because a client can repeat an xid.
     pub(super) fn on_reply(&mut self, conn: ConnId, xid: Xid) {
-        let is_answered = |write: &LongWrite| (write.conn, write.xid) == (conn, xid);
-        if let Some(place) = self.0.iter().position(is_answered) {
-            self.0.remove(place);
-        }
+        let is_answered = |write: &&mut LongWrite| (write.conn, write.xid) == (conn, Some(xid));
+        let Some(write) = self.writes.iter_mut().find(is_answered) else {
+            return;
+        };
+        let pause = self.now.saturating_sub(write.began) / PAUSE_DIVISOR;
+        write.xid = None;
+        write.counts_until = if write.delays_others && pause >= PAUSE_MIN {
+            write.counts_until.min(self.now + pause)
+        } else {
+            self.now
+        };
+        self.on_time(self.now);
     }
 
     /// When the next write stops counting, even without a reply.
     pub(super) fn next_deadline(&self) -> Option<Duration> {
-        self.0.iter().map(|write| write.counts_until).min()
+        self.writes.iter().map(|write| write.counts_until).min()
     }
 
     pub(super) fn on_time(&mut self, now: Duration) {
-        self.0.retain(|write| now < write.counts_until);
+        self.now = now;
+        self.writes.retain(|write| now < write.counts_until);
     }
 }
 
@@ -73,7 +108,7 @@ mod tests {
     fn a_reply_ends_only_one_of_the_writes_with_the_same_xid() {
         let mut writes = LongWrites::default();
         for steps in [1, STEPS_MAX] {
-            writes.add(Duration::ZERO, ConnId(1), Xid(1), steps);
+            writes.add(ConnId(1), Xid(1), steps);
         }
         writes.on_reply(ConnId(1), Xid(1));
         assert!(!writes.has_room());
@@ -84,7 +119,7 @@ mod tests {
     #[test]
     fn a_huge_write_without_a_reply_holds_others_back_only_briefly() {
         let mut writes = LongWrites::default();
-        writes.add(Duration::ZERO, ConnId(1), Xid(1), 1_000_000);
+        writes.add(ConnId(1), Xid(1), 1_000_000);
         assert!(!writes.has_room());
         writes.on_time(COUNTS_MAX);
         assert!(writes.has_room());

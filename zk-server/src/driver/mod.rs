@@ -319,6 +319,7 @@ impl Turn {
     fn begin(&mut self, now: Now) {
         let now_ms = whole_ms(now.monotonic);
         self.outbound.queues.now_ms = now_ms;
+        self.outbound.long_writes.on_time(now.monotonic);
         self.steps.begin_turn(now_ms);
     }
 
@@ -445,7 +446,6 @@ impl Turn {
 
     /// Handles all deadlines that have passed.
     fn on_time(&mut self, now: Now) {
-        self.outbound.long_writes.on_time(now.monotonic);
         let due = self.core.next_deadline();
         if due.is_some_and(|at| at <= now.monotonic) {
             self.handle(now, Input::Tick);
@@ -567,8 +567,11 @@ impl Turn {
                 return;
             }
             let rest = requests.split_off(part.requests);
+            let long_writes = &mut self.outbound.long_writes;
             if let (Work::LongWrite { steps }, Some(write)) = (part.work, requests.last()) {
-                (self.outbound.long_writes).add(now.monotonic, conn, write.header.xid, steps);
+                long_writes.add(conn, write.header.xid, steps);
+            } else {
+                long_writes.on_short_requests(conn, &requests);
             }
             let prep = &self.server.stats.prep;
             prep.requests.fetch_add(part.requests as u64, Relaxed);

@@ -134,6 +134,10 @@ struct Stepped {
 impl Stepped {
     /// Starts the loop. The client `GREEDY` has sent three long writes.
     async fn with_long_writes() -> Self {
+        Self::with_multis_of(600).await
+    }
+
+    async fn with_multis_of(ops: usize) -> Self {
         let clock = Clock::start();
         let driver = driver(clock).await;
         let mut stepped = Self {
@@ -142,13 +146,14 @@ impl Stepped {
         };
         stepped.run(vec![connect(GREEDY), connect(GOOD)]);
         stepped.flush(Zxid(2));
-        stepped.run(vec![requests(GREEDY, [(); 3].map(|()| multi(600)))]);
+        stepped.run(vec![requests(GREEDY, [(); 3].map(|()| multi(ops)))]);
         stepped
     }
 
     /// Runs turns until the loop would sleep.
     fn run(&mut self, mut messages: Vec<ToCore>) {
         for _ in 0..100 {
+            self.turn.begin(self.now);
             self.turn.on_time(self.now);
             self.turn.on_clients(self.now, &mut messages);
             if !self.turn.has_later() {
@@ -159,6 +164,7 @@ impl Stepped {
     }
 
     fn flush(&mut self, zxid: Zxid) {
+        self.turn.begin(self.now);
         self.turn.handle(self.now, Input::Flushed { zxid });
         self.run(Vec::new());
     }
@@ -177,6 +183,33 @@ async fn a_short_write_waits_for_only_one_long_write() {
     assert_eq!(stepped.turn.core.outstanding(), 2);
     stepped.flush(Zxid(4));
     assert_eq!(stepped.turn.core.last_zxid(), Zxid(4));
+    assert_eq!(stepped.turn.core.outstanding(), 1, "the next long write");
+}
+
+#[tokio::test]
+async fn the_loop_pauses_after_a_long_write_that_has_delayed_a_short_one() {
+    let mut stepped = Stepped::with_multis_of(5_000).await;
+    stepped.run(vec![requests(GOOD, [multi(1)])]);
+    stepped.now.monotonic += Duration::from_millis(20);
+    stepped.flush(Zxid(4));
+    assert_eq!(stepped.turn.core.outstanding(), 0);
+    stepped.run(vec![requests(GOOD, [multi(1)])]);
+    stepped.flush(Zxid(5));
+    assert_eq!(stepped.turn.core.outstanding(), 0);
+    let due = stepped.turn.next_deadline().unwrap();
+    assert_eq!(due, stepped.now.monotonic + Duration::from_millis(5));
+    stepped.now.monotonic = due;
+    stepped.run(Vec::new());
+    assert_eq!(stepped.turn.core.outstanding(), 1, "the next long write");
+}
+
+#[tokio::test]
+async fn the_loop_does_not_pause_long_writes_for_a_client_that_only_reads() {
+    let mut stepped = Stepped::with_multis_of(5_000).await;
+    let (path, watch) = ("/".to_owned(), false);
+    stepped.run(vec![requests(GOOD, [Request::Exists { path, watch }])]);
+    stepped.now.monotonic += Duration::from_millis(20);
+    stepped.flush(Zxid(3));
     assert_eq!(stepped.turn.core.outstanding(), 1, "the next long write");
 }
 
