@@ -3,7 +3,6 @@
 #![expect(clippy::disallowed_methods, reason = "waits while faults last")]
 #![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use zk_tests::{

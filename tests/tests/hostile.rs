@@ -64,7 +64,7 @@ impl Target {
         self.server.address()
     }
 
-    /// Ends the well-behaved client. The server must have answered it during the whole attack.
+    /// Ends the well-behaved client. The server must have answered each of its requests.
     fn finish(self) {
         let grown = self.server.peak_bytes().saturating_sub(self.peak_bytes);
         self.over.store(true, Ordering::Relaxed);
@@ -72,7 +72,7 @@ impl Target {
             .good
             .join()
             .expect("the well-behaved client was answered");
-        println!("{answered} requests answered beside the attack, {grown} bytes grown");
+        println!("{answered} good requests answered, {grown} bytes grown");
         assert!(grown < GROWTH_BYTES_MAX, "the server grew by {grown} bytes");
         assert_eq!(self.server.ask("ruok").unwrap(), "imok");
         assert_eq!(self.server.stop(), Some(0));
