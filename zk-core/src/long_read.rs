@@ -98,6 +98,11 @@ impl LongRead {
         matches!(self.rest, Rest::Multi { .. })
     }
 
+    /// Whether the request is a getChildren or a getChildren2.
+    pub(crate) const fn is_list_of_children(&self) -> bool {
+        matches!(self.rest, Rest::Children { .. })
+    }
+
     /// Reads the next part, and returns the number of steps that it took. Returns `None` if nothing
     /// is left to read.
     ///

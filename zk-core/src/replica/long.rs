@@ -1,12 +1,19 @@
 //! Requests that can take long: setWatches, and reads with long replies.
 //!
-//! The server handles such a request in portions, and serves other clients in between. Later
-//! replies and events for the same connection wait until the request is answered. So their order is
-//! the same as if the request took no time.
+//! The server handles such a request in portions. In between, it serves other clients and applies
+//! transactions. Later replies for the same connection wait until the request is answered.
 //!
-//! The server also applies transactions between two portions. A list of children shows the state at
-//! the first portion. Other requests read each path when they come to it. A multiRead of usual size
-//! is done in one portion, so it sees a single state of the tree.
+//! A client must have the events of all transactions up to the zxid of a reply before that reply.
+//! If its connection breaks, its next setWatches asks only for later events. So there are two kinds
+//! of requests:
+//!
+//! | request | shows | events in between | zxid of the reply |
+//! |---|---|---|---|
+//! | list of children | the state at the first portion | follow the reply | of the first portion |
+//! | setWatches | nothing | follow the reply | of the first portion |
+//! | multiRead, getEphemerals | each znode when it is read | leave at once | of the last portion |
+//!
+//! A multiRead of usual size is done in one portion, so it sees a single state of the tree.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -35,6 +42,8 @@ const STEPS_PER_WATCH: u64 = 20;
 pub(crate) struct UnderWay {
     xid: Xid,
     work: Work,
+    /// The last transaction before the first portion.
+    began: Zxid,
     /// Events that occurred after the request. They have to follow its reply.
     events: Vec<(Zxid, WatcherEvent)>,
 }
@@ -44,6 +53,17 @@ pub(crate) struct UnderWay {
 pub(crate) enum Work {
     SetWatches(Restoring),
     Read(LongRead),
+}
+
+impl Work {
+    /// Whether events wait for the reply. These requests set watches, and a client must receive the
+    /// reply that confirms a watch before the event that ends it.
+    const fn holds_events(&self) -> bool {
+        match self {
+            Self::SetWatches(_) => true,
+            Self::Read(read) => read.is_list_of_children(),
+        }
+    }
 }
 
 impl Replica {
@@ -69,6 +89,7 @@ impl Replica {
         let under_way = UnderWay {
             xid,
             work,
+            began: self.tree.last_zxid(),
             events: Vec::new(),
         };
         self.serve_portion(slot, Box::new(under_way));
@@ -85,7 +106,12 @@ impl Replica {
             self.unfinished.push_back(id);
             return;
         };
-        self.reply(id, under_way.xid, self.tree.last_zxid(), result);
+        let zxid = if under_way.work.holds_events() {
+            under_way.began
+        } else {
+            self.tree.last_zxid()
+        };
+        self.reply(id, under_way.xid, zxid, result);
         for (zxid, event) in under_way.events {
             let conns = [id].into();
             self.effects.push(Effect::Notify { conns, zxid, event });
@@ -119,14 +145,16 @@ impl Replica {
         None
     }
 
-    /// Sends an event. On a connection with a partly served request, the event waits for the reply.
+    /// Sends an event. On a connection with a partly served request, it may wait for the reply.
     pub(super) fn notify(&mut self, slots: &[u32], zxid: Zxid, event: WatcherEvent) {
         let mut conns = Vec::with_capacity(slots.len());
         for &slot in slots {
             let conn = self.conns.get_mut(slot);
             match &mut conn.under_way {
-                Some(under_way) => under_way.events.push((zxid, event.clone())),
-                None => conns.push(conn.id),
+                Some(under_way) if under_way.work.holds_events() => {
+                    under_way.events.push((zxid, event.clone()));
+                }
+                Some(_) | None => conns.push(conn.id),
             }
         }
         if !conns.is_empty() {

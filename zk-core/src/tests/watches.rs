@@ -6,14 +6,14 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use zk_proto::{
-    Acl, AddWatch, AddWatchMode, CreateMode, ErrorCode, Perms, Request, Response, SetWatches,
-    WatcherType, Zxid,
+    Acl, AddWatch, AddWatchMode, CreateMode, ErrorCode, MultiOp, OpCode, Perms, ReadOp, Request,
+    Response, SetWatches, WatcherType, Zxid,
 };
 
 use super::world::{Client, World};
 use super::{
-    addauth, check_op, create, create_mode, create_op, create_with, delete, delete_op, entry,
-    exists, get_children, get_data, set_acl, set_data, set_op, strings,
+    addauth, check_op, create, create_as, create_mode, create_op, create_with, delete, delete_op,
+    entry, exists, get_children, get_data, set_acl, set_data, set_op, strings,
 };
 use crate::{CoreConfig, Effect, WatchSummary};
 
@@ -569,8 +569,9 @@ fn many_watches_are_set_in_portions_and_replies_keep_their_order() {
     world.flush();
     let is_unfinished = |world: &World| world.server.next_deadline() == Some(Duration::ZERO);
     assert!(is_unfinished(&world));
-    // A portion should take about 0.2 ms.
-    assert!(world.server.watch_summary().data_watches <= 200);
+    // Two portions are done. At about 1 µs per watch, each may take 0.2 ms.
+    let watches = world.server.watch_summary().data_watches;
+    assert!(watches <= 400, "{watches}");
     let asked_meanwhile = world.send(&client, get_data("/", false));
     world
         .call(&other, create("/4999"))
@@ -589,6 +590,53 @@ fn many_watches_are_set_in_portions_and_replies_keep_their_order() {
     assert!(replies.iter().all(|header| header.err == ErrorCode::OK));
     assert!(replies.is_sorted_by_key(|header| header.zxid));
     assert_eq!(world.server.watch_summary().data_watches, paths.len() - 1);
+}
+
+/// A client that loses its connection restores its watches from the zxid of its last reply. It
+/// would never receive an earlier event that was still behind that reply.
+#[test]
+fn no_event_up_to_the_zxid_of_a_long_reply_follows_that_reply() {
+    let paths = || (0..3_000).map(|child| alloc::format!("/p/{child}"));
+    let set_watches = Request::SetWatches(SetWatches {
+        exist: paths().map(|path| path + "/missing").collect(),
+        ..SetWatches::default()
+    });
+    let (path, watch) = ("/p".into(), false);
+    let multi_read = Request::MultiRead(vec![ReadOp::GetChildren { path, watch }]);
+    let prefix = "/".into();
+    for (request, is_event_first) in [
+        (set_watches, false),
+        (get_children("/p", false), false),
+        (multi_read, true),
+        (Request::GetEphemerals { prefix }, true),
+    ] {
+        let op = request.op();
+        let (mut world, client, other) = pair();
+        world.call(&client, create("/p")).unwrap();
+        let ephemeral = |path: String| create_as(OpCode::CREATE, &path, CreateMode::Ephemeral);
+        let ops = paths().map(ephemeral).map(MultiOp::Create).collect();
+        world.call(&client, Request::Multi(ops)).unwrap();
+        world.call(&client, get_data("/p", true)).unwrap();
+        world.take();
+        world.send(&client, request);
+        world.send(&other, set_data("/p", "new"));
+        world.flush();
+        while world.server.is_under_way(client.conn) {
+            world.tick(1);
+        }
+        let received = world.take().into_iter().filter_map(|effect| match effect {
+            Effect::Reply { conn, header, .. } if conn == client.conn => Some((header.zxid, false)),
+            Effect::Notify { zxid, .. } => Some((zxid, true)),
+            _ => None,
+        });
+        let written = world.server.last_zxid();
+        let expected = if is_event_first {
+            [(written, true), (written, false)]
+        } else {
+            [(Zxid(written.0 - 1), false), (written, true)]
+        };
+        assert_eq!(received.collect::<Vec<_>>(), expected, "{op}");
+    }
 }
 
 #[test]
