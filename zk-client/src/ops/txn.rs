@@ -452,7 +452,8 @@ pub enum ReadResult {
 }
 
 /// Several reads in one request. Each read can fail separately. All of them reflect the same state
-/// of the tree.
+/// of the tree, unless the request is very large. `zk-server` may apply writes between the reads if
+/// they list more than about 1,000 children, or if their paths have more than about 10,000 parts.
 ///
 /// ```no_run
 /// # use zk_client::*;

@@ -24,7 +24,7 @@ const COUNTS_PER_STEP: Duration = Duration::from_micros(8);
 const COUNTS_MAX: Duration = Duration::from_millis(100);
 /// The pause after a long write is the duration of the write, divided by this number.
 const PAUSE_DIVISOR: u32 = 4;
-/// The loop leaves out shorter pauses, because its timer would round them up.
+/// The loop skips shorter pauses, because its timer would round them up.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// The long writes of this server's clients that the core has received and not answered, or whose
