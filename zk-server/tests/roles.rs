@@ -1,5 +1,5 @@
 //! Compares the four-letter words of members with those of Apache's server in each role.
-#![expect(clippy::unwrap_used, reason = "a test")]
+#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::collections::BTreeSet;
 
