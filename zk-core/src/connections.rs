@@ -33,6 +33,8 @@ pub(crate) struct Connection {
     /// Requests that wait for the session's writes or for the partly served request, in the order
     /// received.
     pub(crate) waiting: VecDeque<Waiting>,
+    /// The sum of the weights in `waiting`.
+    pub(crate) waiting_weight: usize,
     /// The partly served request, if there is one.
     pub(crate) under_way: Option<Box<UnderWay>>,
     /// Whether the server closes the connection after answering the waiting requests. It accepts no
@@ -66,6 +68,8 @@ pub(crate) struct Waiting {
     /// this number of submitted requests.
     pub(crate) turn: u64,
     pub(crate) xid: Xid,
+    /// Zero, unless the request is a read that can take long.
+    pub(crate) weight: usize,
     pub(crate) what: Turn,
 }
 

@@ -620,6 +620,8 @@ pub enum CloseReason {
     /// The client sent another request before it authenticated with a required scheme
     /// (`enforce.auth.schemes`).
     AuthRequired,
+    /// The client's next write is committed, and its earlier reads would delay it for too long.
+    ReadsDelayWrite,
     /// The server has reached the limit of open sessions.
     TooManySessions,
     /// The server is not part of a serving quorum, or it is about to stop.

@@ -43,6 +43,7 @@ pub(crate) struct ClientWarnings {
     pub(crate) client_ahead: LogLimit,
     pub(crate) auth_failed: LogLimit,
     pub(crate) auth_required: LogLimit,
+    pub(crate) reads_delay_write: LogLimit,
     pub(crate) unsupported: LogLimit,
     pub(crate) too_many_sessions: LogLimit,
 }

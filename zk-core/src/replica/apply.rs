@@ -133,7 +133,7 @@ impl Replica {
                 self.close(slot, CloseReason::SessionMoved);
                 return;
             }
-            self.reply_in_turn(slot, header.cxid, header.zxid, result);
+            self.reply(answered.conn, header.cxid, header.zxid, result);
         }
         self.take_turns(slot);
     }
@@ -147,7 +147,6 @@ impl Replica {
             let conn = self.conns.get(slot).id;
             let is_asked_for = asked.is_some_and(|asked| asked.conn == conn);
             let reason = if is_asked_for {
-                self.give_up_unfinished(slot);
                 self.reply(conn, header.cxid, header.zxid, Ok(Response::Empty));
                 CloseReason::SessionClosed
             } else {

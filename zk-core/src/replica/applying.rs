@@ -40,6 +40,7 @@ impl Replica {
             self.fuzzy.is_none(),
             "a tree that is not exact yet is served"
         );
+        self.finish_reads(committed.header.session);
         self.steps_applied += steps_of(&committed);
         if !is_long(&committed, self.config.turn_steps) {
             let is_watched = |path: &str| self.watches.may_trigger(path);
@@ -56,9 +57,10 @@ impl Replica {
         None
     }
 
-    /// Starts to count the steps of applied transactions for a new input.
+    /// Starts to count the steps of a new input.
     pub(crate) const fn begin_input(&mut self) {
         self.steps_applied = 0;
+        self.steps_unpaused = 0;
     }
 
     /// Begins a pause if the current input has applied many transactions. Returns whether applying

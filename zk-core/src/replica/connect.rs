@@ -64,6 +64,7 @@ impl Replica {
             who,
             has_read_only_byte: request.read_only.is_some(),
             waiting: VecDeque::new(),
+            waiting_weight: 0,
             under_way: None,
             is_ending: false,
         };

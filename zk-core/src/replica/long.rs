@@ -14,17 +14,22 @@
 //! | multiRead, getEphemerals | each znode when it is read | leave at once | of the last portion |
 //!
 //! A multiRead of usual size is done in one portion, so it sees a single state of the tree.
+//!
+//! A read must not see a later write of its own session. So the server finishes a partly served
+//! request at once before it applies such a write. Other clients wait meanwhile. To make that rare
+//! and short, reads that wait for earlier writes have a *weight*, and the driver delays the next
+//! requests of a connection whose reads are heavy.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use zk_proto::{ErrorCode, Response, WatcherEvent, Xid, Zxid};
+use zk_proto::{Request, Response, SessionId, WatcherEvent, Xid, Zxid};
 
 use super::Replica;
 use super::watching::Restoring;
-use crate::Effect;
-use crate::connections::{AnswerZxid, Turn, Waiting};
 use crate::long_read::{LongRead, steps_of};
+use crate::read::Answer;
+use crate::{CloseReason, ConnId, Effect, Limit};
 
 /// Steps of one portion. A step finds one part of a path, or compares one entry of an ACL with the
 /// identities of a client. It takes about 0.05 µs.
@@ -36,6 +41,14 @@ const MULTI_READ_STEPS: u64 = 16_000;
 /// Steps for setting one watch and for freeing one of a closed connection. Together they take about
 /// 1 µs, because the tables of watches are rarely in the processor's caches.
 const STEPS_PER_WATCH: u64 = 20;
+
+/// The weight at which the waiting reads of a connection are heavy. One long read has this weight.
+/// A short list has the weight 1, because it can grow before its turn.
+const HEAVY: usize = 32;
+
+/// Steps of reads that one input serves without a pause, about 20 ms. A client can let its reads
+/// become long after the trial, for example with a setACL in front of them.
+const UNPAUSED_STEPS_MAX: u64 = 400_000;
 
 /// A partly served request.
 #[derive(Debug)]
@@ -56,6 +69,13 @@ pub(crate) enum Work {
 }
 
 impl Work {
+    const fn portion_steps(&self) -> u64 {
+        match self {
+            Self::Read(read) if read.is_multi() => MULTI_READ_STEPS,
+            Self::SetWatches(_) | Self::Read(_) => STEPS,
+        }
+    }
+
     /// Whether events wait for the reply. These requests set watches, and a client must receive the
     /// reply that confirms a watch before the event that ends it.
     const fn holds_events(&self) -> bool {
@@ -70,6 +90,11 @@ impl Replica {
     /// Whether there are partly served requests, so that [`go_on`](Self::go_on) has work to do.
     pub(crate) fn has_unfinished(&self) -> bool {
         !self.unfinished.is_empty()
+    }
+
+    pub(crate) fn has_heavy_reads(&self, conn: ConnId) -> bool {
+        let slot = self.conns.slot_of(conn);
+        slot.is_some_and(|slot| self.conns.get(slot).waiting_weight >= HEAVY)
     }
 
     /// Serves the next portion of the request that has waited longest.
@@ -95,6 +120,52 @@ impl Replica {
         self.serve_portion(slot, Box::new(under_way));
     }
 
+    /// Serves all reads in front of the session's next write or sync, without a pause. Closes the
+    /// connection if that takes too long.
+    pub(super) fn finish_reads(&mut self, session: SessionId) {
+        if !self.has_unfinished() {
+            return;
+        }
+        let session = self.sessions.slot_of(session);
+        let session = session.map(|session| self.sessions.get(session));
+        let writer = session.filter(|session| session.turn() != session.answered());
+        let Some(slot) = writer.and_then(|session| session.conn) else {
+            return;
+        };
+        let id = self.conns.get(slot).id;
+        while self.conns.find(slot).is_some()
+            && let Some(under_way) = self.conns.get_mut(slot).under_way.take()
+        {
+            self.steps_unpaused += under_way.work.portion_steps();
+            if self.steps_unpaused > UNPAUSED_STEPS_MAX {
+                self.close(slot, CloseReason::ReadsDelayWrite);
+                break;
+            }
+            self.serve_portion(slot, under_way);
+            self.take_turns(slot);
+        }
+        self.unfinished.retain(|conn| *conn != id);
+    }
+
+    /// The weight of a request that has to wait. The server tries one portion of a read to find it.
+    pub(super) fn weight(&mut self, slot: u32, request: &Request) -> usize {
+        let read = match request {
+            Request::SetWatches(_) => return HEAVY,
+            Request::MultiRead(ops) => {
+                LongRead::multi(ops.clone(), self.config.multi_read_bytes_max)
+            }
+            Request::GetChildren { .. }
+            | Request::GetChildren2 { .. }
+            | Request::GetEphemerals { .. } => match self.reader(slot).read(request) {
+                Ok(Answer::Long(read)) => read,
+                Ok(Answer::Whole(_)) | Err(_) => return 1,
+            },
+            _ => return 0,
+        };
+        let is_short = self.portion(slot, &mut Work::Read(read)).is_some();
+        if is_short { 1 } else { HEAVY }
+    }
+
     /// Does one portion of a request. After the last one, sends the reply and the events that
     /// waited for it.
     fn serve_portion(&mut self, slot: u32, mut under_way: Box<UnderWay>) {
@@ -106,6 +177,7 @@ impl Replica {
             self.unfinished.push_back(id);
             return;
         };
+        let result = result.map_err(|limit| self.over(slot, limit));
         let zxid = if under_way.work.holds_events() {
             under_way.began
         } else {
@@ -119,13 +191,10 @@ impl Replica {
     }
 
     /// Does one portion. Returns the result if it was the last one.
-    fn portion(&mut self, slot: u32, work: &mut Work) -> Option<Result<Response, ErrorCode>> {
+    fn portion(&mut self, slot: u32, work: &mut Work) -> Option<Result<Response, Limit>> {
         let compared_before = self.policy.compared();
         let mut steps = 0;
-        let steps_max = match work {
-            Work::Read(read) if read.is_multi() => MULTI_READ_STEPS,
-            Work::SetWatches(_) | Work::Read(_) => STEPS,
-        };
+        let steps_max = work.portion_steps();
         while steps + self.policy.compared() - compared_before < steps_max {
             steps += match work {
                 Work::SetWatches(restoring) => {
@@ -138,7 +207,7 @@ impl Replica {
                 Work::Read(read) => match read.step(self.reader(slot)) {
                     Ok(Some(steps)) => steps,
                     Ok(None) => return Some(Ok(read.take_response())),
-                    Err(limit) => return Some(Err(self.over(slot, limit))),
+                    Err(limit) => return Some(Err(limit)),
                 },
             };
         }
@@ -159,54 +228,6 @@ impl Replica {
         }
         if !conns.is_empty() {
             self.effects.push(Effect::Notify { conns, zxid, event });
-        }
-    }
-
-    /// Answers the write or sync that was answered last. On a connection with a partly served
-    /// request the answer has to wait, but in front of all later requests.
-    pub(super) fn reply_in_turn(
-        &mut self,
-        slot: u32,
-        xid: Xid,
-        zxid: Zxid,
-        result: Result<Response, ErrorCode>,
-    ) {
-        let conn = self.conns.get_mut(slot);
-        if conn.under_way.is_none() {
-            let id = conn.id;
-            return self.reply(id, xid, zxid, result);
-        }
-        let session = conn
-            .attached
-            .expect("a connection with answers has a session");
-        let turn = self.sessions.get(session).answered();
-        let place = conn.waiting.partition_point(|other| other.turn < turn);
-        let what = Turn::Answer {
-            // An earlier answer may already have shown a newer transaction to the client.
-            zxid: AnswerZxid::Newest,
-            result,
-            close: None,
-        };
-        conn.waiting.insert(place, Waiting { turn, xid, what });
-    }
-
-    /// Answers all waiting requests of a connection whose session has ended. Those without a result
-    /// fail with SESSIONEXPIRED.
-    pub(super) fn give_up_unfinished(&mut self, slot: u32) {
-        let conn = self.conns.get_mut(slot);
-        let Some(under_way) = conn.under_way.take() else {
-            return;
-        };
-        let (id, waiting) = (conn.id, core::mem::take(&mut conn.waiting));
-        let zxid = self.tree.last_zxid();
-        let over = || Err(ErrorCode::SESSION_EXPIRED);
-        self.reply(id, under_way.xid, zxid, over());
-        for Waiting { xid, what, .. } in waiting {
-            let result = match what {
-                Turn::Answer { result, .. } => result,
-                Turn::Serve(_) | Turn::End => over(),
-            };
-            self.reply(id, xid, zxid, result);
         }
     }
 }

@@ -88,6 +88,8 @@ pub(crate) struct Replica {
     applying: Option<Applying>,
     /// Steps of the transactions that were applied since the current input began.
     steps_applied: usize,
+    /// Steps of the reads that the current input has finished without a pause.
+    steps_unpaused: u64,
     /// Set after many transactions were applied at once. Clients may then read before the next ones
     /// are applied.
     pauses: bool,
@@ -132,6 +134,7 @@ impl Replica {
             is_retiring: false,
             applying: None,
             steps_applied: 0,
+            steps_unpaused: 0,
             pauses: false,
             postponed: Postponed::default(),
             recipients: Recipients::default(),

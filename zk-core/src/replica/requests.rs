@@ -83,14 +83,20 @@ impl Replica {
         );
         let is_first = conn.waiting.is_empty() && conn.under_way.is_none();
         if is_first && session.turn() == session.answered() {
-            self.take_turn(slot, xid, turn);
-        } else {
-            conn.waiting.push_back(Waiting {
-                turn: session.turn(),
-                xid,
-                what: turn,
-            });
+            return self.take_turn(slot, xid, turn);
         }
+        let waiting = Waiting {
+            turn: session.turn(),
+            xid,
+            weight: match &turn {
+                Turn::Serve(request) => self.weight(slot, request),
+                Turn::End | Turn::Answer { .. } => 0,
+            },
+            what: turn,
+        };
+        let conn = self.conns.get_mut(slot);
+        conn.waiting_weight += waiting.weight;
+        conn.waiting.push_back(waiting);
     }
 
     /// Notes that a request waits for its transaction, whose zxid will be above `after`.
@@ -113,6 +119,7 @@ impl Replica {
     /// Answers a client's sync after the leader has confirmed it. This server has then applied
     /// everything that was committed before.
     pub(crate) fn answer_sync(&mut self, session: SessionId, xid: Xid, path: String) {
+        self.finish_reads(session);
         let Some(session) = self.sessions.slot_of(session) else {
             return;
         };
@@ -125,7 +132,7 @@ impl Replica {
         };
         if self.conns.get(slot).id == answered.conn {
             let zxid = self.tree.last_zxid();
-            self.reply_in_turn(slot, xid, zxid, Ok(Response::Path(path)));
+            self.reply(answered.conn, xid, zxid, Ok(Response::Path(path)));
         }
         self.take_turns(slot);
     }
@@ -161,10 +168,11 @@ impl Replica {
             && let Some(session) = conn.attached
         {
             let answered = self.sessions.get(session).answered();
-            let waiting = &mut self.conns.get_mut(slot).waiting;
-            let Some(next) = waiting.pop_front_if(|next| next.turn <= answered) else {
+            let conn = self.conns.get_mut(slot);
+            let Some(next) = conn.waiting.pop_front_if(|next| next.turn <= answered) else {
                 return;
             };
+            conn.waiting_weight -= next.weight;
             self.take_turn(slot, next.xid, next.what);
         }
     }

@@ -254,6 +254,14 @@ impl Core {
             || self.replica.postponed.has_requests_of(conn)
     }
 
+    /// Whether a long read of this connection, or many lists, wait for earlier writes. The caller
+    /// should delay the connection's next requests until it has a reply. Before the core applies a
+    /// later write of the connection, it has to serve those reads without a pause.
+    #[must_use]
+    pub fn has_heavy_reads(&self, conn: ConnId) -> bool {
+        self.replica.has_heavy_reads(conn)
+    }
+
     /// The length of the identities of a connection's client, in bytes. A learner sends them to the
     /// leader with each write. Returns 0 for an unknown connection.
     #[must_use]

@@ -556,14 +556,10 @@ fn many_watches_are_set_in_portions_and_replies_keep_their_order() {
         exist: paths.clone(),
         ..SetWatches::default()
     };
-    // The setWatches waits for the first write, so the server prepares the second write before the
-    // setWatches begins.
     let asked = [
         world.send(&client, create("/a")),
         world.send(&client, Request::SetWatches(watches)),
-        world.send(&client, create("/b")),
-        world.send(&client, get_data("/b", false)),
-        world.send(&client, create("/c")),
+        world.send(&client, get_data("/a", false)),
     ];
     world.take();
     world.flush();
@@ -590,6 +586,65 @@ fn many_watches_are_set_in_portions_and_replies_keep_their_order() {
     assert!(replies.iter().all(|header| header.err == ErrorCode::OK));
     assert!(replies.is_sorted_by_key(|header| header.zxid));
     assert_eq!(world.server.watch_summary().data_watches, paths.len() - 1);
+}
+
+#[test]
+fn reads_behind_a_long_read_do_not_see_a_later_write_of_their_session() {
+    let (mut world, client, _) = pair();
+    world.call(&client, create("/p")).unwrap();
+    let children = (0..3_000).map(|child| create_op(&alloc::format!("/p/{child}")));
+    (world.call(&client, Request::Multi(children.collect()))).unwrap();
+    world.take();
+    let first = world.send(&client, create("/a"));
+    assert!(!world.server.has_heavy_reads(client.conn));
+    let list = world.send(&client, get_children("/p", false));
+    assert!(world.server.has_heavy_reads(client.conn));
+    let read = world.send(&client, exists("/b", true));
+    let last = world.send(&client, create("/b"));
+    world.flush();
+    while world.server.is_under_way(client.conn) {
+        world.tick(1);
+    }
+    assert!(!world.server.has_heavy_reads(client.conn));
+    let mut lines = world.take_text();
+    let event = lines.remove(3);
+    assert!(event.contains("/b"), "{event} in {lines:?}");
+    let expected = [
+        (first, "z5 OK"),
+        (list, "z5 OK"),
+        (read, "z5 NONODE"),
+        (last, "z6 OK"),
+    ];
+    let expected = expected.map(|(xid, end)| alloc::format!("reply 1 x{} {end}", xid.0));
+    assert_eq!(lines, expected);
+}
+
+#[test]
+fn reads_that_become_long_before_a_write_end_their_connection() {
+    let (mut world, client, _) = pair();
+    world.take();
+    let children = (0..3_000).map(|child| create_op(&alloc::format!("/{child}")));
+    world.send(&client, Request::Multi(children.collect()));
+    let (path, watch) = ("/".into(), false);
+    let lists = vec![ReadOp::GetChildren { path, watch }; 100];
+    world.send(&client, Request::MultiRead(lists));
+    assert!(!world.server.has_heavy_reads(client.conn));
+    world.send(&client, create("/last"));
+    world.flush();
+    let lines = world.take_text();
+    assert_eq!(lines[1..], ["close 1 ReadsDelayWrite"]);
+    assert!(world.server.tree().get("/last").is_some());
+}
+
+#[test]
+fn many_short_lists_that_wait_for_a_write_are_heavy() {
+    let (mut world, client, _) = pair();
+    world.send(&client, create("/a"));
+    for _ in 0..32 {
+        assert!(!world.server.has_heavy_reads(client.conn));
+        world.send(&client, get_children("/", false));
+    }
+    assert!(world.server.has_heavy_reads(client.conn));
 }
 
 /// A client that loses its connection restores its watches from the zxid of its last reply. It
@@ -640,7 +695,7 @@ fn no_event_up_to_the_zxid_of_a_long_reply_follows_that_reply() {
 }
 
 #[test]
-fn a_session_may_end_while_its_watches_are_set() {
+fn a_close_session_waits_for_the_watches_that_are_being_set() {
     let (mut world, client, _) = pair();
     let watches = SetWatches {
         exist: (0..5_000).map(|path| alloc::format!("/{path}")).collect(),
@@ -656,8 +711,8 @@ fn a_session_may_end_while_its_watches_are_set() {
     let lines = world.take_text();
     let [first, second, last] = asked.map(|xid| alloc::format!("reply 1 x{}", xid.0));
     let expected = [
-        alloc::format!("{first} z3 SESSIONEXPIRED"),
-        alloc::format!("{second} z3 SESSIONEXPIRED"),
+        alloc::format!("{first} z2 OK"),
+        alloc::format!("{second} z2 OK"),
         alloc::format!("{last} z3 OK"),
         "close 1 SessionClosed".into(),
     ];

@@ -24,7 +24,7 @@ mod tests;
 mod turn_budget;
 mod under_way;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::ready;
 use std::iter::from_fn;
@@ -248,6 +248,17 @@ fn next_of<T>(queue: &mut mpsc::Receiver<T>, first: Option<T>) -> impl Iterator<
     first.into_iter().chain(more).take(MESSAGES_PER_TURN)
 }
 
+/// What postponed requests wait for.
+#[derive(Debug, Clone, Copy)]
+enum Wait {
+    /// The next turn.
+    Turn,
+    /// The end of earlier long writes.
+    LongWrites,
+    /// The next reply on their connection.
+    Reply,
+}
+
 /// The state of the loop, and the steps of a turn.
 struct Turn {
     core: Core,
@@ -259,6 +270,9 @@ struct Turn {
     later: VecDeque<ToCore>,
     /// Messages of clients that wait until earlier [long writes](long_writes) are answered.
     held: VecDeque<ToCore>,
+    /// Messages of clients that wait for their connection's next reply, because of
+    /// [heavy reads](Core::has_heavy_reads).
+    parked: BTreeMap<ConnId, ToCore>,
     /// Whether this turn has already done its share of long work.
     had_long_work: bool,
     /// Set when the server stops. A member then stops at this time at the latest.
@@ -282,6 +296,7 @@ impl Turn {
             steps: StepTimer::default(),
             later: VecDeque::new(),
             held: VecDeque::new(),
+            parked: BTreeMap::new(),
             had_long_work: false,
             retires_until: None,
             has_logged_mismatch: false,
@@ -524,6 +539,7 @@ impl Turn {
     /// The limits on connections no longer cover this client. If the loop served its requests, a
     /// client could fill the memory with unread replies, one connection after the other.
     fn drop_postponed(&mut self, now: Now, conn: ConnId) {
+        self.later.extend(self.parked.remove(&conn));
         let mut requests = Vec::new();
         for queue in [&mut self.held, &mut self.later] {
             queue.retain_mut(|message| match message {
@@ -553,18 +569,8 @@ impl Turn {
         let mut has_much = false;
         while !requests.is_empty() && !self.outbound.is_closing(conn) {
             let part = turn_budget::next(&requests, self.forwarded_identity_bytes(conn));
-            let is_busy = self.core.is_under_way(conn);
-            let is_held = matches!(part.work, Work::LongWrite { .. })
-                && !self.outbound.long_writes.has_room();
-            if is_held || has_much || is_busy || self.had_long_work && part.work != Work::Little {
-                self.outbound.postpone_message(conn);
-                let rest = ToCore::Requests {
-                    conn,
-                    requests,
-                    sent_ms,
-                };
-                self.postpone(rest, is_held);
-                return;
+            if let Some(wait) = self.wait_of(conn, part.work, has_much) {
+                return self.postpone(wait, conn, requests, sent_ms);
             }
             let rest = requests.split_off(part.requests);
             let long_writes = &mut self.outbound.long_writes;
@@ -607,11 +613,45 @@ impl Turn {
         }
     }
 
-    fn postpone(&mut self, message: ToCore, is_held: bool) {
-        if is_held {
-            self.held.push_back(message);
+    /// Why the next requests of a connection have to wait, if they do.
+    fn wait_of(&self, conn: ConnId, work: Work, has_much: bool) -> Option<Wait> {
+        let is_busy = has_much || self.core.is_under_way(conn);
+        if self.core.has_heavy_reads(conn) {
+            Some(Wait::Reply)
+        } else if matches!(work, Work::LongWrite { .. }) && !self.outbound.long_writes.has_room() {
+            Some(Wait::LongWrites)
+        } else if is_busy || self.had_long_work && work != Work::Little {
+            Some(Wait::Turn)
         } else {
-            self.later.push_back(message);
+            None
+        }
+    }
+
+    fn postpone(&mut self, wait: Wait, conn: ConnId, requests: Vec<Incoming>, sent_ms: u64) {
+        self.outbound.postpone_message(conn);
+        let message = ToCore::Requests {
+            conn,
+            requests,
+            sent_ms,
+        };
+        match wait {
+            Wait::Turn => self.later.push_back(message),
+            Wait::LongWrites => self.held.push_back(message),
+            Wait::Reply => {
+                let earlier = self.parked.insert(conn, message);
+                assert!(
+                    earlier.is_none(),
+                    "a connection sends one message at a time"
+                );
+            }
+        }
+    }
+
+    /// Lets the next turn try the parked messages of connections that receive a reply.
+    fn unpark(&mut self) {
+        if !self.parked.is_empty() {
+            let answered = self.outbound.touched().iter();
+            (self.later).extend(answered.filter_map(|conn| self.parked.remove(conn)));
         }
     }
 
@@ -619,6 +659,7 @@ impl Turn {
     fn end(&mut self, now: Now) -> Result<(), ServerError> {
         self.outbound.take(self.core.drain_effects());
         self.on_election_links(now);
+        self.unpark();
         self.outbound.post();
         self.time_transactions(now);
         self.log_mismatch();

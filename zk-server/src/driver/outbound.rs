@@ -147,6 +147,11 @@ impl Outbound {
         Some(client)
     }
 
+    /// The connections with replies or other changes in this turn.
+    pub(super) fn touched(&self) -> &[ConnId] {
+        &self.touched
+    }
+
     /// Whether events wait for a later turn.
     pub(super) fn has_events(&self) -> bool {
         !self.notified.is_empty()
@@ -473,6 +478,14 @@ fn log_close(link: &ClientLink, reason: &CloseReason, warnings: &ClientWarnings)
             warn_limited!(
                 kind, %peer, %session, ?scheme,
                 "authentication failed; closing the connection"
+            );
+        }
+        CloseReason::ReadsDelayWrite => {
+            let kind = &warnings.reads_delay_write;
+            warn_limited!(
+                kind, %peer, %session,
+                "closing a connection whose long reads delay its next write; the client should \
+                 wait for the replies to long lists before it writes"
             );
         }
         CloseReason::AuthRequired => {

@@ -226,6 +226,22 @@ async fn long_writes_do_not_wait_for_a_disk_that_hangs() {
 }
 
 #[tokio::test]
+async fn a_write_behind_a_long_read_waits_outside_the_core_while_the_loop_sleeps() {
+    let mut stepped = Stepped::with_multis_of(1).await;
+    let watches = Request::SetWatches(SetWatches {
+        exist: (0..1_000).map(|number| format!("/{number}")).collect(),
+        ..SetWatches::default()
+    });
+    stepped.run(vec![requests(GREEDY, [watches, multi(1)])]);
+    assert_eq!(stepped.turn.core.outstanding(), 3);
+    stepped.flush(Zxid(5));
+    stepped.turn.unpark();
+    stepped.run(Vec::new());
+    assert_eq!(stepped.turn.core.watch_summary().data_watches, 1_000);
+    assert_eq!(stepped.turn.core.outstanding(), 1, "the last write");
+}
+
+#[tokio::test]
 async fn the_loop_keeps_only_the_close_session_of_a_client_that_has_left() {
     let mut stepped = Stepped::with_long_writes().await;
     let last = requests(GOOD, [multi(600), multi(600), Request::CloseSession]);
