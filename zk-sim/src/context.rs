@@ -20,6 +20,8 @@ pub(crate) struct Context {
     pub(crate) net: Net,
     pub(crate) trace: Trace,
     pub(crate) checks: Checks,
+    /// Whether the phase with faults is over.
+    pub(crate) is_healed: bool,
 }
 
 impl Context {

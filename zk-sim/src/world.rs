@@ -171,6 +171,7 @@ impl World {
         let cuts_power = random.chance(300);
         let ctx = Context {
             now: Time(0),
+            is_healed: false,
             schedule: Schedule::default(),
             net: Net::new(plan.net.clone(), plan.servers(), plan.sites),
             trace: Trace::new(options.trace, plan.servers()),
@@ -434,6 +435,7 @@ impl World {
             return self.ctx.after(self.ctx.plan.faults.gap, Event::Heal);
         }
         self.healed_at = self.ctx.now;
+        self.ctx.is_healed = true;
         self.ctx.trace(About::World, || "all faults end".into());
         self.end_faults();
         self.ctx.plan.faults.breaks_links = 0;

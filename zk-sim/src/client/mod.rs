@@ -377,10 +377,13 @@ impl Client {
         let mut frame = BytesMut::new();
         write_frame(&mut frame, |out| request.encode(out));
         ctx.send(conn, Side::Dialler, frame.freeze());
-        // A new session needs up to eight messages and two disk syncs. A client that waits for a
-        // shorter time would almost never get one.
-        let usual = ctx.plan.net.delay_more * 8 + ctx.plan.disk.sync * 2;
-        let until = ctx.now + usual.max(self.timeout / 2);
+        let mut wait = self.timeout / 2;
+        if ctx.is_healed {
+            // Now every client must get a session. That takes several messages and a sync, and on a
+            // busy link each message waits behind a late one.
+            wait = wait.max(ctx.plan.net.delay_max() + ctx.plan.disk.sync * 2);
+        }
+        let until = ctx.now + wait;
         self.stage = ClientState::Greeting { conn, until };
         self.arm(ctx);
     }
