@@ -129,7 +129,8 @@ impl Replica {
         let session = self.sessions.slot_of(session);
         let session = session.map(|session| self.sessions.get(session));
         let writer = session.filter(|session| session.turn() != session.answered());
-        let Some(slot) = writer.and_then(|session| session.conn) else {
+        let is_reading = |slot: &u32| self.conns.get(*slot).under_way.is_some();
+        let Some(slot) = writer.and_then(|session| session.conn).filter(is_reading) else {
             return;
         };
         let id = self.conns.get(slot).id;
