@@ -69,6 +69,11 @@ pub struct CoreConfig {
     /// between two such portions. A step is one operation, or 256 bytes of an operation, and takes
     /// about 2 µs.
     pub turn_steps: usize,
+    /// Most children that the core lists at once. The core reads a longer list in portions.
+    pub children_at_once_max: usize,
+    /// Steps of one portion of a long list of children. A short name takes 8 steps, and a step
+    /// takes about 0.05 µs. Zero counts as 1.
+    pub children_portion_steps: u64,
     /// Whether znodes with a time to live exist (`extendedTypesEnabled`).
     pub extended_types: bool,
     /// Whether the server refuses writes beyond a hard quota (`enforceQuota`). It logs writes
@@ -188,6 +193,8 @@ impl Default for CoreConfig {
             ephemeral_bytes_max: 8 << 20,
             txn_bytes_max: 2 * 0xf_ffff,
             turn_steps: 256,
+            children_at_once_max: 1_000,
+            children_portion_steps: 4_000,
             extended_types: false,
             local_sessions: LocalSessions::Off,
             enforce_quota: false,

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use zk_proto::{MultiResult, Pieces, ReadOp, Record as _, Response, Stat, Writer as _};
 
 use crate::Limit;
-use crate::read::{Reader, short_list};
+use crate::read::Reader;
 use crate::tree::{ChildNames, Node};
 
 /// Steps for the name of a child. Its znode is rarely in the processor's caches.
@@ -177,7 +177,7 @@ fn read(reader: Reader<'_>, op: &ReadOp, content: &mut Pieces) -> (Option<ChildN
         (Ok(node), ReadOp::GetData { .. }) => {
             (MultiResult::GetData(node.data_bytes(), node.stat()), 0)
         }
-        (Ok(node), ReadOp::GetChildren { .. }) => match short_list(node) {
+        (Ok(node), ReadOp::GetChildren { .. }) => match reader.short_list(node) {
             Some(names) => {
                 let steps = STEPS_PER_NAME * names.len() as u64;
                 (MultiResult::GetChildren(names), steps)

@@ -10,9 +10,7 @@ use crate::long_read::LongRead;
 use crate::tree::{Node, Tree};
 use crate::watches::About;
 
-/// Number of children, and bytes of their names, that are read at once. Longer lists are read in
-/// portions.
-const CHILDREN_AT_ONCE_MAX: usize = 1_000;
+/// Bytes of the names of children that are read at once. Longer lists are read in portions.
 const NAME_BYTES_AT_ONCE_MAX: usize = 64 << 10;
 
 /// The answer to a read.
@@ -38,6 +36,8 @@ pub(crate) struct Reader<'a> {
     pub(crate) session: SessionId,
     /// The maximum length of a list in a reply, in bytes.
     pub(crate) list_bytes_max: usize,
+    /// The number of children that are listed at once.
+    pub(crate) children_at_once_max: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -55,14 +55,14 @@ impl<'a> Reader<'a> {
             Request::GetAcl { path } => self.acl(path)?,
             Request::GetChildren { path, .. } => {
                 let node = self.readable(path)?;
-                match short_list(node) {
+                match self.short_list(node) {
                     Some(names) => Response::Children(names),
                     None => return Ok(self.long_list(node, None)),
                 }
             }
             Request::GetChildren2 { path, .. } => {
                 let node = self.readable(path)?;
-                match short_list(node) {
+                match self.short_list(node) {
                     Some(names) => Response::ChildrenAndStat(names, node.stat()),
                     None => return Ok(self.long_list(node, Some(node.stat()))),
                 }
@@ -82,6 +82,20 @@ impl<'a> Reader<'a> {
             other => unreachable!("{} is no read", other.op()),
         };
         Ok(response.into())
+    }
+
+    /// The names of the children. `None` if they are many or long, so that a [`LongRead`] has to
+    /// read them.
+    pub(crate) fn short_list(self, node: Node<'_>) -> Option<Vec<SmolStr>> {
+        if node.num_children() > self.children_at_once_max {
+            return None;
+        }
+        let mut bytes = 0;
+        let short = |name: &str| {
+            bytes += name.len();
+            (bytes <= NAME_BYTES_AT_ONCE_MAX).then(|| SmolStr::new(name))
+        };
+        node.children().map(short).collect()
     }
 
     fn long_list(self, node: Node<'_>, stat: Option<Stat>) -> Answer {
@@ -116,20 +130,6 @@ impl<'a> Reader<'a> {
         let acl = self.policy.shown(self.who, node.acl());
         Ok(Response::Acl(acl, node.stat()))
     }
-}
-
-/// The names of the children. `None` if they are many or long, so that a [`LongRead`] has to read
-/// them.
-pub(crate) fn short_list(node: Node<'_>) -> Option<Vec<SmolStr>> {
-    if node.num_children() > CHILDREN_AT_ONCE_MAX {
-        return None;
-    }
-    let mut bytes = 0;
-    let short = |name: &str| {
-        bytes += name.len();
-        (bytes <= NAME_BYTES_AT_ONCE_MAX).then(|| SmolStr::new(name))
-    };
-    node.children().map(short).collect()
 }
 
 /// The watch that a read sets, if any. An exists request also sets its watch if the znode does not

@@ -29,10 +29,10 @@ use super::Replica;
 use super::watching::Restoring;
 use crate::long_read::{LongRead, steps_of};
 use crate::read::Answer;
-use crate::{CloseReason, ConnId, Effect, Limit};
+use crate::{CloseReason, ConnId, CoreConfig, Effect, Limit};
 
-/// Steps of one portion. A step finds one part of a path, or compares one entry of an ACL with the
-/// identities of a client. It takes about 0.05 µs.
+/// Steps of one portion of a setWatches or a getEphemerals. A step finds one part of a path, or
+/// compares one entry of an ACL with the identities of a client. It takes about 0.05 µs.
 const STEPS: u64 = 4_000;
 
 /// Steps of one portion of a multiRead. They are enough for a thousand paths of ten parts.
@@ -69,8 +69,9 @@ pub(crate) enum Work {
 }
 
 impl Work {
-    const fn portion_steps(&self) -> u64 {
+    fn portion_steps(&self, config: &CoreConfig) -> u64 {
         match self {
+            Self::Read(read) if read.is_list_of_children() => config.children_portion_steps.max(1),
             Self::Read(read) if read.is_multi() => MULTI_READ_STEPS,
             Self::SetWatches(_) | Self::Read(_) => STEPS,
         }
@@ -137,7 +138,7 @@ impl Replica {
         while self.conns.find(slot).is_some()
             && let Some(under_way) = self.conns.get_mut(slot).under_way.take()
         {
-            self.steps_unpaused += under_way.work.portion_steps();
+            self.steps_unpaused += under_way.work.portion_steps(&self.config);
             if self.steps_unpaused > UNPAUSED_STEPS_MAX {
                 self.close(slot, CloseReason::ReadsDelayWrite);
                 break;
@@ -195,7 +196,7 @@ impl Replica {
     fn portion(&mut self, slot: u32, work: &mut Work) -> Option<Result<Response, Limit>> {
         let compared_before = self.policy.compared();
         let mut steps = 0;
-        let steps_max = work.portion_steps();
+        let steps_max = work.portion_steps(&self.config);
         while steps + self.policy.compared() - compared_before < steps_max {
             steps += match work {
                 Work::SetWatches(restoring) => {

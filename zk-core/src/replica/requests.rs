@@ -249,6 +249,7 @@ impl Replica {
             who: &conn.who,
             session: conn.session,
             list_bytes_max: self.config.list_bytes_max,
+            children_at_once_max: self.config.children_at_once_max,
         }
     }
 

@@ -254,6 +254,13 @@ impl Core {
             || self.replica.postponed.has_requests_of(conn)
     }
 
+    /// Whether a partly served read or setWatches waits for an [`Input::Tick`]. Its connection may
+    /// be closed by now.
+    #[must_use]
+    pub fn has_paused_read(&self) -> bool {
+        self.replica.has_unfinished()
+    }
+
     /// Whether a long read of this connection, or many lists, wait for earlier writes. The caller
     /// should delay the connection's next requests until it has a reply. Before the core applies a
     /// later write of the connection, it has to serve those reads without a pause.
