@@ -26,6 +26,9 @@ const SERVERS_MAX: usize = 7;
 /// disconnect timeouts.
 const DISCONNECTS: u64 = 0xd15c_2b73;
 
+/// Like [`DISCONNECTS`], for the worlds in which lists of children are read in portions.
+const LIST_PORTIONS: u64 = 0x1158_fdd7;
+
 /// The shortest mean time between two uses of a recipe. Shorter times make runs slower and find
 /// little more.
 const THINK_MIN: Duration = Duration::from_millis(150);
@@ -55,6 +58,9 @@ pub(crate) struct Plan {
     pub(crate) txn_bytes_max: Option<usize>,
     /// The number of steps of a multi that are prepared or applied at once.
     pub(crate) turn_steps: usize,
+    /// The steps of one portion, in worlds where servers read even short lists of children in
+    /// portions. With the default settings, the trees of a world are too small for portions.
+    pub(crate) children_portion_steps: Option<u64>,
     pub(crate) recent_txns: usize,
     pub(crate) snapshot_txns: u32,
     pub(crate) digest: bool,
@@ -253,6 +259,7 @@ impl Plan {
             faults,
             observer_masters: random.chance(500),
             turn_steps: random.pick(&[1, 2, usize::MAX]),
+            children_portion_steps: draw_children_portion_steps(seed),
             disconnect_timeouts: Random::new(seed ^ DISCONNECTS).chance(300),
             lasts: Duration::from_secs(60),
             apps: AppsPlan::default(),
@@ -382,6 +389,12 @@ pub(crate) fn server_line(id: ServerId, role: ServerRole) -> EnsembleServer {
 
 fn clamp(drawn: u64) -> u32 {
     u32::try_from(drawn).expect("it was drawn below a small bound")
+}
+
+/// In a fifth of the worlds, a portion has one or three names.
+fn draw_children_portion_steps(seed: u64) -> Option<u64> {
+    let mut random = Random::new(seed ^ LIST_PORTIONS);
+    random.chance(200).then(|| random.pick(&[8, 24]))
 }
 
 /// Draws three groups. Each has a member with weight, and observers have no weight.

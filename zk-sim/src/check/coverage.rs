@@ -17,6 +17,8 @@ pub enum Sometimes {
     ReadAnswered,
     /// A server answered a read while a long transaction was only partly prepared or applied.
     ReadBesideLongTxn,
+    /// A server applied a transaction while a read was only partly served.
+    TxnBesideLongRead,
     WatchFired,
     WatchCaughtUp,
     /// A sync missed a write that was acknowledged before it. Like Apache's, this sync did not wait

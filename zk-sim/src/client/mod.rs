@@ -560,10 +560,16 @@ impl Client {
             let what = format!("{:?} shows {zxid} after {}", sent.xid, self.last_zxid);
             return self.fail(ctx, "C5", &what);
         }
-        self.last_zxid = zxid;
+        let seen = std::mem::replace(&mut self.last_zxid, zxid);
         let is_read_only = (self.session.as_ref()).is_some_and(|session| session.is_read_only);
         if is_read_only {
             return self.on_read_only_reply(ctx, sent, zxid, result);
+        }
+        // A write has a higher zxid than every earlier reply. A closeSession may not, because the
+        // end of a local session is no transaction.
+        if zxid == seen && is_write(&sent.request) && sent.request != Request::CloseSession {
+            let what = format!("write {:?} has {zxid}, as an earlier reply had", sent.xid);
+            return self.fail(ctx, "C5", &what);
         }
         let verdict = (self.expected).on_reply(&ctx.checks.model, zxid, &sent.request, &result);
         if let Err(what) = verdict {

@@ -267,7 +267,11 @@ impl Server {
     }
 
     fn core_config(&self, plan: &Plan) -> CoreConfig {
-        let defaults = CoreConfig::default();
+        let mut defaults = CoreConfig::default();
+        if let Some(steps) = plan.children_portion_steps {
+            defaults.children_at_once_max = 0;
+            defaults.children_portion_steps = steps;
+        }
         CoreConfig {
             server_id: u8::try_from(self.id.0).expect("few servers"),
             seed: plan.seed ^ u64::from(self.life) << 8 ^ u64::from(self.no),
@@ -438,7 +442,12 @@ impl Server {
                 Input::Requests { conn, .. } if process.core.has_long_txn() => Some(*conn),
                 _ => None,
             };
+            let paused_at = (process.core.has_paused_read()).then(|| process.core.last_zxid());
             process.core.handle(self.clock.now(ctx.now), input);
+            let has_applied = paused_at.is_some_and(|zxid| zxid < process.core.last_zxid());
+            if has_applied && process.core.has_paused_read() {
+                ctx.checks.reach(Sometimes::TxnBesideLongRead);
+            }
             if asked_by.is_some_and(|conn| !process.core.is_under_way(conn)) {
                 ctx.checks.reach(Sometimes::ReadBesideLongTxn);
             }

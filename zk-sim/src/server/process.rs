@@ -27,7 +27,7 @@ use crate::trace::{About, Short};
 
 /// The longest frame of a client.
 const FRAME_BYTES_MAX: usize = 1 << 20;
-/// The duration of one portion of a long transaction.
+/// The duration of one portion of a long transaction or a long read.
 const PORTION_TAKES: std::time::Duration = std::time::Duration::from_millis(1);
 /// The log is settled after it has been idle for this time.
 const SETTLE_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
@@ -660,8 +660,10 @@ impl Server {
         let Some(process) = &mut self.process else {
             return;
         };
-        // The server serves clients between two portions of a long transaction.
-        let soonest = if process.core.has_long_txn() {
+        // The server handles other inputs between two portions. Slow lists can overload it, so
+        // they end with the faults.
+        let reads_slowly = process.core.has_paused_read() && !ctx.is_healed;
+        let soonest = if process.core.has_long_txn() || reads_slowly {
             ctx.now + PORTION_TAKES
         } else {
             ctx.now
