@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use zk_core::{ConnId, Incoming};
-use zk_proto::Xid;
 
 use crate::stats::Timed;
 
@@ -39,12 +38,24 @@ pub(super) struct LongWrites {
 #[derive(Debug)]
 struct LongWrite {
     conn: ConnId,
-    /// `None` after the reply.
-    xid: Option<Xid>,
+    /// The replies that the connection still awaits, up to and including the reply to this write.
+    /// The xid cannot identify that reply, because a client can repeat an xid.
+    replies_left: usize,
     steps: usize,
     began: Duration,
     counts_until: Duration,
     delays_others: bool,
+}
+
+impl LongWrite {
+    fn begin_pause(&mut self, now: Duration) {
+        let pause = now.saturating_sub(self.began) / PAUSE_DIVISOR;
+        self.counts_until = if self.delays_others && pause >= PAUSE_MIN {
+            self.counts_until.min(now + pause)
+        } else {
+            now
+        };
+    }
 }
 
 impl LongWrites {
@@ -53,11 +64,12 @@ impl LongWrites {
         self.writes.iter().map(|write| write.steps).sum::<usize>() < STEPS_MAX
     }
 
-    pub(super) fn add(&mut self, conn: ConnId, xid: Xid, steps: usize) {
+    /// Adds a write that is the last of the connection's `unanswered` requests.
+    pub(super) fn add(&mut self, conn: ConnId, unanswered: usize, steps: usize) {
         let counts_for = COUNTS_PER_STEP * u32::try_from(steps).unwrap_or(u32::MAX);
         self.writes.push(LongWrite {
             conn,
-            xid: Some(xid),
+            replies_left: unanswered,
             steps,
             began: self.now,
             counts_until: self.now + counts_for.min(COUNTS_MAX),
@@ -73,19 +85,15 @@ impl LongWrites {
         }
     }
 
-    /// A reply ends only the oldest write with its xid, because a client can repeat an xid.
-    pub(super) fn on_reply(&mut self, conn: ConnId, xid: Xid) {
-        let is_answered = |write: &&mut LongWrite| (write.conn, write.xid) == (conn, Some(xid));
-        let Some(write) = self.writes.iter_mut().find(is_answered) else {
-            return;
-        };
-        let pause = self.now.saturating_sub(write.began) / PAUSE_DIVISOR;
-        write.xid = None;
-        write.counts_until = if write.delays_others && pause >= PAUSE_MIN {
-            write.counts_until.min(self.now + pause)
-        } else {
-            self.now
-        };
+    /// Records the reply to the oldest unanswered request of a connection.
+    pub(super) fn on_reply(&mut self, conn: ConnId) {
+        let is_unanswered = |write: &&mut LongWrite| write.conn == conn && write.replies_left > 0;
+        for write in self.writes.iter_mut().filter(is_unanswered) {
+            write.replies_left -= 1;
+            if write.replies_left == 0 {
+                write.begin_pause(self.now);
+            }
+        }
         self.on_time(self.now);
     }
 
@@ -105,21 +113,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_ends_only_one_of_the_writes_with_the_same_xid() {
+    fn a_reply_ends_only_the_oldest_write_of_its_connection() {
         let mut writes = LongWrites::default();
-        for steps in [1, STEPS_MAX] {
-            writes.add(ConnId(1), Xid(1), steps);
-        }
-        writes.on_reply(ConnId(1), Xid(1));
+        writes.add(ConnId(1), 1, 1);
+        writes.add(ConnId(1), 2, STEPS_MAX);
+        writes.on_reply(ConnId(2));
+        writes.on_reply(ConnId(1));
         assert!(!writes.has_room());
-        writes.on_reply(ConnId(1), Xid(1));
+        writes.on_reply(ConnId(1));
         assert!(writes.has_room());
     }
 
     #[test]
     fn a_huge_write_without_a_reply_holds_others_back_only_briefly() {
         let mut writes = LongWrites::default();
-        writes.add(ConnId(1), Xid(1), 1_000_000);
+        writes.add(ConnId(1), 1, 1_000_000);
         assert!(!writes.has_room());
         writes.on_time(COUNTS_MAX);
         assert!(writes.has_room());

@@ -573,16 +573,16 @@ impl Turn {
                 return self.postpone(wait, conn, requests, sent_ms);
             }
             let rest = requests.split_off(part.requests);
-            let long_writes = &mut self.outbound.long_writes;
-            if let (Work::LongWrite { steps }, Some(write)) = (part.work, requests.last()) {
-                long_writes.add(conn, write.header.xid, steps);
+            self.outbound.on_requests(conn, &requests);
+            if let Work::LongWrite { steps } = part.work {
+                let unanswered = self.outbound.unanswered(conn);
+                self.outbound.long_writes.add(conn, unanswered, steps);
             } else {
-                long_writes.on_short_requests(conn, &requests);
+                self.outbound.long_writes.on_short_requests(conn, &requests);
             }
             let prep = &self.server.stats.prep;
             prep.requests.fetch_add(part.requests as u64, Relaxed);
             prep.queue_time.add_many(queued_ms, part.requests as u64);
-            self.outbound.on_requests(conn, &requests);
             self.handle(now, Input::Requests { conn, requests });
             requests = rest;
             has_much = self.outbound.reply_bytes(conn) >= turn_budget::REPLY_BYTES;

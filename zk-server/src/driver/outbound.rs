@@ -164,6 +164,12 @@ impl Outbound {
         }
     }
 
+    /// The number of requests of a connection that the core has received and not answered.
+    pub(super) fn unanswered(&self, conn: ConnId) -> usize {
+        let client = self.clients.get(&conn);
+        client.map_or(0, |client| client.queue.unanswered())
+    }
+
     /// Records that the core has processed all requests of a message.
     pub(super) fn end_message(&mut self, conn: ConnId) {
         if let Some(client) = self.touch(conn) {
@@ -226,7 +232,7 @@ impl Outbound {
                     header,
                     response,
                 } => {
-                    self.long_writes.on_reply(conn, header.xid);
+                    self.long_writes.on_reply(conn);
                     self.hand(conn, ToClient::Reply(header, response));
                 }
                 Effect::Notify { conns, zxid, event } => {

@@ -20,6 +20,12 @@ pub(super) struct SessionQueue {
     reads_after_write: Option<u32>,
 }
 
+impl SessionQueue {
+    pub(super) fn unanswered(&self) -> usize {
+        self.requests.len()
+    }
+}
+
 struct Queued {
     since_ms: u64,
     timed: Timed,

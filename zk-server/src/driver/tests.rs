@@ -187,6 +187,17 @@ async fn a_short_write_waits_for_only_one_long_write() {
 }
 
 #[tokio::test]
+async fn a_reply_to_an_earlier_request_with_the_same_xid_does_not_end_a_long_write() {
+    let mut stepped = Stepped::with_multis_of(1).await;
+    // Each message begins at xid 1.
+    stepped.run(vec![requests(GREEDY, [multi(600), multi(600)])]);
+    stepped.flush(Zxid(5));
+    assert_eq!(stepped.turn.core.outstanding(), 1, "one long write");
+    stepped.flush(Zxid(6));
+    assert_eq!(stepped.turn.core.outstanding(), 1, "the next long write");
+}
+
+#[tokio::test]
 async fn the_loop_pauses_after_a_long_write_that_has_delayed_a_short_one() {
     let mut stepped = Stepped::with_multis_of(5_000).await;
     stepped.run(vec![requests(GOOD, [multi(1)])]);
