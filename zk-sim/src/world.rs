@@ -508,6 +508,10 @@ impl World {
                 self.ctx.checks.calm_since = Some(now);
                 self.phase = Phase::Calm;
             }
+            Phase::Settling(until) if now >= until && self.do_writes_delay_operator() => {
+                self.clients.iter_mut().for_each(Client::rest);
+                self.phase = Phase::Settling(now + self.bound());
+            }
             Phase::Calm if now >= Time(0) + self.ctx.plan.lasts => {
                 self.ctx.trace(About::World, || "clients rest".into());
                 for client in &mut self.clients {
@@ -611,6 +615,15 @@ impl World {
         };
         let ends: BTreeSet<_> = others.map(end).collect();
         ends.len() == 1 && !ends.contains(&None)
+    }
+
+    /// Whether all servers serve, except for damaged ones whose operator still waits while clients
+    /// write. With many writes, the logs of the others are hardly ever equal.
+    fn do_writes_delay_operator(&self) -> bool {
+        let mut others = self.servers.iter().filter(|server| !server.is_refusing());
+        self.servers.iter().any(Server::is_refusing)
+            && others.all(|server| server.serves(&self.ctx.plan))
+            && !self.clients.iter().all(Client::is_resting)
     }
 
     /// Whether all requests are answered, and all abandoned sessions have ended.

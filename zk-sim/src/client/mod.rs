@@ -136,6 +136,10 @@ impl Client {
         self.rests = true;
     }
 
+    pub(crate) fn is_resting(&self) -> bool {
+        self.rests
+    }
+
     /// Restarts the application. It has forgotten its session.
     pub(crate) fn restart(&mut self, ctx: &mut Context) {
         self.forget_session();
