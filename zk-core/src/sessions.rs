@@ -44,6 +44,8 @@ pub(crate) struct Submitted {
     /// know that it has no such session and answer SESSIONEXPIRED. This server then corrects the
     /// error code.
     pub(crate) wants_too_much: bool,
+    /// Whether the request is a closeSession.
+    pub(crate) ends_session: bool,
 }
 
 impl Session {
@@ -215,6 +217,7 @@ mod tests {
             conn: CONN,
             after: Zxid(after),
             wants_too_much: false,
+            ends_session: false,
         }
     }
 

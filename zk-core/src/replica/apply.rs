@@ -145,7 +145,9 @@ impl Replica {
         let asked = (self.sessions.get_mut(session)).take_answered(header.cxid, header.zxid);
         if let Some(slot) = self.sessions.get(session).conn {
             let conn = self.conns.get(slot).id;
-            let is_asked_for = asked.is_some_and(|asked| asked.conn == conn);
+            // A write can have the same xid as an expiry, or as the closeSession of another
+            // connection. That write was not applied, so it must not get OK.
+            let is_asked_for = asked.is_some_and(|asked| asked.ends_session && asked.conn == conn);
             let reason = if is_asked_for {
                 self.reply(conn, header.cxid, header.zxid, Ok(Response::Empty));
                 CloseReason::SessionClosed

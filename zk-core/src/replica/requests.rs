@@ -113,6 +113,7 @@ impl Replica {
             conn: conn.id,
             after,
             wants_too_much: kind == RequestKind::Ephemeral && is_local,
+            ends_session: kind == RequestKind::End,
         });
     }
 

@@ -126,6 +126,23 @@ fn a_client_can_close_its_session_through_any_server() {
     }
 }
 
+#[test]
+fn the_end_of_a_session_does_not_confirm_a_write_with_the_same_xid() {
+    let mut ensemble = Ensemble::elected(3, 0);
+    let followers = ensemble.followers();
+    let mut before = ensemble.connect(followers[0]);
+    let close_xid = ensemble.send(&mut before, Request::CloseSession);
+    let late_close = core::mem::take(&mut ensemble.in_flight);
+    let mut client = ensemble.connect_as(followers[1], resume(&before));
+    ensemble.in_flight.extend(late_close);
+    let xid = ensemble.send(&mut client, create("/x"));
+    assert_eq!(xid, close_xid);
+    ensemble.settle();
+    assert_eq!(ensemble.has(followers[1], ["/x"]), [false]);
+    assert_eq!(ensemble.reply(&client, xid), None);
+    assert!(ensemble.is_closed(&client));
+}
+
 /// Apache's leader refuses the operations of such a multi, not the multi itself
 /// (`PrepRequestProcessor`, `FinalRequestProcessor`, 3.9.5).
 #[test]
