@@ -9,11 +9,12 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{FromLeader, FromLearner, LearnerInfo, PROTOCOL_VERSION, put_inform};
-use zk_proto::{OpCode, Record as _, Request, ServerId, SessionId, Txn, Zxid};
+use zk_proto::{OpCode, Record as _, Request, ServerId, SessionId, Txn, Xid, Zxid};
 
 use super::serving::{PendingSync, Revalidation, Serving, UNASKED};
 use crate::replica::Replica;
@@ -39,6 +40,8 @@ pub(super) struct Observers {
     /// The sessions in `owners` whose createSession this server has forwarded. They are no longer
     /// local, even before that transaction is committed.
     created: BTreeSet<SessionId>,
+    /// The range of xids that this server refuses in each session, until its client moves again.
+    late_xids: BTreeMap<SessionId, RangeInclusive<i32>>,
 }
 
 impl Observers {
@@ -50,6 +53,7 @@ impl Observers {
             next_beat: ctx.now.monotonic + ctx.member.settings.tick / 2,
             owners: BTreeMap::new(),
             created: BTreeSet::new(),
+            late_xids: BTreeMap::new(),
         }
     }
 
@@ -129,6 +133,7 @@ impl Observers {
     /// Notes that a session's client is connected to `to` now. Returns the observer that the client
     /// has left, if any.
     pub(super) fn give(&mut self, session: SessionId, to: Owner) -> Option<QuorumLink> {
+        self.late_xids.remove(&session);
         match self.owners.insert(session, to)? {
             Owner::Learner(link) if to != Owner::Learner(link) => Some(link),
             Owner::Learner(_) | Owner::Here => None,
@@ -138,6 +143,19 @@ impl Observers {
     fn forget_session(&mut self, session: SessionId) {
         self.owners.remove(&session);
         self.created.remove(&session);
+        self.late_xids.remove(&session);
+    }
+
+    fn note_late_xid(&mut self, session: SessionId, Xid(xid): Xid) {
+        let xids = self.late_xids.entry(session).or_insert(xid..=xid);
+        *xids = xid.min(*xids.start())..=xid.max(*xids.end());
+    }
+
+    /// Whether the xid is in the range of refused late requests. Some clients restart their xids on
+    /// each connection. The refusal could then answer a new request, so the follower refuses that
+    /// request too.
+    pub(super) fn is_late_xid(&self, session: SessionId, Xid(xid): Xid) -> bool {
+        (self.late_xids.get(&session)).is_some_and(|xids| xids.contains(&xid))
     }
 
     /// Whether the client of a session has left the observer at `link`. A local session never
@@ -348,20 +366,17 @@ impl Serving {
                 if observers.has_left(ctx.replica, session, link) =>
             {
                 // The client is connected to another server now. Its old request must not be
-                // executed after its newer ones. But the observer waits for a transaction, so this
-                // server forwards a request that changes nothing.
-                let nowhere = Request::SetData {
-                    path: String::new(),
-                    data: None,
-                    version: -1,
-                };
-                FromLearner::Request {
-                    session,
-                    xid,
-                    op: nowhere.op(),
-                    content: self.uplink.packets.encode(|out| nowhere.encode(out)),
-                    who: Vec::new(),
-                }
+                // executed after its newer ones.
+                observers.note_late_xid(session, xid);
+                self.failing_request(session, xid)
+            }
+            FromLearner::Request { session, xid, .. } if observers.is_late_xid(session, xid) => {
+                // The packet makes our observers close the client's connection. Later writes on
+                // that connection must not be executed without this one.
+                observers.late_xids.insert(session, i32::MIN..=i32::MAX);
+                let valid = true;
+                observers.answer(ctx, link, &FromLeader::Revalidated { session, valid });
+                self.failing_request(session, xid)
             }
             FromLearner::Request { .. } => packet,
             FromLearner::FollowerInfo { .. }
@@ -371,5 +386,22 @@ impl Serving {
             | FromLearner::Ack { .. } => return self.close_observer(ctx, link),
         };
         self.uplink.send(ctx.replica, &packet);
+    }
+
+    /// A request that changes nothing. It replaces a refused request, because the observer waits
+    /// for a transaction with this xid.
+    fn failing_request(&mut self, session: SessionId, xid: Xid) -> FromLearner {
+        let nowhere = Request::SetData {
+            path: String::new(),
+            data: None,
+            version: -1,
+        };
+        FromLearner::Request {
+            session,
+            xid,
+            op: nowhere.op(),
+            content: self.uplink.packets.encode(|out| nowhere.encode(out)),
+            who: Vec::new(),
+        }
     }
 }

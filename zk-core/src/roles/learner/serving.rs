@@ -345,13 +345,16 @@ impl Serving {
     /// Forwards a client's request to the leader.
     pub(crate) fn forward(&mut self, ctx: &mut Context<'_>, slot: u32, xid: Xid, request: Request) {
         let replica = &mut *ctx.replica;
+        let session = replica.conns.get(slot).session;
+        if (self.observers.as_ref()).is_some_and(|observers| observers.is_late_xid(session, xid)) {
+            return replica.leave_old_connection(session);
+        }
         let kind = RequestKind::of(&request);
         if let Some((session, timeout_ms)) = replica.upgrade_for(slot, kind) {
             self.create_session(replica, session, timeout_ms);
         }
         replica.submit(slot, xid, ctx.member.appended, kind);
         let conn = replica.conns.get(slot);
-        let session = conn.session;
         let content = self.uplink.packets.encode(|out| request.encode(out));
         let packet = FromLearner::Request {
             session,

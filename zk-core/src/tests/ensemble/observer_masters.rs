@@ -205,6 +205,34 @@ fn a_late_request_of_a_client_that_has_changed_servers_is_not_applied() {
     ensemble.assert_agreed();
 }
 
+/// Some clients number the requests of each connection from the start.
+#[test]
+fn the_refusal_of_a_late_request_does_not_answer_a_write_with_the_same_xid() {
+    for moves_to_observer in [false, true] {
+        let mut ensemble = with_observer_masters(4);
+        let masters = ensemble.masters();
+        let (&left, &follower) = masters.iter().next().unwrap();
+        let (&other, _) = (masters.iter())
+            .find(|&(&id, &master)| id != left && master == follower)
+            .unwrap();
+        let to = if moves_to_observer { other } else { follower };
+        let mut before = ensemble.connect(left);
+        ensemble.send(&mut before, create("/late"));
+        let late = core::mem::take(&mut ensemble.in_flight);
+        let mut client = ensemble.connect_as(to, resume(&before));
+        ensemble.in_flight.extend(late);
+        ensemble.deliver_one_hop();
+        let xid = ensemble.send(&mut client, create("/x"));
+        ensemble.send(&mut client, create("/y"));
+        ensemble.settle();
+        assert_eq!(ensemble.has(to, ["/late", "/x", "/y"]), [false; 3]);
+        assert_eq!(ensemble.reply(&client, xid), None);
+        assert!(ensemble.is_closed(&client));
+        let mut again = ensemble.connect_as(to, resume(&client));
+        ensemble.call(&mut again, create("/x")).unwrap();
+    }
+}
+
 #[test]
 fn a_follower_refuses_a_client_that_has_moved_to_its_observer() {
     let mut ensemble = with_observer_masters(1);
