@@ -617,8 +617,8 @@ impl World {
         ends.len() == 1 && !ends.contains(&None)
     }
 
-    /// Whether all servers serve, except for damaged ones whose operator still waits while clients
-    /// write. With many writes, the logs of the others are hardly ever equal.
+    /// Whether a damaged server waits for its operator while all other servers serve and clients
+    /// write. The operator needs equal logs, which are rare while many clients write.
     fn do_writes_delay_operator(&self) -> bool {
         let mut others = self.servers.iter().filter(|server| !server.is_refusing());
         self.servers.iter().any(Server::is_refusing)

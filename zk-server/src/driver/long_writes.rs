@@ -38,7 +38,7 @@ pub(super) struct LongWrites {
 #[derive(Debug)]
 struct LongWrite {
     conn: ConnId,
-    /// The replies that the connection still awaits, up to and including the reply to this write.
+    /// The number of replies that the connection awaits, up to and including that of this write.
     /// The xid cannot identify that reply, because a client can repeat an xid.
     replies_left: usize,
     steps: usize,
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reply_ends_only_the_oldest_write_of_its_connection() {
+    fn a_long_write_ends_only_with_its_own_reply() {
         let mut writes = LongWrites::default();
         writes.add(ConnId(1), 1, 1);
         writes.add(ConnId(1), 2, STEPS_MAX);
