@@ -31,6 +31,7 @@ mod reaper;
 mod recent;
 mod remote_local_sessions;
 mod replica;
+mod request_kind;
 mod requester;
 mod roles;
 mod session_ids;

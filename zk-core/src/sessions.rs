@@ -14,6 +14,7 @@ use hashbrown::HashMap;
 use zk_proto::{SessionId, SnapshotSession, Xid, Zxid};
 
 use crate::ConnId;
+use crate::request_kind::RequestKind;
 use crate::slab::Slab;
 
 /// An open session.
@@ -44,8 +45,7 @@ pub(crate) struct Submitted {
     /// know that it has no such session and answer SESSIONEXPIRED. This server then corrects the
     /// error code.
     pub(crate) wants_too_much: bool,
-    /// Whether the request is a closeSession.
-    pub(crate) ends_session: bool,
+    pub(crate) kind: RequestKind,
 }
 
 impl Session {
@@ -71,8 +71,18 @@ impl Session {
     /// xid alone cannot show this, because a client may restart its xids when it reconnects. So the
     /// transaction must also be newer than [`Submitted::after`].
     pub(crate) fn take_answered(&mut self, xid: Xid, zxid: Zxid) -> Option<Submitted> {
-        let is_answered = |first: &mut Submitted| first.xid == xid && first.after < zxid;
-        let first = self.submitted.pop_front_if(is_answered)?;
+        self.take_first_if(|first| {
+            first.xid == xid && first.after < zxid && first.kind != RequestKind::Sync
+        })
+    }
+
+    /// Removes and returns the oldest request if it is the sync with this xid.
+    pub(crate) fn take_sync(&mut self, xid: Xid) -> Option<Submitted> {
+        self.take_first_if(|first| first.xid == xid && first.kind == RequestKind::Sync)
+    }
+
+    fn take_first_if(&mut self, is_answered: impl FnOnce(&Submitted) -> bool) -> Option<Submitted> {
+        let first = self.submitted.pop_front_if(|first| is_answered(first))?;
         self.answered += 1;
         Some(first)
     }
@@ -217,7 +227,7 @@ mod tests {
             conn: CONN,
             after: Zxid(after),
             wants_too_much: false,
-            ends_session: false,
+            kind: RequestKind::Other,
         }
     }
 
@@ -248,6 +258,15 @@ mod tests {
             Some(submitted(2, 10))
         );
         assert_eq!((session.answered(), session.turn()), (2, 2));
+    }
+
+    #[test]
+    fn the_answer_to_a_sync_does_not_confirm_a_write_with_the_same_xid() {
+        let mut sessions = Sessions::default();
+        let slot = sessions.open(SessionId(5), 1_000);
+        let session = sessions.get_mut(slot);
+        session.submit(submitted(1, 10));
+        assert_eq!(session.take_sync(Xid(1)), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use zk_proto::{ErrorCode, MultiResult, OpCode, Response, Txn, TxnHeader, Zxid};
 
 use super::{DIGEST_INTERVAL, DIGESTS_MAX, Replica};
+use crate::request_kind::RequestKind;
 use crate::tree::{Applied, Judged, Outcome};
 use crate::unapplied::Unapplied;
 use crate::{CloseReason, DigestAt};
@@ -147,7 +148,8 @@ impl Replica {
             let conn = self.conns.get(slot).id;
             // A write can have the same xid as an expiry, or as the closeSession of another
             // connection. That write was not applied, so it must not get OK.
-            let is_asked_for = asked.is_some_and(|asked| asked.ends_session && asked.conn == conn);
+            let is_asked_for =
+                asked.is_some_and(|asked| asked.kind == RequestKind::End && asked.conn == conn);
             let reason = if is_asked_for {
                 self.reply(conn, header.cxid, header.zxid, Ok(Response::Empty));
                 CloseReason::SessionClosed

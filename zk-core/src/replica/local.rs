@@ -15,9 +15,10 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use zk_proto::{Create, CreateMode, MultiOp, Request, SessionId};
+use zk_proto::SessionId;
 
 use super::Replica;
+use crate::request_kind::RequestKind;
 use crate::tracker::Owner;
 use crate::{CloseReason, LocalSessions, Now};
 
@@ -93,36 +94,5 @@ impl Replica {
             self.drop_session(id, CloseReason::NotServing);
         }
         assert_eq!(self.local.len(), 0, "every local session was open");
-    }
-}
-
-/// The kinds of requests that matter for their session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RequestKind {
-    /// The request ends the session.
-    End,
-    /// The request creates an ephemeral, which the session will own.
-    Ephemeral,
-    Other,
-}
-
-impl RequestKind {
-    pub(crate) fn of(request: &Request) -> Self {
-        match request {
-            Request::CloseSession => Self::End,
-            request if creates_ephemeral(request) => Self::Ephemeral,
-            _ => Self::Other,
-        }
-    }
-}
-
-fn creates_ephemeral(request: &Request) -> bool {
-    let is_ephemeral = |create: &Create| create.mode().is_some_and(CreateMode::is_ephemeral);
-    match request {
-        Request::Create(create) => is_ephemeral(create),
-        Request::Multi(ops) => {
-            (ops.iter()).any(|op| matches!(op, MultiOp::Create(create) if is_ephemeral(create)))
-        }
-        _ => false,
     }
 }

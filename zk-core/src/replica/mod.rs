@@ -52,7 +52,6 @@ use crate::{CloseReason, ConnId, CoreConfig, Counters, DigestAt, Effect, Now, Sn
 pub(crate) use apply::Completed;
 use applying::Applying;
 pub(crate) use connect::Resuming;
-pub(crate) use local::RequestKind;
 pub(crate) use long::UnderWay;
 pub(crate) use requests::is_write;
 

@@ -5,12 +5,13 @@ use alloc::string::String;
 
 use zk_proto::{Auth, ErrorCode, OpCode, Request, Response, SessionId, Xid, Zxid};
 
+use super::Replica;
 use super::long::Work;
-use super::{Replica, RequestKind};
 use crate::auth::Refusal;
 use crate::connections::{AnswerZxid, Turn, Waiting};
 use crate::long_read::LongRead;
 use crate::read::{Answer, Reader, watch_set};
+use crate::request_kind::RequestKind;
 use crate::sessions::Submitted;
 use crate::{CloseReason, Effect, Incoming, Limit};
 
@@ -113,7 +114,7 @@ impl Replica {
             conn: conn.id,
             after,
             wants_too_much: kind == RequestKind::Ephemeral && is_local,
-            ends_session: kind == RequestKind::End,
+            kind,
         });
     }
 
@@ -125,7 +126,7 @@ impl Replica {
             return;
         };
         let session = self.sessions.get_mut(session);
-        let Some(answered) = session.take_answered(xid, Zxid(i64::MAX)) else {
+        let Some(answered) = session.take_sync(xid) else {
             return;
         };
         let Some(slot) = session.conn else {

@@ -21,7 +21,8 @@ use zk_proto::{ConnectRequest, Request, ServerId, SessionId, Xid, Zxid};
 use crate::auth::Identities;
 use crate::authority::{Authority, Write};
 use crate::election::ElectionConfig;
-use crate::replica::{Replica, RequestKind, Resuming, is_write};
+use crate::replica::{Replica, Resuming, is_write};
+use crate::request_kind::RequestKind;
 use crate::requester::Requester;
 use crate::sessions::Session;
 use crate::tracker::{Owner, Tracker};
@@ -438,7 +439,7 @@ impl Core {
             }
             RequestProcessor::Leader(leader, member) => {
                 if let Request::Sync { path } = request {
-                    replica.submit(slot, xid, member.appended, RequestKind::Other);
+                    replica.submit(slot, xid, member.appended, RequestKind::Sync);
                     let session = replica.conns.get(slot).session;
                     leader.sync_here(&mut Context::new(member, replica, now), session, xid, path);
                 } else {

@@ -22,6 +22,26 @@ fn with_local_session() -> (Ensemble, ServerId, Client) {
     (ensemble, follower, client)
 }
 
+/// An ensemble with a client that has moved from an observer to its follower, or to another
+/// observer of that follower. The follower has just refused a late write of the client. The
+/// client's next request has the same xid as that write.
+fn with_refused_late_write(moves_to_observer: bool) -> (Ensemble, Client) {
+    let mut ensemble = with_observer_masters(4);
+    let masters = ensemble.masters();
+    let (&left, &follower) = masters.iter().next().unwrap();
+    let (&other, _) = (masters.iter())
+        .find(|&(&id, &master)| id != left && master == follower)
+        .unwrap();
+    let to = if moves_to_observer { other } else { follower };
+    let mut before = ensemble.connect(left);
+    ensemble.send(&mut before, create("/late"));
+    let late = core::mem::take(&mut ensemble.in_flight);
+    let client = ensemble.connect_as(to, resume(&before));
+    ensemble.in_flight.extend(late);
+    ensemble.deliver_one_hop();
+    (ensemble, client)
+}
+
 impl Ensemble {
     fn observers(&self) -> Vec<ServerId> {
         let is_observer = |id: &ServerId| {
@@ -209,19 +229,8 @@ fn a_late_request_of_a_client_that_has_changed_servers_is_not_applied() {
 #[test]
 fn the_refusal_of_a_late_request_does_not_answer_a_write_with_the_same_xid() {
     for moves_to_observer in [false, true] {
-        let mut ensemble = with_observer_masters(4);
-        let masters = ensemble.masters();
-        let (&left, &follower) = masters.iter().next().unwrap();
-        let (&other, _) = (masters.iter())
-            .find(|&(&id, &master)| id != left && master == follower)
-            .unwrap();
-        let to = if moves_to_observer { other } else { follower };
-        let mut before = ensemble.connect(left);
-        ensemble.send(&mut before, create("/late"));
-        let late = core::mem::take(&mut ensemble.in_flight);
-        let mut client = ensemble.connect_as(to, resume(&before));
-        ensemble.in_flight.extend(late);
-        ensemble.deliver_one_hop();
+        let (mut ensemble, mut client) = with_refused_late_write(moves_to_observer);
+        let to = client.server;
         let xid = ensemble.send(&mut client, create("/x"));
         ensemble.send(&mut client, create("/y"));
         ensemble.settle();
@@ -231,6 +240,13 @@ fn the_refusal_of_a_late_request_does_not_answer_a_write_with_the_same_xid() {
         let mut again = ensemble.connect_as(to, resume(&client));
         ensemble.call(&mut again, create("/x")).unwrap();
     }
+}
+
+#[test]
+fn the_refusal_of_a_late_request_does_not_answer_a_sync_with_the_same_xid() {
+    let (mut ensemble, mut client) = with_refused_late_write(true);
+    let synced = ensemble.call(&mut client, sync());
+    assert_eq!(synced, Ok(Response::Path("/".into())));
 }
 
 #[test]

@@ -1,0 +1,37 @@
+//! The kinds of requests that a session treats differently.
+
+use zk_proto::{Create, CreateMode, MultiOp, Request};
+
+/// The kind of a request that waits for its transaction or for the leader's answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    /// The request ends the session.
+    End,
+    /// The request creates an ephemeral, which the session will own.
+    Ephemeral,
+    /// The leader answers the request without a transaction.
+    Sync,
+    Other,
+}
+
+impl RequestKind {
+    pub(crate) fn of(request: &Request) -> Self {
+        match request {
+            Request::CloseSession => Self::End,
+            Request::Sync { .. } => Self::Sync,
+            request if creates_ephemeral(request) => Self::Ephemeral,
+            _ => Self::Other,
+        }
+    }
+}
+
+fn creates_ephemeral(request: &Request) -> bool {
+    let is_ephemeral = |create: &Create| create.mode().is_some_and(CreateMode::is_ephemeral);
+    match request {
+        Request::Create(create) => is_ephemeral(create),
+        Request::Multi(ops) => {
+            (ops.iter()).any(|op| matches!(op, MultiOp::Create(create) if is_ephemeral(create)))
+        }
+        _ => false,
+    }
+}
