@@ -283,6 +283,9 @@ pub enum Limit {
     /// [`CoreConfig::identity_bytes_max`](crate::CoreConfig).
     #[error("limits.identityBytes")]
     IdentityBytes,
+    /// The text that one addauth sends: 4 KiB.
+    #[error("bytes of an addauth's text")]
+    AuthTextBytes,
     /// The entries of one ACL: [`ACL_ENTRIES_MAX`](crate::ACL_ENTRIES_MAX).
     #[error("entries of one ACL")]
     AclEntries,
@@ -314,7 +317,7 @@ impl Limit {
             | Self::MultiReadBytes
             | Self::ListBytes
             | Self::QuotaTextBytes => ErrorCode::BAD_ARGUMENTS,
-            Self::Identities | Self::IdentityBytes => ErrorCode::AUTH_FAILED,
+            Self::Identities | Self::IdentityBytes | Self::AuthTextBytes => ErrorCode::AUTH_FAILED,
             Self::AclEntries | Self::AclBytes => ErrorCode::INVALID_ACL,
             Self::TxnBytes => ErrorCode::MARSHALLING_ERROR,
         }

@@ -264,7 +264,7 @@ impl Policy {
             return Err(Refusal::Limit(Limit::Identities));
         }
         if auth.auth.len() > AUTH_BYTES_MAX {
-            return Err(Refusal::Limit(Limit::IdentityBytes));
+            return Err(Refusal::Limit(Limit::AuthTextBytes));
         }
         match auth.scheme.as_str() {
             "ip" => Ok(()),
@@ -486,7 +486,7 @@ mod tests {
         let mut who = stranger();
         let long = "u".repeat(AUTH_BYTES_MAX + 1);
         let refused = |limit| Err(Refusal::Limit(limit));
-        assert_eq!(authenticate(&mut who, &long), refused(Limit::IdentityBytes));
+        assert_eq!(authenticate(&mut who, &long), refused(Limit::AuthTextBytes));
         for user in 0..7 {
             authenticate(&mut who, &format!("u{user}:p")).unwrap();
         }
