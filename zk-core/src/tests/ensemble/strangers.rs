@@ -67,7 +67,7 @@ fn an_unknown_server_with_a_newer_epoch_neither_ends_a_leader_nor_begins_an_epoc
 
 /// The epoch after it would have no number, or a negative one.
 #[test]
-fn a_learner_that_accepted_the_last_possible_epoch_is_rejected() {
+fn an_unknown_server_with_the_last_possible_epoch_does_not_affect_elections() {
     for epoch in [u32::MAX, 1 << 31, (1 << 31) - 1] {
         let mut ensemble = Ensemble::elected(3, 0);
         for id in ensemble.ids() {
