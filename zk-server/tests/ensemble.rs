@@ -224,6 +224,9 @@ async fn only_member_addresses_rejects_connections_from_other_addresses() {
     let dir = tempdir().unwrap();
     let ensemble = Ensemble::start(dir.path(), 2, |config| {
         config.quorum.only_member_addresses = true;
+        // With the usual timeouts, the server would close a silent connection anyway.
+        config.quorum.init_limit = 10_000;
+        config.quorum.election_connect_timeout = 2 * WAIT_MAX;
     })
     .await;
     for port in [ensemble.quorum_port(1), ensemble.election_port(1)] {

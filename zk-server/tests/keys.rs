@@ -12,8 +12,8 @@ use bytes::Bytes;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use zk_proto::{
-    Acl, Auth, Create, CreateMode, ErrorCode, Id, OpCode, Perms, Reconfig, Request, Txn, TxnRecord,
-    Zxid,
+    Acl, Auth, Create, CreateMode, ErrorCode, Id, OpCode, Perms, ReadOp, Reconfig, Request, Txn,
+    TxnRecord, Zxid, session_password,
 };
 use zk_server::config::Sources;
 use zk_server::{Config, Running, Server, ServerError};
@@ -488,6 +488,83 @@ async fn limits_can_be_set_in_the_file_or_with_flags() {
     let (_disk, server, _client) = start_alone("nio.sessionlessCnxnTimeout=100").await;
     let mut silent = RawClient::connect(local(&server)).await;
     assert!(silent.is_closed().await);
+}
+
+#[tokio::test]
+async fn a_lower_limit_refuses_a_request_that_the_default_accepts() {
+    let read = ReadOp::GetChildren {
+        path: "/".into(),
+        watch: false,
+    };
+    let reads = Request::MultiRead(vec![read; 2]);
+    let watch = Request::Exists {
+        path: "/zookeeper".into(),
+        watch: true,
+    };
+    let ephemeral = create("/a", b"", CreateMode::Ephemeral);
+    let set_acl = Request::SetAcl {
+        path: "/".into(),
+        acl: vec![Acl::new(Perms::ALL, Id::new("ip", "127.0.0.1"))],
+        version: -1,
+    };
+    for (key, request, refusal) in [
+        ("multiRead.maxOps", reads.clone(), ErrorCode::BAD_ARGUMENTS),
+        (
+            "multiRead.maxResponseBytes",
+            reads,
+            ErrorCode::BAD_ARGUMENTS,
+        ),
+        (
+            "limits.watchBytesPerSession",
+            watch,
+            ErrorCode::QUOTA_EXCEEDED,
+        ),
+        (
+            "limits.ephemeralBytes",
+            ephemeral,
+            ErrorCode::QUOTA_EXCEEDED,
+        ),
+        ("limits.aclBytes", set_acl, ErrorCode::INVALID_ACL),
+        (
+            "limits.identityBytes",
+            addauth("a:b"),
+            ErrorCode::AUTH_FAILED,
+        ),
+    ] {
+        for (line, expected) in [
+            (String::new(), ErrorCode::OK),
+            (format!("{key}=1"), refusal),
+        ] {
+            let (_disk, _server, mut client) = start_alone(&line).await;
+            assert_eq!(code(&mut client, request.clone()).await, expected, "{key}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lower_limit_refuses_a_list_that_the_default_accepts() {
+    for (line, expected) in [
+        ("", ErrorCode::OK),
+        ("limits.listBytes=1", ErrorCode::BAD_ARGUMENTS),
+    ] {
+        let (_disk, _server, mut client) = start_alone(line).await;
+        client.call(create("/a", b"", CreateMode::Ephemeral)).await;
+        let list = Request::GetEphemerals { prefix: "/".into() };
+        assert_eq!(code(&mut client, list).await, expected, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn with_a_secret_the_password_of_a_session_does_not_follow_from_its_id() {
+    for (line, follows) in [
+        ("", true),
+        ("sessionPasswords.secret=sixteen-characters", false),
+    ] {
+        let (_disk, server, _client) = start_alone(line).await;
+        let (_other, opened) = RawClient::log_in(local(&server)).await;
+        let computed = session_password(opened.session_id);
+        assert_eq!(opened.password == computed[..], follows, "{line}");
+    }
 }
 
 #[tokio::test]
