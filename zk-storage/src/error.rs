@@ -424,8 +424,8 @@ pub enum EpochError {
     #[error(
         "the other servers serve clients in epoch {serving}, which is older than the data in {}: \
          most of them have lost their data. To join them, move that directory away and start \
-         this server again. To go back to its data, stop all servers, move the data of the \
-         others away, remove the file outvotedEpoch there, and start all servers",
+         this server again. To go back to this server's data, stop all servers, remove the file \
+         outvotedEpoch from that directory, and restore the data on all servers like a backup",
         dir.display()
     )]
     Outvoted {
