@@ -59,8 +59,9 @@ pub(super) const KEYS: &[Key] = &[
         Form::NATURAL,
         None,
         Some(|c, v| c.quorum.init_limit = v.u32()),
-        "Ticks that a new leader waits for a quorum, and that a learner may take to connect and \
-         synchronize. Required in an ensemble.",
+        "Ticks that a new leader waits for a quorum, and that a learner may take to synchronize. \
+         Before that, a peer must answer within `syncLimit` or 10 s, whichever is longer, but at \
+         most within this limit. Required in an ensemble.",
     ),
     Key::ensemble(
         "syncLimit",
