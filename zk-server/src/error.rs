@@ -72,7 +72,7 @@ pub enum ServerError {
     #[error("cannot save the members of the ensemble: {0}")]
     Membership(#[source] MembershipFileError),
     /// The leader requested to remove transactions, but they cannot be removed.
-    #[error("cannot remove the transactions after {target}, as the leader asks: {source}")]
+    #[error("cannot remove the transactions after {target} to match the leader: {source}")]
     Truncate {
         /// The last transaction to keep.
         target: Zxid,

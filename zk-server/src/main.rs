@@ -231,7 +231,7 @@ fn dev_config(data: &Path, port: u16) -> Config {
 /// Creates members on loopback. Their ids start at 1. The ports between them change at every start.
 fn dev_ensemble(args: &DevArgs, servers: u16) -> Result<Vec<ServerBuilder>, ServerError> {
     if args.port > u16::MAX - (servers - 1) {
-        let message = format!("no {servers} ports from {} on", args.port);
+        let message = format!("--port {} is too high for {servers} servers", args.port);
         Cli::command()
             .error(ErrorKind::ValueValidation, message)
             .exit();

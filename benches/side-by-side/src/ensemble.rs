@@ -83,7 +83,7 @@ const ROWS: &[Row<Figures>] = &[
         2,
     ),
     (
-        "one write on the way, p50, µs",
+        "one write at a time, p50, µs",
         Better::Less,
         |f| f.one_write.p50_micros,
         0,

@@ -75,8 +75,12 @@ pub(super) const ATTACKS: &[Attack] = &[
     attack("multis of 100,000 writes", refused_multi),
     attack("multis of 10,000 writes", huge_multi).after(prepare_multi),
     attack("sessions opened and dropped", reconnects),
-    attack("lists of 100,000 children, taken", lists).after(prepare_children),
-    attack("lists of 100,000 children, not taken", lists_not_taken).after(prepare_children),
+    attack("lists of 100,000 children, replies read", lists).after(prepare_children),
+    attack(
+        "lists of 100,000 children, replies not read",
+        lists_not_taken,
+    )
+    .after(prepare_children),
     attack("multiReads of 1,000 × 1 MB", large_multi_reads).after(prepare_large),
     attack(
         "10,000 watches on an ACL of 1,000 entries, set in a loop",

@@ -68,8 +68,9 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     };
     for &flavour in flavours {
         println!(
-            "| {flavour} | rounds/s | cores | read p99, µs: alone | beside, elsewhere | beside | × \
-             | write p99, µs: alone | beside, elsewhere | beside | × | peak, MiB |\n\
+            "| {flavour} | rounds/s | cores | read p99, µs: no attack | other server attacked \
+             | own server attacked | × | write p99, µs: no attack | other server attacked \
+             | own server attacked | × | peak, MiB |\n\
              |---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|"
         );
         for attack in ATTACKS.iter().filter(|attack| attack.name.contains(only)) {
