@@ -187,7 +187,8 @@ pub(super) const KEYS: &[Key] = &[
         Some("67108864"),
         |c, v| c.limits.list_bytes_max = v.positive(),
         "Most bytes in one list of children or ephemeral znodes. The server refuses a longer one \
-         with BADARGUMENTS. 0 means no limit.",
+         with BADARGUMENTS, but always accepts up to 1,000 children with 64 KiB of names. 0 means \
+         no limit.",
     ),
     Key::honoured(
         "limits.bytesPerPeer",
