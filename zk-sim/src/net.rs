@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use zk_core::LearnerPort;
 
-use crate::plan::NetPlan;
+use crate::plan::{DELAYS_PER_TIMEOUT, NetPlan};
 use crate::random::Random;
 use crate::schedule::{Event, Life, Schedule, Time};
 use crate::trace::Trace;
@@ -214,9 +214,11 @@ impl Net {
         }
     }
 
-    /// Ends the occasional long delays.
-    pub(crate) fn calm(&mut self) {
+    /// Ends the occasional long delays. Shortens the usual ones if clients with `session_timeout`
+    /// would often give up their connections because of them.
+    pub(crate) fn calm(&mut self, session_timeout: Duration) {
         self.plan.late = 0;
+        self.plan.delay_more = (self.plan.delay_more).min(session_timeout / DELAYS_PER_TIMEOUT);
     }
 
     pub(crate) fn machine_mut(&mut self, place: Place) -> &mut Machine {

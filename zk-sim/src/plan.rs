@@ -126,6 +126,10 @@ pub(crate) struct NetPlan {
     pub(crate) unread_bytes_max: usize,
 }
 
+/// A client's timeout must be this many times the mean network delay. With a shorter one, clients
+/// often leave servers that are merely slow, and begin new sessions without end.
+pub(crate) const DELAYS_PER_TIMEOUT: u32 = 24;
+
 impl NetPlan {
     /// The longest delay without a fault.
     pub(crate) fn delay_max(&self) -> Duration {
@@ -136,10 +140,9 @@ impl NetPlan {
         self.delay_min + self.delay_more * 8 + late
     }
 
-    /// The shortest disconnect timeout that clients request. With a shorter one, they would often
-    /// leave servers that are merely slow, and begin new sessions without end.
+    /// The shortest disconnect timeout that clients request.
     pub(crate) fn disconnect_timeout_min(&self) -> Duration {
-        self.delay_more * 24
+        self.delay_more * DELAYS_PER_TIMEOUT
     }
 
     pub(crate) fn delay(&self, random: &mut Random) -> Duration {

@@ -439,7 +439,9 @@ impl World {
         self.ctx.trace(About::World, || "all faults end".into());
         self.end_faults();
         self.ctx.plan.faults.breaks_links = 0;
-        self.ctx.net.calm();
+        let (ticks, _) = self.ctx.plan.mix.session_timeout_ticks;
+        let shortest_timeout = self.ctx.plan.tick * u32::try_from(ticks).expect("few ticks");
+        self.ctx.net.calm(shortest_timeout);
         for index in 0..self.servers.len() {
             let Server { no, life, .. } = *self.server_mut(index);
             self.go_on(no, life);
