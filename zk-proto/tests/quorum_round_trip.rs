@@ -99,13 +99,24 @@ fn from_leader() -> impl Strategy<Value = FromLeader> {
                 }
             }
         ),
-        (zxid(), option::of(txn_header()))
-            .prop_map(|(zxid, common)| FromLeader::Diff { zxid, common }),
-        (zxid(), option::of(txn_header()))
-            .prop_map(|(zxid, common)| FromLeader::Trunc { zxid, common }),
-        zxid().prop_map(|zxid| FromLeader::Snap { zxid }),
+        (zxid(), option::of(txn_header()), option::of(".{1,20}")).prop_map(
+            |(zxid, common, in_force)| FromLeader::Diff {
+                zxid,
+                common,
+                in_force
+            }
+        ),
+        (zxid(), option::of(txn_header()), option::of(".{1,20}")).prop_map(
+            |(zxid, common, in_force)| FromLeader::Trunc {
+                zxid,
+                common,
+                in_force
+            }
+        ),
+        (zxid(), option::of(".{1,20}"))
+            .prop_map(|(zxid, in_force)| FromLeader::Snap { zxid, in_force }),
         (zxid(), ".{0,20}").prop_map(|(zxid, config)| FromLeader::NewLeader { zxid, config }),
-        option::of(".{0,20}").prop_map(|in_force| FromLeader::UpToDate { in_force }),
+        Just(FromLeader::UpToDate),
         (zxid(), data()).prop_map(|(zxid, record)| FromLeader::Proposal { zxid, record }),
         zxid().prop_map(|zxid| FromLeader::Commit { zxid }),
         (zxid(), server())

@@ -88,9 +88,6 @@
 //!   counts only if it names the end of this server's current log.
 //! - A settled peer that becomes LOOKING withdraws its earlier vote.
 //! - A server of weight zero cannot lead. No server votes for it once another candidate is known.
-//! - A server may have missed its own removal, while a proposed reconfig adds it again. Voters that
-//!   have not logged the proposal cannot vote for it. So if it does not become the leader soon, it
-//!   abstains for a while.
 //! - If this server could not follow an elected leader, it does not vote for that leader for
 //!   [`ElectionConfig::exclusion_time`]. Otherwise an unreachable server with the highest vote
 //!   would win every election.
@@ -122,7 +119,7 @@ use zk_proto::quorum::{
 };
 use zk_proto::{ServerId, Zxid};
 
-use crate::quorum::{Membership, Quorums};
+use crate::quorum::Quorums;
 use peers::Peers;
 use vote::ReceivedVote;
 pub use vote::Vote;
@@ -240,8 +237,6 @@ pub struct Election {
     peers: Peers,
     /// The servers that this server does not vote for, and when it may vote for them again.
     excluded: BTreeMap<ServerId, Duration>,
-    /// When this server stops voting for itself, if it is [removed](Self::is_removed).
-    abstains_from: Option<Duration>,
     effects: Vec<ElectionEffect>,
 }
 
@@ -302,7 +297,6 @@ impl Election {
             phase: Phase::Idle,
             peers: Peers::default(),
             excluded: BTreeMap::new(),
-            abstains_from: None,
             effects: Vec::new(),
         }
     }
@@ -645,15 +639,13 @@ impl Election {
 
     /// Handles the membership that the sender of a notification has in force. This server may have
     /// been away during a reconfig, so that its own membership is outdated. While this server is
-    /// LOOKING and reconfig is enabled, three cases have an effect:
+    /// LOOKING and reconfig is enabled, two cases have an effect:
     ///
     /// - This server has logged the same membership as a proposal. The sender proves that it is
     ///   committed: [`ElectionEffect::MembershipCommitted`].
     /// - The membership is newer than this server's history and has other members. This server
     ///   sends its vote to these voters too, to find the leader. The membership does not come into
     ///   force: [`ElectionEffect::MembershipAnnounced`].
-    /// - This server has [skipped](Self::has_skipped) the membership. It uses the membership as in
-    ///   the second case. If it is no voter there, it may also [abstain](Self::abstain_if_removed).
     ///
     /// Returns whether the vote in the notification may be processed now. This is false only in the
     /// first case, if the members change: the vote would be counted against outdated quorums. The
@@ -666,11 +658,8 @@ impl Election {
         ) else {
             return true;
         };
-        if *text == self.ensemble_text {
-            return true;
-        }
-        if (self.announced.as_ref()).is_some_and(|(announced, _)| announced == text) {
-            self.abstain_if_removed(now);
+        let is_known = (self.announced.as_ref()).is_some_and(|(announced, _)| announced == text);
+        if is_known || *text == self.ensemble_text {
             return true;
         }
         let Ok(config) = text.parse::<EnsembleConfig>() else {
@@ -685,54 +674,20 @@ impl Election {
         }
         // The peer may lag behind and report a membership that is older than this server's history.
         let known = self.ensemble.version().max(self.candidate.config_version);
-        // A skipped membership must not replace a newer one, which may contain the leader.
-        let knows_newer = (self.announced.as_ref()).is_some_and(|(_, it)| it.version() > known);
-        let is_outdated = config.version() <= known && (knows_newer || !self.has_skipped(&config));
-        if is_outdated || is_same_members(&self.ensemble, &config) {
+        if config.version() <= known || is_same_members(&self.ensemble, &config) {
             return true;
         }
         self.quorums.set_announced(Some(&config));
         let announced = ElectionEffect::MembershipAnnounced(Some(config.clone()));
         self.effects.push(announced);
         self.announced = Some((text.clone(), config));
-        self.abstain_if_removed(now);
         self.broadcast(now);
         true
-    }
-
-    /// Whether a membership lies between the one in force and the proposed one. This happens if the
-    /// server receives a leader's history during a reconfig, and loses the leader before UPTODATE.
-    fn has_skipped(&self, config: &EnsembleConfig) -> bool {
-        let is_later = |proposed: &EnsembleConfig| config.version() < proposed.version();
-        self.ensemble.version() < config.version() && self.proposed.as_ref().is_some_and(is_later)
-    }
-
-    /// Whether peers report a skipped membership in which this server is no voter.
-    fn is_removed(&self) -> bool {
-        self.announced.as_ref().is_some_and(|(_, announced)| {
-            self.has_skipped(announced) && !Membership::of(announced).is_voter(self.config.me)
-        })
-    }
-
-    /// Lets a [removed](Self::is_removed) server vote for itself and abstain in turns. It must be
-    /// able to win, because it may have the only complete history. It must also give way, because
-    /// the quorum may need a voter that does not know it.
-    fn abstain_if_removed(&mut self, now: Duration) {
-        if !self.is_removed() || self.own_vote() == Vote::NONE {
-            return;
-        }
-        let turn_end = now + self.config.exclusion_time;
-        if *self.abstains_from.get_or_insert(turn_end) <= now {
-            self.abstains_from = None;
-            self.abstain(now);
-            self.begin(now, self.candidate);
-        }
     }
 
     /// Stops using the membership that peers reported, and reports this to the caller.
     fn forget_announced(&mut self) {
         if self.announced.take().is_some() {
-            self.abstains_from = None;
             self.quorums.set_announced(None);
             self.effects.push(ElectionEffect::MembershipAnnounced(None));
         }
@@ -822,11 +777,7 @@ impl Election {
         if self.is_agreed_on(looking) && !self.supersedes(&received.vote, &looking.proposal) {
             return false;
         }
-        // A removed server that abstains stays in its later round. Only a later round makes the
-        // peers drop their votes for it.
-        if received.round > self.round || !(self.is_removed() && self.is_excluded(self.config.me)) {
-            self.round = received.round;
-        }
+        self.round = received.round;
         if let Phase::Looking(looking) = &mut self.phase {
             looking.proposal = if is_above { received.vote } else { before };
             looking.quorum_since = None;
@@ -983,9 +934,6 @@ impl Election {
             state != ServerState::Leading || self.quorums.weight(self.config.me) > 0,
             "a server of weight zero must not lead: {vote:?}"
         );
-        if state != ServerState::Leading {
-            self.abstains_from = None;
-        }
         let round = self.round;
         self.phase = Phase::Settled(Settled {
             state,

@@ -28,7 +28,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::quorum::{EnsembleConfig, FromLeader, FromLearner};
-use zk_proto::{Record as _, ServerId};
+use zk_proto::{Record as _, ServerId, Zxid};
 
 use super::context::Context;
 use super::member_state::{MemberState, Step};
@@ -60,6 +60,8 @@ struct LearnerRole {
     /// Whether this learner receives only committed transactions. A server that is not a member is
     /// a follower: it receives all proposals, so that a reconfig can make it a voter.
     is_observer: bool,
+    /// The version of the membership that was in force when the role began.
+    config_version: Zxid,
 }
 
 #[derive(Debug)]
@@ -92,6 +94,7 @@ impl Learner {
         let role = LearnerRole {
             leader,
             is_observer,
+            config_version: ctx.member.ensemble.version(),
         };
         let deadline = ctx.now.monotonic + ctx.member.settings.answer_timeout();
         let mut dialler = Dialler::new(leader);
@@ -411,23 +414,26 @@ impl Learner {
 }
 
 impl LearnerRole {
-    /// Puts a membership in force. Leaves the role if this server becomes a voter or an observer,
-    /// or if another server becomes the leader.
+    /// Puts `config` in force, if there is one. Leaves the role if this server has become a voter
+    /// or an observer since the role began, or if another server becomes the leader.
     fn activate(
         self,
         ctx: &mut Context<'_>,
         config: Option<EnsembleConfig>,
         leader: ServerId,
     ) -> Step {
-        let Some(config) = config else {
+        if !ctx.replica.config.reconfig_enabled {
             return Ok(());
-        };
-        let id = ctx.member.id;
+        }
+        if let Some(config) = config {
+            ctx.member.activate_config(ctx.replica, config);
+        }
+        let (id, config) = (ctx.member.id, &ctx.member.ensemble);
         let observes = config.observers().any(|(observer, _)| observer == id);
         let votes = config.participants().any(|(voter, _)| voter == id);
         // The server's own configuration may give it another role under the same version. Leaving
         // would not change that, so only a newer version counts.
-        let is_newer = ctx.member.activate_config(ctx.replica, config);
+        let is_newer = config.version() > self.config_version;
         let is_other_role = if self.is_observer { votes } else { observes };
         if is_newer && is_other_role || leader != self.leader {
             let leader = Some(leader);

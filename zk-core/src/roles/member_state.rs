@@ -5,7 +5,7 @@ use alloc::string::{String, ToString as _};
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::quorum::{EnsembleConfig, FromLeader, LearnerInfo, PROTOCOL_VERSION};
+use zk_proto::quorum::{EnsembleConfig, LearnerInfo, PROTOCOL_VERSION};
 use zk_proto::{ServerId, Zxid};
 
 use crate::quorum::Quorums;
@@ -321,11 +321,10 @@ impl MemberState {
         replica.tree.set_config(text, version, now.wall_ms);
     }
 
-    /// The packet that allows a learner to serve clients. During a reconfig, NEWLEADER contains
-    /// only the proposed membership, so this packet adds the membership in force.
-    pub(crate) fn up_to_date(&self) -> FromLeader {
-        let in_force = self.proposed.is_some().then(|| self.ensemble_text.clone());
-        FromLeader::UpToDate { in_force }
+    /// The text of the membership in force, for the first packet of a synchronization. `None` if
+    /// reconfig is disabled.
+    pub(crate) fn in_force(&self, replica: &Replica) -> Option<String> {
+        (replica.config.reconfig_enabled).then(|| self.ensemble_text.clone())
     }
 
     /// Whether all writes to the disk are complete.

@@ -37,6 +37,9 @@ pub enum FromLeader {
         /// needs a snapshot. `None` if the leader cannot find the transaction quickly. Apache's
         /// servers neither send nor read this.
         common: Option<TxnHeader>,
+        /// The text of the sender's [`EnsembleConfig`](super::EnsembleConfig) in force, if reconfig
+        /// is enabled. Apache's servers neither send nor read this.
+        in_force: Option<String>,
     },
     /// TRUNC (14): the learner must remove all transactions after `zxid`.
     Trunc {
@@ -44,12 +47,16 @@ pub enum FromLeader {
         zxid: Zxid,
         /// The leader's transaction with this zxid, as in [`Diff`](Self::Diff).
         common: Option<TxnHeader>,
+        /// The membership in force, as in [`Diff`](Self::Diff).
+        in_force: Option<String>,
     },
     /// SNAP (15): a snapshot follows. It consists of sessions, ACLs and znodes, without the header
     /// and the seals of a snapshot file, and ends with the string [`SNAPSHOT_SIGNATURE`].
     Snap {
         /// The last transaction that the snapshot contains completely.
         zxid: Zxid,
+        /// The membership in force, as in [`Diff`](Self::Diff).
+        in_force: Option<String>,
     },
     /// NEWLEADER (10): the learner must have everything before this packet on disk before it
     /// acknowledges it.
@@ -60,11 +67,7 @@ pub enum FromLeader {
         config: String,
     },
     /// UPTODATE (12): the learner can serve clients now.
-    UpToDate {
-        /// The text of the [`EnsembleConfig`](super::EnsembleConfig) in force, if a reconfig is
-        /// proposed and not committed. Apache's servers neither send nor read this.
-        in_force: Option<String>,
-    },
+    UpToDate,
     /// PROPOSAL (2): the learner must log and acknowledge this transaction.
     Proposal {
         /// The id of the transaction.
@@ -116,6 +119,18 @@ pub enum FromLeader {
     },
 }
 
+impl FromLeader {
+    /// The text of the sender's membership in force, if this packet contains it.
+    pub fn in_force(&self) -> Option<&str> {
+        match self {
+            Self::Diff { in_force, .. }
+            | Self::Trunc { in_force, .. }
+            | Self::Snap { in_force, .. } => in_force.as_deref(),
+            _ => None,
+        }
+    }
+}
+
 /// Appends a PROPOSAL with an encoded record.
 pub fn put_proposal(out: &mut impl Writer, zxid: Zxid, record: &[u8]) {
     put_packet(out, kind::PROPOSAL, zxid, Some(&[record]), &[]);
@@ -144,25 +159,34 @@ impl Record for FromLeader {
                     accepts_disconnects: content.remaining() > 0 && content.bool()?,
                 }
             }
-            // [header of the common transaction]
-            kind::DIFF => Self::Diff {
-                zxid,
-                common: header(packet.data.as_ref()),
-            },
-            kind::TRUNC => Self::Trunc {
-                zxid,
-                common: header(packet.data.as_ref()),
-            },
-            kind::SNAP => Self::Snap { zxid },
+            // DIFF, TRUNC and SNAP: null, or
+            // bool has header, [header of the common transaction], [text of the config]
+            kind::DIFF => {
+                let (common, in_force) = start(packet.data.as_ref())?;
+                Self::Diff {
+                    zxid,
+                    common,
+                    in_force,
+                }
+            }
+            kind::TRUNC => {
+                let (common, in_force) = start(packet.data.as_ref())?;
+                Self::Trunc {
+                    zxid,
+                    common,
+                    in_force,
+                }
+            }
+            kind::SNAP => {
+                let (_, in_force) = start(packet.data.as_ref())?;
+                Self::Snap { zxid, in_force }
+            }
             // text of the config, or null
             kind::NEW_LEADER => Self::NewLeader {
                 zxid,
                 config: utf8(packet.data.as_deref().unwrap_or_default())?,
             },
-            // text of the config, or null
-            kind::UP_TO_DATE => Self::UpToDate {
-                in_force: packet.data.as_deref().map(utf8).transpose()?,
-            },
+            kind::UP_TO_DATE => Self::UpToDate,
             // record
             kind::PROPOSAL => Self::Proposal {
                 zxid,
@@ -220,19 +244,26 @@ impl Record for FromLeader {
                 };
                 put(kind::LEADER_INFO, *zxid, Some(&[&version, options]));
             }
-            Self::Diff { zxid, common } => put_start(out, kind::DIFF, *zxid, *common),
-            Self::Trunc { zxid, common } => put_start(out, kind::TRUNC, *zxid, *common),
-            Self::Snap { zxid } => put(kind::SNAP, *zxid, None),
+            Self::Diff {
+                zxid,
+                common,
+                in_force,
+            } => put_start(out, kind::DIFF, *zxid, *common, in_force.as_deref()),
+            Self::Trunc {
+                zxid,
+                common,
+                in_force,
+            } => put_start(out, kind::TRUNC, *zxid, *common, in_force.as_deref()),
+            Self::Snap { zxid, in_force } => {
+                put_start(out, kind::SNAP, *zxid, None, in_force.as_deref())
+            }
             Self::NewLeader { zxid, config } if config.is_empty() => {
                 put(kind::NEW_LEADER, *zxid, None);
             }
             Self::NewLeader { zxid, config } => {
                 put(kind::NEW_LEADER, *zxid, Some(&[config.as_bytes()]));
             }
-            Self::UpToDate { in_force } => match in_force {
-                Some(text) => put(kind::UP_TO_DATE, Zxid(-1), Some(&[text.as_bytes()])),
-                None => put(kind::UP_TO_DATE, Zxid(-1), None),
-            },
+            Self::UpToDate => put(kind::UP_TO_DATE, Zxid(-1), None),
             Self::Proposal { zxid, record } => put(kind::PROPOSAL, *zxid, Some(&[record])),
             Self::Commit { zxid } => put(kind::COMMIT, *zxid, None),
             Self::CommitAndActivate { zxid, leader } => {
@@ -258,16 +289,31 @@ impl Record for FromLeader {
     }
 }
 
-/// Appends a packet that starts the synchronization from a common transaction.
-fn put_start(out: &mut impl Writer, kind: i32, zxid: Zxid, common: Option<TxnHeader>) {
-    match common {
-        Some(header) => put_packet(out, kind, zxid, Some(&[&header.to_bytes()]), &[]),
-        None => put_packet(out, kind, zxid, None, &[]),
+/// Appends DIFF, TRUNC or SNAP, the packet that starts a synchronization.
+fn put_start(
+    out: &mut impl Writer,
+    kind: i32,
+    zxid: Zxid,
+    common: Option<TxnHeader>,
+    in_force: Option<&str>,
+) {
+    if common.is_none() && in_force.is_none() {
+        return put_packet(out, kind, zxid, None, &[]);
     }
+    let has_header = [u8::from(common.is_some())];
+    let header = common.map(|header| header.to_bytes()).unwrap_or_default();
+    let text = in_force.unwrap_or_default().as_bytes();
+    put_packet(out, kind, zxid, Some(&[&has_header, &header, text]), &[]);
 }
 
-fn header(data: Option<&Bytes>) -> Option<TxnHeader> {
-    TxnHeader::decode(&mut Reader::new(data?)).ok()
+/// Decodes the data of DIFF, TRUNC or SNAP: the common transaction and the membership in force.
+fn start(data: Option<&Bytes>) -> Result<(Option<TxnHeader>, Option<String>), DecodeError> {
+    let Some(mut content) = data.map(Reader::new) else {
+        return Ok((None, None));
+    };
+    let common = content.bool()?.then(|| TxnHeader::decode(&mut content));
+    let in_force = (content.remaining() > 0).then(|| utf8(&content.rest()));
+    Ok((common.transpose()?, in_force.transpose()?))
 }
 
 fn utf8(bytes: &[u8]) -> Result<String, DecodeError> {

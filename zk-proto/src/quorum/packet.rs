@@ -248,7 +248,10 @@ mod tests {
 
     #[test]
     fn bytes_after_a_snap_packet_are_kept() {
-        let snap = FromLeader::Snap { zxid: Zxid(9) };
+        let snap = FromLeader::Snap {
+            zxid: Zxid(9),
+            in_force: None,
+        };
         let mut wire = BytesMut::from(&snap.to_bytes()[..]);
         wire.put(b"nodes");
         assert_eq!(split_packet(&mut wire, LIMIT), Ok(Some(snap)));

@@ -111,65 +111,6 @@ fn a_server_that_becomes_a_voter_during_an_election_votes_for_itself() {
     assert_eq!(election.round(), 2);
 }
 
-/// Runs an election for 5 s and returns the leader that each server has decided on. A reconfig has
-/// removed server 4, and the next one proposes to add it again. Server 4 has both in its history,
-/// but has put neither in force. Server 3 is down, so the quorums need all other votes.
-fn leaders_after_a_skipped_removal(has_server_1_logged_proposal: bool) -> [Option<ServerId>; 3] {
-    let outdated = ensemble(&["2", "3", "4", "version=1"]);
-    let in_force = ensemble(&["1", "2", "3", "version=2"]);
-    let proposed = ensemble(&["1", "2", "3", "4", "version=3"]);
-    let servers = [
-        (
-            1,
-            &in_force,
-            has_server_1_logged_proposal.then_some(&proposed),
-        ),
-        (2, &in_force, Some(&proposed)),
-        (4, &outdated, Some(&proposed)),
-    ];
-    let mut elections = servers.map(|(id, members, proposed)| {
-        let mut config = ElectionConfig::new(ServerId(id));
-        config.reconfig_enabled = true;
-        let mut election = Election::new(config, members.clone(), proposed);
-        let mut candidate = CANDIDATE;
-        candidate.config_version = proposed.unwrap_or(members).version();
-        election.begin(at(0), candidate);
-        (ServerId(id), election)
-    });
-    for now in (0..5_000).step_by(10).map(at) {
-        let mut in_flight = Vec::new();
-        for (from, election) in &mut elections {
-            election.on_tick(now);
-            in_flight.extend(sent(election).into_iter().map(|sent| (*from, sent)));
-        }
-        for (from, (to, notification)) in in_flight {
-            if let Some((_, election)) = elections.iter_mut().find(|(id, _)| *id == to) {
-                election.on_notification(now, from, &notification);
-            }
-        }
-    }
-    elections.map(|(_, election)| {
-        let is_settled = election.state() != ServerState::Looking;
-        Some(election.vote().filter(|_| is_settled)?.leader)
-    })
-}
-
-#[test]
-fn a_server_that_skipped_its_removal_wins_if_all_voters_know_it() {
-    assert_eq!(
-        leaders_after_a_skipped_removal(true),
-        [Some(ServerId(4)); 3]
-    );
-}
-
-#[test]
-fn a_server_that_skipped_its_removal_gives_way_if_a_necessary_voter_does_not_know_it() {
-    assert_eq!(
-        leaders_after_a_skipped_removal(false),
-        [Some(ServerId(2)); 3]
-    );
-}
-
 #[test]
 fn a_server_reports_its_appointed_leader_and_later_the_new_epoch() {
     let mut election = election(1, &["1", "2", "3"]);

@@ -651,7 +651,7 @@ impl Leader {
                 let learner = self.learners.get_mut(&link).expect("the link is open");
                 learner.stage = LearnerStage::Active;
                 learner.deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
-                send(ctx.replica, link, ctx.member.up_to_date().to_bytes());
+                send(ctx.replica, link, FromLeader::UpToDate.to_bytes());
             }
             // Only active learners answer the pings for which a learner with a newer epoch waits.
             if (self.learners.values()).any(|learner| learner.awaited_round.is_some()) {

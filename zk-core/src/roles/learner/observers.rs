@@ -303,7 +303,7 @@ impl Serving {
             (LearnerStage::Syncing, FromLearner::Ack { zxid }) if zxid == epoch => {
                 observer.stage = LearnerStage::Active;
                 observer.deadline = deadline;
-                send(ctx.replica, link, ctx.member.up_to_date().to_bytes());
+                send(ctx.replica, link, FromLeader::UpToDate.to_bytes());
             }
             // The observer acknowledges a transaction of the synchronization, or UPTODATE.
             (LearnerStage::Syncing | LearnerStage::Active, FromLearner::Ack { .. }) => {}

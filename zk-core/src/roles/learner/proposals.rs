@@ -20,6 +20,9 @@ pub(super) struct Proposals {
     /// determines the zxid of its snapshot (`LearnerHandler`, 3.9.5). `None` without a snapshot,
     /// and after UPTODATE.
     pub(super) snapshot: Option<Zxid>,
+    /// The membership that the leader sent with NEWLEADER. UPTODATE or the next reconfig puts it in
+    /// force.
+    pub(super) leader_config: Option<EnsembleConfig>,
     /// Transactions that are proposed and not committed.
     proposed: VecDeque<Unapplied>,
     /// Transactions that are logged and not acknowledged.
@@ -94,7 +97,7 @@ impl Proposals {
     /// one, the server leaves the leader and requests a snapshot. Otherwise its history would have
     /// a hole.
     fn log(
-        &self,
+        &mut self,
         ctx: &mut Context<'_>,
         zxid: Zxid,
         record: Bytes,
@@ -114,6 +117,11 @@ impl Proposals {
         }
         // The membership must be on disk before this server acknowledges the reconfig.
         if let Some(config) = config(ctx.replica, &txn) {
+            // A leader proposes a reconfig only after its previous membership is in force.
+            let is_earlier = |it: &mut EnsembleConfig| it.version() < config.version();
+            if let Some(earlier) = self.leader_config.take_if(is_earlier) {
+                ctx.member.activate_config(ctx.replica, earlier);
+            }
             ctx.member.propose_config(ctx.replica, config);
         }
         ctx.member.append(ctx.replica, zxid, record);

@@ -6,6 +6,10 @@
 //!     ── TRUNC, SNAP ──> Reloading ── state replaced ───────────────────> Receiving
 //!     ── NEWLEADER ──> Logging ── all before it on disk ──> Adopting ── on disk, ACK ──> Synced
 //! ```
+//!
+//! A learner must never know a proposed membership without the one in force before it. If it then
+//! lost the leader, it could lead without a quorum of the current voters. So it takes the leader's
+//! membership in force from DIFF, TRUNC or SNAP, before any history (ADR 11).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -32,10 +36,6 @@ pub(super) struct Syncing {
     accepts_disconnects: bool,
     stage: SyncStage,
     proposals: Proposals,
-    /// The membership that the leader sent with NEWLEADER. UPTODATE puts it in force.
-    config: Option<EnsembleConfig>,
-    /// The membership that the leader sent with UPTODATE, if a reconfig is under way.
-    in_force: Option<EnsembleConfig>,
 }
 
 #[derive(Debug)]
@@ -92,8 +92,6 @@ impl Syncing {
             accepts_disconnects,
             stage: SyncStage::Accepting,
             proposals: Proposals::default(),
-            config: None,
-            in_force: None,
         };
         if epoch > ctx.member.accepted {
             (ctx.member).promise(ctx.replica, EpochPromise::Accepted(epoch));
@@ -134,6 +132,12 @@ impl Syncing {
         ctx: &mut Context<'_>,
         packet: FromLeader,
     ) -> Result<Progress, LeaveReason> {
+        if matches!(self.stage, SyncStage::Waiting { .. })
+            && ctx.replica.config.reconfig_enabled
+            && let Some(Ok(config)) = packet.in_force().map(str::parse)
+        {
+            ctx.member.activate_config(ctx.replica, config);
+        }
         match (&mut self.stage, packet) {
             (SyncStage::Accepting, _) => return Err(LeaveReason::UnexpectedPacket),
             (
@@ -145,12 +149,12 @@ impl Syncing {
             (SyncStage::Waiting { .. }, FromLeader::Diff { common, .. }) => {
                 return Ok(self.receive_after(ctx, common));
             }
-            (SyncStage::Waiting { .. }, FromLeader::Trunc { zxid, common }) => {
+            (SyncStage::Waiting { .. }, FromLeader::Trunc { zxid, common, .. }) => {
                 let held = Vec::new();
                 self.stage = SyncStage::Reloading { common, held };
                 ctx.push(QuorumEffect::Truncate(zxid));
             }
-            (SyncStage::Waiting { .. }, FromLeader::Snap { zxid }) => {
+            (SyncStage::Waiting { .. }, FromLeader::Snap { zxid, .. }) => {
                 let (common, held) = (None, Vec::new());
                 self.stage = SyncStage::Reloading { common, held };
                 self.proposals.snapshot = Some(zxid);
@@ -201,15 +205,13 @@ impl Syncing {
                 if ctx.replica.config.reconfig_enabled
                     && let Ok(config) = config.parse()
                 {
-                    (ctx.member).follow_config(ctx.replica, &config, self.epoch);
-                    self.config = Some(config);
+                    self.follow_config(ctx, config);
                 }
                 let until = ctx.member.appended;
                 self.stage = SyncStage::Logging { until };
                 self.on_flushed(ctx);
             }
-            Received::Other(FromLeader::UpToDate { in_force }) if self.is_synced() => {
-                self.in_force = in_force.and_then(|text| text.parse().ok());
+            Received::Other(FromLeader::UpToDate) if self.is_synced() => {
                 return Ok(Progress::UpToDate);
             }
             // The leader would take an answer for the acknowledgement of NEWLEADER. Apache's
@@ -220,6 +222,20 @@ impl Syncing {
             Received::Other(_) => return Err(LeaveReason::UnexpectedPacket),
         }
         Ok(Progress::Continues)
+    }
+
+    /// Notes the membership that the leader sent with NEWLEADER. It may be only proposed.
+    fn follow_config(&mut self, ctx: &mut Context<'_>, config: EnsembleConfig) {
+        // Apache's leaders do not send the membership in force. If a reconfig follows the last
+        // membership in the history, that one is committed. A version with counter 0 is no reconfig.
+        if config.version().counter() != 0
+            && let Some(earlier) = ctx.replica.tree.config()
+            && earlier.version() < config.version()
+        {
+            ctx.member.activate_config(ctx.replica, earlier);
+        }
+        (ctx.member).follow_config(ctx.replica, &config, self.epoch);
+        self.proposals.leader_config = Some(config);
     }
 
     fn on_committed(&mut self, ctx: &mut Context<'_>, committed: &Committed) -> Step {
@@ -318,18 +334,7 @@ impl Syncing {
             let version = config.version();
             version <= applied || version.epoch() < epoch || version.counter() == 0
         };
-        // Until then, the last membership of the history is in force. This server may have received
-        // that reconfig with a plain COMMIT, which activates nothing. Our servers send the
-        // membership in force with UPTODATE, and Apache's do not. The tree has it too, unless an
-        // operator has replaced this server's membership file.
-        let in_force = self.in_force.take().filter(is_committed);
-        let config = match self.config.take() {
-            Some(config) if !is_committed(&config) => {
-                let known = in_force.into_iter().chain(ctx.replica.tree.config());
-                known.max_by_key(EnsembleConfig::version)
-            }
-            config => config,
-        };
+        let config = self.proposals.leader_config.take().filter(is_committed);
         self.role.activate(ctx, config, self.role.leader)?;
         ctx.member.show_config(ctx.replica, ctx.now);
         Ok(())

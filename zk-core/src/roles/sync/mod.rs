@@ -58,27 +58,35 @@ impl Source<'_> {
         };
         match plan {
             Plan::Diff if !is_comparable(peer, ctx.replica.header_of(peer)) => {
-                send_snapshot(ctx.replica, link);
+                send_snapshot(ctx, link);
             }
-            Plan::Trunc(to) if ctx.replica.header_of(to).is_none() => {
-                send_snapshot(ctx.replica, link)
-            }
+            Plan::Trunc(to) if ctx.replica.header_of(to).is_none() => send_snapshot(ctx, link),
             Plan::Diff => {
                 let (zxid, common) = (last, ctx.replica.header_of(peer));
-                let start = FromLeader::Diff { zxid, common };
+                let in_force = ctx.member.in_force(ctx.replica);
+                let start = FromLeader::Diff {
+                    zxid,
+                    common,
+                    in_force,
+                };
                 let packets = diff(&start, ctx.replica.recent.after(peer));
                 send_diff(ctx.replica, link, packets);
             }
             Plan::Trunc(to) => {
                 let (zxid, common) = (to, ctx.replica.header_of(to));
-                let start = FromLeader::Trunc { zxid, common };
+                let in_force = ctx.member.in_force(ctx.replica);
+                let start = FromLeader::Trunc {
+                    zxid,
+                    common,
+                    in_force,
+                };
                 let packets = diff(&start, ctx.replica.recent.after(to));
                 send_diff(ctx.replica, link, packets);
             }
             // The log on disk may lack the newest committed transactions. They must be in memory
             // then.
             Plan::Log if !ctx.replica.recent.has_all_after(ctx.member.flushed, last) => {
-                send_snapshot(ctx.replica, link);
+                send_snapshot(ctx, link);
             }
             Plan::Log => {
                 let to = last.min(ctx.member.flushed);
@@ -87,7 +95,7 @@ impl Source<'_> {
                 let after = peer;
                 ctx.push(QuorumEffect::ReadLog { link, after, to });
             }
-            Plan::Snapshot => send_snapshot(ctx.replica, link),
+            Plan::Snapshot => send_snapshot(ctx, link),
         }
         self.finish(ctx, learner, link);
     }
@@ -140,7 +148,12 @@ impl Source<'_> {
             let last = from_memory.last().or(txns.last());
             let zxid = last.map_or(peer, |last| last.0);
             let lacking = txns.iter().filter(|(zxid, _)| *zxid != peer);
-            let start = FromLeader::Diff { zxid, common };
+            let in_force = ctx.member.in_force(ctx.replica);
+            let start = FromLeader::Diff {
+                zxid,
+                common,
+                in_force,
+            };
             let lacking = lacking.chain(&from_memory);
             send_diff(ctx.replica, link, diff(&start, lacking));
             for packets in held {
@@ -150,7 +163,7 @@ impl Source<'_> {
             // The snapshot contains the transactions that were held back, or they follow it. So no
             // acknowledgement of them is due yet.
             learner.unacked = None;
-            send_snapshot(ctx.replica, link);
+            send_snapshot(ctx, link);
             self.finish(ctx, learner, link);
         }
     }
@@ -178,11 +191,15 @@ fn send_diff(replica: &mut Replica, link: QuorumLink, packets: Bytes) {
     send(replica, link, packets);
 }
 
-fn send_snapshot(replica: &mut Replica, link: QuorumLink) {
-    let view = replica.view();
-    let zxid = view.zxid;
-    send(replica, link, FromLeader::Snap { zxid }.to_bytes());
-    push(replica, QuorumEffect::SendSnapshot { link, view });
+fn send_snapshot(ctx: &mut Context<'_>, link: QuorumLink) {
+    let view = ctx.replica.view();
+    let (zxid, in_force) = (view.zxid, ctx.member.in_force(ctx.replica));
+    send(
+        ctx.replica,
+        link,
+        FromLeader::Snap { zxid, in_force }.to_bytes(),
+    );
+    ctx.push(QuorumEffect::SendSnapshot { link, view });
 }
 
 pub(super) fn push(replica: &mut Replica, effect: QuorumEffect) {

@@ -17,6 +17,8 @@ pub(super) struct Faults {
     pub(super) unreachable: Option<ServerId>,
     /// The packets from and to this learner overtake all others.
     pub(super) overtaking: Option<ServerId>,
+    /// This learner does not receive UPTODATE.
+    pub(super) never_up_to_date: Option<ServerId>,
     /// Snapshots stay in flight, in [`Ensemble::held_snapshots`].
     pub(super) holds_snapshots: bool,
 
@@ -33,6 +35,8 @@ pub(super) struct Faults {
 
     /// Leaders do not accept reports of disconnects, like Apache's.
     pub(super) refuses_disconnects: bool,
+    /// Leaders do not send their membership in force, like Apache's.
+    pub(super) omits_in_force: bool,
     /// Votes do not contain the membership, like those of old servers.
     pub(super) omits_membership: bool,
     /// Leaders send this many transactions of a snapshot again after it, as Apache's may.

@@ -219,20 +219,35 @@ impl Ensemble {
         }
         let input = if learner == to {
             let mut packets = split_all(bytes);
-            if let Some(FromLeader::LeaderInfo {
-                accepts_disconnects,
-                ..
-            }) = packets.first_mut()
-            {
-                *accepts_disconnects &= !self.faults.refuses_disconnects;
-            }
             self.assert_synchronizes(link, &packets);
+            self.apply_faults(to, &mut packets);
             QuorumInput::FromLeader { link, packets }
         } else {
             let packets = split_all(bytes);
             QuorumInput::FromLearner { link, packets }
         };
         self.quorum_input(to, input);
+    }
+
+    /// Changes the packets for a learner as the faults demand.
+    fn apply_faults(&self, learner: ServerId, packets: &mut Vec<FromLeader>) {
+        match packets.first_mut() {
+            Some(FromLeader::LeaderInfo {
+                accepts_disconnects,
+                ..
+            }) => {
+                *accepts_disconnects &= !self.faults.refuses_disconnects;
+            }
+            Some(
+                FromLeader::Diff { in_force, .. }
+                | FromLeader::Trunc { in_force, .. }
+                | FromLeader::Snap { in_force, .. },
+            ) if self.faults.omits_in_force => *in_force = None,
+            _ => {}
+        }
+        if self.faults.never_up_to_date == Some(learner) {
+            packets.retain(|packet| *packet != FromLeader::UpToDate);
+        }
     }
 
     /// Checks that each transaction that is committed between NEWLEADER and UPTODATE was also
@@ -244,7 +259,7 @@ impl Ensemble {
                 (FromLeader::NewLeader { .. }, _) => {
                     self.proposed.insert(link, BTreeSet::new());
                 }
-                (FromLeader::UpToDate { .. }, _) => {
+                (FromLeader::UpToDate, _) => {
                     self.proposed.remove(&link);
                 }
                 (FromLeader::Proposal { zxid, .. }, Some(proposed)) => {

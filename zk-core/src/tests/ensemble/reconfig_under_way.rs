@@ -212,6 +212,93 @@ fn a_learner_that_synchronizes_during_a_reconfig_waits_for_its_commit() {
     ensemble.assert_voters_without(removed);
 }
 
+/// Five servers. A reconfig has removed one of them, and the leader has logged the removal of a
+/// second one. Returns a server that was down during both reconfigs, and the second one.
+fn with_missed_reconfig(always_sends_state: bool) -> (Ensemble, ServerId, ServerId) {
+    let mut ensemble = reconfigurable(5, 0);
+    ensemble.settings.always_sends_state = always_sends_state;
+    ensemble.restart();
+    let leader = ensemble.leader();
+    let [late, first, second, _] = ensemble.followers()[..] else {
+        panic!("five servers have four followers");
+    };
+    ensemble.kill(late);
+    let mut client = ensemble.connect(leader);
+    let leave = |id: ServerId| reconfig(None, Some(&id.to_string()));
+    ensemble.call(&mut client, leave(first)).unwrap();
+    ensemble.kill(first);
+    ensemble.faults.slow_disks = true;
+    ensemble.send(&mut client, leave(second));
+    ensemble.settle();
+    ensemble.flush(leader);
+    (ensemble, late, second)
+}
+
+/// The membership in force and the proposed one on a server's disk.
+fn memberships(ensemble: &Ensemble, id: ServerId) -> [Option<EnsembleConfig>; 2] {
+    let disk = ensemble.disk(id);
+    [disk.config.clone(), disk.next_config.clone()]
+}
+
+/// Runs the ensemble until a server has a proposed membership on its disk.
+fn run_until_proposed(ensemble: &mut Ensemble, id: ServerId) {
+    for _ in 0..100 {
+        if ensemble.disk(id).next_config.is_some() {
+            return;
+        }
+        ensemble.run(Duration::from_millis(10));
+    }
+    panic!("server {id} has no proposed membership after 1 s");
+}
+
+/// With an outdated membership in force, the learner could lead without a quorum of the voters.
+#[test]
+fn a_learner_does_not_skip_a_membership_if_the_next_reconfig_is_in_a_new_leaders_history() {
+    for always_sends_state in [false, true] {
+        let (mut ensemble, late, second) = with_missed_reconfig(always_sends_state);
+        let leader = ensemble.leader();
+        let expected = memberships(&ensemble, leader);
+        ensemble.kill_all([leader, second]);
+        ensemble.faults.slow_disks = false;
+        ensemble.faults.never_up_to_date = Some(late);
+        ensemble.start_all([leader, late]);
+        run_until_proposed(&mut ensemble, late);
+        assert_eq!(memberships(&ensemble, late), expected);
+    }
+}
+
+#[test]
+fn a_learner_does_not_skip_a_membership_that_its_leader_does_not_send() {
+    for always_sends_state in [false, true] {
+        let (mut ensemble, late, _) = with_missed_reconfig(always_sends_state);
+        let expected = memberships(&ensemble, ensemble.leader());
+        ensemble.faults.omits_in_force = true;
+        ensemble.faults.never_up_to_date = Some(late);
+        ensemble.start(late);
+        run_until_proposed(&mut ensemble, late);
+        assert_eq!(memberships(&ensemble, late), expected);
+    }
+}
+
+#[test]
+fn a_learner_does_not_skip_a_membership_if_the_next_reconfig_arrives_before_uptodate() {
+    let (mut ensemble, leader, removed) = with_removal_proposed();
+    let late = ensemble.followers()[1];
+    ensemble.kill(leader);
+    ensemble.faults.never_up_to_date = Some(late);
+    ensemble.faults.slow_disks = false;
+    ensemble.flush_all(ensemble.all_but(leader));
+    ensemble.start(leader);
+    ensemble.run(Duration::from_millis(400));
+    let leader = ensemble.leader();
+    let mut client = ensemble.connect(leader);
+    ensemble.faults.slow_disks = true;
+    ensemble.send(&mut client, reconfig(Some(&observer(removed)), None));
+    ensemble.settle();
+    assert!(ensemble.disk(leader).next_config.is_some());
+    assert_eq!(memberships(&ensemble, late), memberships(&ensemble, leader));
+}
+
 /// The operator has given the removed server a membership file without a version. The server's
 /// history is complete, so it receives no snapshot and no transaction with the membership in force.
 #[test]
