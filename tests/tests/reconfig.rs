@@ -354,6 +354,32 @@ fn a_server_that_cannot_listen_on_its_new_port_can_return_to_the_old_one() {
     }
 }
 
+/// The files are those after a power cut during the reconfig that adds server 2. Its quorum needs
+/// both servers.
+#[test]
+fn a_server_that_is_only_in_the_proposed_membership_starts_and_votes() {
+    let settings = EnsembleSettings::new(&[Ours]).reconfigurable();
+    let mut ensemble = Ensemble::start(&settings.joiner(Ours));
+    ensemble.wait_until_serving(&[1], SOON);
+    let one = shown(&ensemble, 1).unwrap();
+    ensemble.spawn(2);
+    wait_for(&mut ensemble, &[1, 2], &one);
+    assert_on_disk(&ensemble, &[1, 2], &one);
+    let lines = [1, 2].map(|sid| ensemble.line(sid, PeerType::Participant));
+    let two: EnsembleConfig = lines.join("\n").parse().unwrap();
+    // A version with counter 0 needs no transaction in the log.
+    let two = two.with_version(Zxid::of_epoch(one.version().epoch() + 1));
+    for sid in [2, 1] {
+        ensemble.kill(sid);
+        let next = ensemble.data_dir(sid).join("zoo.cfg.dynamic.next");
+        fs::write(next, two.to_string()).unwrap();
+    }
+    for sid in [1, 2] {
+        ensemble.spawn(sid);
+    }
+    wait_for(&mut ensemble, &[1, 2], &two);
+}
+
 #[test]
 fn a_server_that_cannot_save_a_membership_stops_and_the_others_continue() {
     let settings = EnsembleSettings::new(&[Ours; 3]).reconfigurable();

@@ -9,7 +9,7 @@ use zk_proto::quorum::{EnsembleConfig, EnsembleServer};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Membership {
-    /// The id of this server. It is one of the members.
+    /// The id of this server. It is one of the members or of the proposed members.
     pub id: ServerId,
     /// All members.
     pub ensemble: EnsembleConfig,
@@ -21,19 +21,33 @@ impl Membership {
     /// Returns `None` if `id` is not a member.
     #[must_use]
     pub fn new(id: ServerId, ensemble: EnsembleConfig) -> Option<Self> {
-        let is_member = ensemble.servers().contains_key(&id);
-        is_member.then_some(Self {
+        Self::with_proposed(id, ensemble, None)
+    }
+
+    /// Returns `None` if `id` is in neither membership. A server that is only in the proposed one
+    /// must be able to start, because the reconfig may need its vote.
+    pub(super) fn with_proposed(
+        id: ServerId,
+        ensemble: EnsembleConfig,
+        proposed: Option<EnsembleConfig>,
+    ) -> Option<Self> {
+        let membership = Self {
             id,
             ensemble,
-            proposed: None,
-        })
+            proposed,
+        };
+        membership.find_own().is_some().then_some(membership)
     }
 
     /// The server line of this server.
     #[must_use]
     pub fn own(&self) -> &EnsembleServer {
-        let own = self.ensemble.servers().get(&self.id);
-        own.expect("the server is a member")
+        self.find_own().expect("the server is a member")
+    }
+
+    fn find_own(&self) -> Option<&EnsembleServer> {
+        let mut memberships = std::iter::once(&self.ensemble).chain(&self.proposed);
+        memberships.find_map(|members| members.servers().get(&self.id))
     }
 }
 

@@ -37,15 +37,7 @@ pub(super) fn resolve(
     settings.require("dataDir", "the directory of snapshots")?;
     config.my_id = my_id(&config.data_dir, &read_file)?;
     let ensemble = settings.ensemble(&read_file)?;
-    config.membership = settings.membership(&config, ensemble.as_ref())?;
-    if let Some(membership) = config
-        .membership
-        .as_mut()
-        .filter(|_| config.reconfig_enabled)
-    {
-        settings.check_rewritable()?;
-        membership.proposed = settings.proposed(&membership.ensemble, &read_file)?;
-    }
+    config.membership = settings.membership(&config, ensemble.as_ref(), &read_file)?;
     if config.membership.is_none() {
         // A server that runs alone does not keep its `server.N` line, but browsers can open the web
         // console at the host in this line.
@@ -217,6 +209,7 @@ impl Settings<'_> {
         &self,
         config: &Config,
         ensemble: Option<&EnsembleConfig>,
+        read_file: impl Fn(&Path) -> io::Result<Option<String>>,
     ) -> Result<Option<Membership>, ConfigError> {
         let may_be_alone = config.quorum.may_run_alone;
         let Some(ensemble) = ensemble else {
@@ -256,7 +249,13 @@ impl Settings<'_> {
         let Some(id) = config.my_id else {
             return Err(ConfigError::NoMyId { path });
         };
-        match Membership::new(id, ensemble.clone()) {
+        let proposed = if config.reconfig_enabled {
+            self.check_rewritable()?;
+            self.proposed(ensemble, read_file)?
+        } else {
+            None
+        };
+        match Membership::with_proposed(id, ensemble.clone(), proposed) {
             Some(membership) => Ok(Some(membership)),
             None => Err(ConfigError::NotAMember { path, id }),
         }
