@@ -227,7 +227,7 @@ impl Syncing {
     /// Notes the membership that the leader sent with NEWLEADER. It may be only proposed.
     fn follow_config(&mut self, ctx: &mut Context<'_>, config: EnsembleConfig) {
         // Apache's leaders do not send the membership in force. If a reconfig follows the last
-        // membership in the history, that one is committed. A version with counter 0 is no reconfig.
+        // membership in the history, that one is committed. No reconfig has a zxid with counter 0.
         if config.version().counter() != 0
             && let Some(earlier) = ctx.replica.tree.config()
             && earlier.version() < config.version()
