@@ -65,6 +65,7 @@ struct LearnerRole {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "a server has only one")]
 enum Phase {
     Connecting(Connecting),
     Syncing(Syncing),
