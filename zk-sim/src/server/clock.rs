@@ -9,7 +9,6 @@ use crate::schedule::Time;
 
 /// The wall clock's time when the world begins, in ms.
 const WALL_MS: i64 = 1_700_000_000_000;
-const MILLION: u128 = 1_000_000;
 
 /// A monotonic clock that may run too fast or too slow, and a wall clock that may jump.
 #[derive(Debug)]
@@ -64,16 +63,16 @@ impl Clock {
     }
 
     fn monotonic(&self, now: Time) -> Duration {
-        let elapsed = now.since(self.since).as_nanos() * u128::from(self.rate) / MILLION;
-        self.shown + Duration::from_nanos_u128(elapsed)
+        let micros = now.0.saturating_sub(self.since.0);
+        self.shown + Duration::from_nanos(micros * self.rate / 1_000)
     }
 
     /// The virtual time at which the server will see its monotonic clock show `shown`.
     pub(crate) fn time_of(&self, shown: Duration) -> Time {
         let (ahead, behind) = self.mistaken();
         let shown = (shown + behind).saturating_sub(ahead);
-        let left = shown.saturating_sub(self.shown).as_nanos() * MILLION;
-        let micros = left.div_ceil(u128::from(self.rate)).div_ceil(1_000);
+        let left = shown.saturating_sub(self.shown).as_nanos() * 1_000;
+        let micros = (left + u128::from(self.rate - 1)) / u128::from(self.rate);
         self.since + Duration::from_micros(u64::try_from(micros).unwrap_or(u64::MAX))
     }
 
