@@ -1,6 +1,7 @@
 //! The transactions that a learner receives from its leader.
 
 use alloc::collections::VecDeque;
+use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{EnsembleConfig, FromLeader, FromLearner};
@@ -8,7 +9,7 @@ use zk_proto::{OpCode, Record as _, ServerId, Txn, Zxid};
 
 use crate::replica::Replica;
 use crate::roles::context::Context;
-use crate::roles::member_state::follows;
+use crate::roles::member_state::{Step, follows};
 use crate::unapplied::Unapplied;
 use crate::{Effect, HaltReason, LeaveReason};
 
@@ -27,6 +28,19 @@ pub(super) struct Proposals {
     proposed: VecDeque<Unapplied>,
     /// Transactions that are logged and not acknowledged.
     unacked: VecDeque<Zxid>,
+    deferred: Option<Deferred>,
+}
+
+/// Proposals that follow a reconfig. A server that cannot lead logs them only after the reconfig is
+/// committed.
+///
+/// Otherwise a crash could leave a quorum of future voters with longer logs than all current
+/// voters. Nobody could lead then: these transactions may be committed, so a current voter must not
+/// truncate them. See `docs/adr/0011-memberships-in-votes.md`.
+#[derive(Debug)]
+struct Deferred {
+    reconfig: Zxid,
+    proposals: Vec<(Zxid, Bytes)>,
 }
 
 /// The result of a packet.
@@ -55,7 +69,16 @@ impl Committed {
 
 impl Proposals {
     pub(super) fn len(&self) -> usize {
-        self.proposed.len()
+        self.proposed.len() + self.deferred().len()
+    }
+
+    /// The newest proposal that this server has received and not logged yet.
+    pub(super) fn last_deferred(&self) -> Option<Zxid> {
+        self.deferred().last().map(|&(zxid, _)| zxid)
+    }
+
+    fn deferred(&self) -> &[(Zxid, Bytes)] {
+        self.deferred.as_ref().map_or(&[], |it| &it.proposals)
     }
 
     /// Logs the transaction that a packet contains, or finds the one that it commits.
@@ -67,12 +90,7 @@ impl Proposals {
     ) -> Result<Received, LeaveReason> {
         let (txn, leader) = match packet {
             FromLeader::Proposal { zxid, record } => {
-                if let Some(txn) = self.log(ctx, zxid, record)? {
-                    self.proposed.push_back(txn);
-                    if !is_observer && !self.is_in_snapshot(zxid) {
-                        self.unacked.push_back(zxid);
-                    }
-                }
+                self.on_proposal(ctx, zxid, record, is_observer)?;
                 return Ok(Received::Nothing);
             }
             FromLeader::Commit { zxid } => (self.take_committed(ctx, zxid), None),
@@ -90,6 +108,52 @@ impl Proposals {
         Ok(txn.map_or(Received::Nothing, |txn| {
             Received::Committed(Committed { txn, leader })
         }))
+    }
+
+    fn on_proposal(
+        &mut self,
+        ctx: &mut Context<'_>,
+        zxid: Zxid,
+        record: Bytes,
+        is_observer: bool,
+    ) -> Step {
+        if let Some(deferred) = &mut self.deferred {
+            deferred.proposals.push((zxid, record));
+            return Ok(());
+        }
+        let Some(txn) = self.log(ctx, zxid, record)? else {
+            return Ok(());
+        };
+        if !self.is_in_snapshot(zxid) {
+            if !is_observer {
+                self.unacked.push_back(zxid);
+            }
+            let is_reconfig = config(ctx.replica, &txn).is_some();
+            if is_reconfig && ctx.member.quorums.current().weight(ctx.member.id) == 0 {
+                self.deferred = Some(Deferred {
+                    reconfig: zxid,
+                    proposals: Vec::new(),
+                });
+            }
+        }
+        self.proposed.push_back(txn);
+        Ok(())
+    }
+
+    /// Logs the proposals that have waited for the commit of `committed`. If this commit puts a
+    /// membership in force, the caller must do that first, so that it reaches the disk before them.
+    pub(super) fn log_deferred(
+        &mut self,
+        ctx: &mut Context<'_>,
+        committed: Zxid,
+        is_observer: bool,
+    ) -> Step {
+        if let Some(deferred) = self.deferred.take_if(|it| it.reconfig == committed) {
+            for (zxid, record) in deferred.proposals {
+                self.on_proposal(ctx, zxid, record, is_observer)?;
+            }
+        }
+        Ok(())
     }
 
     /// Appends a transaction to the log, unless the leader's snapshot contained it. Returns `None`

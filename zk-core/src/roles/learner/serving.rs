@@ -139,7 +139,13 @@ impl Serving {
         let is_observer = self.role.is_observer;
         match self.proposals.on_packet(ctx, packet, is_observer)? {
             Received::Nothing => {}
-            Received::Committed(committed) => return self.on_committed(ctx, committed),
+            Received::Committed(committed) => {
+                let zxid = committed.txn.header.zxid;
+                let step = self.on_committed(ctx, committed);
+                // Also if the role ends: the reconfig may have made this server the next leader.
+                self.proposals.log_deferred(ctx, zxid, is_observer)?;
+                return step;
+            }
             Received::Other(FromLeader::Ping { zxid }) => self.send_touched(ctx, zxid),
             Received::Other(FromLeader::Revalidated { session, valid }) => {
                 self.on_revalidated(ctx, session, valid);
@@ -354,7 +360,9 @@ impl Serving {
         if let Some((session, timeout_ms)) = replica.upgrade_for(slot, kind) {
             self.create_session(replica, session, timeout_ms);
         }
-        replica.submit(slot, xid, ctx.member.appended, kind);
+        let last_deferred = self.proposals.last_deferred();
+        let last_received = last_deferred.unwrap_or(ctx.member.appended);
+        replica.submit(slot, xid, last_received, kind);
         let conn = replica.conns.get(slot);
         let content = self.uplink.packets.encode(|out| request.encode(out));
         let packet = FromLearner::Request {

@@ -197,7 +197,11 @@ impl Syncing {
         let is_observer = self.role.is_observer;
         match self.proposals.on_packet(ctx, packet, is_observer)? {
             Received::Nothing => {}
-            Received::Committed(committed) => self.on_committed(ctx, &committed)?,
+            Received::Committed(committed) => {
+                self.on_committed(ctx, &committed)?;
+                let zxid = committed.txn.header.zxid;
+                self.proposals.log_deferred(ctx, zxid, is_observer)?;
+            }
             Received::Other(FromLeader::NewLeader { zxid, config })
                 if matches!(self.stage, SyncStage::Receiving)
                     && zxid == Zxid::of_epoch(self.epoch) =>

@@ -393,14 +393,48 @@ fn a_future_voter_with_a_longer_log_does_not_stop_a_leader() {
     ensemble.faults.silent = others.iter().copied().collect();
     ensemble.send(&mut client, create("/a"));
     ensemble.settle();
+    // Apache's servers log the write before they know that the reconfig is committed.
+    let write = ensemble.disk(leader).unflushed.last().unwrap().clone();
     ensemble.flush_all(ensemble.all_but(leader));
     ensemble.lose_power();
+    ensemble.disk_mut(joining).log.push(write);
     for id in [others[0], others[1], joining] {
         ensemble.start(id);
     }
     ensemble.run(Duration::from_secs(2));
     assert_eq!(ensemble.roles_left, []);
     ensemble.assert_voters(&[1, 2, 3, 4]);
+    ensemble.assert_agreed();
+}
+
+/// The future voters are a quorum of the new membership, and cannot lead. With longer logs than all
+/// current voters, they would prevent every other server from leading.
+#[test]
+fn a_leader_is_elected_if_only_future_voters_had_time_to_log_a_write_after_the_reconfig() {
+    let mut ensemble = reconfigurable(4, 0);
+    let leader = ensemble.leader();
+    let [first, second, leaving] = ensemble.followers()[..] else {
+        panic!("there are three followers");
+    };
+    let mut client = ensemble.connect(leader);
+    let leave = reconfig(None, Some(&format!("{first},{second}")));
+    ensemble.call(&mut client, leave).unwrap();
+    ensemble.faults.slow_disks = true;
+    let joining = format!("{},{}", participant(first), participant(second));
+    let replace = reconfig(Some(&joining), Some(&leaving.to_string()));
+    ensemble.send(&mut client, replace);
+    ensemble.settle();
+    ensemble.flush_all([leader, leaving]);
+    ensemble.faults.silent.insert(leaving);
+    ensemble.send(&mut client, create("/a"));
+    ensemble.settle();
+    ensemble.flush_all([first, second]);
+    ensemble.lose_power();
+    ensemble.start_all(ensemble.ids());
+    ensemble.run(Duration::from_secs(5));
+    let mut voters = [leader.0, first.0, second.0];
+    voters.sort_unstable();
+    ensemble.assert_voters(&voters);
     ensemble.assert_agreed();
 }
 
@@ -525,12 +559,19 @@ fn a_write_that_future_voters_have_committed_is_not_lost() {
     ensemble.settle();
     ensemble.flush_all([first, second, staying]);
     ensemble.settle();
-    ensemble.faults.silent = ensemble.ids().into_iter().collect();
+    let [in_force, proposed] = memberships(&ensemble, first);
     ensemble.flush(leader);
+    ensemble.settle();
+    ensemble.flush_all([first, second]);
     ensemble.settle();
     let (header, _) = ensemble.reply(&client, xid).unwrap();
     assert!(header.err.is_ok());
     ensemble.lose_power();
+    // Apache's servers can log the write before they know that the reconfig is committed.
+    for id in [first, second] {
+        let disk = ensemble.disk_mut(id);
+        (disk.config, disk.next_config) = (in_force.clone(), proposed.clone());
+    }
     ensemble.start_all([first, second, staying, leaving]);
     ensemble.run(Duration::from_secs(2));
     ensemble.start(leader);
