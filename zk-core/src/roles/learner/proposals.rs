@@ -13,7 +13,7 @@ use crate::roles::member_state::{Step, follows};
 use crate::unapplied::Unapplied;
 use crate::{Effect, HaltReason, LeaveReason};
 
-/// The transactions that are logged, and not yet committed or not yet acknowledged.
+/// The transactions that are received, and not yet committed or not yet acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     /// The last zxid in the snapshot that the leader sent. Until UPTODATE, the leader may send
@@ -31,8 +31,8 @@ pub(super) struct Proposals {
     deferred: Option<Deferred>,
 }
 
-/// Proposals that follow a reconfig. A server that cannot lead logs them only after the reconfig is
-/// committed.
+/// Proposals that follow a reconfig. A server without weight in the membership in force cannot
+/// lead. It logs them only after the reconfig is committed.
 ///
 /// Otherwise a crash could leave a quorum of future voters with longer logs than all current
 /// voters. Nobody could lead then: these transactions may be committed, so a current voter must not
@@ -140,8 +140,8 @@ impl Proposals {
         Ok(())
     }
 
-    /// Logs the proposals that have waited for the commit of `committed`. If this commit puts a
-    /// membership in force, the caller must do that first, so that it reaches the disk before them.
+    /// Logs the deferred proposals if `committed` is the reconfig for which they wait. The caller
+    /// handles the commit first, so that a new membership reaches the disk before the proposals.
     pub(super) fn log_deferred(
         &mut self,
         ctx: &mut Context<'_>,

@@ -198,6 +198,7 @@ impl Syncing {
         match self.proposals.on_packet(ctx, packet, is_observer)? {
             Received::Nothing => {}
             Received::Committed(committed) => {
+                // If the role ends, the deferred proposals are dropped. None was acknowledged.
                 self.on_committed(ctx, &committed)?;
                 let zxid = committed.txn.header.zxid;
                 self.proposals.log_deferred(ctx, zxid, is_observer)?;
