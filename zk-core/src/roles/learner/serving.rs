@@ -142,7 +142,7 @@ impl Serving {
             Received::Committed(committed) => {
                 let zxid = committed.txn.header.zxid;
                 let step = self.on_committed(ctx, committed);
-                // Log them even if the role ends, because this server may be the next leader.
+                // Log the proposals even if the role ends: this server may be the next leader.
                 self.proposals.log_deferred(ctx, zxid, is_observer)?;
                 return step;
             }

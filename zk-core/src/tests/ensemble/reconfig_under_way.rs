@@ -407,6 +407,24 @@ fn a_future_voter_with_a_longer_log_does_not_stop_a_leader() {
     ensemble.assert_agreed();
 }
 
+/// Removes two voters, then proposes that they replace `leaving`. No disk has flushed this
+/// proposal. Returns the client that sent it.
+fn propose_replacement(
+    ensemble: &mut Ensemble,
+    [first, second]: [ServerId; 2],
+    leaving: ServerId,
+) -> Client {
+    let mut client = ensemble.connect(ensemble.leader());
+    let leave = reconfig(None, Some(&format!("{first},{second}")));
+    ensemble.call(&mut client, leave).unwrap();
+    ensemble.faults.slow_disks = true;
+    let joining = format!("{},{}", participant(first), participant(second));
+    let replace = reconfig(Some(&joining), Some(&leaving.to_string()));
+    ensemble.send(&mut client, replace);
+    ensemble.settle();
+    client
+}
+
 /// The future voters are a quorum of the new membership, and cannot lead. With longer logs than all
 /// current voters, they would prevent every other server from leading.
 #[test]
@@ -416,14 +434,7 @@ fn a_leader_is_elected_if_only_future_voters_had_time_to_log_a_write_after_the_r
     let [first, second, leaving] = ensemble.followers()[..] else {
         panic!("there are three followers");
     };
-    let mut client = ensemble.connect(leader);
-    let leave = reconfig(None, Some(&format!("{first},{second}")));
-    ensemble.call(&mut client, leave).unwrap();
-    ensemble.faults.slow_disks = true;
-    let joining = format!("{},{}", participant(first), participant(second));
-    let replace = reconfig(Some(&joining), Some(&leaving.to_string()));
-    ensemble.send(&mut client, replace);
-    ensemble.settle();
+    let mut client = propose_replacement(&mut ensemble, [first, second], leaving);
     ensemble.flush_all([leader, leaving]);
     ensemble.faults.silent.insert(leaving);
     ensemble.send(&mut client, create("/a"));
@@ -544,14 +555,7 @@ fn a_write_that_future_voters_have_committed_is_not_lost() {
     let [first, second, staying, leaving] = ensemble.followers()[..] else {
         panic!("there are four followers");
     };
-    let mut client = ensemble.connect(leader);
-    let leave = reconfig(None, Some(&format!("{first},{second}")));
-    ensemble.call(&mut client, leave).unwrap();
-    ensemble.faults.slow_disks = true;
-    let joining = format!("{},{}", participant(first), participant(second));
-    let replace = reconfig(Some(&joining), Some(&leaving.to_string()));
-    ensemble.send(&mut client, replace);
-    ensemble.settle();
+    let mut client = propose_replacement(&mut ensemble, [first, second], leaving);
     ensemble.flush(leaving);
     ensemble.settle();
     ensemble.faults.silent = BTreeSet::from([staying, leaving]);
