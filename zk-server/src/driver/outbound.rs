@@ -161,6 +161,7 @@ impl Outbound {
     pub(super) fn on_requests(&mut self, conn: ConnId, requests: &[Incoming]) {
         if let Some(client) = self.clients.get_mut(&conn) {
             self.queues.on_requests(&mut client.queue, requests);
+            client.replies.reserve(requests.len());
         }
     }
 

@@ -303,7 +303,7 @@ impl Connection {
                 if timed == Timed::Update {
                     self.server.stats.prep.requests.fetch_add(1, Relaxed);
                 }
-                self.note_request(OpCode::CREATE_SESSION, Xid(0), timed, bytes);
+                self.note_request(OpCode::CREATE_SESSION, Xid(0), timed, bytes, self.now_ms());
                 self.is_known_to_core = true;
                 let connect = ToCore::Connect {
                     link: Arc::clone(&self.link),
@@ -366,7 +366,7 @@ impl Connection {
         let decode = move || decode(&frame, ops_max);
         let decoded = self.server.long_work.run(decode).await;
         let incoming = decoded.map_err(Ended::NoHeader)?;
-        self.note(frame_bytes, &incoming);
+        self.note(frame_bytes, &incoming, self.now_ms());
         (self.link).count_received(&self.server.stats, 1, 4 + frame_bytes);
         self.hand_over(vec![incoming]).await
     }
@@ -490,7 +490,7 @@ impl Connection {
     }
 
     fn encode(&mut self, replies: Vec<ToClient>) {
-        let now_ms = whole_ms(self.server.clock.elapsed());
+        let now_ms = self.now_ms();
         let server_stats = &self.server.stats;
         let mut reads = server_stats.read_latency.batch();
         let mut updates = server_stats.update_latency.batch();
@@ -598,8 +598,12 @@ impl Connection {
                 break;
             }
         }
-        let slices = slices.get(..count).unwrap_or_default();
-        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, slices))?;
+        let stream = Pin::new(&mut self.stream);
+        let written = ready!(match slices.get(..count).unwrap_or_default() {
+            // `send` needs less CPU time in the kernel than `writev`.
+            [only] => stream.poll_write(context, only),
+            slices => stream.poll_write_vectored(context, slices),
+        })?;
         self.output.advance(written);
         Poll::Ready(Ok(written))
     }
@@ -652,6 +656,7 @@ impl Connection {
             .config
             .limits
             .outstanding_bytes_per_connection_max;
+        let mut received_ms = None;
         while requests.len() < REQUESTS_PER_MESSAGE
             && self.request_bytes < bytes_max.get()
             && !self.has_long_frame()
@@ -660,7 +665,8 @@ impl Connection {
                 break;
             };
             let incoming = decode(&frame, self.ops_max()).map_err(Ended::NoHeader)?;
-            self.note(frame.len(), &incoming);
+            let received_ms = *received_ms.get_or_insert_with(|| self.now_ms());
+            self.note(frame.len(), &incoming, received_ms);
             frame_bytes += 4 + frame.len();
             requests.push(incoming);
         }
@@ -671,7 +677,7 @@ impl Connection {
         Ok(requests)
     }
 
-    fn note(&mut self, frame_bytes: usize, incoming: &Incoming) {
+    fn note(&mut self, frame_bytes: usize, incoming: &Incoming, received_ms: u64) {
         let Incoming { header, request } = incoming;
         if let Err(error @ DecodeError::TooMany { .. }) = request {
             let kind = &self.server.warnings.too_many_ops;
@@ -687,7 +693,7 @@ impl Connection {
         }
         let timed = Timed::of(header.op);
         let bytes = frame_bytes + self.identity_bytes;
-        self.note_request(header.op, header.xid, timed, bytes);
+        self.note_request(header.op, header.xid, timed, bytes, received_ms);
         if self.audit.is_some()
             && let (Ok(request), Some(last)) = (request, self.requests.back_mut())
         {
@@ -695,11 +701,11 @@ impl Connection {
         }
     }
 
-    fn note_request(&mut self, op: OpCode, xid: Xid, timed: Timed, bytes: usize) {
+    fn note_request(&mut self, op: OpCode, xid: Xid, timed: Timed, bytes: usize, received_ms: u64) {
         self.request_bytes += bytes;
         self.is_leaving |= op == OpCode::CLOSE_SESSION;
         self.requests.push_back(InFlight {
-            received_ms: whole_ms(self.server.clock.elapsed()),
+            received_ms,
             bytes,
             xid,
             op,
@@ -729,6 +735,10 @@ impl Connection {
         if self.requests.capacity() > 0 {
             self.requests = VecDeque::new();
         }
+    }
+
+    fn now_ms(&self) -> u64 {
+        whole_ms(self.server.clock.elapsed())
     }
 
     fn outstanding(&self) -> i64 {
