@@ -80,9 +80,9 @@ impl FileSystem for RealFileSystem {
     }
 
     fn id_at(&self, path: &Path) -> io::Result<Option<FileId>> {
-        match fs::metadata(path) {
+        match read_id(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            metadata => Ok(Some(id_of(&metadata?))),
+            id => id.map(Some),
         }
     }
 
@@ -170,6 +170,36 @@ impl FileSystem for RealFileSystem {
     fn reads_ahead(&self) -> bool {
         true
     }
+}
+
+/// Reads the id without the time of modification. After a query of that time, Linux 6.13 and later
+/// update the inode at the next write. The log reads its id after each flush, so each flush could
+/// then also write the inode.
+#[cfg(target_os = "linux")]
+fn read_id(path: &Path) -> io::Result<FileId> {
+    use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+
+    let fields = StatxFlags::INO | StatxFlags::BTIME;
+    match statx(CWD, path, AtFlags::empty(), fields) {
+        Ok(found) => {
+            let has_born = found.stx_mask & StatxFlags::BTIME.bits() != 0;
+            let born = found.stx_btime;
+            let born_ns = i128::from(born.tv_sec) * 1_000_000_000 + i128::from(born.tv_nsec);
+            let born_ns = u64::try_from(born_ns).ok().filter(|_| has_born);
+            Ok(FileId {
+                inode: found.stx_ino,
+                born_ns: born_ns.unwrap_or(0),
+            })
+        }
+        // Old kernels and some container runtimes have no `statx`.
+        Err(Errno::NOSYS) => Ok(id_of(&fs::metadata(path)?)),
+        Err(error) => Err(error.into()),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_id(path: &Path) -> io::Result<FileId> {
+    Ok(id_of(&fs::metadata(path)?))
 }
 
 fn id_of(metadata: &fs::Metadata) -> FileId {

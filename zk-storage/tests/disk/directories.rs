@@ -6,8 +6,8 @@ use std::sync::Arc;
 use zk_proto::Zxid;
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{
-    FileSystem, OpenError, RealFileSystem, RecoverError, RecoveredFrom, Storage, StorageConfig,
-    send_snapshot,
+    FileSystem, OpenError, OpenMode, RealFileSystem, RecoverError, RecoveredFrom, Storage,
+    StorageConfig, send_snapshot,
 };
 
 use crate::common::{NoStart, Server, State, config, epoch, path};
@@ -208,6 +208,22 @@ fn unknown_files_are_ignored() {
         assert_eq!(disk.content(&path(name)).unwrap(), b"something");
     }
     assert_eq!(disk.content(&path("partial.snapshot.3")), None);
+}
+
+#[test]
+fn the_id_at_a_path_is_the_id_of_the_open_file_until_the_file_is_replaced() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("log.1");
+    let id_at_path = || RealFileSystem.id_at(&path).unwrap();
+    let create = || RealFileSystem.open(&path, OpenMode::CreateNew).unwrap();
+    let file = create();
+    let id = file.id().unwrap();
+    file.write_all_at(b"entry", 0).unwrap();
+    assert_eq!(id_at_path(), Some(id));
+    RealFileSystem.remove(&path).unwrap();
+    assert_eq!(id_at_path(), None);
+    create();
+    assert_ne!(id_at_path().unwrap(), id);
 }
 
 #[test]
