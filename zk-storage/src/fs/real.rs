@@ -172,10 +172,12 @@ impl FileSystem for RealFileSystem {
     }
 }
 
-/// Reads the id without the time of modification. After a query of that time, Linux 6.13 and later
-/// update the inode at the next write. The log reads its id after each flush, so each flush could
-/// then also write the inode.
-#[cfg(target_os = "linux")]
+/// Reads the id and does not query the modification time. After such a query, Linux 6.13 and later
+/// update the inode at the next write. The log writer checks the id after each flush, so each flush
+/// would also write the inode.
+///
+/// The result must equal that of `id_of`. On Linux, `id_of` gets the birth time only with glibc.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn read_id(path: &Path) -> io::Result<FileId> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
@@ -197,7 +199,7 @@ fn read_id(path: &Path) -> io::Result<FileId> {
     }
 }
 
-#[cfg(not(target_os = "linux"))]
+#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 fn read_id(path: &Path) -> io::Result<FileId> {
     Ok(id_of(&fs::metadata(path)?))
 }
