@@ -14,6 +14,7 @@ use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::{Config, ListenAddress};
 use crate::log_limit::ClientWarnings;
+use crate::memory::MemoryBudget;
 use crate::messages::{CoreQuery, ToCore};
 use crate::quota_log::QuotaRefusals;
 use crate::stats::ServerStats;
@@ -37,6 +38,7 @@ pub(crate) struct ServerContext {
     pub(crate) trace_mask: AtomicI64,
     pub(crate) quota_refusals: QuotaRefusals,
     pub(crate) warnings: ClientWarnings,
+    pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) registry: ConnectionRegistry,
     pub(crate) blocking_worker: BlockingWorker,
     /// Allows only one list of all sessions or all watches at a time.
@@ -74,6 +76,7 @@ impl ServerContext {
         let client_port = &config.client_port;
         let client_address = (client_port.address.clone(), client_port.port);
         Self {
+            memory: MemoryBudget::new(limits.memory_bytes_max),
             config,
             client_address: watch::Sender::new(client_address),
             stats,

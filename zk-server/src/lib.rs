@@ -21,6 +21,7 @@ mod http;
 mod instance;
 mod local_ensemble;
 mod log_limit;
+mod memory;
 mod messages;
 mod metrics;
 mod net;

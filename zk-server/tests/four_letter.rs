@@ -140,7 +140,13 @@ async fn mntr_has_all_series_of_apache() {
         .map(|name| series_name(name))
         .collect();
     assert_eq!(missing, BTreeSet::new());
-    assert!(more.remove("process_resident_memory_bytes"));
+    for name in [
+        "process_resident_memory",
+        "client_memory",
+        "client_memory_limit",
+    ] {
+        assert!(more.remove(&*format!("{name}_bytes")));
+    }
     for name in ["committed_copies", "damaged_copies", "bytes"] {
         assert!(more.remove(&*format!("set_aside_{name}")));
     }

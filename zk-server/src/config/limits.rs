@@ -21,6 +21,9 @@ pub struct LimitsConfig {
     pub connections_per_address_max: Option<NonZeroU32>,
     /// `maxCnxns`: the connections from all addresses. `None` means no limit.
     pub connections_max: Option<NonZeroU32>,
+    /// `limits.memoryBytes`: the bytes that the server holds for all clients together. `None`
+    /// means a part of the memory of the container or the machine.
+    pub memory_bytes_max: Option<NonZeroUsize>,
     /// `limits.sessions`: the number of sessions. `None` means no limit.
     pub sessions_max: Option<NonZeroU32>,
     /// `globalOutstandingLimit`: the unanswered requests of all connections together.
@@ -61,6 +64,7 @@ impl LimitsConfig {
         handshake_deadline: Duration::ZERO,
         connections_per_address_max: None,
         connections_max: None,
+        memory_bytes_max: None,
         sessions_max: None,
         outstanding_requests_max: NonZeroU32::MIN,
         outstanding_bytes_per_connection_max: NonZeroUsize::MIN,

@@ -25,7 +25,7 @@ use crate::stats::{Distribution, KeyedDistributions, ServerStats};
 
 pub(crate) use exporter::{listen, serve};
 pub(crate) use mntr::mntr_values;
-pub(crate) use process::unused_memory_bytes;
+pub(crate) use process::{container_and_machine_bytes, unused_memory_bytes};
 pub(crate) use view::MetricsSnapshot;
 
 /// One row of the table.

@@ -13,6 +13,7 @@ pub(super) struct ProcessStats {
     /// The memory that the process may use: the limit of its container or unit, or all of the
     /// machine.
     pub(super) memory_bytes_max: Option<u64>,
+    machine_bytes: u64,
     pub(super) threads: Option<usize>,
     /// Seconds since the Unix epoch.
     pub(super) started_seconds: Option<u64>,
@@ -45,10 +46,17 @@ impl ProcessStats {
             resident_bytes: Some(process.memory()),
             virtual_bytes: Some(process.virtual_memory()),
             memory_bytes_max: Some(limits.map_or(system.total_memory(), |it| it.total_memory)),
+            machine_bytes: system.total_memory(),
             threads: process.tasks().map(|tasks| tasks.len()),
             started_seconds: Some(process.start_time()),
         })
     }
+}
+
+/// The memory that this process may use, and the memory of the machine. This function blocks.
+pub(crate) fn container_and_machine_bytes() -> Option<(u64, u64)> {
+    let process = ProcessStats::read_blocking()?;
+    Some((process.memory_bytes_max?, process.machine_bytes))
 }
 
 /// The memory that this process may use and does not use yet. This function blocks.

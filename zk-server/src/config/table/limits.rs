@@ -58,6 +58,21 @@ pub(super) const KEYS: &[ConfigKey] = &[
          its open files, or a quarter of them, are left. It needs these for logs, snapshots and \
          other servers.",
     ),
+    key(
+        "limits.memoryBytes",
+        Extension,
+        Int {
+            min: 1 << 20,
+            max: i64::MAX,
+        },
+    )
+    .supported(
+        None,
+        |c, v| c.limits.memory_bytes_max = v.positive_or_none(),
+        "Most bytes that the server holds for all clients together. Not set, it is a quarter of \
+         the container's memory limit. Without such a limit, it is a quarter of the machine's \
+         memory, and at most 512 MiB.",
+    ),
     key("limits.sessions", Extension, NON_NEGATIVE).supported(
         Some("1000000"),
         |c, v| c.limits.sessions_max = v.positive_or_none(),

@@ -9,6 +9,16 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         "open client connections",
     ),
     Metric::gauge(
+        "client_memory_bytes",
+        |it| Some(it.server.memory.used_bytes().into()),
+        "bytes that the server holds for its clients",
+    ),
+    Metric::gauge(
+        "client_memory_limit_bytes",
+        |it| Some(it.server.memory.limit_bytes().into()),
+        "the limit for `client_memory_bytes`: `limits.memoryBytes` or its default",
+    ),
+    Metric::gauge(
         "global_sessions",
         |it| it.value_if_serving(|core| core.global_sessions),
         "sessions that all members know",

@@ -135,8 +135,9 @@ mod tests {
             .map(|metric| (metric.name, metric_type_name(&metric.reader)))
             .collect();
         assert_eq!(ours.len(), metrics().count(), "each name comes once");
-        // Apache's server has no set-aside copies.
-        let shared = ours.keys().filter(|name| !name.starts_with("set_aside_"));
+        // Apache's server has no set-aside copies and no memory budget.
+        let is_own = |name: &str| name.starts_with("set_aside_") || name.starts_with("client_mem");
+        let shared = ours.keys().filter(|name| !is_own(name));
         for name in shared.chain(of_apache.keys()) {
             assert_eq!(ours.get(name), of_apache.get(name), "{name}");
         }

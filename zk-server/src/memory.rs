@@ -1,0 +1,104 @@
+//! One budget for the memory that clients make the server hold.
+//!
+//! This module only counts. Each user of the budget decides what it does near the limit.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use crate::metrics::container_and_machine_bytes;
+
+/// The highest default limit outside a container, where other programs share the machine.
+const SHARED_MACHINE_BYTES_MAX: u64 = 512 << 20;
+
+/// The bytes that the server holds for its clients, and their limit.
+#[derive(Debug)]
+pub(crate) struct MemoryBudget {
+    limit_bytes: usize,
+    used_bytes: AtomicUsize,
+}
+
+impl MemoryBudget {
+    /// Without `limit_bytes`, the limit follows the memory of the container or the machine.
+    pub(crate) fn new(limit_bytes: Option<NonZeroUsize>) -> Arc<Self> {
+        let default = || default_limit_bytes(container_and_machine_bytes());
+        Arc::new(Self {
+            limit_bytes: limit_bytes.map_or_else(default, NonZeroUsize::get),
+            used_bytes: AtomicUsize::new(0),
+        })
+    }
+
+    pub(crate) const fn limit_bytes(&self) -> usize {
+        self.limit_bytes
+    }
+
+    pub(crate) fn used_bytes(&self) -> usize {
+        self.used_bytes.load(Relaxed)
+    }
+
+    /// Counts bytes that the server already holds, even above the limit.
+    pub(crate) fn charge(&self, bytes: usize) {
+        self.used_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    /// Returns bytes that the caller has charged.
+    pub(crate) fn release(&self, bytes: usize) {
+        self.used_bytes.fetch_sub(bytes, Relaxed);
+    }
+
+    /// Charges bytes until the reservation is dropped. Returns `None` if they exceed the limit.
+    #[cfg_attr(not(test), expect(dead_code, reason = "no caller reserves memory"))]
+    pub(crate) fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<MemoryReservation> {
+        self.charge(bytes);
+        let budget = Arc::clone(self);
+        let reservation = MemoryReservation { budget, bytes };
+        (self.used_bytes() <= self.limit_bytes).then_some(reservation)
+    }
+}
+
+/// Charged bytes, which return to the budget when this value is dropped.
+#[derive(Debug)]
+pub(crate) struct MemoryReservation {
+    budget: Arc<MemoryBudget>,
+    bytes: usize,
+}
+
+impl Drop for MemoryReservation {
+    fn drop(&mut self) {
+        self.budget.release(self.bytes);
+    }
+}
+
+/// A quarter of the memory, because the tree and its snapshots need the rest.
+fn default_limit_bytes(memory: Option<(u64, u64)>) -> usize {
+    let bytes = match memory {
+        Some((container, machine)) if container < machine => container / 4,
+        Some((_, machine)) => SHARED_MACHINE_BYTES_MAX.min(machine / 4),
+        None => SHARED_MACHINE_BYTES_MAX,
+    };
+    usize::try_from(bytes).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_limit_follows_the_container_or_the_machine() {
+        for (container, machine, limit) in [(4096, 8192, 1024), (8192, 8192, 512), (64, 64, 16)] {
+            let memory = Some((container << 20, machine << 20));
+            assert_eq!(default_limit_bytes(memory), limit << 20);
+        }
+    }
+
+    #[test]
+    fn a_reservation_is_refused_above_the_limit_and_ends_when_it_is_dropped() {
+        let budget = MemoryBudget::new(NonZeroUsize::new(10));
+        budget.charge(4);
+        let reservation = budget.try_reserve(6).unwrap();
+        assert!(budget.try_reserve(1).is_none());
+        assert_eq!(budget.used_bytes(), 10);
+        drop(reservation);
+        assert_eq!(budget.used_bytes(), 4);
+    }
+}
