@@ -43,6 +43,8 @@ pub struct ServerSettings {
     pub properties: Vec<(String, String)>,
     /// A program with arguments that becomes the server, as `prlimit` does. None if empty.
     pub launcher: Vec<String>,
+    /// Another build of our server than the one from the current source.
+    pub program: Option<PathBuf>,
     /// The options of the Java virtual machine that runs Apache's server.
     pub java_options: Vec<String>,
 }
@@ -64,6 +66,7 @@ impl ServerSettings {
             ],
             properties: vec![(line("zookeeper.preAllocSize"), line("64"))],
             launcher: Vec::new(),
+            program: None,
             java_options: QUICK_START_OPTIONS.map(line).into(),
         }
     }
@@ -375,7 +378,7 @@ const IGNORE_SIGXFSZ_SCRIPT: &str = r#"trap "" XFSZ && exec "$0" "$@""#;
 
 fn server_command(kind: ServerKind, settings: &ServerSettings, config: &Path) -> Command {
     let server = match kind {
-        ServerKind::Ours => zk_server_command(config),
+        ServerKind::Ours => zk_server_command(settings, config),
         ServerKind::Apache => apache_command(settings, config),
     };
     let mut command = Command::new("sh");
@@ -388,8 +391,9 @@ fn server_command(kind: ServerKind, settings: &ServerSettings, config: &Path) ->
     command
 }
 
-fn zk_server_command(config: &Path) -> Command {
-    let mut command = Command::new(program_path("zk-server"));
+fn zk_server_command(settings: &ServerSettings, config: &Path) -> Command {
+    let program = settings.program.clone();
+    let mut command = Command::new(program.unwrap_or_else(|| program_path("zk-server")));
     command.arg("start-foreground").arg(config);
     command
 }

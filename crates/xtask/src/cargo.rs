@@ -22,7 +22,9 @@ pub(crate) fn build_programs(profile: &str, names: &[&str]) -> Result<PathBuf> {
     // Without `--package`, the dependencies have the features of all packages. A development build
     // then reuses that of `cargo test`. A build to measure must not have the features for tests.
     if profile != "dev" {
-        build.args(["-pzk-server", "-pzk-command", "-pzk-benches"]);
+        // These are the packages of the container image, whose build is then reused.
+        build.args(["-pzk-server", "-pzk-command"]);
+        build.args(names.contains(&"zk-benches").then_some("-pzk-benches"));
     }
     build.args(names.iter().flat_map(|name| ["--bin", name]));
     build.args(["--message-format", "json-render-diagnostics"]);

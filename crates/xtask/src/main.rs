@@ -7,6 +7,7 @@ mod soak;
 mod suites;
 mod tools;
 
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -45,6 +46,15 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Counts the server's instructions for five operations, and fails if a count has grown.
+    Instructions {
+        /// Measure this program instead of a release build of the current source.
+        #[arg(long)]
+        server: Option<PathBuf>,
+        /// `--record` accepts the counts. `--tree-sizes 1000 1000000` counts writes with snapshots.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
 }
 
 fn main() -> ExitCode {
@@ -70,6 +80,17 @@ fn run_task(task: Task) -> Result<()> {
                     .env(PROGRAMS_DIR_VARIABLE, &programs)
                     .args(arguments),
             )
+        }
+        Task::Instructions { server, arguments } => {
+            tools::require_tools(&[tools::VALGRIND, tools::REAL_TIME_PRIORITY])?;
+            let server = match server {
+                Some(server) => std::path::absolute(server)?,
+                None => build_programs("release", &["zk-server"])?.join("zk-server"),
+            };
+            let programs = build_programs("dev", &["zk-benches"])?;
+            let mut benchmark = Command::new(programs.join("zk-benches"));
+            benchmark.args(["instructions", "--server"]).arg(server);
+            run_command(benchmark.args(arguments))
         }
     }
 }

@@ -33,6 +33,16 @@ pub(crate) const MOUNT_NAMESPACES: ExternalTool = ExternalTool {
     probe: "unshare --mount true",
     install_hint: "run as root",
 };
+pub(crate) const VALGRIND: ExternalTool = ExternalTool {
+    name: "valgrind",
+    probe: "valgrind --tool=callgrind --version",
+    install_hint: "apt-get install valgrind",
+};
+pub(crate) const REAL_TIME_PRIORITY: ExternalTool = ExternalTool {
+    name: "the right to use real-time priority",
+    probe: "chrt --fifo 1 true",
+    install_hint: "run as root",
+};
 pub(crate) const APACHE: ExternalTool = ExternalTool {
     name: "Apache ZooKeeper and a Java compiler",
     probe: "test -x /usr/share/zookeeper/bin/zkCli.sh && javac -version",

@@ -8,6 +8,7 @@
 mod chart;
 mod deployment;
 mod hostile;
+mod instructions;
 mod recipes;
 mod report;
 mod results;
@@ -58,6 +59,9 @@ enum BenchCommand {
         #[arg(default_values_t = [1_000, 1_000_000])]
         znodes: Vec<usize>,
     },
+    /// Started by `cargo xtask instructions`
+    #[command(hide = true)]
+    Instructions(instructions::InstructionOptions),
     #[command(hide = true)]
     RecipeAgent(recipes::RustAgent),
 }
@@ -77,6 +81,7 @@ fn main() -> Result<()> {
         Some(BenchCommand::TreeSizes { znodes }) => {
             servers::print_write_cost_by_tree_size(&options, znodes)
         }
+        Some(BenchCommand::Instructions(options)) => instructions::count_instructions(options),
         Some(BenchCommand::RecipeAgent(agent)) => agent.measure_recipe(),
     }
 }

@@ -52,6 +52,8 @@ pub struct EnsembleSettings {
     is_standalone: bool,
     parent_folder: PathBuf,
     benchmark_java_options: Option<Vec<String>>,
+    program: Option<PathBuf>,
+    launcher: Vec<String>,
 }
 
 /// How members find each other.
@@ -80,6 +82,8 @@ impl EnsembleSettings {
             is_standalone: false,
             parent_folder: std::env::temp_dir(),
             benchmark_java_options: None,
+            program: None,
+            launcher: Vec::new(),
         };
         settings
             .set("tickTime", "200")
@@ -109,6 +113,13 @@ impl EnsembleSettings {
         self.benchmark_java_options = Some(java_options.iter().map(|&it| it.into()).collect());
         self.lines.clear();
         self.set("initLimit", "10").set("syncLimit", "5")
+    }
+
+    /// Runs this build of our server, through a [launcher](ServerSettings::launcher).
+    #[must_use]
+    pub fn with_program(mut self, program: &Path, launcher: Vec<String>) -> Self {
+        (self.program, self.launcher) = (Some(program.to_owned()), launcher);
+        self
     }
 
     /// Adds an observer.
@@ -224,6 +235,8 @@ impl Ensemble {
                 server = server.set("admin.serverAddress", &subnet.member_ip(sid).to_string());
             }
             server.launcher = names.as_ref().map(HostsFile::launcher).unwrap_or_default();
+            server.launcher.extend(settings.launcher.clone());
+            server.program.clone_from(&settings.program);
             let member = MemberProcess {
                 kind,
                 role,
