@@ -19,8 +19,8 @@ use crate::common::{HANG_TIMEOUT, LOCK_DIR, LONG_SESSION_TIMEOUT, or_timeout, ru
 /// Returns an ensemble, a client of its leader, and a client of a follower.
 async fn start_ensemble() -> (Ensemble, Client, Client) {
     let builder = Ensemble::builder(3).settings(|config| {
-        config.sessions.max_timeout = LONG_SESSION_TIMEOUT;
-        config.tree.extended_types_enabled = true;
+        config.core.session_timeout_max = LONG_SESSION_TIMEOUT;
+        config.core.extended_types = true;
         // A slow server must not count as failed. A killed one closes its connections.
         config.quorum.sync_limit = 1200;
     });

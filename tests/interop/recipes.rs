@@ -610,8 +610,8 @@ impl AgentRequest {
 /// Starts a server that keeps empty containers. kazoo fails if the directory of a lock disappears.
 async fn start_server() -> TestServer {
     let server = TestServer::start_with(|config| {
-        config.tree.reaper.check_interval *= 60;
-        config.tree.extended_types_enabled = true;
+        config.core.reaper.check_interval *= 60;
+        config.core.extended_types = true;
     });
     server.await.unwrap()
 }

@@ -253,7 +253,7 @@ fn current_config(
     if let Some(address) = metrics_addr {
         config.metrics.port = address.port();
     }
-    if config.reconfig_enabled {
+    if config.core.reconfig_enabled {
         config.membership = peers.map(PeerContext::membership);
     }
     config

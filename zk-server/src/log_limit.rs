@@ -37,7 +37,6 @@ pub(crate) struct ClientWarnings {
     pub(crate) bad_handshake: WarningLimiter,
     pub(crate) bad_frame: WarningLimiter,
     pub(crate) no_header: WarningLimiter,
-    pub(crate) too_many_ops: WarningLimiter,
     pub(crate) slow_reader: WarningLimiter,
     pub(crate) session_refused: WarningLimiter,
     pub(crate) client_ahead: WarningLimiter,

@@ -25,7 +25,7 @@ use zk_storage::{
 
 use crate::backup::generate_history_id;
 use crate::clock::ServerClock;
-use crate::config::{Config, DigestAlgorithm, Membership, MembershipFiles};
+use crate::config::{Config, Membership, MembershipFiles};
 use crate::error::ServerError;
 use crate::net;
 use crate::peers::growth::{find_standalone_voter, hold_election_port};
@@ -152,7 +152,7 @@ pub fn membership_files(
     let Some(membership) = config
         .membership
         .as_ref()
-        .filter(|_| config.reconfig_enabled)
+        .filter(|_| config.core.reconfig_enabled)
     else {
         return Ok(None);
     };
@@ -194,19 +194,17 @@ fn build_member_core(
     let probe = find_standalone_voter(membership, config.client_port.port);
     let settings = MemberSettings {
         id,
-        tick: config.tick_time,
+        tick: config.core.tick,
         init_limit: quorum.init_limit,
         sync_limit: quorum.sync_limit,
         leader_serves: quorum.leader_serves,
         recent_txns: config.storage.commit_log_count as usize,
-        multi_ops_max: (config.limits.multi_ops_max)
-            .map_or(usize::MAX, std::num::NonZeroUsize::get),
         sync_asks_quorum: quorum.sync_asks_quorum,
         voters_min: if quorum.may_run_alone { 2 } else { 1 },
         has_observer_masters: config.quorum.observer_master_port.is_some(),
         read_only_after: config
             .read_only_mode_enabled
-            .then(|| READ_ONLY_DELAY_MIN.max(config.tick_time)),
+            .then(|| READ_ONLY_DELAY_MIN.max(config.core.tick)),
         dial_delay: quorum.connect_delay,
         force_snapshot_sync: quorum.always_sends_state,
         epoch_txns_max: MemberSettings::EPOCH_TXNS_MAX,
@@ -331,7 +329,7 @@ impl RestoreRules {
     #[must_use]
     pub fn of(config: &Config) -> Self {
         Self {
-            extended_types: config.tree.extended_types_enabled,
+            extended_types: config.core.extended_types,
             accepts_holes: config.storage.accepts_log_holes,
         }
     }
@@ -565,7 +563,7 @@ pub(crate) fn storage_config(config: &Config) -> zk_storage::StorageConfig {
     let storage = &config.storage;
     zk_storage::StorageConfig {
         data_log_dir: config.data_log_dir.clone(),
-        pre_alloc_bytes: storage.pre_alloc_bytes.map_or(0, std::num::NonZeroU64::get),
+        pre_alloc_bytes: storage.pre_alloc_bytes.unwrap_or(0),
         txn_log_size_limit_bytes: storage.log_file_bytes_max,
         force_sync: storage.force_sync,
         snapshot_last_zxid: storage.snapshot_has_last_zxid,
@@ -577,56 +575,9 @@ pub(crate) fn storage_config(config: &Config) -> zk_storage::StorageConfig {
 }
 
 fn core_config(config: &Config) -> CoreConfig {
-    let (limits, storage, reaper) = (&config.limits, &config.storage, &config.tree.reaper);
-    let unlimited =
-        |max: Option<std::num::NonZeroU32>| max.map_or(usize::MAX, |max| max.get() as usize);
-    let defaults = CoreConfig::default();
     CoreConfig {
         seed: rand::random(),
         session_id_key: rand::random(),
-        session_passwords: config.auth.session_passwords,
-        tick: config.tick_time,
-        session_timeout_min: config.sessions.min_timeout,
-        session_timeout_max: config.sessions.max_timeout,
-        sessions_max: unlimited(limits.sessions_max),
-        watches_per_session_max: unlimited(limits.watches_per_session_max),
-        watch_bytes_per_session_max: unlimited(limits.watch_bytes_per_session_max),
-        multi_read_ops_max: unlimited(limits.multi_read_ops_max),
-        multi_read_bytes_max: unlimited(limits.multi_read_bytes_max),
-        list_bytes_max: unlimited(limits.list_bytes_max),
-        identity_bytes_max: limits.identity_bytes_max.get(),
-        acl_bytes_max: limits.acl_bytes_max.get(),
-        ephemeral_bytes_max: limits.ephemeral_bytes_max.get(),
-        txn_bytes_max: limits.record_bytes_max.get(),
-        extended_types: config.tree.extended_types_enabled,
-        enforce_quota: config.tree.enforces_quota,
-        skip_acl: config.auth.skip_acl,
-        reconfig_enabled: config.reconfig_enabled,
-        digest: storage.is_digest_enabled,
-        close_session_paths: storage.close_session_txn_has_paths,
-        snapshot_txns: storage.snap_count.get(),
-        snapshot_log_bytes: storage.snap_bytes.map(std::num::NonZeroU64::get),
-        reaper: zk_server_core::ReaperConfig {
-            check_interval: reaper.check_interval,
-            per_minute_max: reaper.removals_per_minute_max.get(),
-            never_used_max: reaper.never_used_interval,
-        },
-        auth: zk_server_core::AuthConfig {
-            digest_enabled: config.auth.is_digest_enabled,
-            digest_algorithm: match config.auth.digest_algorithm {
-                DigestAlgorithm::Sha1 => zk_server_core::DigestAlgorithm::Sha1,
-                DigestAlgorithm::Sha224 => zk_server_core::DigestAlgorithm::Sha224,
-                DigestAlgorithm::Sha256 => zk_server_core::DigestAlgorithm::Sha256,
-                DigestAlgorithm::Sha384 => zk_server_core::DigestAlgorithm::Sha384,
-                DigestAlgorithm::Sha512 => zk_server_core::DigestAlgorithm::Sha512,
-            },
-            super_digest: config
-                .auth
-                .super_digest
-                .as_ref()
-                .map(|digest| digest.as_str().to_owned()),
-            enforced_schemes: config.auth.enforced_schemes.clone(),
-        },
-        ..defaults
+        ..config.core.clone()
     }
 }

@@ -89,7 +89,7 @@ impl RestoredHistory {
 
 /// Fails if a server with this configuration would refuse to start on `backup`.
 pub(crate) fn check_extended_types(backup: &Backup, config: &Config) -> Result<(), ServerError> {
-    if config.tree.extended_types_enabled {
+    if config.core.extended_types {
         return Ok(());
     }
     let view = backup.tree().view();

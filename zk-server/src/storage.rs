@@ -17,7 +17,6 @@
     reason = "this is where the threads of storage are started and timed"
 )]
 
-use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -796,7 +795,7 @@ struct SnapshotThread {
 impl SnapshotThread {
     fn run(mut self, jobs: &Receiver<SnapshotJob>) -> Result<(), ServerError> {
         lower_thread_priority();
-        let interval = self.config.purge.and_then(|purge| purge.interval);
+        let interval = self.config.purge_interval;
         self.purge();
         let mut purged = Instant::now();
         loop {
@@ -857,11 +856,10 @@ impl SnapshotThread {
     /// Removes old snapshots and logs, if autopurge is configured. After a failure, the files stay
     /// until the next purge.
     fn purge(&mut self) {
-        let Some(purge) = self.config.purge else {
+        if !self.config.is_purge_enabled {
             return;
-        };
-        let retain = NonZeroUsize::try_from(purge.retained_snapshots).unwrap_or(NonZeroUsize::MAX);
-        match self.snapshots.purge(retain) {
+        }
+        match self.snapshots.purge(self.config.retained_snapshots) {
             Ok(removed) => {
                 for path in removed {
                     debug!(path = %path.display(), "removed");

@@ -5,7 +5,6 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use zk_proto::{Acl, Id, Perms};
 use zk_server::backup::Backup;
-use zk_server::config::SuperDigest;
 use zk_server::{Config, RunningServer};
 use zk_storage::RealFileSystem;
 use zk_testkit::raw::{AsyncRawClient, digest_auth, set_acl, set_data};
@@ -20,7 +19,7 @@ fn enable_snapshots(config: &mut Config) {
     config.admin.port = 0;
     config.admin.rate_limit_interval = Duration::ZERO;
     config.admin.idle_timeout = Duration::from_secs(600);
-    config.auth.super_digest = SuperDigest::parse("super:D/InIHSb7yEEbrWz8b9l71RjZJU=");
+    config.core.auth.super_digest = Some("super:D/InIHSb7yEEbrWz8b9l71RjZJU=".into());
 }
 
 /// Returns the head of the answer. The body stays in the connection.

@@ -1,7 +1,6 @@
 //! Tests of an ensemble in one process, with real sockets and disks. The members elect a leader,
 //! serve clients, stop and rejoin.
 
-use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -118,7 +117,7 @@ async fn writes_survive_a_restart_of_all_members() {
 #[ignore = "long: cargo xtask test sim"]
 async fn a_leader_is_replaced_if_too_many_writes_wait_for_its_disk() {
     let mut ensemble = start_members(3, &[], |config| {
-        config.storage.snap_count = NonZeroU32::MIN;
+        config.core.snapshot_txns = 2;
         config.storage.pre_alloc_bytes = None;
     })
     .await;
@@ -270,7 +269,7 @@ async fn a_server_does_not_run_alone_on_the_data_of_a_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_stops_if_it_would_delete_ttl_nodes_of_the_leader() {
     let mut ensemble = start_members(3, &[2, 3], |config| {
-        config.tree.extended_types_enabled = true;
+        config.core.extended_types = true;
         // An empty learner receives a snapshot.
         config.quorum.snapshot_size_factor = None;
     })
@@ -278,7 +277,7 @@ async fn a_learner_stops_if_it_would_delete_ttl_nodes_of_the_leader() {
     let mut client = open_session_at(&ensemble[2]).await;
     let request = create_ttl_request("/ttl", 1 << 30);
     client.call_ok(request).await.unwrap();
-    ensemble.member(1).config_mut().tree.extended_types_enabled = false;
+    ensemble.member(1).config_mut().core.extended_types = false;
     for _ in 0..2 {
         ensemble.member(1).start().await.unwrap();
         let exit = timeout(WAIT_MAX, ensemble.member(1).wait_for_exit()).await;
@@ -294,7 +293,7 @@ async fn reconfig_needs_a_configuration_file() {
     let dir = tempdir().unwrap();
     let member = local_ensemble(&[0; 3]).unwrap().swap_remove(0);
     let mut config = Config::dev(dir.path(), 0);
-    config.reconfig_enabled = true;
+    config.core.reconfig_enabled = true;
     let builder = Server::builder().config(config).member(member.membership);
     let refused = builder.start().await.unwrap_err();
     assert!(matches!(refused, ServerError::NoConfigFile), "{refused}");

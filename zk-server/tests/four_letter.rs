@@ -156,7 +156,7 @@ async fn mntr_has_all_series_of_apache() {
 
 #[tokio::test]
 async fn mntr_measures_what_clients_do() {
-    let (_dir, server) = start_temp_server(|config| config.tree.enforces_quota = true).await;
+    let (_dir, server) = start_temp_server(|config| config.core.enforce_quota = true).await;
     let address = server.local_addr();
     let mut client = open_session(address).await;
     let node = |path: &str, data: &str| create_request(path, data.as_bytes());

@@ -11,6 +11,7 @@ use zk_proto::{
     CreateMode, ErrorCode, MultiOp, Request, Response, Xid, write_frame, write_request,
 };
 use zk_server::{Config, Server};
+use zk_server_core::Limits;
 use zk_storage::memory::MemoryFileSystem;
 use zk_testkit::raw::{AsyncRawClient, get_data};
 
@@ -64,8 +65,8 @@ async fn a_connection_without_a_handshake_is_closed_at_the_deadline() {
     const DEADLINE: Duration = Duration::from_secs(600);
     let (_dir, server) = start_temp_server(|config| {
         config.limits.handshake_deadline = DEADLINE;
-        config.sessions.min_timeout = 2 * DEADLINE;
-        config.sessions.max_timeout = 2 * DEADLINE;
+        config.core.session_timeout_min = 2 * DEADLINE;
+        config.core.session_timeout_max = 2 * DEADLINE;
     })
     .await;
     let silent = open_connection(server.local_addr()).await;
@@ -115,25 +116,7 @@ async fn the_connections_from_all_addresses_are_limited() {
 }
 
 #[tokio::test]
-async fn a_multi_above_the_limit_is_rejected_and_the_session_continues() {
-    let (_dir, server, mut client) = start_with_session(|config| {
-        config.limits.multi_ops_max = NonZeroUsize::new(10);
-    })
-    .await;
-    let check = MultiOp::Check {
-        path: "/".to_owned(),
-        version: -1,
-    };
-    let request = Request::Multi(vec![check.clone(); 10]);
-    client.call_ok(request).await.unwrap();
-    let code = reply_code(&mut client, Request::Multi(vec![check; 11])).await;
-    assert_eq!(code, ErrorCode::MARSHALLING_ERROR);
-    client.call_ok(get_data("/")).await.unwrap();
-    server.shutdown().await.unwrap();
-}
-
-#[tokio::test]
-async fn without_a_limit_a_multi_can_fill_a_frame() {
+async fn a_multi_can_fill_a_frame() {
     const OPS: usize = 55_000;
     let (_dir, server, mut client) = start_with_session(|_| {}).await;
     let check = MultiOp::Check {
@@ -149,7 +132,7 @@ async fn without_a_limit_a_multi_can_fill_a_frame() {
 #[tokio::test]
 async fn the_watches_of_a_session_are_limited() {
     let (_dir, server, mut client) = start_with_session(|config| {
-        config.limits.watches_per_session_max = NonZeroU32::new(2);
+        config.core.limits.watch_bytes_per_session_max = 2 * (Limits::WATCH_OVERHEAD_BYTES + 2);
     })
     .await;
     let watches = ["/a", "/b", "/c"].map(exists_watch_request);
@@ -276,10 +259,10 @@ async fn a_slow_disk_delays_only_the_clients_that_write() {
     let disk = GatedDisk::new(MemoryFileSystem::new(), "log.");
     let mut config = Config::dev(dir.path(), 0);
     config.limits.connections_per_address_max = None;
-    config.storage.snap_count = NonZeroU32::MIN;
+    config.core.snapshot_txns = 2;
     config.storage.pre_alloc_bytes = None;
-    config.sessions.min_timeout = 20 * WAIT_MAX;
-    config.sessions.max_timeout = 20 * WAIT_MAX;
+    config.core.session_timeout_min = 20 * WAIT_MAX;
+    config.core.session_timeout_max = 20 * WAIT_MAX;
     let builder = Server::builder().config(config).file_system(disk.clone());
     let server = builder.start().await.unwrap();
     let mut reader = open_session(server.local_addr()).await;

@@ -68,8 +68,8 @@ async fn closing_the_session_is_answered_before_the_connection_ends() {
 #[tokio::test]
 async fn a_silent_session_expires_with_its_ephemeral_nodes() {
     let (_dir, server, mut other) = start_with_session(|config| {
-        config.tick_time = std::time::Duration::from_millis(20);
-        config.sessions.min_timeout = std::time::Duration::from_millis(40);
+        config.core.tick = std::time::Duration::from_millis(20);
+        config.core.session_timeout_min = std::time::Duration::from_millis(40);
     })
     .await;
     let mut owner = open_session(server.local_addr()).await;

@@ -162,7 +162,7 @@ async fn a_server_with_a_failed_log_unlocks_its_directory_before_it_ends() {
     let dir = tempdir().unwrap();
     let disk = GatedDisk::new(MemoryFileSystem::new(), "partial.");
     let mut config = Config::dev(dir.path(), 0);
-    config.storage.snap_count = NonZeroU32::MIN;
+    config.core.snapshot_txns = 2;
     config.storage.pre_alloc_bytes = None;
     let server = |disk| {
         let builder = Server::builder().config(config.clone());
@@ -198,7 +198,7 @@ async fn a_stop_does_not_wait_for_a_snapshot() {
     let dir = tempdir().unwrap();
     let disk = GatedDisk::new(MemoryFileSystem::new(), "partial.");
     let mut config = Config::dev(dir.path(), 0);
-    config.storage.snap_count = NonZeroU32::MIN;
+    config.core.snapshot_txns = 2;
     config.storage.pre_alloc_bytes = None;
     let server = || {
         let builder = Server::builder().config(config.clone());
@@ -292,7 +292,7 @@ async fn fail_disk_under_load(rounds: u64) {
     for round in 0..rounds {
         let disk = GatedDisk::new(MemoryFileSystem::new(), "log.");
         let mut config = Config::dev(dir.path(), 0);
-        config.storage.snap_count = NonZeroU32::MIN;
+        config.core.snapshot_txns = 2;
         config.storage.pre_alloc_bytes = None;
         config.limits.outstanding_requests_max = NonZeroU32::MAX;
         let builder = Server::builder().config(config).file_system(disk.clone());

@@ -2,6 +2,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::fmt;
 use core::time::Duration;
 
 use crate::SessionPasswords;
@@ -26,45 +27,8 @@ pub struct CoreConfig {
     pub session_timeout_min: Duration,
     /// Longest session timeout. The server lowers a longer request to it.
     pub session_timeout_max: Duration,
-    /// Number of open sessions. At the limit the server disconnects clients that request a new
-    /// session ([`TooManySessions`](crate::CloseReason::TooManySessions)). Clients can still resume
-    /// their sessions.
-    pub sessions_max: usize,
-    /// Watches of one connection. A path counts once for its data and once for its children. A
-    /// request beyond the limit fails with QUOTAEXCEEDED and sets no watch.
-    pub watches_per_session_max: usize,
-    /// Bytes of the paths that one connection watches. A path counts as often as its watches. A
-    /// request beyond the limit fails with QUOTAEXCEEDED and sets no watch.
-    pub watch_bytes_per_session_max: usize,
-    /// Operations of one multiRead (`multiRead.maxOps`). One with more fails with BADARGUMENTS.
-    pub multi_read_ops_max: usize,
-    /// Bytes of the results of one multiRead (`multiRead.maxResponseBytes`). The server adds them
-    /// up while it reads, and beyond the limit the multiRead fails with BADARGUMENTS.
-    pub multi_read_bytes_max: usize,
-    /// Bytes of one list of children or ephemerals in a reply. The request for a longer list fails
-    /// with BADARGUMENTS.
-    pub list_bytes_max: usize,
-    /// Identities of one connection. An addauth beyond the limit fails with AUTHFAILED.
-    pub identities_per_connection_max: usize,
-    /// Bytes of all identities of one connection. An addauth beyond the limit fails with
-    /// AUTHFAILED. A follower sends the identities to the leader with each write of the client.
-    pub identity_bytes_max: usize,
-    /// Bytes of an ACL after the server has replaced `auth` with the client's identities. A longer
-    /// one fails with INVALIDACL.
-    pub acl_bytes_max: usize,
-    /// Length in bytes of a path that a client creates or watches. A longer one fails with
-    /// BADARGUMENTS.
-    pub path_bytes_max: usize,
-    /// Parts of a path that a client creates or watches. A path with more fails with BADARGUMENTS.
-    pub path_depth_max: usize,
-    /// Bytes of the paths of one session's ephemerals. A creation beyond the limit fails with
-    /// QUOTAEXCEEDED. The limit exists because one transaction deletes all of them when the session
-    /// ends.
-    pub ephemeral_bytes_max: usize,
-    /// Length of a transaction's record: its header, the transaction and a digest. A write with a
-    /// longer record fails with MARSHALLINGERROR. The default is the longest record that Apache's
-    /// server can read: twice `jute.maxbuffer`.
-    pub txn_bytes_max: usize,
+    /// The limits on what clients can make the core hold or do.
+    pub limits: Limits,
     /// Steps of a long transaction that the core prepares or applies at once. Clients can read
     /// between two such chunks. A step is one operation, or 256 bytes of an operation, and takes
     /// about 2 µs.
@@ -105,6 +69,49 @@ pub struct CoreConfig {
     pub auth: AuthConfig,
 }
 
+/// The limits on what clients can make the core hold or do. `usize::MAX` means no limit.
+/// [`Default`] defines the defaults of the keys in `zoo.cfg`.
+#[derive(Debug, Clone, Copy)]
+pub struct Limits {
+    /// Number of open sessions. At the limit the server disconnects clients that request a new
+    /// session ([`TooManySessions`](crate::CloseReason::TooManySessions)). Clients can still resume
+    /// their sessions.
+    pub sessions_max: usize,
+    /// Bytes of the watches of one connection. A watch counts as its path and
+    /// [`Limits::WATCH_OVERHEAD_BYTES`], once for data and once for children. A request beyond the
+    /// limit fails with QUOTAEXCEEDED and sets no watch.
+    pub watch_bytes_per_session_max: usize,
+    /// Operations of one multiRead (`multiRead.maxOps`). One with more fails with BADARGUMENTS.
+    pub multi_read_ops_max: usize,
+    /// Bytes of the results of one multiRead (`multiRead.maxResponseBytes`). The server adds them
+    /// up while it reads, and beyond the limit the multiRead fails with BADARGUMENTS.
+    pub multi_read_bytes_max: usize,
+    /// Bytes of one list of children or ephemerals in a reply. The request for a longer list fails
+    /// with BADARGUMENTS.
+    pub list_bytes_max: usize,
+    /// Identities of one connection. An addauth beyond the limit fails with AUTHFAILED.
+    pub identities_per_connection_max: usize,
+    /// Bytes of all identities of one connection. An addauth beyond the limit fails with
+    /// AUTHFAILED. A follower sends the identities to the leader with each write of the client.
+    pub identity_bytes_max: usize,
+    /// Bytes of an ACL after the server has replaced `auth` with the client's identities. A longer
+    /// one fails with INVALIDACL.
+    pub acl_bytes_max: usize,
+    /// Length in bytes of a path that a client creates or watches. A longer one fails with
+    /// BADARGUMENTS.
+    pub path_bytes_max: usize,
+    /// Parts of a path that a client creates or watches. A path with more fails with BADARGUMENTS.
+    pub path_depth_max: usize,
+    /// Bytes of the paths of one session's ephemerals. A creation beyond the limit fails with
+    /// QUOTAEXCEEDED. The limit exists because one transaction deletes all of them when the session
+    /// ends.
+    pub ephemeral_bytes_max: usize,
+    /// Length of a transaction's record: its header, the transaction and a digest. A write with a
+    /// longer record fails with MARSHALLINGERROR. The default is the longest record that Apache's
+    /// server can read: twice `jute.maxbuffer`.
+    pub txn_bytes_max: usize,
+}
+
 /// Whether sessions begin as local ones. Only the server to which the client is connected knows a
 /// local session. Such a session needs no transaction, and cannot own ephemerals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -132,7 +139,7 @@ pub struct ReaperConfig {
 }
 
 /// How clients authenticate.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct AuthConfig {
     /// Whether the scheme `digest` exists (`DigestAuthenticationProvider.enabled`).
     pub digest_enabled: bool,
@@ -159,7 +166,12 @@ pub enum DigestAlgorithm {
     Sha512,
 }
 
-impl CoreConfig {
+impl Limits {
+    /// The default of `jute.maxbuffer`, the longest request of a client.
+    pub const JUTE_MAX_BUFFER_BYTES: usize = 0xf_ffff;
+    /// The bytes that a watch counts for in addition to its path.
+    pub const WATCH_OVERHEAD_BYTES: usize = 64;
+
     /// Whether a path is short enough to be created or watched.
     pub(crate) fn allows_path(&self, path: &str) -> bool {
         let parts = || path.bytes().filter(|&byte| byte == b'/').count();
@@ -179,19 +191,7 @@ impl Default for CoreConfig {
             tick,
             session_timeout_min: tick * 2,
             session_timeout_max: tick * 20,
-            sessions_max: 1_000_000,
-            watches_per_session_max: 1_000_000,
-            watch_bytes_per_session_max: 32 << 20,
-            multi_read_ops_max: 1_000,
-            multi_read_bytes_max: 64 << 20,
-            list_bytes_max: 64 << 20,
-            identities_per_connection_max: 64,
-            identity_bytes_max: 8 << 10,
-            acl_bytes_max: 64 << 10,
-            path_bytes_max: 64 << 10,
-            path_depth_max: 1_000,
-            ephemeral_bytes_max: 8 << 20,
-            txn_bytes_max: 2 * 0xf_ffff,
+            limits: Limits::default(),
             txn_chunk_steps: 256,
             children_at_once_max: 1_000,
             children_chunk_steps: 4_000,
@@ -206,6 +206,25 @@ impl Default for CoreConfig {
             snapshot_log_bytes: Some(4 << 30),
             reaper: ReaperConfig::default(),
             auth: AuthConfig::default(),
+        }
+    }
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            sessions_max: 1_000_000,
+            watch_bytes_per_session_max: 64 << 20,
+            multi_read_ops_max: 1_000,
+            multi_read_bytes_max: 64 << 20,
+            list_bytes_max: 64 << 20,
+            identities_per_connection_max: 64,
+            identity_bytes_max: 8 << 10,
+            acl_bytes_max: 64 << 10,
+            path_bytes_max: 64 << 10,
+            path_depth_max: 1_000,
+            ephemeral_bytes_max: 8 << 20,
+            txn_bytes_max: 2 * Self::JUTE_MAX_BUFFER_BYTES,
         }
     }
 }
@@ -228,5 +247,16 @@ impl Default for AuthConfig {
             super_digest: None,
             enforced_schemes: Vec::new(),
         }
+    }
+}
+
+/// Omits the super user's digest, from which an attacker could guess the password.
+impl fmt::Debug for AuthConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AuthConfig")
+            .field("digest_enabled", &self.digest_enabled)
+            .field("digest_algorithm", &self.digest_algorithm)
+            .field("enforced_schemes", &self.enforced_schemes)
+            .finish_non_exhaustive()
     }
 }

@@ -89,34 +89,31 @@ pub enum Effect {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[non_exhaustive]
 pub enum Limit {
-    /// The watches of one session: [`CoreConfig::watches_per_session_max`](crate::CoreConfig).
-    #[error("limits.watchesPerSession")]
-    WatchesPerSession,
-    /// The bytes of the paths that one session watches:
-    /// [`CoreConfig::watch_bytes_per_session_max`](crate::CoreConfig).
+    /// The bytes of one session's watches:
+    /// [`Limits::watch_bytes_per_session_max`](crate::Limits).
     #[error("limits.watchBytesPerSession")]
     WatchBytesPerSession,
     /// The length of a path and the number of its parts:
-    /// [`CoreConfig::path_bytes_max`](crate::CoreConfig) and
-    /// [`CoreConfig::path_depth_max`](crate::CoreConfig).
+    /// [`Limits::path_bytes_max`](crate::Limits) and
+    /// [`Limits::path_depth_max`](crate::Limits).
     #[error("length of a path")]
     Path,
-    /// The operations of a multiRead: [`CoreConfig::multi_read_ops_max`](crate::CoreConfig).
+    /// The operations of a multiRead: [`Limits::multi_read_ops_max`](crate::Limits).
     #[error("multiRead.maxOps")]
     MultiReadOps,
-    /// The bytes of a multiRead's results: [`CoreConfig::multi_read_bytes_max`](crate::CoreConfig).
+    /// The bytes of a multiRead's results: [`Limits::multi_read_bytes_max`](crate::Limits).
     #[error("multiRead.maxResponseBytes")]
     MultiReadBytes,
     /// The bytes of a list of children or ephemerals:
-    /// [`CoreConfig::list_bytes_max`](crate::CoreConfig).
+    /// [`Limits::list_bytes_max`](crate::Limits).
     #[error("limits.listBytes")]
     ListBytes,
     /// The identities of one connection:
-    /// [`CoreConfig::identities_per_connection_max`](crate::CoreConfig).
+    /// [`Limits::identities_per_connection_max`](crate::Limits).
     #[error("identities of one connection")]
     Identities,
     /// The bytes of all identities of one connection:
-    /// [`CoreConfig::identity_bytes_max`](crate::CoreConfig).
+    /// [`Limits::identity_bytes_max`](crate::Limits).
     #[error("limits.identityBytes")]
     IdentityBytes,
     /// The text that one addauth sends: 4 KiB.
@@ -125,17 +122,17 @@ pub enum Limit {
     /// The entries of one ACL: [`ACL_ENTRIES_MAX`](crate::ACL_ENTRIES_MAX).
     #[error("entries of one ACL")]
     AclEntries,
-    /// The bytes of one ACL: [`CoreConfig::acl_bytes_max`](crate::CoreConfig).
+    /// The bytes of one ACL: [`Limits::acl_bytes_max`](crate::Limits).
     #[error("limits.aclBytes")]
     AclBytes,
     /// The text in a limits or statistics node of a quota: 256 bytes.
     #[error("bytes of a quota's text")]
     QuotaTextBytes,
     /// The bytes of the paths of one session's ephemerals:
-    /// [`CoreConfig::ephemeral_bytes_max`](crate::CoreConfig).
+    /// [`Limits::ephemeral_bytes_max`](crate::Limits).
     #[error("limits.ephemeralBytes")]
     EphemeralBytes,
-    /// The length of a transaction: [`CoreConfig::txn_bytes_max`](crate::CoreConfig).
+    /// The length of a transaction: [`Limits::txn_bytes_max`](crate::Limits).
     #[error("jute.maxbuffer.extrasize")]
     TxnBytes,
 }
@@ -145,9 +142,7 @@ impl Limit {
     #[must_use]
     pub const fn code(self) -> ErrorCode {
         match self {
-            Self::WatchesPerSession | Self::WatchBytesPerSession | Self::EphemeralBytes => {
-                ErrorCode::QUOTA_EXCEEDED
-            }
+            Self::WatchBytesPerSession | Self::EphemeralBytes => ErrorCode::QUOTA_EXCEEDED,
             Self::Path
             | Self::MultiReadOps
             | Self::MultiReadBytes

@@ -34,7 +34,7 @@ pub mod tree;
 mod util;
 
 pub use auth::{ACL_ENTRIES_MAX, AUTH_BYTES_MAX};
-pub use config::{AuthConfig, CoreConfig, DigestAlgorithm, LocalSessions, ReaperConfig};
+pub use config::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, LocalSessions, ReaperConfig};
 pub use effect::{
     CloseReason, Effect, EpochUpdate, HaltReason, LeaveReason, Limit, QuorumEffect, QuorumWarning,
     QuotaExceeded, QuotaResource, SnapshotView,

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::Duration;
 
@@ -169,18 +168,18 @@ impl TestServer {
 /// Settings with a short tick and without syncs.
 pub(crate) fn test_config(dir: &Path) -> Config {
     let mut config = Config::dev(dir, 0);
-    config.tick_time = TestServer::TICK;
-    config.sessions.min_timeout = TestServer::TICK * 2;
-    config.sessions.max_timeout = Duration::from_secs(60);
+    config.core.tick = TestServer::TICK;
+    config.core.session_timeout_min = TestServer::TICK * 2;
+    config.core.session_timeout_max = Duration::from_secs(60);
     config.storage.force_sync = false;
     config
 }
 
 pub(crate) fn remove_containers_at_once(config: &mut Config) {
-    let reaper = &mut config.tree.reaper;
+    let reaper = &mut config.core.reaper;
     reaper.check_interval = TestServer::TICK;
-    reaper.removals_per_minute_max = NonZeroU32::MAX;
-    reaper.never_used_interval = Some(Duration::from_secs(1));
+    reaper.per_minute_max = u32::MAX;
+    reaper.never_used_max = Some(Duration::from_secs(1));
 }
 
 /// Takes a session over and closes it.

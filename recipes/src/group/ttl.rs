@@ -31,7 +31,7 @@ const KEEP_ALIVE_CHILD: &str = "touch";
 /// ```
 /// # use {std::time::Duration, zk_recipes::*};
 /// # zk_testkit::run_example(async |_, _| {
-/// # let server = zk_testkit::TestServer::start_with(|it| it.tree.extended_types_enabled = true);
+/// # let server = zk_testkit::TestServer::start_with(|it| it.core.extended_types = true);
 /// # let server = server.await?;
 /// # let zk = server.client().await?;
 /// let ttl = Duration::from_secs(60);

@@ -34,8 +34,8 @@ pub(crate) fn or_timeout<F: IntoFuture>(future: F) -> impl Future<Output = F::Ou
 
 pub(crate) async fn start_server() -> TestServer {
     let server = TestServer::start_with(|config| {
-        config.sessions.max_timeout = LONG_SESSION_TIMEOUT;
-        config.tree.extended_types_enabled = true;
+        config.core.session_timeout_max = LONG_SESSION_TIMEOUT;
+        config.core.extended_types = true;
     });
     server.await.unwrap()
 }

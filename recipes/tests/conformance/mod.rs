@@ -20,10 +20,10 @@ async fn every_recipe_follows_every_rule_with_a_fault_at_every_point() {
 
 async fn check_all_recipes(stride: usize) {
     let server = TestServer::start_with(|config| {
-        config.tick_time = Duration::from_secs(2);
-        config.sessions.max_timeout = suite::SESSION_TIMEOUT;
-        config.tree.extended_types_enabled = true;
-        config.tree.reaper.check_interval = suite::SESSION_TIMEOUT;
+        config.core.tick = Duration::from_secs(2);
+        config.core.session_timeout_max = suite::SESSION_TIMEOUT;
+        config.core.extended_types = true;
+        config.core.reaper.check_interval = suite::SESSION_TIMEOUT;
     });
     let server = server.await.unwrap();
     let address = server.address();

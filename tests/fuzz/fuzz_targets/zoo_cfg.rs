@@ -54,10 +54,11 @@ fuzz_target!(|input: &[u8]| {
 });
 
 fn check_config(config: &Config) {
-    let sessions = &config.sessions;
-    assert!(!config.tick_time.is_zero());
-    assert!(sessions.min_timeout <= sessions.max_timeout && !sessions.max_timeout.is_zero());
-    assert!(i32::try_from(sessions.max_timeout.as_millis()).is_ok());
+    let min = config.core.session_timeout_min;
+    let max = config.core.session_timeout_max;
+    assert!(!config.core.tick.is_zero());
+    assert!(min <= max && !max.is_zero());
+    assert!(i32::try_from(max.as_millis()).is_ok());
     assert!(!config.data_dir.as_os_str().is_empty() && !config.data_log_dir.as_os_str().is_empty());
-    assert!(config.limits.record_bytes_max >= config.limits.frame_bytes_max);
+    assert!(config.core.limits.txn_bytes_max >= config.limits.frame_bytes_max.get());
 }

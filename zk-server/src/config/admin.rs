@@ -31,18 +31,19 @@ pub struct AdminConfig {
     pub trusts_root_acl: Option<bool>,
 }
 
-impl AdminConfig {
-    /// An empty value, which receives the defaults of the key table.
-    pub(super) const UNINITIALIZED: Self = Self {
-        is_enabled: false,
-        address: ListenAddress::Loopback,
-        port: 0,
-        host_names: Vec::new(),
-        command_url: String::new(),
-        idle_timeout: Duration::ZERO,
-        is_snapshot_enabled: false,
-        is_restore_enabled: false,
-        rate_limit_interval: Duration::ZERO,
-        trusts_root_acl: None,
-    };
+impl Default for AdminConfig {
+    fn default() -> Self {
+        Self {
+            is_enabled: true,
+            address: ListenAddress::Loopback,
+            port: 8080,
+            host_names: Vec::new(),
+            command_url: "/commands".to_owned(),
+            idle_timeout: Duration::from_secs(30),
+            is_snapshot_enabled: true,
+            is_restore_enabled: true,
+            rate_limit_interval: Duration::from_secs(300),
+            trusts_root_acl: None,
+        }
+    }
 }

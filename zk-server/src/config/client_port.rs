@@ -5,7 +5,7 @@ use super::four_letter::FourLetterWords;
 use std::num::NonZeroU32;
 
 /// Settings of the client port.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct ClientPortConfig {
     /// The address on which the port listens.

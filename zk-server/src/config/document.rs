@@ -16,7 +16,7 @@ pub fn reference_markdown() -> String {
 
 fn render() -> Result<String, fmt::Error> {
     let mut text = INTRODUCTION.to_owned();
-    for &(title, keys) in KEY_GROUPS {
+    for (title, keys) in KEY_GROUPS.iter() {
         writeln!(text, "\n## {title}\n")?;
         writeln!(
             text,
@@ -36,10 +36,8 @@ fn write_row(text: &mut String, key: &ConfigKey) -> fmt::Result {
     } else {
         key.name.to_owned()
     };
-    let default = match key.default {
-        Some("") | None => "–".to_owned(),
-        Some(default) => format!("`{default}`"),
-    };
+    let default = key.default_text();
+    let default = default.map_or_else(|| "–".to_owned(), |text| format!("`{text}`"));
     let format = match key.format {
         ValueFormat::Server => "see above".to_owned(),
         format => format.to_string(),
@@ -47,12 +45,8 @@ fn write_row(text: &mut String, key: &ConfigKey) -> fmt::Result {
     let (status, description) = match key.status {
         KeySupport::Supported => ("honoured", key.description.to_owned()),
         KeySupport::EnsembleOnly => ("ensemble", key.description.to_owned()),
-        KeySupport::Refused { reason, accepted } => {
-            ("refused", format_explanation(reason, accepted))
-        }
-        KeySupport::NoEffect { reason, accepted } => {
-            ("no effect", format_explanation(reason, accepted))
-        }
+        KeySupport::Refused(accepted) => ("refused", explain(key.description, accepted)),
+        KeySupport::NoEffect(accepted) => ("no effect", explain(key.description, accepted)),
     };
     let source = match key.source {
         KeySource::File => "file",
@@ -67,7 +61,7 @@ fn write_row(text: &mut String, key: &ConfigKey) -> fmt::Result {
     )
 }
 
-fn format_explanation(reason: &str, accepted: &[&str]) -> String {
+fn explain(reason: &str, accepted: &[&str]) -> String {
     let mut characters = reason.chars();
     let first = characters.next().map(|c| c.to_ascii_uppercase());
     let mut text: String = first.into_iter().chain(characters).chain(['.']).collect();

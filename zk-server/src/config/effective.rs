@@ -68,9 +68,7 @@ impl EffectiveConfig {
             if given.is_empty() && key.status == KeySupport::Supported {
                 rows.push(EffectiveSetting {
                     key: key.name.to_owned(),
-                    value: used
-                        .clone()
-                        .or(key.default.map(|text| value(key.name, text))),
+                    value: used.or_else(|| key.default_text()),
                     origin: SettingOrigin::Default.to_string(),
                 });
             }
@@ -93,17 +91,16 @@ impl EffectiveConfig {
 
 /// The effective value of a key, if it can differ from the text that was given.
 fn effective_value(key: &ConfigKey, config: &Config) -> Option<String> {
-    let limits = &config.limits;
     match key.name {
         "dataLogDir" => Some(config.data_log_dir.display().to_string()),
-        "minSessionTimeout" => Some(config.sessions.min_timeout.as_millis().to_string()),
-        "maxSessionTimeout" => Some(config.sessions.max_timeout.as_millis().to_string()),
+        "minSessionTimeout" => Some(config.core.session_timeout_min.as_millis().to_string()),
+        "maxSessionTimeout" => Some(config.core.session_timeout_max.as_millis().to_string()),
         "clientPort" if config.client_port.address == ListenAddress::Nowhere => None,
         "clientPort" => Some(config.client_port.port.to_string()),
         "clientPortAddress" => Some(config.client_port.address.to_string()),
         "4lw.commands.whitelist" => Some(config.client_port.four_letter_words.to_string()),
         "jute.maxbuffer.extrasize" => {
-            let extra = limits.record_bytes_max.get() - limits.frame_bytes_max.get();
+            let extra = config.core.limits.txn_bytes_max - config.limits.frame_bytes_max.get();
             Some(extra.to_string())
         }
         _ => None,

@@ -4,16 +4,26 @@
 //! does not know which key has which format.
 
 use super::address::ListenAddress;
-use super::auth::{DigestAlgorithm, SuperDigest};
-use super::four_letter::FourLetterWords;
 use std::fmt;
 use std::num::NonZeroU64;
 use std::time::Duration;
 use zk_proto::quorum::EnsembleServer;
+use zk_server_core::DigestAlgorithm;
 
 /// The minimum length of a secret. An attacker sees values that are derived from the secret, and
 /// could guess a shorter one.
 const SECRET_CHARS_MIN: usize = 16;
+
+/// The hashes of `digest` identities, with their names in Java's `MessageDigest`.
+pub(super) const DIGEST_ALGORITHMS: [(&str, DigestAlgorithm); 7] = [
+    ("SHA1", DigestAlgorithm::Sha1),
+    ("SHA", DigestAlgorithm::Sha1),
+    ("SHA-1", DigestAlgorithm::Sha1),
+    ("SHA-224", DigestAlgorithm::Sha224),
+    ("SHA-256", DigestAlgorithm::Sha256),
+    ("SHA-384", DigestAlgorithm::Sha384),
+    ("SHA-512", DigestAlgorithm::Sha512),
+];
 
 /// The format of a value.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -69,10 +79,7 @@ pub(super) enum SettingValue {
     Host(ListenAddress),
     Interval(Option<Duration>),
     DigestAlgorithm(DigestAlgorithm),
-    SuperDigest(SuperDigest),
-    FourLetterWords(FourLetterWords),
     Names(Vec<String>),
-    Server(EnsembleServer),
 }
 
 /// The notation of an integer.
@@ -120,17 +127,14 @@ impl ValueFormat {
     /// Reads `text`, which has no blanks around it. Returns `None` if the text does not have this
     /// format.
     pub(super) fn parse_value(self, text: &str, digits: IntegerNotation) -> Option<SettingValue> {
+        let text_if = |is_valid: bool| is_valid.then(|| SettingValue::Text(text.to_owned()));
         match self {
-            Self::Bool => match text {
-                _ if text.eq_ignore_ascii_case("true") => Some(SettingValue::Bool(true)),
-                _ if text.eq_ignore_ascii_case("false") => Some(SettingValue::Bool(false)),
-                _ => None,
-            },
-            Self::YesNo => match text {
-                "yes" => Some(SettingValue::Bool(true)),
-                "no" => Some(SettingValue::Bool(false)),
-                _ => None,
-            },
+            Self::Bool => text
+                .to_ascii_lowercase()
+                .parse()
+                .ok()
+                .map(SettingValue::Bool),
+            Self::YesNo => matches!(text, "yes" | "no").then(|| SettingValue::Bool(text == "yes")),
             Self::Int { min, max } => parse_integer(text, digits)
                 .filter(|n| (min..=max).contains(n))
                 .map(SettingValue::Int),
@@ -142,29 +146,27 @@ impl ValueFormat {
                 .ok()
                 .filter(|n: &f64| n.is_finite())
                 .map(SettingValue::Float),
-            Self::Text | Self::Secret => Some(SettingValue::Text(text.to_owned())),
-            Self::LongSecret => {
-                let is_long = text.chars().count() >= SECRET_CHARS_MIN;
-                is_long.then(|| SettingValue::Text(text.to_owned()))
-            }
-            Self::Path => (!text.is_empty()).then(|| SettingValue::Text(text.to_owned())),
-            Self::UrlPath => is_url_path(text).then(|| SettingValue::Text(text.to_owned())),
+            Self::Text | Self::Secret | Self::FourLetterWords => text_if(true),
+            Self::LongSecret => text_if(text.chars().count() >= SECRET_CHARS_MIN),
+            Self::Path => text_if(!text.is_empty()),
+            Self::UrlPath => text_if(is_url_path(text)),
             Self::OneOf(words) => words
                 .iter()
                 .find(|word| word.eq_ignore_ascii_case(text))
                 .map(|&word| SettingValue::Text(word.to_owned())),
             Self::Host => ListenAddress::parse(text).map(SettingValue::Host),
             Self::Interval => parse_interval(text).map(SettingValue::Interval),
-            Self::DigestAlgorithm => {
-                DigestAlgorithm::parse(text).map(SettingValue::DigestAlgorithm)
+            Self::DigestAlgorithm => (DIGEST_ALGORITHMS.iter())
+                .find(|(name, _)| name.eq_ignore_ascii_case(text))
+                .map(|&(_, hash)| SettingValue::DigestAlgorithm(hash)),
+            // No login could match a digest with an empty part.
+            Self::SuperDigest => {
+                let (user, hash) = text.split_once(':')?;
+                text_if(!user.is_empty() && !hash.is_empty())
             }
-            Self::SuperDigest => SuperDigest::parse(text).map(SettingValue::SuperDigest),
-            Self::FourLetterWords => {
-                Some(SettingValue::FourLetterWords(FourLetterWords::parse(text)))
-            }
-            Self::Names => Some(SettingValue::Names(split_names(text))),
-            Self::Server => text.parse().ok().map(SettingValue::Server),
-            Self::ServerIds => is_server_id_list(text).then(|| SettingValue::Text(text.to_owned())),
+            Self::Names => Some(SettingValue::Names(split_names(text).collect())),
+            Self::Server => text_if(text.parse::<EnsembleServer>().is_ok()),
+            Self::ServerIds => text_if(text.split(':').all(|id| id.parse::<i64>().is_ok())),
         }
     }
 
@@ -272,64 +274,28 @@ impl SettingValue {
         }
     }
 
-    /// A decimal fraction. `None` if it is negative.
-    pub(super) fn non_negative_fraction(&self) -> Option<f64> {
-        match self {
-            Self::Float(value) => Some(*value).filter(|value| *value >= 0.0),
-            other => panic!("{other:?} is not a fraction"),
-        }
-    }
-
-    /// A number that the format limits to 32 bits.
-    pub(super) fn u32(&self) -> u32 {
-        u32::try_from(self.int()).expect("the form bounds the number")
-    }
-
-    /// A number of [`PORT`].
-    pub(super) fn port(&self) -> u16 {
-        u16::try_from(self.int()).expect("the form bounds the number")
-    }
-
-    /// A number that is above zero because of its format.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the format allows zero or a negative number.
-    pub(super) fn nonzero<T: TryFrom<NonZeroU64>>(&self) -> T {
-        self.positive_or_none()
-            .expect("the form keeps the number above zero")
+    /// A number that the format limits to the range of `T`.
+    pub(super) fn number<T: TryFrom<i64>>(&self) -> T {
+        let number = T::try_from(self.int()).ok();
+        number.expect("the format bounds the number")
     }
 
     /// A duration in milliseconds.
     pub(super) fn millis(&self) -> Duration {
-        Duration::from_millis(u64::try_from(self.int()).expect("the form bounds the number"))
-    }
-
-    /// A duration in milliseconds. `None` if it is zero.
-    pub(super) fn nonzero_millis(&self) -> Option<Duration> {
-        Some(self.millis()).filter(|duration| !duration.is_zero())
+        Duration::from_millis(self.number())
     }
 
     /// A positive number. `None` for zero and negative numbers, which mean "no limit" or "off" in
     /// Apache ZooKeeper.
-    pub(super) fn positive_or_none<T: TryFrom<NonZeroU64>>(&self) -> Option<T> {
+    pub(super) fn positive<T: TryFrom<NonZeroU64>>(&self) -> Option<T> {
         let number = u64::try_from(self.int()).ok().and_then(NonZeroU64::new)?;
-        Some(
-            T::try_from(number)
-                .ok()
-                .expect("the form bounds the number"),
-        )
+        let number = T::try_from(number).ok();
+        Some(number.expect("the format bounds the number"))
     }
 
-    /// Converts a positive number of kilobytes to bytes. `None` for zero and negative numbers.
+    /// Converts a number of [`KILOBYTES`] to bytes. `None` for zero and negative numbers.
     pub(super) fn kilobytes_to_bytes(&self) -> Option<NonZeroU64> {
-        const KILOBYTE: NonZeroU64 = NonZeroU64::new(1024).expect("1024 is not zero");
-        let kilobytes: NonZeroU64 = self.positive_or_none()?;
-        Some(
-            kilobytes
-                .checked_mul(KILOBYTE)
-                .expect("the form bounds the number"),
-        )
+        Self::Int(self.int() * 1024).positive()
     }
 }
 
@@ -384,16 +350,12 @@ fn is_url_path(text: &str) -> bool {
     (text.strip_prefix('/')).is_some_and(|parts| parts.split('/').all(is_part))
 }
 
-fn is_server_id_list(text: &str) -> bool {
-    text.split(':').all(|id| id.parse::<i64>().is_ok())
-}
-
-fn split_names(text: &str) -> Vec<String> {
+/// The names in a list with commas.
+pub(super) fn split_names(text: &str) -> impl Iterator<Item = String> {
     text.split(',')
         .map(str::trim)
         .filter(|name| !name.is_empty())
         .map(str::to_owned)
-        .collect()
 }
 
 #[cfg(test)]
@@ -485,22 +447,13 @@ mod tests {
     }
 
     #[test]
-    fn every_format_parses_its_own_sample() {
-        for format in [
-            ValueFormat::Bool,
-            ValueFormat::Float,
-            ValueFormat::Path,
-            ValueFormat::Host,
-            ValueFormat::Names,
-            ValueFormat::Server,
-            ValueFormat::ServerIds,
-        ] {
-            assert!(
-                format
-                    .parse_value(&format.sample_text(), IntegerNotation::Decimal)
-                    .is_some(),
-                "{format:?}"
-            );
+    fn a_super_digest_needs_both_parts_and_hashes_have_the_names_of_java() {
+        let read = |format: ValueFormat, text| format.parse_value(text, IntegerNotation::Decimal);
+        for text in ["", "super", "super:", ":hash"] {
+            assert_eq!(read(ValueFormat::SuperDigest, text), None, "{text}");
         }
+        let sha1 = SettingValue::DigestAlgorithm(DigestAlgorithm::Sha1);
+        assert_eq!(read(ValueFormat::DigestAlgorithm, "sha-1"), Some(sha1));
+        assert_eq!(read(ValueFormat::DigestAlgorithm, "SHA256"), None);
     }
 }

@@ -1,5 +1,6 @@
 //! The whitelist of four-letter words.
 
+use super::format::split_names;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -16,12 +17,7 @@ impl FourLetterWords {
     /// allowed, because `zkServer.sh status` depends on it.
     #[must_use]
     pub fn parse(text: &str) -> Self {
-        let mut words: BTreeSet<_> = text
-            .split(',')
-            .map(str::trim)
-            .filter(|word| !word.is_empty())
-            .map(str::to_owned)
-            .collect();
+        let mut words: BTreeSet<_> = split_names(text).collect();
         let allows_all = words.remove("*");
         words.insert("srvr".to_owned());
         Self { allows_all, words }

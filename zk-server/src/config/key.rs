@@ -1,6 +1,7 @@
 //! The description of one configuration key.
 
 use super::Config;
+use super::field::ConfigField;
 use super::format::{IntegerNotation, SettingValue, ValueFormat};
 use super::origin::SettingOrigin;
 
@@ -14,17 +15,21 @@ pub(super) struct ConfigKey {
     pub(super) source: KeySource,
     /// The format of its value.
     pub(super) format: ValueFormat,
-    /// The default, as text of the key's format. `None` if there is no default, or if it depends on
-    /// other keys or on the machine.
-    pub(super) default: Option<&'static str>,
     /// How this server treats the key.
     pub(super) status: KeySupport,
-    /// Writes the value into the configuration.
+    /// The field that receives the value. The field's default is the key's default.
+    pub(super) field: Option<FieldSelector>,
+    /// Makes changes that are more than a write to one field. It runs after that write.
     pub(super) setter: Option<ConfigSetter>,
-    /// The unit, the special values and the behaviour at a limit. `docs/operators/configuration.md`
-    /// contains this text.
+    /// The default of a key without a field, as text of the key's format.
+    default: Option<&'static str>,
+    /// The unit, the special values and the behaviour at a limit, or the reason why the server does
+    /// not support the key. `docs/operators/configuration.md` contains this text.
     pub(super) description: &'static str,
 }
+
+/// Selects the field that a key sets.
+pub(super) type FieldSelector = fn(&mut Config) -> ConfigField<'_>;
 
 /// Writes a value of the key's format into the configuration.
 pub(super) type ConfigSetter = fn(&mut Config, &SettingValue);
@@ -56,103 +61,129 @@ pub(super) enum KeySupport {
     Supported,
     /// A member of an ensemble applies the value. A server that runs alone only checks its format.
     EnsembleOnly,
-    /// The server rejects all values except `accepted`.
-    Refused {
-        /// The missing feature.
-        reason: &'static str,
-        /// Values that describe what the server does in any case.
-        accepted: &'static [&'static str],
-    },
-    /// The server warns about all values except `accepted`.
-    NoEffect {
-        /// Why the key has no effect.
-        reason: &'static str,
-        /// Values that describe what the server does in any case.
-        accepted: &'static [&'static str],
-    },
+    /// The server rejects all values except these, which describe what it does in any case.
+    Refused(&'static [&'static str]),
+    /// The server warns about all values except these, which describe what it does in any case.
+    NoEffect(&'static [&'static str]),
 }
 
 /// The prefix of Apache ZooKeeper's system properties.
 pub(super) const PROPERTY_PREFIX: &str = "zookeeper.";
 
-/// How an operator writes a key. One method for each [`KeySupport`] turns it into a row.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ConfigKeyBuilder {
-    name: &'static str,
-    source: KeySource,
-    format: ValueFormat,
-}
+/// Keys without effect that have the same reason. Each key has its name, its source, its format,
+/// and the values that describe what the server does in any case.
+pub(super) type KeysWithoutEffect = (
+    &'static str,
+    &'static [(
+        &'static str,
+        KeySource,
+        ValueFormat,
+        &'static [&'static str],
+    )],
+);
 
 /// Begins a row of the key table.
-pub(super) const fn key(
-    name: &'static str,
-    source: KeySource,
-    format: ValueFormat,
-) -> ConfigKeyBuilder {
-    ConfigKeyBuilder {
+pub(super) const fn key(name: &'static str, source: KeySource, format: ValueFormat) -> ConfigKey {
+    ConfigKey {
         name,
         source,
         format,
+        status: KeySupport::Supported,
+        field: None,
+        setter: None,
+        default: None,
+        description: "",
     }
 }
 
-impl ConfigKeyBuilder {
-    pub(super) const fn supported(
-        self,
-        default: Option<&'static str>,
-        setter: ConfigSetter,
-        description: &'static str,
-    ) -> ConfigKey {
-        self.into_row(KeySupport::Supported, default, Some(setter), description)
-    }
-
-    pub(super) const fn ensemble_only(
-        self,
-        default: Option<&'static str>,
-        setter: Option<ConfigSetter>,
-        description: &'static str,
-    ) -> ConfigKey {
-        self.into_row(KeySupport::EnsembleOnly, default, setter, description)
-    }
-
-    pub(super) const fn refused(
-        self,
-        accepted: &'static [&'static str],
-        reason: &'static str,
-    ) -> ConfigKey {
-        let status = KeySupport::Refused { reason, accepted };
-        self.into_row(status, accepted.first().copied(), None, reason)
-    }
-
-    pub(super) const fn no_effect(
-        self,
-        accepted: &'static [&'static str],
-        reason: &'static str,
-    ) -> ConfigKey {
-        let status = KeySupport::NoEffect { reason, accepted };
-        self.into_row(status, None, None, reason)
-    }
-
-    const fn into_row(
-        self,
-        status: KeySupport,
-        default: Option<&'static str>,
-        setter: Option<ConfigSetter>,
-        description: &'static str,
-    ) -> ConfigKey {
-        ConfigKey {
-            name: self.name,
-            source: self.source,
-            format: self.format,
-            default,
-            status,
-            setter,
-            description,
-        }
-    }
+/// Begins the row of a key that only the members of an ensemble apply.
+pub(super) const fn ensemble_key(
+    name: &'static str,
+    source: KeySource,
+    format: ValueFormat,
+) -> ConfigKey {
+    let mut row = key(name, source, format);
+    row.status = KeySupport::EnsembleOnly;
+    row
 }
 
 impl ConfigKey {
+    /// Completes the row of a key that sets one field.
+    pub(super) const fn field(mut self, field: FieldSelector, description: &'static str) -> Self {
+        self.field = Some(field);
+        self.described(None, description)
+    }
+
+    /// Completes the row of a key that sets one field, on which other fields depend.
+    pub(super) const fn field_and_setter(
+        mut self,
+        field: FieldSelector,
+        setter: ConfigSetter,
+        description: &'static str,
+    ) -> Self {
+        self.setter = Some(setter);
+        self.field(field, description)
+    }
+
+    /// Completes the row of a key that has no field of its own. If the key is not set, the setter
+    /// receives the default.
+    pub(super) const fn setter(
+        mut self,
+        default: Option<&'static str>,
+        setter: ConfigSetter,
+        description: &'static str,
+    ) -> Self {
+        self.setter = Some(setter);
+        self.described(default, description)
+    }
+
+    /// Completes the row of a key that sets nothing, or that `resolve` reads by name.
+    pub(super) const fn described(
+        mut self,
+        default: Option<&'static str>,
+        description: &'static str,
+    ) -> Self {
+        self.default = default;
+        self.description = description;
+        self
+    }
+
+    pub(super) const fn refused(
+        mut self,
+        accepted: &'static [&'static str],
+        reason: &'static str,
+    ) -> Self {
+        self.status = KeySupport::Refused(accepted);
+        self.described(accepted.first().copied(), reason)
+    }
+
+    /// The default, as text of the key's format. `None` if there is no default, or if it depends on
+    /// other keys or on the machine.
+    pub(super) fn default_text(&self) -> Option<String> {
+        let Some(field) = self.field else {
+            return self.default.map(str::to_owned);
+        };
+        match (self.format, field(&mut Config::default())) {
+            (ValueFormat::YesNo, ConfigField::Switch(true)) => Some("yes".to_owned()),
+            (ValueFormat::YesNo, ConfigField::Switch(false)) => Some("no".to_owned()),
+            (_, field) => field.to_text(),
+        }
+    }
+
+    /// Writes the value into the configuration. `None` if the key is not set.
+    pub(super) fn apply(&self, config: &mut Config, value: Option<&SettingValue>) {
+        let default = self.default.and_then(|text| self.parse_value(text));
+        let Some(value) = value.or(default.as_ref()) else {
+            return;
+        };
+        if let Some(field) = self.field {
+            field(config).set(value);
+        }
+        if let Some(setter) = self.setter {
+            setter(config, value);
+        }
+    }
+
     /// Whether the row describes every key that begins with its name.
     pub(super) fn is_prefix(&self) -> bool {
         self.name.ends_with('.')
@@ -188,11 +219,9 @@ impl ConfigKey {
     pub(super) fn matches_fixed_behavior(&self, value: &SettingValue) -> bool {
         match self.status {
             KeySupport::Supported | KeySupport::EnsembleOnly => true,
-            KeySupport::Refused { accepted, .. } | KeySupport::NoEffect { accepted, .. } => {
-                accepted
-                    .iter()
-                    .any(|text| self.parse_value(text).as_ref() == Some(value))
-            }
+            KeySupport::Refused(accepted) | KeySupport::NoEffect(accepted) => accepted
+                .iter()
+                .any(|text| self.parse_value(text).as_ref() == Some(value)),
         }
     }
 

@@ -1,20 +1,16 @@
-//! The limits on the resources that clients can use.
+//! The limits of connections.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
+use zk_server_core::Limits;
 
-/// The limits on the resources that clients can use. Each field names its key.
-/// `docs/operators/configuration.md` describes what the server does at each limit.
+/// The limits of connections. Those of sessions and requests are the core's [`Limits`]. Each field
+/// names its key. `docs/operators/configuration.md` describes what the server does at each limit.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct LimitsConfig {
     /// `jute.maxbuffer`: the longest frame of a client that has a session.
     pub frame_bytes_max: NonZeroUsize,
-    /// `jute.maxbuffer` plus `jute.maxbuffer.extrasize`: the longest string or buffer in a stored
-    /// or replicated record. A record can be larger than the request that caused it.
-    pub record_bytes_max: NonZeroUsize,
-    /// `limits.frameBytesBeforeLogin`: the longest frame of a connection without a session.
-    pub frame_bytes_before_login_max: NonZeroUsize,
     /// `nio.sessionlessCnxnTimeout`: how long a connection can exist without a session.
     pub handshake_deadline: Duration,
     /// `maxClientCnxns`: the connections from one address. `None` means no limit.
@@ -24,8 +20,6 @@ pub struct LimitsConfig {
     /// `limits.memoryBytes`: the bytes that the server holds for all clients together. `None`
     /// means a part of the memory of the container or the machine.
     pub memory_bytes_max: Option<NonZeroUsize>,
-    /// `limits.sessions`: the number of sessions. `None` means no limit.
-    pub sessions_max: Option<NonZeroU32>,
     /// `globalOutstandingLimit`: the unanswered requests of all connections together.
     pub outstanding_requests_max: NonZeroU32,
     /// `limits.outstandingBytesPerConnection`: the bytes of one connection's unanswered requests.
@@ -33,51 +27,23 @@ pub struct LimitsConfig {
     /// `limits.replyBytesPerConnection`: the bytes of replies and events that the client has not
     /// received yet.
     pub reply_bytes_per_connection_max: NonZeroUsize,
-    /// `limits.multiOps`: the operations of one multi. `None` means as many as fit into a frame.
-    pub multi_ops_max: Option<NonZeroUsize>,
-    /// `limits.identityBytes`: the bytes of one connection's identities.
-    pub identity_bytes_max: NonZeroUsize,
-    /// `limits.aclBytes`: the bytes of one ACL after identities have replaced `auth`.
-    pub acl_bytes_max: NonZeroUsize,
-    /// `limits.ephemeralBytes`: the bytes of the paths of one session's ephemeral nodes.
-    pub ephemeral_bytes_max: NonZeroUsize,
-    /// `limits.watchesPerSession`: the watches of one session.
-    pub watches_per_session_max: Option<NonZeroU32>,
-    /// `limits.watchBytesPerSession`: the bytes of the paths that one session watches.
-    pub watch_bytes_per_session_max: Option<NonZeroU32>,
-    /// `multiRead.maxOps`: the operations of one multiRead.
-    pub multi_read_ops_max: Option<NonZeroU32>,
-    /// `multiRead.maxResponseBytes`: the bytes that one multiRead can read.
-    pub multi_read_bytes_max: Option<NonZeroU32>,
-    /// `limits.listBytes`: the bytes of one list of children or ephemeral nodes.
-    pub list_bytes_max: Option<NonZeroU32>,
     /// `limits.bytesPerPeer`: the bytes that another server of the ensemble has not received yet.
     pub bytes_per_peer_max: NonZeroUsize,
 }
 
-impl LimitsConfig {
-    /// An empty value, which receives the defaults of the key table.
-    pub(super) const UNINITIALIZED: Self = Self {
-        frame_bytes_max: NonZeroUsize::MIN,
-        record_bytes_max: NonZeroUsize::MIN,
-        frame_bytes_before_login_max: NonZeroUsize::MIN,
-        handshake_deadline: Duration::ZERO,
-        connections_per_address_max: None,
-        connections_max: None,
-        memory_bytes_max: None,
-        sessions_max: None,
-        outstanding_requests_max: NonZeroU32::MIN,
-        outstanding_bytes_per_connection_max: NonZeroUsize::MIN,
-        reply_bytes_per_connection_max: NonZeroUsize::MIN,
-        multi_ops_max: None,
-        identity_bytes_max: NonZeroUsize::MIN,
-        acl_bytes_max: NonZeroUsize::MIN,
-        ephemeral_bytes_max: NonZeroUsize::MIN,
-        watches_per_session_max: None,
-        watch_bytes_per_session_max: None,
-        multi_read_ops_max: None,
-        multi_read_bytes_max: None,
-        list_bytes_max: None,
-        bytes_per_peer_max: NonZeroUsize::MIN,
-    };
+impl Default for LimitsConfig {
+    fn default() -> Self {
+        let bytes = |bytes| NonZeroUsize::new(bytes).expect("not zero");
+        Self {
+            frame_bytes_max: bytes(Limits::JUTE_MAX_BUFFER_BYTES),
+            handshake_deadline: Duration::from_secs(10),
+            connections_per_address_max: NonZeroU32::new(60),
+            connections_max: NonZeroU32::new(65_536),
+            memory_bytes_max: None,
+            outstanding_requests_max: NonZeroU32::new(1_000).expect("not zero"),
+            outstanding_bytes_per_connection_max: bytes(4 << 20),
+            reply_bytes_per_connection_max: bytes(64 << 20),
+            bytes_per_peer_max: bytes(128 << 20),
+        }
+    }
 }

@@ -16,11 +16,13 @@ pub struct MetricsConfig {
     pub exports_process_metrics: bool,
 }
 
-impl MetricsConfig {
-    pub(super) const UNINITIALIZED: Self = Self {
-        is_enabled: false,
-        address: ListenAddress::Any,
-        port: 0,
-        exports_process_metrics: false,
-    };
+impl Default for MetricsConfig {
+    fn default() -> Self {
+        Self {
+            is_enabled: false,
+            address: ListenAddress::Any,
+            port: 7000,
+            exports_process_metrics: true,
+        }
+    }
 }

@@ -10,8 +10,8 @@
 //! `settings` knows the precedence. `table` has the format and the status of each key.
 //!
 //! The server applies a key, rejects it with its place, or warns about it by name. It never ignores
-//! a key silently. Every [`Config`] is valid: its values have the right formats and agree with each
-//! other. Only [`load`](Config::load) reads files. All other functions are pure.
+//! a key silently. Every loaded [`Config`] is valid: its values have the right formats and agree
+//! with each other. Only [`load`](Config::load) reads files. All other functions are pure.
 //!
 //! # Precedence
 //!
@@ -32,11 +32,11 @@
 
 mod address;
 mod admin;
-mod auth;
 mod client_port;
 mod document;
 mod effective;
 mod error;
+mod field;
 mod format;
 mod four_letter;
 mod jvm_flags;
@@ -52,7 +52,6 @@ mod resolve;
 mod settings;
 mod storage;
 mod table;
-mod tree;
 mod warning;
 
 #[cfg(test)]
@@ -60,7 +59,6 @@ mod tests;
 
 pub use address::ListenAddress;
 pub use admin::AdminConfig;
-pub use auth::{AuthConfig, DigestAlgorithm, SuperDigest};
 pub use client_port::ClientPortConfig;
 pub use document::reference_markdown;
 pub use effective::{EffectiveConfig, EffectiveSetting};
@@ -76,20 +74,20 @@ pub use metrics::MetricsConfig;
 pub use origin::SettingOrigin;
 pub use properties::InvalidEscapeError;
 pub use quorum::{Membership, QuorumConfig};
-pub use storage::{PurgeConfig, StorageConfig};
-pub use tree::{ReaperConfig, TreeConfig};
+pub use storage::StorageConfig;
 pub use warning::ConfigWarning;
 pub use zk_proto::ServerId;
+pub use zk_server_core::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, ReaperConfig};
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 /// The complete configuration of a server.
 ///
 /// [`Config::load`], [`Config::parse`] and [`Config::dev`] create it. A program that embeds the
 /// server starts from one of them and changes fields. `docs/operators/configuration.md` lists the
-/// key of every field, its default and its meaning.
-#[derive(Debug, Clone)]
+/// key of every field, its default and its meaning. [`Default`] has these defaults, and lacks the
+/// required settings, such as `data_dir`.
+#[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Config {
     /// The directory of snapshots, `myid` and epoch files.
@@ -101,28 +99,21 @@ pub struct Config {
     /// The absolute path of the configuration file. `None` if the server has no file. The server
     /// writes a changed membership to this file and to files beside it.
     pub file: Option<PathBuf>,
-    /// One tick, the unit in which sessions expire. It is never zero.
-    pub tick_time: Duration,
+    /// Settings of sessions, requests and the data tree. The server sets `server_id`, `seed`,
+    /// `session_id_key` and `local_sessions` when it starts.
+    pub core: CoreConfig,
     /// The ensemble of which this server is a member. `None` if the server runs alone.
     pub membership: Option<Membership>,
     /// Settings for the connections between the members of an ensemble.
     pub quorum: QuorumConfig,
-    /// The bounds of session timeouts.
-    pub sessions: SessionConfig,
     /// The port to which clients connect.
     pub client_port: ClientPortConfig,
     /// Whether a server without a quorum serves reads.
     pub read_only_mode_enabled: bool,
-    /// Whether the membership of the ensemble can change while it runs.
-    pub reconfig_enabled: bool,
-    /// The limits on the resources that clients can use.
+    /// The limits of connections.
     pub limits: LimitsConfig,
     /// Settings of the transaction log and of the snapshots, and when they are deleted.
     pub storage: StorageConfig,
-    /// Limits of the data tree.
-    pub tree: TreeConfig,
-    /// Settings of authentication and authorization.
-    pub auth: AuthConfig,
     /// Whether the server logs every change by a client.
     pub is_audited: bool,
     /// The admin server.
@@ -132,52 +123,4 @@ pub struct Config {
     /// The settings that were given, as names and texts, without secrets. The admin server shows
     /// them.
     pub(crate) explicit_settings: Vec<(String, String)>,
-}
-
-/// The bounds of session timeouts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct SessionConfig {
-    /// The shortest timeout. A client that requests less gets this one. It is at most
-    /// `max_timeout`.
-    pub min_timeout: Duration,
-    /// The longest timeout. A client that requests more gets this one. It is never zero, and its
-    /// milliseconds fit into 32 bits, because the protocol sends them as 32 bits.
-    pub max_timeout: Duration,
-}
-
-impl Config {
-    /// An empty value, which receives the defaults of the key table.
-    fn uninitialized() -> Self {
-        Self {
-            data_dir: PathBuf::new(),
-            data_log_dir: PathBuf::new(),
-            my_id: None,
-            file: None,
-            tick_time: Duration::ZERO,
-            membership: None,
-            quorum: QuorumConfig::UNINITIALIZED,
-            sessions: SessionConfig {
-                min_timeout: Duration::ZERO,
-                max_timeout: Duration::ZERO,
-            },
-            client_port: ClientPortConfig {
-                address: ListenAddress::Any,
-                port: 0,
-                backlog: None,
-                has_keep_alive: false,
-                four_letter_words: FourLetterWords::default(),
-            },
-            read_only_mode_enabled: false,
-            reconfig_enabled: false,
-            limits: LimitsConfig::UNINITIALIZED,
-            storage: StorageConfig::UNINITIALIZED,
-            tree: TreeConfig::UNINITIALIZED,
-            auth: AuthConfig::UNINITIALIZED,
-            is_audited: false,
-            admin: AdminConfig::UNINITIALIZED,
-            metrics: MetricsConfig::UNINITIALIZED,
-            explicit_settings: Vec::new(),
-        }
-    }
 }

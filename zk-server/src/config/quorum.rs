@@ -120,28 +120,29 @@ pub struct QuorumConfig {
     pub allows_many_addresses: bool,
 }
 
-impl QuorumConfig {
-    /// An empty value, which receives the defaults of the key table.
-    pub(super) const UNINITIALIZED: Self = Self {
-        may_run_alone: true,
-        init_limit: 0,
-        sync_limit: 0,
-        connect_limit: None,
-        connect_delay: Duration::ZERO,
-        always_sends_state: false,
-        election_connect_timeout: Duration::ZERO,
-        vote_interval_min: Duration::ZERO,
-        vote_interval_max: Duration::ZERO,
-        leader_serves: true,
-        sync_asks_quorum: false,
-        has_local_sessions: false,
-        upgrades_local_sessions: false,
-        observer_master_port: None,
-        snapshot_size_factor: None,
-        listens_on_all: false,
-        bind_attempts: None,
-        has_keep_alive: false,
-        only_member_addresses: false,
-        allows_many_addresses: false,
-    };
+impl Default for QuorumConfig {
+    fn default() -> Self {
+        Self {
+            may_run_alone: true,
+            init_limit: 0,
+            sync_limit: 0,
+            connect_limit: None,
+            connect_delay: Duration::from_millis(100),
+            always_sends_state: false,
+            election_connect_timeout: Duration::from_secs(2),
+            vote_interval_min: Duration::from_millis(200),
+            vote_interval_max: Duration::from_secs(60),
+            leader_serves: true,
+            sync_asks_quorum: false,
+            has_local_sessions: false,
+            upgrades_local_sessions: false,
+            observer_master_port: None,
+            snapshot_size_factor: Some(0.33),
+            listens_on_all: false,
+            bind_attempts: NonZeroU32::new(3),
+            has_keep_alive: false,
+            only_member_addresses: false,
+            allows_many_addresses: false,
+        }
+    }
 }

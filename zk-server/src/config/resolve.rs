@@ -120,15 +120,11 @@ impl SettingsResolver<'_> {
         }
     }
 
-    /// Writes every default and every setting, in the order of the key table.
+    /// Applies the settings to the defaults, in the order of the key table.
     fn to_config(&self) -> Config {
-        let mut config = Config::uninitialized();
+        let mut config = Config::default();
         for key in table::keys() {
-            let Some(set) = key.setter else { continue };
-            let default = key.default.and_then(|text| key.parse_value(text));
-            if let Some(value) = self.get(key.name).map(|s| s.value.clone()).or(default) {
-                set(&mut config, &value);
-            }
+            key.apply(&mut config, self.get(key.name).map(|it| &it.value));
         }
         config
     }
@@ -261,13 +257,13 @@ impl SettingsResolver<'_> {
         let Some(id) = config.my_id else {
             return Err(ConfigError::NoMyId { path });
         };
-        let proposed = if config.reconfig_enabled {
+        let proposed = if config.core.reconfig_enabled {
             self.check_members_are_in_file()?;
             self.read_proposed_membership(ensemble, &read_file)?
         } else {
             None
         };
-        let own_line = if config.reconfig_enabled && !ensemble.servers().contains_key(&id) {
+        let own_line = if config.core.reconfig_enabled && !ensemble.servers().contains_key(&id) {
             self.read_own_line(id, read_file)?
         } else {
             None
@@ -432,12 +428,10 @@ impl SettingsResolver<'_> {
     fn check_timeouts(&self, config: &mut Config) -> Result<(), ConfigError> {
         /// The protocol sends a timeout as 32 bits of milliseconds.
         const TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
-        let sessions = &mut config.sessions;
-        sessions.max_timeout = sessions.max_timeout.min(TIMEOUT_MAX);
-        let (min, max) = (
-            sessions.min_timeout.as_millis(),
-            sessions.max_timeout.as_millis(),
-        );
+        let core = &mut config.core;
+        core.session_timeout_max = core.session_timeout_max.min(TIMEOUT_MAX);
+        let min = core.session_timeout_min.as_millis();
+        let max = core.session_timeout_max.as_millis();
         if min <= max && max > 0 {
             return Ok(());
         }
@@ -461,7 +455,7 @@ impl SettingsResolver<'_> {
         let Some(enabled) = self.get("enforce.auth.enabled").filter(|s| s.value.bool()) else {
             return Ok(());
         };
-        let schemes = &config.auth.enforced_schemes;
+        let schemes = &config.core.auth.enforced_schemes;
         if schemes.is_empty() {
             return Err(conflict_error(
                 enabled,
@@ -469,7 +463,7 @@ impl SettingsResolver<'_> {
             ));
         }
         let is_known = |scheme: &&String| match scheme.as_str() {
-            "digest" => config.auth.is_digest_enabled,
+            "digest" => config.core.auth.digest_enabled,
             name => name == "ip",
         };
         match schemes.iter().find(|scheme| !is_known(scheme)) {
@@ -506,7 +500,7 @@ impl SettingsResolver<'_> {
             ),
             (
                 "skipACL",
-                config.auth.skip_acl,
+                config.core.skip_acl,
                 "every client may read and change everything",
             ),
             (

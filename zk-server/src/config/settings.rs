@@ -203,8 +203,9 @@ impl RawSetting {
                 value: self.redacted_value(),
                 expected: key.format.describe_expected(&self.text),
             })?;
+        let reason = key.description;
         match key.status {
-            KeySupport::Refused { reason, .. } if !key.matches_fixed_behavior(&value) => {
+            KeySupport::Refused(_) if !key.matches_fixed_behavior(&value) => {
                 return Err(ConfigError::Refused {
                     origin: origin.clone(),
                     key: spelling.clone(),
@@ -212,7 +213,7 @@ impl RawSetting {
                     reason,
                 });
             }
-            KeySupport::NoEffect { reason, .. } if !key.matches_fixed_behavior(&value) => {
+            KeySupport::NoEffect(_) if !key.matches_fixed_behavior(&value) => {
                 let (origin, key) = (origin.clone(), spelling.clone());
                 warnings.push(ConfigWarning::NoEffect {
                     origin,
@@ -220,7 +221,7 @@ impl RawSetting {
                     reason,
                 });
             }
-            KeySupport::Refused { .. } | KeySupport::NoEffect { .. } => {}
+            KeySupport::Refused(_) | KeySupport::NoEffect(_) => {}
             KeySupport::Supported | KeySupport::EnsembleOnly => {
                 self.warn_of_unexpected_effects(&value, warnings)
             }

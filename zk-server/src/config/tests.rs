@@ -12,6 +12,7 @@ use super::*;
 use std::io;
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::Path;
+use std::time::Duration;
 
 /// The texts of a configuration.
 struct TestSources<'a> {
@@ -133,9 +134,9 @@ clientPort=2181
     assert_eq!(config.data_log_dir, Path::new("/tmp/zookeeper"));
     assert_eq!(config.client_port.port, 2181);
     assert_eq!(config.client_port.address, ListenAddress::Any);
-    assert_eq!(config.tick_time, Duration::from_secs(2));
-    assert_eq!(config.sessions.min_timeout, Duration::from_secs(4));
-    assert_eq!(config.sessions.max_timeout, Duration::from_secs(40));
+    assert_eq!(config.core.tick, Duration::from_secs(2));
+    assert_eq!(config.core.session_timeout_min, Duration::from_secs(4));
+    assert_eq!(config.core.session_timeout_max, Duration::from_secs(40));
     let expected = ConfigWarning::EnsembleOnly {
         keys: vec!["initLimit".into(), "syncLimit".into()],
     };
@@ -146,40 +147,38 @@ clientPort=2181
 #[test]
 fn defaults_match_the_code_of_apache_and_not_its_sample_file() {
     let config = config("");
-    assert_eq!(config.tick_time, Duration::from_secs(3));
-    assert_eq!(config.sessions.max_timeout, Duration::from_secs(60));
+    assert_eq!(config.core.tick, Duration::from_secs(3));
+    assert_eq!(config.core.session_timeout_max, Duration::from_secs(60));
     assert_eq!(config.client_port.backlog, None);
     assert!(config.client_port.four_letter_words.allows("srvr"));
     assert!(!config.client_port.four_letter_words.allows("ruok"));
     assert_eq!(config.limits.frame_bytes_max.get(), 0xfffff);
-    assert_eq!(config.limits.record_bytes_max.get(), 2 * 0xfffff);
-    assert_eq!(config.limits.frame_bytes_before_login_max.get(), 4096);
+    assert_eq!(config.core.limits.txn_bytes_max, 2 * 0xfffff);
     assert_eq!(config.limits.handshake_deadline, Duration::from_secs(10));
     let per_address = config.limits.connections_per_address_max;
     assert_eq!(per_address, NonZeroU32::new(60));
     assert_eq!(config.limits.connections_max, NonZeroU32::new(65_536));
     assert_eq!(config.limits.outstanding_requests_max.get(), 1000);
-    assert_eq!(config.limits.multi_ops_max, None);
     assert!(config.storage.force_sync && config.storage.creates_directories);
     let threshold = config.storage.fsync_warning_threshold;
     assert_eq!(threshold, Duration::from_secs(1));
-    assert_eq!(config.storage.pre_alloc_bytes, NonZeroU64::new(64 << 20));
+    assert_eq!(config.storage.pre_alloc_bytes, Some(64 << 20));
     assert_eq!(config.storage.log_file_bytes_max, None);
-    assert_eq!(config.storage.snap_count.get(), 100_000);
-    assert_eq!(config.storage.snap_bytes, NonZeroU64::new(4 << 30));
+    assert_eq!(config.core.snapshot_txns, 100_000);
+    assert_eq!(config.core.snapshot_log_bytes, Some(4 << 30));
     assert_eq!(config.storage.commit_log_count, 500);
-    assert!(config.storage.close_session_txn_has_paths && config.storage.is_digest_enabled);
+    assert!(config.core.close_session_paths && config.core.digest);
     assert!(config.storage.snapshot_has_last_zxid && !config.storage.trusts_empty_snapshot);
-    let purge = config.storage.purge.unwrap();
-    assert_eq!((purge.retained_snapshots.get(), purge.interval), (3, None));
-    assert!(!config.tree.extended_types_enabled && !config.tree.enforces_quota);
-    assert_eq!(config.tree.reaper.check_interval, Duration::from_secs(60));
-    assert_eq!(config.tree.reaper.removals_per_minute_max.get(), 10_000);
-    assert_eq!(config.tree.reaper.never_used_interval, None);
-    assert!(config.auth.is_digest_enabled && !config.auth.skip_acl);
-    assert_eq!(config.auth.digest_algorithm, DigestAlgorithm::Sha1);
-    assert_eq!(config.auth.super_digest, None);
-    assert!(config.auth.enforced_schemes.is_empty());
+    assert!(config.storage.is_purge_enabled && config.storage.purge_interval.is_none());
+    assert_eq!(config.storage.retained_snapshots.get(), 3);
+    assert!(!config.core.extended_types && !config.core.enforce_quota);
+    assert_eq!(config.core.reaper.check_interval, Duration::from_secs(60));
+    assert_eq!(config.core.reaper.per_minute_max, 10_000);
+    assert_eq!(config.core.reaper.never_used_max, None);
+    assert!(config.core.auth.digest_enabled && !config.core.skip_acl);
+    assert_eq!(config.core.auth.digest_algorithm, DigestAlgorithm::Sha1);
+    assert_eq!(config.core.auth.super_digest, None);
+    assert!(config.core.auth.enforced_schemes.is_empty());
     assert!(load("").unwrap().warnings.is_empty());
 }
 
@@ -193,30 +192,33 @@ fn each_value_is_in_its_field() {
          DigestAuthenticationProvider.superDigest=super:hash\n\
          DigestAuthenticationProvider.digestAlg=SHA-256\nextendedTypesEnabled=true\n\
          enforce.auth.enabled=true\nenforce.auth.schemes=ip, digest\n\
-         fsync.warningthresholdms=20\nlimits.sessions=0\nlimits.watchesPerSession=7",
+         fsync.warningthresholdms=20\nlimits.sessions=0\nlimits.watchBytesPerSession=7",
     );
     assert_eq!(config.data_log_dir, Path::new("/log"));
-    assert_eq!(config.sessions.min_timeout.as_millis(), 5000);
-    assert_eq!(config.sessions.max_timeout.as_millis(), 90_000);
+    assert_eq!(config.core.session_timeout_min.as_millis(), 5000);
+    assert_eq!(config.core.session_timeout_max.as_millis(), 90_000);
     assert_eq!(config.limits.connections_per_address_max, None);
     assert_eq!(config.limits.connections_max, None);
-    assert_eq!(config.limits.sessions_max, None);
-    assert_eq!(config.limits.watches_per_session_max, NonZeroU32::new(7));
+    assert_eq!(config.core.limits.sessions_max, usize::MAX);
+    assert_eq!(config.core.limits.watch_bytes_per_session_max, 7);
     let host = ListenAddress::Host("127.0.0.1".into());
     assert_eq!(config.client_port.address, host);
     assert_eq!(config.client_port.backlog, NonZeroU32::new(50));
-    assert_eq!(config.storage.snap_count.get(), 1000);
-    assert_eq!(config.storage.pre_alloc_bytes, NonZeroU64::new(1 << 20));
+    assert_eq!(config.core.snapshot_txns, 1000);
+    assert_eq!(config.storage.pre_alloc_bytes, Some(1 << 20));
     assert_eq!(config.storage.log_file_bytes_max, NonZeroU64::new(2 << 20));
-    assert_eq!(config.storage.snap_bytes, None);
+    assert_eq!(config.core.snapshot_log_bytes, None);
     assert_eq!(config.storage.fsync_warning_threshold.as_millis(), 20);
-    assert_eq!(config.storage.purge, None);
-    assert!(config.auth.skip_acl && !config.storage.force_sync);
+    assert!(!config.storage.is_purge_enabled);
+    assert!(config.core.skip_acl && !config.storage.force_sync);
     assert!(config.client_port.four_letter_words.allows("ruok"));
-    assert_eq!(config.auth.super_digest.unwrap().as_str(), "super:hash");
-    assert_eq!(config.auth.digest_algorithm, DigestAlgorithm::Sha256);
-    assert_eq!(config.auth.enforced_schemes, ["ip", "digest"]);
-    assert!(config.tree.extended_types_enabled);
+    assert_eq!(
+        config.core.auth.super_digest.unwrap().as_str(),
+        "super:hash"
+    );
+    assert_eq!(config.core.auth.digest_algorithm, DigestAlgorithm::Sha256);
+    assert_eq!(config.core.auth.enforced_schemes, ["ip", "digest"]);
+    assert!(config.core.extended_types);
 }
 
 #[test]
@@ -227,10 +229,19 @@ fn the_record_limit_exceeds_the_frame_limit_and_fits_an_i32() {
         ("jute.maxbuffer.extrasize=2048", 0xfffff, 0xfffff + 2048),
         ("jute.maxbuffer=0x7fffffff", 0x7fff_ffff, 0x7fff_ffff),
     ] {
-        let limits = config(line).limits;
-        assert_eq!(limits.frame_bytes_max.get(), frame_bytes, "{line}");
-        assert_eq!(limits.record_bytes_max.get(), record_bytes, "{line}");
+        let config = config(line);
+        assert_eq!(config.limits.frame_bytes_max.get(), frame_bytes, "{line}");
+        assert_eq!(config.core.limits.txn_bytes_max, record_bytes, "{line}");
     }
+}
+
+#[test]
+fn the_default_limit_has_room_for_500_000_watches_on_paths_of_64_bytes() {
+    let limit = config("").core.limits.watch_bytes_per_session_max;
+    assert!(limit / (Limits::WATCH_OVERHEAD_BYTES + 64) >= 500_000);
+    let (key, _) = table::find("limits.watchBytesPerSession").unwrap();
+    let overhead = format!("plus {} bytes", Limits::WATCH_OVERHEAD_BYTES);
+    assert!(key.description.contains(&overhead));
 }
 
 #[test]
@@ -270,9 +281,9 @@ fn a_development_server_is_reachable_from_this_machine_only() {
     assert_eq!(config.data_log_dir, Path::new("./zk-data"));
     assert_eq!(config.client_port.address, ListenAddress::Loopback);
     assert_eq!(config.client_port.port, 2181);
-    assert_eq!(config.tick_time.as_millis(), 2000);
+    assert_eq!(config.core.tick.as_millis(), 2000);
     assert!(config.client_port.four_letter_words.allows("mntr"));
-    assert!(config.storage.purge.is_some() && config.storage.force_sync);
+    assert!(config.storage.is_purge_enabled && config.storage.force_sync);
 }
 
 #[test]

@@ -42,7 +42,7 @@ impl SessionDump {
             has_local_sessions: role.is_some() && has_local_sessions,
             links: server.registry.links(),
             clock: server.clock,
-            tick: server.config.tick_time,
+            tick: server.config.core.tick,
         })
     }
 }

@@ -167,10 +167,10 @@ impl SettingsReport {
             client_port: server.client_port.load(Relaxed),
             data_dir: version_dir(&config.data_dir),
             data_log_dir: version_dir(&config.data_log_dir),
-            tick_time: to_millis(config.tick_time),
+            tick_time: to_millis(config.core.tick),
             max_client_cnxns: per_address.map_or(0, std::num::NonZeroU32::get),
-            min_session_timeout: to_millis(config.sessions.min_timeout),
-            max_session_timeout: to_millis(config.sessions.max_timeout),
+            min_session_timeout: to_millis(config.core.session_timeout_min),
+            max_session_timeout: to_millis(config.core.session_timeout_max),
             server_id: config.membership.as_ref().map_or(0, |member| member.id.0),
             client_port_listen_backlog: backlog.map_or(-1, |backlog| i64::from(backlog.get())),
         }

@@ -12,7 +12,6 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::num::NonZeroUsize;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -378,9 +377,8 @@ impl ConnectionTask {
     }
 
     async fn decode_long_request(&mut self, frame: Bytes) -> Result<(), DisconnectReason> {
-        let ops_max = self.multi_ops_max();
         let frame_bytes = frame.len();
-        let decode = move || decode_request(&frame, ops_max);
+        let decode = move || decode_request(&frame);
         let decoded = self.server.blocking_worker.run(decode).await;
         let incoming = decoded.map_err(DisconnectReason::NoHeader)?;
         self.record_request(frame_bytes, &incoming, self.now_ms());
@@ -657,11 +655,6 @@ impl ConnectionTask {
         )
     }
 
-    fn multi_ops_max(&self) -> usize {
-        let max = self.server.config.limits.multi_ops_max;
-        max.map_or(usize::MAX, NonZeroUsize::get)
-    }
-
     /// Whether the connection may read another request. It must wait if a limit for outstanding
     /// work is reached. The next reply wakes the task.
     fn may_read(&self) -> bool {
@@ -688,8 +681,7 @@ impl ConnectionTask {
             let Some(frame) = self.take_frame()? else {
                 break;
             };
-            let incoming =
-                decode_request(&frame, self.multi_ops_max()).map_err(DisconnectReason::NoHeader)?;
+            let incoming = decode_request(&frame).map_err(DisconnectReason::NoHeader)?;
             let received_ms = *received_ms.get_or_insert_with(|| self.now_ms());
             self.record_request(frame.len(), &incoming, received_ms);
             frame_bytes += 4 + frame.len();
@@ -704,15 +696,8 @@ impl ConnectionTask {
 
     fn record_request(&mut self, frame_bytes: usize, incoming: &IncomingRequest, received_ms: u64) {
         let IncomingRequest { header, request } = incoming;
-        if let Err(error @ DecodeError::TooMany { .. }) = request {
-            let kind = &self.server.warnings.too_many_ops;
-            warn_limited!(
-                kind, peer = %self.link.peer, %error,
-                "more operations than limits.multiOps; refusing the multi"
-            );
-        }
         if let Ok(Request::Auth(auth)) = request {
-            let identities_max = self.server.config.limits.identity_bytes_max.get();
+            let identities_max = self.server.config.core.limits.identity_bytes_max;
             let bytes = self.identity_bytes + auth.auth.len();
             self.identity_bytes = bytes.min(identities_max);
         }
@@ -830,10 +815,10 @@ impl ConnectionTask {
 ///
 /// # Errors
 /// If the frame has no complete header. The loop answers errors in the rest of the request.
-fn decode_request(frame: &Bytes, ops_max: usize) -> Result<IncomingRequest, DecodeError> {
+fn decode_request(frame: &Bytes) -> Result<IncomingRequest, DecodeError> {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader)?;
-    let request = Request::decode(header.op, &mut reader, ops_max);
+    let request = Request::decode(header.op, &mut reader, usize::MAX);
     Ok(IncomingRequest { header, request })
 }
 

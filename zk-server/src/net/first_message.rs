@@ -19,6 +19,8 @@ use crate::clients::ClientLink;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
 
+/// The longest frame of a connection without a session.
+const FRAME_BYTES_MAX: usize = 4096;
 /// The first pause after an incomplete first message. The connection's number adds up to the same
 /// time again.
 const INITIAL_POLL_PAUSE: Duration = Duration::from_millis(10);
@@ -61,12 +63,11 @@ async fn read_until_complete(
     link: &ClientLink,
     server: &Arc<ServerContext>,
 ) -> Result<FirstMessage, DisconnectReason> {
-    let limit = server.config.limits.frame_bytes_before_login_max.get();
     let mut input = BytesMut::new();
     let number = u32::try_from(link.id.0 % u64::from(JITTER_STEPS)).unwrap_or(0);
     let mut pause = INITIAL_POLL_PAUSE + INITIAL_POLL_PAUSE * number / JITTER_STEPS;
     loop {
-        if let Some((kind, bytes)) = parse(&mut input, limit, server)? {
+        if let Some((kind, bytes)) = parse(&mut input, server)? {
             link.count_received(&server.stats, 1, bytes);
             let rest = input;
             return Ok(FirstMessage { stream, rest, kind });
@@ -75,7 +76,7 @@ async fn read_until_complete(
             stream = pause_polling(stream, pause).await?;
             pause *= PAUSE_GROWTH_FACTOR;
         }
-        input.reserve(limit + 4 - input.len().min(limit));
+        input.reserve(FRAME_BYTES_MAX + 4 - input.len().min(FRAME_BYTES_MAX));
         if stream.read_buf(&mut input).await? == 0 {
             return Err(DisconnectReason::ByClient);
         }
@@ -85,14 +86,13 @@ async fn read_until_complete(
 /// Splits a complete first message off the input. Returns its kind and its length.
 fn parse(
     input: &mut BytesMut,
-    limit: usize,
     server: &ServerContext,
 ) -> Result<Option<(FirstMessageKind, usize)>, DisconnectReason> {
     if let Some(word) = input.first_chunk::<4>().and_then(FourLetterWord::parse) {
         let mask = four_letter::parse_trace_mask(word, input, server);
         return Ok(mask.map(|mask| (FirstMessageKind::FourLetterWord(word, mask), 4)));
     }
-    let Some(frame) = split_frame(input, limit)? else {
+    let Some(frame) = split_frame(input, FRAME_BYTES_MAX)? else {
         return Ok(None);
     };
     let request =

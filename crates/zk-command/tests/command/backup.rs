@@ -31,7 +31,7 @@ impl BackupFixture {
             config.data_log_dir = dir.path().join("logs");
             config.admin.is_enabled = true;
             config.admin.port = 0;
-            config.tree.extended_types_enabled = true;
+            config.core.extended_types = true;
         });
         let server = server.await.unwrap();
         let client = server.client().await.unwrap();

@@ -66,7 +66,7 @@ async fn a_snapshot_is_printed_as_lines_that_can_be_loaded() {
     let expected = "----\n/zookeeper/config\ncZxid = 0x0\n";
     assert!(text.text().contains(expected), "{}", text.out);
 
-    let server = TestServer::start_with(|config| config.tree.extended_types_enabled = true)
+    let server = TestServer::start_with(|config| config.core.extended_types = true)
         .await
         .unwrap();
     let json = run_zk_on_file(&["--json", "snapshot"], &file).await.out;

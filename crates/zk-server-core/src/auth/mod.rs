@@ -127,10 +127,10 @@ impl AccessPolicy {
         Self {
             config: config.auth.clone(),
             skip_acl: config.skip_acl,
-            identities_max: config.identities_per_connection_max,
+            identities_max: config.limits.identities_per_connection_max,
             acl_entries_compared: Cell::new(0),
-            identity_bytes_max: config.identity_bytes_max,
-            acl_bytes_max: config.acl_bytes_max,
+            identity_bytes_max: config.limits.identity_bytes_max,
+            acl_bytes_max: config.limits.acl_bytes_max,
         }
     }
 
@@ -340,11 +340,12 @@ mod tests {
     }
 
     fn policy_with(auth: AuthConfig) -> AccessPolicy {
-        AccessPolicy::new(&CoreConfig {
+        let mut config = CoreConfig {
             auth,
-            identities_per_connection_max: 8,
             ..CoreConfig::default()
-        })
+        };
+        config.limits.identities_per_connection_max = 8;
+        AccessPolicy::new(&config)
     }
 
     fn anonymous_client() -> Identities {
@@ -513,7 +514,7 @@ mod tests {
         authenticate(&mut who, &user("b")).expect("it is there already");
         let refused = Err(AuthError::Limit(Limit::IdentityBytes));
         assert_eq!(authenticate(&mut who, &user("c")), refused);
-        assert!(who.total_bytes() <= CoreConfig::default().identity_bytes_max);
+        assert!(who.total_bytes() <= CoreConfig::default().limits.identity_bytes_max);
     }
 
     #[test]

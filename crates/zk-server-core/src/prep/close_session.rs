@@ -66,7 +66,7 @@ impl PrepProcessor {
                 next.inspect(|path| closing.record_bytes += LENGTH_PREFIX_BYTES + path.len()),
             );
         }
-        if closing.record_bytes > self.config.txn_bytes_max {
+        if closing.record_bytes > self.config.limits.txn_bytes_max {
             closing.paths = None;
         }
         if closing.ephemerals.has_next() {
@@ -78,7 +78,7 @@ impl PrepProcessor {
 
     fn finish_close_session(&mut self, closing: ClosingSession) -> PreparedTxn {
         let session = closing.ephemerals.session();
-        let is_too_long = closing.record_bytes > self.config.txn_bytes_max;
+        let is_too_long = closing.record_bytes > self.config.limits.txn_bytes_max;
         let paths = closing.paths;
         let txn = Txn::CloseSession { paths };
         let op = OpCode::CLOSE_SESSION;

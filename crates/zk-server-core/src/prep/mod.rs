@@ -28,7 +28,9 @@ use zk_proto::{
 use crate::auth::{AccessPolicy, AuthError, Identities};
 use crate::scheduler::txn_cost::encoded_bytes;
 use crate::tree::{CONFIG_PATH, ContentDigest, QUOTA_TEXT_BYTES_MAX, QuotaNode, SharedAcl, Tree};
-use crate::{ChangeCounts, CoreConfig, CoreCounters, Effect, Limit, QuotaExceeded, QuotaResource};
+use crate::{
+    ChangeCounts, CoreConfig, CoreCounters, Effect, Limit, Limits, QuotaExceeded, QuotaResource,
+};
 use close_session::ClosingSession;
 use multi::PartialMulti;
 use outstanding_changes::{OutstandingChanges, PendingNode};
@@ -60,10 +62,7 @@ struct PrepConfig {
     reconfig_enabled: bool,
     digest: bool,
     close_session_paths: bool,
-    path_bytes_max: usize,
-    path_depth_max: usize,
-    ephemeral_bytes_max: usize,
-    txn_bytes_max: usize,
+    limits: Limits,
     txn_chunk_steps: usize,
 }
 
@@ -107,10 +106,7 @@ impl PrepProcessor {
                 reconfig_enabled: config.reconfig_enabled,
                 digest: config.digest,
                 close_session_paths: config.close_session_paths,
-                path_bytes_max: config.path_bytes_max,
-                path_depth_max: config.path_depth_max,
-                ephemeral_bytes_max: config.ephemeral_bytes_max,
-                txn_bytes_max: config.txn_bytes_max,
+                limits: config.limits,
                 txn_chunk_steps: config.txn_chunk_steps,
             },
         }
@@ -310,7 +306,7 @@ impl PrepProcessor {
     }
 
     fn is_too_long(&self, txn: &Txn) -> bool {
-        TXN_OVERHEAD_BYTES + encoded_bytes(txn) > self.config.txn_bytes_max
+        TXN_OVERHEAD_BYTES + encoded_bytes(txn) > self.config.limits.txn_bytes_max
     }
 
     fn assign_zxid(
@@ -436,7 +432,7 @@ impl PrepProcessor {
             let owned = self
                 .outstanding
                 .ephemeral_path_bytes(context.tree, context.session);
-            if owned + path.len() > self.config.ephemeral_bytes_max {
+            if owned + path.len() > self.config.limits.ephemeral_bytes_max {
                 return Err(context.reject_over_limit(Limit::EphemeralBytes));
             }
         }
@@ -593,7 +589,7 @@ impl PrepProcessor {
 
     fn is_path_too_long(&self, path: &str) -> bool {
         let depth = memchr::memchr_iter(b'/', path.as_bytes()).count();
-        path.len() > self.config.path_bytes_max || depth > self.config.path_depth_max
+        path.len() > self.config.limits.path_bytes_max || depth > self.config.limits.path_depth_max
     }
 
     /// Checks a change against the quota of the path (`ZooKeeperServer.checkQuota`). Apache's

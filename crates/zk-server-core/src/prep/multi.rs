@@ -64,7 +64,7 @@ impl PrepProcessor {
             let part = result.unwrap_or_else(|code| (OpCode::ERROR, Txn::Error(code)));
             let bytes = PART_OVERHEAD_BYTES + encoded_bytes(&part.1);
             multi.record_bytes += bytes;
-            if multi.record_bytes > self.config.txn_bytes_max {
+            if multi.record_bytes > self.config.limits.txn_bytes_max {
                 return Some(Err(context.reject_over_limit(Limit::TxnBytes)));
             }
             multi.parts.push(part);

@@ -70,7 +70,8 @@ impl Replica {
             is_closing: false,
         };
         if request.session_id == SessionId(0) {
-            if self.sessions.len() + self.conns.handshake_count() >= self.config.sessions_max {
+            if self.sessions.len() + self.conns.handshake_count() >= self.config.limits.sessions_max
+            {
                 self.refuse_connection(conn, CloseReason::TooManySessions);
                 return None;
             }

@@ -157,7 +157,7 @@ impl Replica {
         let read = match request {
             Request::SetWatches(_) => return LONG_READ_WEIGHT,
             Request::MultiRead(ops) => {
-                LongRead::for_multi_read(ops.clone(), self.config.multi_read_bytes_max)
+                LongRead::for_multi_read(ops.clone(), self.config.limits.multi_read_bytes_max)
             }
             Request::GetChildren { .. }
             | Request::GetChildren2 { .. }

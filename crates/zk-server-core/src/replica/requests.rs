@@ -264,10 +264,10 @@ impl Replica {
                 )));
             }
             Request::MultiRead(ops) => {
-                if ops.len() > self.config.multi_read_ops_max {
+                if ops.len() > self.config.limits.multi_read_ops_max {
                     return Err(self.reject_over_limit(slot, Limit::MultiReadOps));
                 }
-                let read = LongRead::for_multi_read(ops, self.config.multi_read_bytes_max);
+                let read = LongRead::for_multi_read(ops, self.config.limits.multi_read_bytes_max);
                 return Ok(RequestProgress::Chunked(RemainingWork::Read(read)));
             }
             request => return self.read(slot, &request),
@@ -283,7 +283,7 @@ impl Replica {
             policy: &self.policy,
             identities: &conn.identities,
             session: conn.session,
-            list_bytes_max: self.config.list_bytes_max,
+            list_bytes_max: self.config.limits.list_bytes_max,
             children_at_once_max: self.config.children_at_once_max,
         }
     }

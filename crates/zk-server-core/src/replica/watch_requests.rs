@@ -10,10 +10,10 @@ use zk_proto::{
 };
 
 use super::Replica;
-use crate::Limit;
 use crate::replica::watch_table::{EventRecipients, WatchListKind, WatchModes};
 use crate::session::ConnSlot;
 use crate::tree::{ZnodeChange, ZnodeChangeKind};
+use crate::{Limit, Limits};
 
 /// The zxid in events that a client missed and receives after setWatches.
 const MISSED_EVENT_ZXID: Zxid = Zxid(-1);
@@ -106,7 +106,7 @@ impl Replica {
 
     /// Refuses to watch a path that is too long for a znode.
     fn check_watch_path(&mut self, slot: ConnSlot, path: &str) -> Result<(), ErrorCode> {
-        if self.config.allows_path(path) {
+        if self.config.limits.allows_path(path) {
             Ok(())
         } else {
             Err(self.reject_over_limit(slot, Limit::Path))
@@ -120,10 +120,9 @@ impl Replica {
         watches: usize,
         bytes: usize,
     ) -> Result<(), Limit> {
-        if self.watches.count(slot) + watches > self.config.watches_per_session_max {
-            return Err(Limit::WatchesPerSession);
-        }
-        if self.watches.path_bytes(slot) + bytes > self.config.watch_bytes_per_session_max {
+        let overhead = (self.watches.count(slot) + watches) * Limits::WATCH_OVERHEAD_BYTES;
+        let total = overhead + self.watches.path_bytes(slot) + bytes;
+        if total > self.config.limits.watch_bytes_per_session_max {
             return Err(Limit::WatchBytesPerSession);
         }
         Ok(())
@@ -171,7 +170,7 @@ impl Replica {
             .lists
             .iter()
             .flat_map(|(_, paths)| paths.as_slice());
-        if !paths.all(|path| self.config.allows_path(path)) {
+        if !paths.all(|path| self.config.limits.allows_path(path)) {
             return Err(self.reject_over_limit(slot, Limit::Path));
         }
         let (watches, bytes) = restoring.count_and_bytes();

@@ -37,9 +37,6 @@ pub struct MemberSettings {
     /// How many recent transactions a server keeps in memory, to synchronize learners that lack
     /// only a few (`commitLogCount`).
     pub recent_txns: usize,
-    /// The most operations in a client's multi, as for
-    /// [`Request::decode`](zk_proto::Request::decode).
-    pub multi_ops_max: usize,
     /// Whether a sync waits until a quorum has confirmed that this server is still the leader.
     /// Without this, a leader that has lost its quorum and has not noticed it still answers syncs,
     /// as Apache's does.

@@ -16,7 +16,7 @@ use super::{
     exists_request, get_children_op, get_children_request, get_children2_request, get_data_op,
     get_data_request, get_ephemerals_request, set_acl_request, strings, sync_request,
 };
-use crate::{CoreConfig, Effect};
+use crate::Effect;
 
 #[test]
 fn every_kind_of_read_shows_the_znode() {
@@ -122,12 +122,10 @@ fn a_multi_read_answers_each_operation() {
 
 #[test]
 fn a_multi_read_is_refused_when_its_operations_or_results_are_too_many() {
-    let mut world = StandaloneWorld::with_config(CoreConfig {
-        multi_read_ops_max: 3,
-        multi_read_bytes_max: 200,
-        ..CoreConfig::default()
+    let (mut world, client) = configured_world(|config| {
+        config.limits.multi_read_ops_max = 3;
+        config.limits.multi_read_bytes_max = 200;
     });
-    let client = world.connect();
     world.call_ok(&client, create_with_data_request("/a", "ten bytes."));
     world.call_ok(&client, create_request("/a/child"));
     let data = || get_data_op("/a", false);
@@ -230,7 +228,7 @@ fn lists_of_long_names_are_read_in_chunks() {
 
 #[test]
 fn lists_are_bounded_in_bytes() {
-    let (mut world, client) = configured_world(|config| config.list_bytes_max = 20_000);
+    let (mut world, client) = configured_world(|config| config.limits.list_bytes_max = 20_000);
     world.call_ok(&client, create_request("/p"));
     let long = "x".repeat(100);
     let names = (0..1_001).map(|child| format!("/p/{long}{child}"));

@@ -363,7 +363,7 @@ fn a_connection_lost_with_writes_pending_gets_no_answer() {
 
 #[test]
 fn the_limit_on_sessions_does_not_apply_to_resumed_ones() {
-    let (mut world, client) = configured_world(|config| config.sessions_max = 2);
+    let (mut world, client) = configured_world(|config| config.limits.sessions_max = 2);
     world.connect();
     world.send_handshake(connect_request(10_000));
     world.assert_effects(&["close 3 TooManySessions"]);

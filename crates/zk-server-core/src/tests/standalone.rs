@@ -99,7 +99,7 @@ impl StandaloneWorld {
         self.server.handle(self.now, input);
         for effect in self.server.drain_effects() {
             if let Effect::Append { zxid, record } = effect {
-                assert!(record.len() <= self.config.txn_bytes_max);
+                assert!(record.len() <= self.config.limits.txn_bytes_max);
                 let mut reader = Reader::new(&record);
                 let record = TxnRecord::decode(&mut reader).unwrap();
                 assert_eq!(reader.remaining(), 0);

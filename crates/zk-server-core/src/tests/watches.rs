@@ -18,7 +18,7 @@ use super::{
     get_children_request, get_data_request, get_ephemerals_request, remove_watches_request,
     set_acl_request, set_data_op, set_data_request, strings,
 };
-use crate::{Effect, WatchSummary};
+use crate::{Effect, Limits, WatchSummary};
 
 fn persistent_watch_request(path: &str) -> Request {
     add_watch_request(path, AddWatchMode::Persistent)
@@ -397,9 +397,18 @@ fn unknown_watch_types_and_modes_are_malformed() {
     }
 }
 
+/// A world whose limit has room for this many watches with this many bytes in their paths.
+fn world_with_watch_limit(
+    watches: usize,
+    path_bytes: usize,
+) -> (StandaloneWorld, StandaloneClient) {
+    let bytes = watches * Limits::WATCH_OVERHEAD_BYTES + path_bytes;
+    configured_world(|config| config.limits.watch_bytes_per_session_max = bytes)
+}
+
 #[test]
 fn the_number_of_watches_is_limited_and_a_refused_request_sets_none() {
-    let (mut world, client) = configured_world(|config| config.watches_per_session_max = 2);
+    let (mut world, client) = world_with_watch_limit(2, 4);
     world.assert_no_node(&client, exists_request("/1", true));
     world.assert_no_node(&client, exists_request("/2", true));
     for request in [
@@ -427,17 +436,18 @@ fn the_number_of_watches_is_limited_and_a_refused_request_sets_none() {
 
 #[test]
 fn the_bytes_of_watched_paths_are_limited() {
-    let (mut world, client) = configured_world(|config| config.watch_bytes_per_session_max = 10);
-    let of_data = |path| SetWatches {
+    let (mut world, client) = world_with_watch_limit(3, 10);
+    let of_data = |path: &str| SetWatches {
         data: strings(&[path]),
         ..SetWatches::default()
     };
     world.assert_no_node(&client, exists_request("/12345", true));
+    let long = alloc::format!("/1234{}", "x".repeat(Limits::WATCH_OVERHEAD_BYTES));
     for request in [
-        exists_request("/1234", true),
-        persistent_watch_request("/1"),
+        exists_request(&long, true),
         persistent_watch_request("/12"),
-        Request::SetWatches(of_data("/1234")),
+        Request::SetWatches(of_data(&long)),
+        persistent_watch_request("/1"),
     ] {
         let fits = matches!(&request, Request::AddWatch(add) if add.path == "/1");
         let result = world.call(&client, request);

@@ -227,12 +227,10 @@ fn creations_are_refused_in_apaches_order() {
 
 #[test]
 fn paths_are_limited_in_length_and_depth() {
-    let mut world = StandaloneWorld::with_config(CoreConfig {
-        path_bytes_max: 8,
-        path_depth_max: 2,
-        ..CoreConfig::default()
+    let (mut world, client) = configured_world(|config| {
+        config.limits.path_bytes_max = 8;
+        config.limits.path_depth_max = 2;
     });
-    let client = world.connect();
     world.create_all(&client, &["/a", "/a/b", "/1234567"]);
     let cases = [
         (create_request("/a/b/c"), BAD_ARGUMENTS),
@@ -243,7 +241,7 @@ fn paths_are_limited_in_length_and_depth() {
 
 #[test]
 fn a_transaction_that_is_too_long_for_the_log_is_refused() {
-    let (mut world, client) = configured_world(|config| config.txn_bytes_max = 200);
+    let (mut world, client) = configured_world(|config| config.limits.txn_bytes_max = 200);
     let data = |length| {
         let data = "x".repeat(length);
         create_with_data_request("/a", &data)
@@ -290,7 +288,7 @@ fn a_multi_is_refused_at_the_operation_that_makes_it_too_long() {
 
 #[test]
 fn the_ephemerals_of_a_session_are_limited_by_the_bytes_of_their_paths() {
-    let (mut world, client) = configured_world(|config| config.ephemeral_bytes_max = 8);
+    let (mut world, client) = configured_world(|config| config.limits.ephemeral_bytes_max = 8);
     world.call_ok(&client, create_ephemeral_request("/abc"));
     world.send(&client, create_ephemeral_request("/ab"));
     let request = create_ephemeral_request("/d");
@@ -304,7 +302,7 @@ fn the_ephemerals_of_a_session_are_limited_by_the_bytes_of_their_paths() {
 
 #[test]
 fn close_session_lists_the_ephemerals_unless_the_list_is_too_long() {
-    let mut world = StandaloneWorld::with_config_change(|config| config.txn_bytes_max = 100);
+    let mut world = StandaloneWorld::with_config_change(|config| config.limits.txn_bytes_max = 100);
     for (count, is_named) in [(3, true), (8, true), (9, false)] {
         let client = world.connect();
         for number in 0..count {

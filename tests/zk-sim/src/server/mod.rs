@@ -274,6 +274,9 @@ impl SimServer {
             defaults.children_at_once_max = 0;
             defaults.children_chunk_steps = steps;
         }
+        if let Some(bytes) = plan.txn_bytes_max {
+            defaults.limits.txn_bytes_max = bytes;
+        }
         CoreConfig {
             server_id: u8::try_from(self.id.0).expect("few servers"),
             seed: plan.seed ^ u64::from(self.incarnation) << 8 ^ u64::from(self.index),
@@ -286,7 +289,6 @@ impl SimServer {
             digest: plan.digest,
             close_session_paths: plan.close_session_paths,
             snapshot_txns: plan.snapshot_txns,
-            txn_bytes_max: plan.txn_bytes_max.unwrap_or(defaults.txn_bytes_max),
             txn_chunk_steps: plan.turn_steps,
             reconfig_enabled: plan.has_reconfigs,
             auth: AuthConfig {
@@ -321,7 +323,6 @@ impl SimServer {
             sync_limit: plan.sync_limit,
             leader_serves: plan.leader_serves,
             recent_txns: plan.recent_txns,
-            multi_ops_max: MULTI_OPS_MAX,
             dial_delay: Duration::from_millis(100),
             force_snapshot_sync: false,
             sync_asks_quorum: plan.sync_asks_quorum,

@@ -1,30 +1,26 @@
 //! Keys of the port to which clients connect.
 
 use crate::config::address::ListenAddress;
+use crate::config::field::ConfigField::{Address, Switch, Words};
 use crate::config::format::ValueFormat::{Bool, FourLetterWords, Host};
-use crate::config::format::{ANY_INT, PORT, SettingValue};
+use crate::config::format::{ANY_INT, PORT};
 use crate::config::key::KeySource::{File, Flag, Property};
 use crate::config::key::{ConfigKey, key};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    key("clientPort", File, PORT).supported(
+    key("clientPort", File, PORT).setter(
         None,
-        |c, v| c.client_port.port = v.port(),
+        |c, v| c.client_port.port = v.number(),
         "The TCP port for clients; 0 lets the system choose. Required, unless the `server.N` \
          line names it. A member of an ensemble may have none: it votes and can lead, and \
          clients cannot connect to it.",
     ),
-    key("clientPortAddress", File, Host).supported(
-        None,
-        |c, v| {
-            if let SettingValue::Host(address) = v {
-                c.client_port.address.clone_from(address);
-            }
-        },
+    key("clientPortAddress", File, Host).field(
+        |c| Address(&mut c.client_port.address),
         "The address for clients. If it is not set, `0.0.0.0` or `::`, the server listens on all \
          interfaces, with IPv4 and IPv6.",
     ),
-    key("java.net.preferIPv4Stack", Flag, Bool).supported(
+    key("java.net.preferIPv4Stack", Flag, Bool).setter(
         Some("false"),
         |c, v| {
             if v.bool() && c.client_port.address == ListenAddress::Any {
@@ -33,31 +29,24 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         "Whether the server uses only IPv4 when it listens on all interfaces.",
     ),
-    key("clientPortListenBacklog", File, ANY_INT).supported(
+    key("clientPortListenBacklog", File, ANY_INT).setter(
         Some("-1"),
-        |c, v| c.client_port.backlog = v.positive_or_none(),
+        |c, v| c.client_port.backlog = v.positive(),
         "How many new connections can wait until the server accepts them. `-1` means the system's \
          default.",
     ),
-    key("clientTcpKeepAlive", Property, Bool).supported(
-        Some("false"),
-        |c, v| c.client_port.has_keep_alive = v.bool(),
+    key("clientTcpKeepAlive", Property, Bool).field(
+        |c| Switch(&mut c.client_port.has_keep_alive),
         "Whether the system sends TCP keep-alive probes on idle client connections.",
     ),
-    key("4lw.commands.whitelist", Property, FourLetterWords).supported(
-        Some("srvr"),
-        |c, v| {
-            if let SettingValue::FourLetterWords(words) = v {
-                c.client_port.four_letter_words.clone_from(words);
-            }
-        },
+    key("4lw.commands.whitelist", Property, FourLetterWords).field(
+        |c| Words(&mut c.client_port.four_letter_words),
         "The four-letter words that the server answers. `*` allows all. The server always answers \
          `srvr`, and in read-only mode `isro`.",
     ),
-    key("readonlymode.enabled", Flag, Bool).supported(
-        Some("false"),
+    key("readonlymode.enabled", Flag, Bool).field_and_setter(
+        |c| Switch(&mut c.read_only_mode_enabled),
         |c, v| {
-            c.read_only_mode_enabled = v.bool();
             if v.bool() {
                 c.client_port.four_letter_words.allow("isro");
             }

@@ -1,8 +1,8 @@
 //! The table of all configuration keys, by area.
 //!
 //! A key that is not in the table is unknown. Outside the table, only `resolve.rs`, `effective.rs`
-//! and `membership_files.rs` know keys by name. The server applies the rows in order, including
-//! their defaults, so a row may depend on the rows above it.
+//! and `membership_files.rs` know keys by name. The server applies the rows in order, so a row may
+//! depend on the rows above it.
 
 mod admin;
 mod auth;
@@ -16,28 +16,40 @@ mod storage;
 mod tls;
 mod tree;
 
-use super::key::{ConfigKey, PROPERTY_PREFIX};
+use super::key::{ConfigKey, KeySupport, KeysWithoutEffect, PROPERTY_PREFIX, key};
+use std::sync::LazyLock;
 
 /// All areas, each with its heading in `docs/operators/configuration.md` and its rows.
-///
-/// A key with an exact name must come before the family to which the name would belong.
-pub(super) static KEY_GROUPS: &[(&str, &[ConfigKey])] = &[
-    ("Directories and time", general::KEYS),
-    ("Client port", client::KEYS),
-    ("Limits", limits::KEYS),
-    ("Txn log and snapshots", storage::KEYS),
-    ("Data tree", tree::KEYS),
-    ("Authentication and authorization", auth::KEYS),
-    ("TLS", tls::KEYS),
-    ("Admin server and audit", admin::KEYS),
-    ("Metrics", metrics::KEYS),
-    ("Ensemble", ensemble::KEYS),
-    ("Threads, caches and the JVM", jvm::KEYS),
-];
+#[rustfmt::skip]
+pub(super) static KEY_GROUPS: LazyLock<[(&str, Vec<ConfigKey>); 11]> = LazyLock::new(|| [
+    ("Directories and time", rows(general::KEYS, &[])),
+    ("Client port", rows(client::KEYS, &[])),
+    ("Limits", rows(limits::KEYS, limits::WITHOUT_EFFECT)),
+    ("Txn log and snapshots", rows(storage::KEYS, storage::WITHOUT_EFFECT)),
+    ("Data tree", rows(tree::KEYS, &[])),
+    ("Authentication and authorization", rows(auth::KEYS, auth::WITHOUT_EFFECT)),
+    ("TLS", rows(tls::KEYS, tls::WITHOUT_EFFECT)),
+    ("Admin server and audit", rows(admin::KEYS, admin::WITHOUT_EFFECT)),
+    ("Metrics", rows(metrics::KEYS, metrics::WITHOUT_EFFECT)),
+    ("Ensemble", rows(ensemble::KEYS, ensemble::WITHOUT_EFFECT)),
+    ("Threads, caches and the JVM", rows(&[], jvm::WITHOUT_EFFECT)),
+]);
+
+fn rows(keys: &[ConfigKey], without_effect: &[KeysWithoutEffect]) -> Vec<ConfigKey> {
+    let mut rows = keys.to_vec();
+    for &(reason, keys) in without_effect {
+        for &(name, source, format, accepted) in keys {
+            let mut row = key(name, source, format).described(None, reason);
+            row.status = KeySupport::NoEffect(accepted);
+            rows.push(row);
+        }
+    }
+    rows
+}
 
 /// All rows, in the order in which the server applies them.
 pub(super) fn keys() -> impl Iterator<Item = &'static ConfigKey> {
-    KEY_GROUPS.iter().flat_map(|&(_, keys)| keys)
+    KEY_GROUPS.iter().flat_map(|(_, keys)| keys)
 }
 
 /// Finds the row of `name`. Also returns whether `name` has the prefix of system properties.

@@ -1,64 +1,56 @@
 //! Keys of the transaction log and of the snapshots, and of their deletion.
 
+use crate::config::field::ConfigField::{Count, Kilobytes, Millis, Size, Switch};
 use crate::config::format::ValueFormat::{AtLeast, Bool, Interval, OneOf, YesNo};
 use crate::config::format::{ANY_INT, KILOBYTES, NON_NEGATIVE, SettingValue};
 use crate::config::key::KeySource::{Extension, File, Property, PropertyOrFlag};
-use crate::config::key::{ConfigKey, key};
-use crate::config::storage::PurgeConfig;
+use crate::config::key::{ConfigKey, KeysWithoutEffect, ensemble_key, key};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    key("forceSync", Property, YesNo).supported(
-        Some("yes"),
-        |c, v| c.storage.force_sync = v.bool(),
+    key("forceSync", Property, YesNo).field(
+        |c| Switch(&mut c.storage.force_sync),
         "Whether the server syncs the log to disk before it acknowledges a write. With `no`, a \
          power failure can lose acknowledged writes.",
     ),
-    key("fsync.warningthresholdms", PropertyOrFlag, NON_NEGATIVE).supported(
-        Some("1000"),
-        |c, v| c.storage.fsync_warning_threshold = v.millis(),
+    key("fsync.warningthresholdms", PropertyOrFlag, NON_NEGATIVE).field(
+        |c| Millis(&mut c.storage.fsync_warning_threshold),
         "The server logs a warning if a sync of the log takes more milliseconds than this.",
     ),
-    key("preAllocSize", Property, KILOBYTES).supported(
-        Some("65536"),
-        |c, v| c.storage.pre_alloc_bytes = v.kilobytes_to_bytes(),
+    key("preAllocSize", Property, KILOBYTES).field(
+        |c| Kilobytes(&mut c.storage.pre_alloc_bytes),
         "The server extends log files in steps of this many kilobytes, before it needs the space. \
          0 disables this.",
     ),
-    key("txnLogSizeLimitInKb", Property, KILOBYTES).supported(
+    key("txnLogSizeLimitInKb", Property, KILOBYTES).setter(
         Some("-1"),
         |c, v| c.storage.log_file_bytes_max = v.kilobytes_to_bytes(),
         "The server starts a new log file when the current one has this many kilobytes. With 0 or \
          less, it does so only with each snapshot.",
     ),
-    key("closeSessionTxn.enabled", Property, Bool).supported(
-        Some("true"),
-        |c, v| c.storage.close_session_txn_has_paths = v.bool(),
+    key("closeSessionTxn.enabled", Property, Bool).field(
+        |c| Switch(&mut c.core.close_session_paths),
         "Whether the log entry for the end of a session lists the deleted ephemeral znodes. Set \
          it to `false` in ensembles with servers before 3.6.",
     ),
-    key("snapCount", Property, AtLeast { floor: 2 }).supported(
-        Some("100000"),
-        |c, v| c.storage.snap_count = v.nonzero(),
+    key("snapCount", Property, AtLeast { floor: 2 }).field(
+        |c| Count(&mut c.core.snapshot_txns),
         "The server writes a snapshot after a random number of transactions between half of this \
          and all of it. At least 2. If the last snapshot is longer than 1 MiB, the server also \
          waits until the log is longer than that snapshot, so that the cost of snapshots per \
          write stays bounded as the tree grows.",
     ),
-    key("snapSizeLimitInKb", Property, KILOBYTES).supported(
-        Some("4194304"),
-        |c, v| c.storage.snap_bytes = v.kilobytes_to_bytes(),
+    key("snapSizeLimitInKb", Property, KILOBYTES).field(
+        |c| Kilobytes(&mut c.core.snapshot_log_bytes),
         "The server writes a snapshot in any case after a random number of kilobytes of \
          transactions between half of this and all of it. With 0 or less there is no such limit.",
     ),
-    key("snapshot.trust.empty", Property, Bool).supported(
-        Some("false"),
-        |c, v| c.storage.trusts_empty_snapshot = v.bool(),
+    key("snapshot.trust.empty", Property, Bool).field(
+        |c| Switch(&mut c.storage.trusts_empty_snapshot),
         "Whether the server starts if there are logs but no snapshot. With `false` it refuses, \
          because a snapshot is probably missing.",
     ),
-    key("txnLog.acceptHoles", Extension, Bool).supported(
-        Some("false"),
-        |c, v| c.storage.accepts_log_holes = v.bool(),
+    key("txnLog.acceptHoles", Extension, Bool).field(
+        |c| Switch(&mut c.storage.accepts_log_holes),
         "Whether the server accepts logs that skip zxids. Apache ZooKeeper skips a zxid after \
          some malformed requests. If the log contains digests, the server detects that no \
          transaction is missing and starts in any case. Without digests (`digest.enabled=false`) \
@@ -66,59 +58,46 @@ pub(super) const KEYS: &[ConfigKey] = &[
          transaction is really missing. The setting is needed only once, because the server then \
          writes a snapshot.",
     ),
-    key(
-        "snapshot.compression.method",
-        Property,
-        OneOf(&["", "gz", "snappy"]),
-    )
-    .no_effect(
-        &[""],
-        "snapshots are written without compression, and read with it",
-    ),
-    key("serializeLastProcessedZxid.enabled", Property, Bool).supported(
-        Some("true"),
-        |c, v| c.storage.snapshot_has_last_zxid = v.bool(),
+    key("serializeLastProcessedZxid.enabled", Property, Bool).field(
+        |c| Switch(&mut c.storage.snapshot_has_last_zxid),
         "Whether the server writes the last zxid at the end of a snapshot. Set it to `false` for \
          tools from versions before 3.9.",
     ),
-    key("digest.enabled", Property, Bool).supported(
-        Some("true"),
-        |c, v| c.storage.is_digest_enabled = v.bool(),
+    key("digest.enabled", Property, Bool).field(
+        |c| Switch(&mut c.core.digest),
         "Whether the server calculates a digest of the tree, writes it to the log, and compares \
          it with other servers.",
     ),
-    key("commitLogCount", Property, NON_NEGATIVE).ensemble_only(
-        Some("500"),
-        Some(|c, v| c.storage.commit_log_count = v.u32()),
+    ensemble_key("commitLogCount", Property, NON_NEGATIVE).field(
+        |c| Count(&mut c.storage.commit_log_count),
         "Number of committed transactions that the server keeps in memory for servers that are \
          behind.",
     ),
-    key("autopurge.purgeInterval", File, Interval).supported(
+    key("autopurge.purgeInterval", File, Interval).setter(
         None,
         |c, v| {
             if let SettingValue::Interval(interval) = *v {
-                c.storage.purge = interval.map(|interval| PurgeConfig {
-                    interval: Some(interval),
-                    ..PurgeConfig::AFTER_EACH_SNAPSHOT
-                });
+                c.storage.is_purge_enabled = interval.is_some();
+                c.storage.purge_interval = interval;
             }
         },
         "How often the server deletes old snapshots and logs, in hours or with a unit. Not set, \
          it does so after each snapshot. 0 keeps all files, which is Apache ZooKeeper's default.",
     ),
-    key("autopurge.snapRetainCount", File, AtLeast { floor: 3 }).supported(
-        Some("3"),
-        |c, v| {
-            if let Some(purge) = &mut c.storage.purge {
-                purge.retained_snapshots = v.nonzero();
-            }
-        },
+    key("autopurge.snapRetainCount", File, AtLeast { floor: 3 }).field(
+        |c| Size(&mut c.storage.retained_snapshots),
         "Number of snapshots to keep, with the logs that they need. At least 3.",
     ),
-    key("flushDelay", Property, NON_NEGATIVE).no_effect(&["0"], GROUP_COMMIT_REASON),
-    key("maxWriteQueuePollTime", Property, NON_NEGATIVE).no_effect(&[], GROUP_COMMIT_REASON),
-    key("maxBatchSize", Property, ANY_INT).no_effect(&[], GROUP_COMMIT_REASON),
 ];
 
-const GROUP_COMMIT_REASON: &str =
-    "one sync of the log covers all writes that wait for it, without a delay";
+#[rustfmt::skip]
+pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
+    ("snapshots are written without compression, and read with it", &[
+        ("snapshot.compression.method", Property, OneOf(&["", "gz", "snappy"]), &[""]),
+    ]),
+    ("one sync of the log covers all writes that wait for it, without a delay", &[
+        ("flushDelay", Property, NON_NEGATIVE, &["0"]),
+        ("maxWriteQueuePollTime", Property, NON_NEGATIVE, &[]),
+        ("maxBatchSize", Property, ANY_INT, &[]),
+    ]),
+];

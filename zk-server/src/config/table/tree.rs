@@ -1,38 +1,34 @@
 //! Keys of the data tree, and of the deletion of nodes.
 
+use crate::config::field::ConfigField::{Count, Millis, OptionalMillis, Switch};
 use crate::config::format::ValueFormat::Bool;
 use crate::config::format::{NON_NEGATIVE, POSITIVE};
 use crate::config::key::KeySource::{Flag, Property};
 use crate::config::key::{ConfigKey, key};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    key("extendedTypesEnabled", Property, Bool).supported(
-        Some("false"),
-        |c, v| c.tree.extended_types_enabled = v.bool(),
+    key("extendedTypesEnabled", Property, Bool).field(
+        |c| Switch(&mut c.core.extended_types),
         "Whether clients can create znodes with a TTL. With `false`, the server refuses them with \
          UNIMPLEMENTED, and does not start if its data contains some.",
     ),
     key("emulate353TTLNodes", Property, Bool)
         .refused(&["false"], "TTL nodes in the layout of 3.5.3 are not read"),
-    key("enforceQuota", Property, Bool).supported(
-        Some("false"),
-        |c, v| c.tree.enforces_quota = v.bool(),
+    key("enforceQuota", Property, Bool).field(
+        |c| Switch(&mut c.core.enforce_quota),
         "Whether the server refuses writes above a hard quota with QUOTAEXCEEDED. With `false`, \
          and for soft quotas, it logs a warning.",
     ),
-    key("znode.container.checkIntervalMs", Flag, POSITIVE).supported(
-        Some("60000"),
-        |c, v| c.tree.reaper.check_interval = v.millis(),
+    key("znode.container.checkIntervalMs", Flag, POSITIVE).field(
+        |c| Millis(&mut c.core.reaper.check_interval),
         "How often the server looks for container and TTL znodes to delete, in milliseconds.",
     ),
-    key("znode.container.maxPerMinute", Flag, POSITIVE).supported(
-        Some("10000"),
-        |c, v| c.tree.reaper.removals_per_minute_max = v.nonzero(),
+    key("znode.container.maxPerMinute", Flag, POSITIVE).field(
+        |c| Count(&mut c.core.reaper.per_minute_max),
         "Most container and TTL znodes that the server deletes in one minute. The others wait.",
     ),
-    key("znode.container.maxNeverUsedIntervalMs", Flag, NON_NEGATIVE).supported(
-        Some("0"),
-        |c, v| c.tree.reaper.never_used_interval = v.nonzero_millis(),
+    key("znode.container.maxNeverUsedIntervalMs", Flag, NON_NEGATIVE).field(
+        |c| OptionalMillis(&mut c.core.reaper.never_used_max),
         "The server deletes a container that never had a child after this many milliseconds. 0 \
          keeps it.",
     ),

@@ -37,20 +37,31 @@ fn has_one_row_in_the_table() {
 #[test]
 fn has_valid_defaults_and_a_setter_if_supported() {
     for key in table::keys() {
+        let sets_something = key.field.is_some() || key.setter.is_some();
         let is_supported = key.status == KeySupport::Supported;
-        assert!(key.setter.is_some() || !is_supported, "{}", key.name);
+        assert!(sets_something || !is_supported, "{}", key.name);
         let sample = key.parse_value(&sample_value(key));
         assert!(sample.is_some(), "{}", key.name);
         assert!(!key.description.is_empty(), "{}", key.name);
         let accepted = match key.status {
             KeySupport::Supported | KeySupport::EnsembleOnly => &[],
-            KeySupport::Refused { accepted, .. } | KeySupport::NoEffect { accepted, .. } => {
-                accepted
-            }
+            KeySupport::Refused(accepted) | KeySupport::NoEffect(accepted) => accepted,
         };
-        for text in key.default.iter().chain(accepted) {
+        let default = key.default_text();
+        for text in default.as_deref().iter().chain(accepted) {
             assert!(key.parse_value(text).is_some(), "{}={text}", key.name);
         }
+    }
+}
+
+#[test]
+fn changes_nothing_if_it_has_its_documented_default() {
+    let expected = format!("{:?}", Config::default());
+    for key in table::keys() {
+        let default = key.default_text().and_then(|text| key.parse_value(&text));
+        let mut config = Config::default();
+        key.apply(&mut config, default.as_ref());
+        assert_eq!(format!("{config:?}"), expected, "{}", key.name);
     }
 }
 
@@ -111,14 +122,15 @@ fn assert_key_handled(
     given: &TestSources<'_>,
 ) {
     let is_accepted_value = key.matches_fixed_behavior(&key.parse_value(text).unwrap());
+    let reason = key.description;
     match (key.status, given.load()) {
-        (KeySupport::Refused { reason, .. }, Err(error)) if !is_accepted_value => {
+        (KeySupport::Refused(_), Err(error)) if !is_accepted_value => {
             let message = error.to_string();
             assert!(message.starts_with(&format!("{origin}: ")), "{message}");
             let refusal = format!("{name}={text} is refused: {reason}");
             assert!(message.ends_with(&refusal), "{message}");
         }
-        (KeySupport::NoEffect { reason, .. }, Ok(loaded)) if !is_accepted_value => {
+        (KeySupport::NoEffect(_), Ok(loaded)) if !is_accepted_value => {
             let matches = |warning: &ConfigWarning| {
                 let message = warning.to_string();
                 message.starts_with(&format!("{origin}: "))

@@ -35,8 +35,8 @@ fn the_file_wins_over_the_environment_for_system_properties() {
     let given = TestSources::new("dataDir=/data\nclientPort=2181\nsnapCount=10")
         .jvm_flags("-Dzookeeper.snapCount=20 -Dzookeeper.enforceQuota=true");
     let loaded = given.load().unwrap();
-    assert_eq!(loaded.config.storage.snap_count.get(), 10);
-    assert!(loaded.config.tree.enforces_quota);
+    assert_eq!(loaded.config.core.snapshot_txns, 10);
+    assert!(loaded.config.core.enforce_quota);
     let expected = "SERVER_JVMFLAGS: zookeeper.snapCount has no effect: zoo.cfg:3 replaces it";
     assert_eq!(warning_texts(&loaded), [expected]);
     assert_effective(&loaded, "enforceQuota", "true", "SERVER_JVMFLAGS");
@@ -59,8 +59,8 @@ fn a_spelling_that_apache_ignores_counts_only_without_another_setting() {
     )
     .jvm_flags("-DtickTime=500 -Dzookeeper.snapCount=20");
     let loaded = given.load().unwrap();
-    assert_eq!(loaded.config.storage.snap_count.get(), 20);
-    assert_eq!(loaded.config.tick_time.as_millis(), 500);
+    assert_eq!(loaded.config.core.snapshot_txns, 20);
+    assert_eq!(loaded.config.core.tick.as_millis(), 500);
     assert_eq!(loaded.config.limits.frame_bytes_max.get(), 30);
     assert_eq!(
         warning_texts(&loaded),
@@ -100,7 +100,7 @@ fn set_replaces_invalid_values_of_the_file() {
 #[test]
 fn a_repeated_line_causes_a_warning_and_the_later_line_wins() {
     let loaded = load("tickTime=1\ntickTime = 2 ").unwrap();
-    assert_eq!(loaded.config.tick_time.as_millis(), 2);
+    assert_eq!(loaded.config.core.tick.as_millis(), 2);
     let warning = loaded.warnings.first().unwrap().to_string();
     let expected = "zoo.cfg:3: tickTime has no effect: zoo.cfg:4 replaces it";
     assert_eq!(warning, expected);

@@ -54,9 +54,8 @@ fn values_that_switch_off_a_guarantee_cause_warnings() {
 #[test]
 fn values_below_the_minimum_are_raised() {
     let loaded = load("autopurge.snapRetainCount=1\nsnapCount=-1").unwrap();
-    let purge = loaded.config.storage.purge.unwrap();
-    assert_eq!(purge.retained_snapshots.get(), 3);
-    assert_eq!(loaded.config.storage.snap_count.get(), 2);
+    assert_eq!(loaded.config.storage.retained_snapshots.get(), 3);
+    assert_eq!(loaded.config.core.snapshot_txns, 2);
     let expected = [
         "zoo.cfg:3: autopurge.snapRetainCount=1 is too small: using 3",
         "zoo.cfg:4: snapCount=-1 is too small: using 2",

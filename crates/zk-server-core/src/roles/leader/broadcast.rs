@@ -552,7 +552,7 @@ impl Leader {
                 Err(_) => return self.close_link(ctx, link),
             },
             OpCode::CLOSE_SESSION => Ok(WriteRequest::CloseSession),
-            _ => match Request::decode(op, &mut content, ctx.member.settings.multi_ops_max) {
+            _ => match Request::decode(op, &mut content, usize::MAX) {
                 Ok(request) if request.is_write() => Ok(request.into()),
                 Ok(_) => Err(ErrorCode::UNIMPLEMENTED),
                 Err(_) => Err(ErrorCode::MARSHALLING_ERROR),

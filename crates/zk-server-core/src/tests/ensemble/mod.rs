@@ -144,7 +144,6 @@ impl CoreEnsemble {
                 sync_limit: 5,
                 leader_serves: true,
                 recent_txns: 500,
-                multi_ops_max: 1_000,
                 sync_asks_quorum: false,
                 voters_min: 2,
                 has_observer_masters: false,
