@@ -28,7 +28,7 @@ services:
     <<: *server
     hostname: zoo1
     ports: ["127.0.0.1:2181:2181", "127.0.0.1:8080:8080"]
-    environment: {<<: *environment, ZOO_MY_ID: 1}
+    environment: {<<: *environment, ZOO_MY_ID: 1, ZOO_CFG_EXTRA: admin.console=writable}
     volumes: ["data1:/data", "log1:/datalog"]
   zoo2:
     <<: *server

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use zk_proto::Zxid;
 use zk_proto::quorum::Address;
@@ -13,9 +13,11 @@ use zk_server_core::{Core, CoreCounters};
 use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::{Config, ListenAddress};
+use crate::fair_mutex::FairMutex;
 use crate::log_limit::ClientWarnings;
-use crate::memory::MemoryBudget;
+use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::messages::{CoreQuery, ToCore};
+use crate::places::{Occupant, Place, Places};
 use crate::quota_log::QuotaRefusals;
 use crate::stats::ServerStats;
 use crate::status::ServerStatus;
@@ -41,8 +43,12 @@ pub(crate) struct ServerContext {
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) registry: ConnectionRegistry,
     pub(crate) blocking_worker: BlockingWorker,
-    /// Allows only one list of all sessions or all watches at a time.
-    pub(crate) long_list_permit: Arc<Semaphore>,
+    /// The server prepares one list of sessions or watches at a time.
+    pub(crate) long_lists: FairMutex,
+    /// The same for lists of connections, which are much shorter.
+    pub(crate) connection_lists: FairMutex,
+    /// HTTP bodies and answers to four-letter words, by their bytes.
+    buffers: Arc<Places>,
     /// The port on which clients connect. It is 0 until the port is open.
     pub(crate) client_port: AtomicU16,
     /// The configured client address. It can change while the server runs.
@@ -75,8 +81,10 @@ impl ServerContext {
             ConnectionRegistry::new(limits.connections_per_address_max, limits.connections_max);
         let client_port = &config.client_port;
         let client_address = (client_port.address.clone(), client_port.port);
+        let memory = MemoryBudget::new(limits.memory_bytes_max);
         Self {
-            memory: MemoryBudget::new(limits.memory_bytes_max),
+            buffers: Places::new("a quarter of limits.memoryBytes", memory.limit_bytes() / 4),
+            memory,
             config,
             client_address: watch::Sender::new(client_address),
             stats,
@@ -87,7 +95,8 @@ impl ServerContext {
             clock,
             registry,
             blocking_worker: BlockingWorker::new(),
-            long_list_permit: Arc::new(Semaphore::new(1)),
+            long_lists: FairMutex::default(),
+            connection_lists: FairMutex::default(),
             client_port: AtomicU16::new(0),
             status: watch::Sender::default(),
             newest_snapshot: watch::Sender::default(),
@@ -119,6 +128,16 @@ impl ServerContext {
         };
         self.queries.send(Box::new(query)).await.ok()?;
         answer.await.ok()
+    }
+
+    /// Charges an HTTP body or the answer to a four-letter word until the result is dropped.
+    pub(crate) fn charge_buffer(
+        &self,
+        client: &Arc<Occupant>,
+        bytes: usize,
+    ) -> (Place, MemoryReservation) {
+        let place = self.buffers.take(Arc::clone(client), bytes);
+        (place, self.memory.reserve(bytes))
     }
 
     /// Moves the client port to another address.

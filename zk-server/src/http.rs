@@ -10,79 +10,109 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use axum::Router;
-use axum::body::Body;
-use axum::extract::{ConnectInfo, Request};
+use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::timeout;
 use tokio_io_timeout::TimeoutWriter;
+use tokio_util::io::{InspectReader, InspectWriter};
 use tower::ServiceExt as _;
-use tracing::{debug, warn};
+use tracing::debug;
 
-/// Maximum number of open connections per port. Further connections wait.
+use crate::context::ServerContext;
+use crate::fair_mutex::FairMutex;
+use crate::net;
+use crate::places::{Occupant, Places};
+
+/// Maximum number of open connections per port. A further one displaces another.
 const CONNECTIONS_MAX: usize = 256;
 /// Maximum size of a request's first line and headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Time limit from a request to the start of its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause after a failed accept. The usual cause is a lack of file descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Answers the requests that arrive at `listener`. Closes a connection if the client sends no
 /// request or reads no part of the answer for `idle_timeout`.
 ///
 /// Cancel safety: all connections close when this future is dropped.
 pub(crate) async fn serve(listener: TcpListener, routes: Router, idle_timeout: Duration) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let mut connections = JoinSet::new();
+    let places = Places::new("connections of an HTTP port", CONNECTIONS_MAX);
+    let (mut connections, turns) = (JoinSet::new(), Arc::new(FairMutex::default()));
     loop {
-        let permit = Arc::clone(&permits).acquire_owned().await;
-        let permit = permit.expect("nothing closes the semaphore");
+        let (stream, peer, place) = net::accept(&listener, &places).await;
         while connections.try_join_next().is_some() {}
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                let serving = serve_connection(stream, peer, routes.clone(), idle_timeout);
-                connections.spawn(async move {
-                    if let Err(error) = serving.await {
-                        debug!(%peer, %error, "an HTTP connection failed");
-                    }
-                    drop(permit);
-                });
+        let (routes, turns) = (routes.clone(), Arc::clone(&turns));
+        connections.spawn(async move {
+            let client = &place.occupant;
+            let serving = serve_connection(stream, peer, client, &turns, &routes, idle_timeout);
+            if let Some(Err(error)) = client.displaced.run_until_cancelled(serving).await {
+                debug!(%peer, %error, "an HTTP connection failed");
             }
-            Err(error) => {
-                warn!(%error, "cannot accept an HTTP connection");
-                sleep(ACCEPT_RETRY_DELAY).await;
-            }
-        }
+        });
     }
 }
 
 async fn serve_connection(
     stream: TcpStream,
     peer: SocketAddr,
-    routes: Router,
+    client: &Arc<Occupant>,
+    turns: &FairMutex,
+    routes: &Router,
     idle_timeout: Duration,
 ) -> Result<(), hyper::Error> {
-    let mut stream = TimeoutWriter::new(stream);
+    let touch = |_: &[u8]| client.touch();
+    let mut stream =
+        TimeoutWriter::new(InspectWriter::new(InspectReader::new(stream, touch), touch));
     stream.set_timeout(Some(idle_timeout));
-    let service = service_fn(|request: Request<hyper::body::Incoming>| {
-        handle_request(routes.clone(), peer, request.map(Body::new))
+    let service = service_fn(|mut request: Request<hyper::body::Incoming>| async move {
+        // All other tasks run between two requests, even if each connection sends thousands.
+        let turn = turns.lock(client.address).await;
+        yield_now().await;
+        drop(turn);
+        request.extensions_mut().insert(Arc::clone(client));
+        handle_request(routes.clone(), peer, request.map(Body::new)).await
     });
     http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(idle_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
+        // Otherwise hyper may copy an answer, and the budget would not count the copy.
+        .writev(true)
         .serve_connection(TokioIo::new(Box::pin(stream)), service)
         .await
+}
+
+/// Charges an answer to the memory budget until the client has read it. A stream limits its own
+/// memory.
+pub(crate) async fn charge_answer(
+    State(server): State<Arc<ServerContext>>,
+    Extension(client): Extension<Arc<Occupant>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    struct ChargedBytes<C>(Bytes, C);
+    impl<C> AsRef<[u8]> for ChargedBytes<C> {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+    let (head, mut body) = next.run(request).await.into_parts();
+    if body.size_hint().exact().is_some() {
+        let bytes = to_bytes(body, usize::MAX).await.expect("it is in memory");
+        let charge = server.charge_buffer(&client, bytes.len());
+        body = Bytes::from_owner(ChargedBytes(bytes, charge)).into();
+    }
+    Response::from_parts(head, body)
 }
 
 async fn handle_request(
@@ -178,7 +208,7 @@ mod tests {
                 if is_exempt {
                     lift_answer_timeout(&head);
                 }
-                sleep(2 * ANSWER_TIMEOUT)
+                tokio::time::sleep(2 * ANSWER_TIMEOUT)
             });
             let answer = handle_request(routes, ([127, 0, 0, 1], 1).into(), Request::default());
             assert_eq!(answer.await.unwrap().status(), status);

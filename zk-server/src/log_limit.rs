@@ -50,9 +50,7 @@ pub(crate) struct ClientWarnings {
 /// Warnings about other servers and unknown callers of their ports, counted since the start.
 #[derive(Debug, Default)]
 pub(crate) struct PeerWarnings {
-    pub(crate) too_many_learners: WarningLimiter,
     pub(crate) bad_packet: WarningLimiter,
-    pub(crate) too_many_voters: WarningLimiter,
     pub(crate) voter_refused: WarningLimiter,
     pub(crate) bad_vote: WarningLimiter,
     pub(crate) epoch_far_ahead: WarningLimiter,

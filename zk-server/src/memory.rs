@@ -49,10 +49,14 @@ impl MemoryBudget {
     /// Charges bytes until the reservation is dropped. Returns `None` if they exceed the limit.
     #[cfg_attr(not(test), expect(dead_code, reason = "no caller reserves memory"))]
     pub(crate) fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<MemoryReservation> {
+        Some(self.reserve(bytes)).filter(|_| self.used_bytes() <= self.limit_bytes)
+    }
+
+    /// Charges bytes until the reservation is dropped, even above the limit.
+    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> MemoryReservation {
         self.charge(bytes);
         let budget = Arc::clone(self);
-        let reservation = MemoryReservation { budget, bytes };
-        (self.used_bytes() <= self.limit_bytes).then_some(reservation)
+        MemoryReservation { budget, bytes }
     }
 }
 

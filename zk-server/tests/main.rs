@@ -13,6 +13,7 @@ mod four_letter;
 mod handshake;
 mod limits;
 mod metrics;
+mod places;
 mod program;
 mod requests;
 mod roles;

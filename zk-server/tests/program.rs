@@ -584,7 +584,15 @@ async fn clients_cannot_use_the_files_that_the_next_log_needs() {
     for _ in 0..64 {
         crowd.push(open_connection(address).await);
     }
-    crowd.pop().unwrap().wait_for_close().await.unwrap();
+    // Sessions displace these connections, until only sessions are left.
+    let mut sessions = Vec::new();
+    while let Some(session) = try_handshake(address, &connect_request()).await {
+        sessions.push(session);
+    }
+    assert!((16..48).contains(&sessions.len()), "{}", sessions.len());
+    for silent in crowd {
+        silent.wait_for_close().await.unwrap();
+    }
     for number in 0..20 {
         let node = create_request(&format!("/{number}"), b"");
         client.call_ok(node).await.unwrap();

@@ -79,10 +79,7 @@ pub(crate) struct SetAclRequest {
 }
 
 /// Replaces the ACL of a znode. The scheme `auth` stands for the user who is logged in.
-pub(crate) async fn set(
-    UserHandle(zk): UserHandle,
-    Json(change): Json<SetAclRequest>,
-) -> Result<Json<Value>> {
+pub(crate) async fn set(zk: UserHandle, Json(change): Json<SetAclRequest>) -> Result<Json<Value>> {
     let acl: Vec<Acl> = change.acl.into_iter().map(Acl::from).collect();
     if let Some(user) = find_user_with_hidden_hash(&acl) {
         let text = format!(

@@ -2,7 +2,7 @@
 //!
 //! A login opens a session with the user's identity. Without a login, all browsers at the same
 //! address share one session. The console closes a session when its browser is idle, and soon after
-//! its browser has left.
+//! its browser has left. The server limits the number of sessions.
 #![expect(
     clippy::disallowed_methods,
     reason = "idle sessions close by the clock"
@@ -11,6 +11,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Deref;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -24,15 +26,16 @@ use axum::{Extension, Json};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Client, Connect, Handle, RetryPolicy, Transport, async_trait};
 
 use crate::error::{ApiError, Result};
-use crate::{ConsoleState, HostServer};
+use crate::{ConsoleState, HostServer, SessionPlace};
 
 const COOKIE_NAME: &str = "zk-console";
-/// A browser gets no new session while more than this number are open.
-const SESSIONS_MAX: usize = 64;
+/// A session keeps the name and the password.
+const LOGIN_BYTES_MAX: usize = 4096;
 /// A session ends if its browser sends no request for this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// When a browser loads the page again, it leaves and returns within this time.
@@ -49,7 +52,7 @@ pub(crate) struct BrowserSessions {
 /// without a login.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BrowserKey {
-    browser: IpAddr,
+    pub(crate) browser: IpAddr,
     cookie: String,
 }
 
@@ -57,6 +60,7 @@ struct BrowserSession {
     user: Option<String>,
     client: Client,
     ends_at: Instant,
+    place: SessionPlace,
     _expiry_task: AbortOnDropHandle<()>,
 }
 
@@ -90,18 +94,16 @@ impl BrowserSessions {
         }
         let client = builder.connect().await?;
         let handle = client.with_retry(RetryPolicy::default());
+        let place = self.server.admit_session(key.browser);
+        // The task must find the session, even if it starts at once.
         let mut sessions = self.lock();
-        if sessions.len() > SESSIONS_MAX {
-            let text =
-                format!("{SESSIONS_MAX} users are logged in, which is the limit. Try again later.");
-            return Err(ApiError(StatusCode::TOO_MANY_REQUESTS, text));
-        }
-        let end = tokio::spawn(end_when_idle(Arc::downgrade(self), key.clone()));
+        let end = end_when_idle(Arc::downgrade(self), key.clone(), place.displaced.clone());
         let session = BrowserSession {
             user: login.map(|login| login.user),
             client,
             ends_at: Instant::now() + IDLE_TIMEOUT,
-            _expiry_task: AbortOnDropHandle::new(end),
+            place,
+            _expiry_task: AbortOnDropHandle::new(tokio::spawn(end)),
         };
         sessions.insert(key, session);
         Ok(handle)
@@ -111,6 +113,7 @@ impl BrowserSessions {
         let mut sessions = self.lock();
         let session = sessions.get_mut(key)?;
         session.ends_at = Instant::now() + IDLE_TIMEOUT;
+        (session.place.touch)();
         Some((
             session.client.with_retry(RetryPolicy::default()),
             session.user.clone(),
@@ -118,13 +121,17 @@ impl BrowserSessions {
     }
 }
 
-/// Ends a session when it is idle. Dropping the client closes the session.
-async fn end_when_idle(browser_sessions: Weak<BrowserSessions>, key: BrowserKey) {
+/// Ends a session when it is idle or must make room. Dropping the client closes the session.
+async fn end_when_idle(
+    browser_sessions: Weak<BrowserSessions>,
+    key: BrowserKey,
+    displaced: CancellationToken,
+) {
     let ends_at = || {
         let browser_sessions = browser_sessions.upgrade()?;
         let mut sessions = browser_sessions.lock();
         let ends_at = sessions.get(&key)?.ends_at;
-        if ends_at <= Instant::now() {
+        if ends_at <= Instant::now() || displaced.is_cancelled() {
             sessions.remove(&key);
             return None;
         }
@@ -132,7 +139,8 @@ async fn end_when_idle(browser_sessions: Weak<BrowserSessions>, key: BrowserKey)
     };
     // The browser may leave and shorten the time, so check it again regularly.
     while let Some(ends_at) = ends_at() {
-        sleep_until(ends_at.min(Instant::now() + RELOAD_GRACE_PERIOD)).await;
+        let pause = sleep_until(ends_at.min(Instant::now() + RELOAD_GRACE_PERIOD));
+        displaced.run_until_cancelled(pause).await;
     }
 }
 
@@ -174,7 +182,21 @@ fn set_cookie(value: &str) -> [(HeaderName, String); 1] {
 }
 
 /// The operations on znodes, with the rights of the current user.
-pub(crate) struct UserHandle(pub(crate) Handle);
+pub(crate) struct UserHandle {
+    handle: Handle,
+    pub(crate) browser: IpAddr,
+    pub(crate) server: Arc<dyn HostServer>,
+    /// The memory of the names and paths that this request has read.
+    pub(crate) listed_bytes: AtomicUsize,
+}
+
+impl Deref for UserHandle {
+    type Target = Handle;
+
+    fn deref(&self) -> &Handle {
+        &self.handle
+    }
+}
 
 impl FromRequestParts<Arc<ConsoleState>> for UserHandle {
     type Rejection = Response;
@@ -185,6 +207,7 @@ impl FromRequestParts<Arc<ConsoleState>> for UserHandle {
     ) -> Result<Self, Response> {
         let key = BrowserKey::from_request_parts(parts, console).await;
         let key = key.map_err(IntoResponse::into_response)?;
+        let browser = key.browser;
         let handle = match console.browser_sessions.find(&key) {
             Some((handle, _)) => Ok(handle),
             None if key.cookie.is_empty() => console.browser_sessions.open(key, None).await,
@@ -193,7 +216,12 @@ impl FromRequestParts<Arc<ConsoleState>> for UserHandle {
                 Err(ApiError(StatusCode::UNAUTHORIZED, text.to_owned()))
             }
         };
-        handle.map(Self).map_err(IntoResponse::into_response)
+        Ok(Self {
+            handle: handle.map_err(IntoResponse::into_response)?,
+            browser,
+            server: Arc::clone(&console.server),
+            listed_bytes: AtomicUsize::new(0),
+        })
     }
 }
 
@@ -212,6 +240,14 @@ pub(crate) async fn login(
         let text = "A user name has at least one character and no colon.";
         return Err(ApiError(StatusCode::BAD_REQUEST, text.to_owned()));
     }
+    if login.user.len() + login.password.len() > LOGIN_BYTES_MAX {
+        let text = format!("A name and a password have at most {LOGIN_BYTES_MAX} bytes.");
+        return Err(ApiError(StatusCode::BAD_REQUEST, text));
+    }
+    // The new cookie replaces the old one, so the browser cannot use the old session again.
+    if !key.cookie.is_empty() {
+        console.browser_sessions.lock().remove(&key);
+    }
     let cookie = format!("{:032x}", rand::random::<u128>());
     let set_cookie = set_cookie(&cookie);
     let key = BrowserKey { cookie, ..key };
@@ -219,7 +255,8 @@ pub(crate) async fn login(
     Ok((set_cookie, Json(Value::Null)))
 }
 
-/// Returns the name of the current user, or null without a login.
+/// Returns the name of the current user, or null without a login, and whether the console is
+/// writable.
 pub(crate) async fn current_user(
     State(console): State<Arc<ConsoleState>>,
     key: BrowserKey,
@@ -231,7 +268,8 @@ pub(crate) async fn current_user(
     // If the login has ended, delete its cookie. Otherwise the console would reject the next
     // requests.
     let forget = user.is_none().then(|| set_cookie(""));
-    (forget, Json(json!({ "user": user })))
+    let writable = console.server.is_writable(key.browser);
+    (forget, Json(json!({ "user": user, "writable": writable })))
 }
 
 pub(crate) async fn logout(

@@ -3,8 +3,14 @@
 //! The lists come from four-letter words. Other members answer these words only if their whitelists
 //! allow it. Another word returns the length of each list. So the console never requests a list
 //! that is too long.
+//!
+//! Four-letter words ignore ACLs, so this module checks each path before it shows it. It also hides
+//! a session whose ephemeral znodes are all hidden, because the id of a session is enough to end it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::iter::successors;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Json;
@@ -16,10 +22,15 @@ use zk_client::layout::Contender;
 use zk_proto::path::split;
 
 use crate::ConsoleState;
+use crate::browser_sessions::UserHandle;
 use crate::members::{EnsembleMonitor, MemberEndpoint};
 
 /// The number of sessions in one answer, and the number of paths that are shown for one session.
 const ENTRIES_SHOWN_MAX: usize = 200;
+/// The number of ephemeral znodes that are checked for each session in the list.
+const PATHS_CHECKED_PER_SESSION: usize = 10;
+/// One request checks paths up to this total length. Further paths count as hidden.
+const CHECKED_BYTES_MAX: usize = 2 << 20;
 /// The maximum length of a list that the console requests, in lines.
 const LIST_LINES_MAX: u64 = 100_000;
 
@@ -57,9 +68,10 @@ impl ListCommand {
         &self,
         members: &EnsembleMonitor,
         member: &MemberEndpoint,
+        browser: IpAddr,
     ) -> Result<String, String> {
         let name = member.name();
-        let ask = async |word| match members.query_member(member, word).await {
+        let ask = async |word| match members.query_member(member, word, browser).await {
             Ok(text) if text.contains("is not in the whitelist") => Err(format!(
                 "{name} does not show its {}. Allow {} and {} in its 4lw.commands.whitelist.",
                 self.item_label, self.count_word, self.word
@@ -91,9 +103,81 @@ fn parse_number_after(text: &str, label: &str) -> Option<u64> {
 struct SessionDetails {
     /// `None` if the connected member does not list its connections.
     connection: Option<ConnectionDetails>,
-    /// The paths of its ephemeral znodes.
-    ephemerals: Vec<String>,
-    watches: Vec<String>,
+    ephemerals: PathList,
+    /// The watched contenders. A client that waits for a lock or an election watches the contender
+    /// before its own.
+    awaited: PathList,
+    watches: PathList,
+}
+
+/// The number of paths, and the first ones.
+#[derive(Debug, Default, Serialize)]
+struct PathList {
+    count: usize,
+    paths: Vec<String>,
+}
+
+impl PathList {
+    fn push(&mut self, path: &str, paths_max: usize) {
+        self.count += 1;
+        if self.paths.len() < paths_max {
+            self.paths.push(path.to_owned());
+        }
+    }
+}
+
+/// Decides which paths the user could also find in the tree.
+struct PathFilter<'a> {
+    zk: &'a UserHandle,
+    is_readable: BTreeMap<String, bool>,
+    checked_bytes: usize,
+}
+
+impl<'a> PathFilter<'a> {
+    const fn new(zk: &'a UserHandle) -> Self {
+        Self {
+            zk,
+            is_readable: BTreeMap::new(),
+            checked_bytes: 0,
+        }
+    }
+
+    /// Removes what the user may not see of a session. Returns false if the whole session is hidden.
+    async fn filter_session(&mut self, session: &mut SessionDetails) -> bool {
+        let has_ephemerals = session.ephemerals.count > 0;
+        for list in [
+            &mut session.ephemerals,
+            &mut session.awaited,
+            &mut session.watches,
+        ] {
+            for path in std::mem::take(&mut list.paths) {
+                if self.is_visible(&path).await {
+                    list.paths.push(path);
+                } else {
+                    list.count -= 1;
+                }
+            }
+        }
+        !has_ephemerals || !session.ephemerals.paths.is_empty()
+    }
+
+    /// Whether the user may read the znode, if it exists, and all its ancestors.
+    async fn is_visible(&mut self, path: &str) -> bool {
+        for path in successors(Some(path), |path| Some(split(path)?.0)) {
+            if !self.is_readable.contains_key(path) {
+                self.checked_bytes += path.len();
+                if self.checked_bytes > CHECKED_BYTES_MAX {
+                    return false;
+                }
+                let is_readable = self.zk.exists(path).await.is_ok();
+                self.is_readable.insert(path.to_owned(), is_readable);
+            }
+            if self.is_readable.get(path) != Some(&true) {
+                return false;
+            }
+        }
+        true
+    }
 }
 
 #[derive(Debug, PartialEq, Serialize)]
@@ -105,23 +189,40 @@ struct ConnectionDetails {
     latency_ms: f64,
 }
 
-/// Returns the sessions by id, and a sentence for each missing list.
+/// Returns the sessions by id, and a sentence for each missing list. Only the session `detailed`
+/// has all paths that can be shown.
 async fn collect_sessions(
     members: &EnsembleMonitor,
+    zk: &UserHandle,
+    detailed: &str,
 ) -> (BTreeMap<String, SessionDetails>, Vec<String>) {
+    if let Err(error) = zk.exists("/").await {
+        let note = format!(
+            "Only users who can read / see the sessions: {}",
+            error.kind()
+        );
+        return (BTreeMap::new(), vec![note]);
+    }
+    let paths_max = |id: &str, others| {
+        if id == detailed {
+            ENTRIES_SHOWN_MAX
+        } else {
+            others
+        }
+    };
     let all = members.list_members().await;
     let answers = join_all(all.iter().map(async |member| {
         // Every member has all ephemeral znodes, so one list is enough.
         let ephemerals = if member.is_own {
-            EPHEMERALS_COMMAND.fetch(members, member).await
+            EPHEMERALS_COMMAND.fetch(members, member, zk.browser).await
         } else {
             Ok(String::new())
         };
-        let connections = CONNECTIONS_COMMAND.fetch(members, member).await;
+        let connections = CONNECTIONS_COMMAND.fetch(members, member, zk.browser).await;
         (
             member.name(),
             connections,
-            WATCHES_COMMAND.fetch(members, member).await,
+            WATCHES_COMMAND.fetch(members, member, zk.browser).await,
             ephemerals,
         )
     }));
@@ -140,18 +241,16 @@ async fn collect_sessions(
             }
         }
         for (id, path) in paths_by_session(&or_note(watches)) {
-            sessions
-                .entry(id.to_owned())
-                .or_default()
-                .watches
-                .push(path.to_owned());
+            let session = sessions.entry(id.to_owned()).or_default();
+            let list = match split(path).and_then(|(_, name)| Contender::parse(name)) {
+                Some(_) => &mut session.awaited,
+                None => &mut session.watches,
+            };
+            list.push(path, paths_max(id, 0));
         }
         for (id, path) in paths_by_session(&or_note(ephemerals)) {
-            sessions
-                .entry(id.to_owned())
-                .or_default()
-                .ephemerals
-                .push(path.to_owned());
+            let session = sessions.entry(id.to_owned()).or_default();
+            (session.ephemerals).push(path, paths_max(id, PATHS_CHECKED_PER_SESSION));
         }
     }
     (sessions, notes)
@@ -206,10 +305,11 @@ pub(crate) struct SessionFilter {
 /// watches.
 pub(crate) async fn list_sessions(
     State(console): State<Arc<ConsoleState>>,
+    zk: UserHandle,
     Query(SessionFilter { text }): Query<SessionFilter>,
 ) -> Json<Value> {
-    let (sessions, notes) = collect_sessions(&console.members).await;
-    let total = sessions.len();
+    let (sessions, notes) = collect_sessions(&console.members, &zk, "").await;
+    let mut total = sessions.len();
     let is_found = |(id, session): &(String, SessionDetails)| {
         let address = session
             .connection
@@ -218,17 +318,21 @@ pub(crate) async fn list_sessions(
         id.contains(&text) || address.is_some_and(|address| address.contains(&text))
     };
     let mut found: Vec<_> = sessions.into_iter().filter(is_found).collect();
-    found.sort_by_key(|(_, session)| {
-        std::cmp::Reverse((session.ephemerals.len(), session.watches.len()))
-    });
-    let matching = found.len();
-    found.truncate(ENTRIES_SHOWN_MAX);
-    let shown = found.iter().map(|(id, session)| {
-        let (ephemerals, watches) = (session.ephemerals.len(), session.watches.len());
-        let connection = &session.connection;
-        json!({ "id": id, "connection": connection, "holds": ephemerals, "watches": watches })
-    });
-    let shown: Vec<_> = shown.collect();
+    let watch_count = |session: &SessionDetails| session.awaited.count + session.watches.count;
+    found.sort_by_key(|(_, session)| Reverse((session.ephemerals.count, watch_count(session))));
+    let (mut matching, mut shown, mut filter) = (found.len(), Vec::new(), PathFilter::new(&zk));
+    for (id, mut session) in found.into_iter().take(ENTRIES_SHOWN_MAX) {
+        if !filter.filter_session(&mut session).await {
+            (matching, total) = (matching - 1, total - 1);
+            continue;
+        }
+        shown.push(json!({
+            "id": id,
+            "connection": session.connection,
+            "holds": session.ephemerals.count,
+            "watches": watch_count(&session),
+        }));
+    }
     Json(json!({ "sessions": shown, "matching": matching, "total": total, "notes": notes }))
 }
 
@@ -238,30 +342,23 @@ pub(crate) struct SessionQuery {
 }
 
 /// Returns the ephemeral znodes of one session, the contenders for which it waits, and its other
-/// watches. A client that waits for a lock or an election watches the contender before its own.
+/// watches.
 pub(crate) async fn get_session(
     State(console): State<Arc<ConsoleState>>,
+    zk: UserHandle,
     Query(SessionQuery { id }): Query<SessionQuery>,
 ) -> Json<Value> {
-    let (mut sessions, _) = collect_sessions(&console.members).await;
-    let SessionDetails {
-        connection,
-        ephemerals,
-        watches,
-    } = sessions.remove(&id).unwrap_or_default();
-    let awaits =
-        |path: &&String| split(path).is_some_and(|(_, name)| Contender::parse(name).is_some());
-    let (awaited, watched): (Vec<_>, Vec<_>) = watches.iter().partition(awaits);
-    let shown = |paths: Vec<&String>| {
-        let first: Vec<_> = paths.iter().take(ENTRIES_SHOWN_MAX).collect();
-        json!({ "count": paths.len(), "paths": first })
-    };
+    let (mut sessions, _) = collect_sessions(&console.members, &zk, &id).await;
+    let mut session = sessions.remove(&id).unwrap_or_default();
+    if !PathFilter::new(&zk).filter_session(&mut session).await {
+        session = SessionDetails::default();
+    }
     Json(json!({
         "id": id,
-        "connection": connection,
-        "holds": shown(ephemerals.iter().collect()),
-        "awaits": shown(awaited),
-        "watches": shown(watched),
+        "connection": session.connection,
+        "holds": session.ephemerals,
+        "awaits": session.awaited,
+        "watches": session.watches,
     }))
 }
 

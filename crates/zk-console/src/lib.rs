@@ -12,12 +12,13 @@
 //! (`docs/adr/0017-the-console-is-a-client.md`). It works only when a browser sends a request, and
 //! the work for each request is bounded.
 
+mod access;
 mod acl;
 mod browser_sessions;
+mod children;
 mod clients;
 mod error;
 mod members;
-mod origin;
 mod page;
 mod quotas;
 mod recipes;
@@ -34,8 +35,9 @@ use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use futures::future::BoxFuture;
 use tokio::net::TcpStream;
-use zk_proto::ServerId;
+use tokio_util::sync::CancellationToken;
 use zk_proto::quorum::EnsembleConfig;
+use zk_proto::{ServerId, Stat};
 
 use crate::browser_sessions::BrowserSessions;
 use crate::members::EnsembleMonitor;
@@ -49,6 +51,22 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
     /// address.
     fn connect(&self, browser: IpAddr) -> BoxFuture<'static, io::Result<TcpStream>>;
 
+    /// Gives a browser a place for a session. Another session may have to make room.
+    fn admit_session(&self, browser: IpAddr) -> SessionPlace;
+
+    /// Whether this browser may send changes.
+    fn is_writable(&self, browser: IpAddr) -> bool;
+
+    /// Calls `visit` with the name of each child, without a copy of the list. The user has read
+    /// `checked` from this znode, and so may list it. Returns false, and visits nothing, if the
+    /// znode or its ACL has been replaced since.
+    fn visit_children<'a>(
+        &'a self,
+        path: String,
+        checked: Stat,
+        visit: &'a mut (dyn FnMut(&str) + Send),
+    ) -> BoxFuture<'a, bool>;
+
     /// Returns the server's own id and the members of its ensemble, even while there is no leader.
     /// Returns `None` if the server is not a member of an ensemble.
     fn ensemble(&self) -> BoxFuture<'_, Option<(ServerId, EnsembleConfig)>>;
@@ -59,11 +77,21 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
 
     /// Answers a four-letter word, even if the whitelist does not allow this word on the client
     /// port.
-    fn answer_four_letter_word(&self, word: &'static str) -> BoxFuture<'_, String>;
+    fn answer_four_letter_word(&self, word: &'static str, browser: IpAddr)
+    -> BoxFuture<'_, String>;
+}
+
+/// The place of a browser's session, which becomes free when this value is dropped.
+pub struct SessionPlace {
+    /// Cancelled when the session must make room for another.
+    pub displaced: CancellationToken,
+    /// Records that the session is not idle.
+    pub touch: Box<dyn Fn() + Send + Sync>,
 }
 
 /// The state that all requests share.
 struct ConsoleState {
+    server: Arc<dyn HostServer>,
     members: EnsembleMonitor,
     browser_sessions: Arc<BrowserSessions>,
 }
@@ -71,32 +99,41 @@ struct ConsoleState {
 /// Returns the routes of the console. The page is at `/`, and all other routes begin with
 /// `/console/`. Each request must have the browser's address as the extension
 /// `ConnectInfo<SocketAddr>`.
-pub fn router(server: Arc<dyn HostServer>) -> Router {
+///
+/// `limit` receives the routes that use the ensemble or read a body. Each of their requests can
+/// take some MiB and compute for a while, so `limit` should run one at a time, on another thread.
+pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router) -> Router {
     let console = Arc::new(ConsoleState {
         browser_sessions: Arc::new(BrowserSessions::new(Arc::clone(&server))),
         members: EnsembleMonitor::new(Arc::clone(&server)),
+        server: Arc::clone(&server),
     });
-    let api = Router::new()
-        .route("/ensemble", get(members::get_ensemble))
-        .route("/me", get(browser_sessions::current_user))
-        .route("/login", post(browser_sessions::login))
-        .route("/logout", post(browser_sessions::logout))
-        .route("/leave", post(browser_sessions::on_page_closed))
-        .route("/node", get(tree::get_node))
-        .route("/children", get(tree::list_children))
-        .route("/search", get(tree::search))
+    let check_writable = from_fn_with_state(Arc::clone(&server), access::reject_if_read_only);
+    let limited = Router::new()
         .route("/set", post(tree::set))
         .route("/create", post(tree::create))
         .route("/delete", post(tree::delete))
         .route("/set_acl", post(acl::set))
+        .route("/set_quota", post(quotas::set))
+        .route_layer(check_writable)
+        .route("/login", post(browser_sessions::login))
+        .route("/node", get(tree::get_node))
+        .route("/children", get(tree::list_children))
+        .route("/search", get(tree::search))
         .route("/recipes", get(recipes::find_recipes))
         .route("/recipe", get(recipes::get_recipe))
         .route("/clients", get(clients::list_sessions))
         .route("/client", get(clients::get_session))
         .route("/quotas", get(quotas::list))
-        .route("/set_quota", post(quotas::set))
         .route("/subtrees", get(quotas::largest_subtrees))
+        .with_state(Arc::clone(&console));
+    let api = Router::new()
+        .route("/ensemble", get(members::get_ensemble))
+        .route("/me", get(browser_sessions::current_user))
+        .route("/logout", post(browser_sessions::logout))
+        .route("/leave", post(browser_sessions::on_page_closed))
         .with_state(console)
-        .layer(from_fn_with_state(server, origin::reject_foreign_origin));
+        .merge(limit(limited))
+        .layer(from_fn_with_state(server, access::reject_foreign_origin));
     page::routes().nest("/console/api", api)
 }

@@ -5,7 +5,8 @@
 )]
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -15,16 +16,18 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer, ServerRole};
 use zk_proto::{ServerId, Zxid};
 
+use crate::browser_sessions::BrowserKey;
 use crate::{ConsoleState, HostServer};
 
 /// The time limit for an answer. A server that serves clients answers much faster.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The console cuts answers that are longer than this.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+/// The console rejects answers that are longer than this.
+const ANSWER_BYTES_MAX: usize = 8 << 20;
 /// All browsers share metrics that are younger than this.
 const STATS_CACHE_TTL: Duration = Duration::from_millis(900);
 
@@ -98,31 +101,42 @@ impl EnsembleMonitor {
         &self,
         member: &MemberEndpoint,
         word: &'static str,
+        browser: IpAddr,
     ) -> Result<String, String> {
         let answer = async {
             if member.is_own {
-                Ok(self.server.answer_four_letter_word(word).await)
+                Ok(self.server.answer_four_letter_word(word, browser).await)
             } else {
                 send_four_letter_word(&member.address, word).await
             }
         };
         match timeout(ANSWER_TIMEOUT, answer).await {
+            Ok(Ok(text))
+                if text.len() > ANSWER_BYTES_MAX || text.starts_with("The answer is too") =>
+            {
+                Err("the list is too long".to_owned())
+            }
             Ok(Ok(text)) => Ok(text),
             Ok(Err(error)) => Err(format!("no connection: {error}")),
             Err(_) => Err(format!("no answer within {ANSWER_TIMEOUT:?}")),
         }
     }
 
-    async fn collect_stats(&self) -> Value {
+    async fn collect_stats(&self, browser: IpAddr) -> Value {
         let members = self.list_members().await;
-        let report = join_all(members.iter().map(|member| self.fetch_report(member))).await;
+        let report = join_all(
+            members
+                .iter()
+                .map(|member| self.fetch_report(member, browser)),
+        )
+        .await;
         json!({ "members": with_lag(report) })
     }
 
-    async fn fetch_report(&self, member: &MemberEndpoint) -> MemberReport {
+    async fn fetch_report(&self, member: &MemberEndpoint, browser: IpAddr) -> MemberReport {
         let (srvr, mntr) = futures::join!(
-            self.query_member(member, "srvr"),
-            self.query_member(member, "mntr")
+            self.query_member(member, "srvr", browser),
+            self.query_member(member, "mntr", browser)
         );
         let mut report = MemberReport {
             id: member.id.map(|id| id.0),
@@ -184,7 +198,10 @@ async fn send_four_letter_word(address: &str, word: &str) -> std::io::Result<Str
     let mut socket = TcpStream::connect(address).await?;
     socket.write_all(word.as_bytes()).await?;
     let mut text = Vec::new();
-    socket.take(ANSWER_BYTES_MAX).read_to_end(&mut text).await?;
+    socket
+        .take(ANSWER_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut text)
+        .await?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
@@ -274,21 +291,19 @@ fn with_lag(mut members: Vec<MemberReport>) -> Vec<MemberReport> {
     members
 }
 
-pub(crate) async fn get_ensemble(State(console): State<Arc<ConsoleState>>) -> Json<Value> {
-    let members = &console.members;
-    let last = || {
-        members
-            .cached_stats
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    };
-    if let Some((at, stats)) = &*last()
+pub(crate) async fn get_ensemble(
+    State(console): State<Arc<ConsoleState>>,
+    key: BrowserKey,
+) -> Json<Value> {
+    // Other requests wait here, and then find the result of this one.
+    let mut cached = console.members.cached_stats.lock().await;
+    if let Some((at, stats)) = &*cached
         && at.elapsed() < STATS_CACHE_TTL
     {
         return Json(stats.clone());
     }
-    let stats = members.collect_stats().await;
-    *last() = Some((Instant::now(), stats.clone()));
+    let stats = console.members.collect_stats(key.browser).await;
+    *cached = Some((Instant::now(), stats.clone()));
     Json(stats)
 }
 

@@ -26,21 +26,21 @@ const STATS_NODE: &str = "zookeeper_stats";
 const SUBTREES_COUNTED_MAX: usize = 10_000;
 const SUBTREES_SHOWN_MAX: usize = 50;
 const IN_FLIGHT_MAX: usize = 64;
+/// The longest regular text of a quota has about 130 bytes.
+const QUOTA_BYTES_MAX: usize = 256;
 
 /// Lists the quotas. If the quotas have more than [`NODES_PER_CHUNK_MAX`] directories, this lists
 /// only the first ones.
-pub(crate) async fn list(UserHandle(zk): UserHandle) -> Result<Json<Value>> {
-    let mut walk = ChunkedWalk::begin(zk.clone(), QUOTA_ROOT, None).await?;
+pub(crate) async fn list(zk: UserHandle) -> Result<Json<Value>> {
+    let mut walk = ChunkedWalk::new(&zk, QUOTA_ROOT, None);
     let mut quotas = Vec::new();
-    while let Some(directory) = walk.next().await? {
-        if directory.names.iter().any(|name| name == LIMITS_NODE) {
+    while let Some((directory, limits)) = walk.next(1, |name| name == LIMITS_NODE).await? {
+        if !limits.names.is_empty() {
             let path = directory
-                .path
                 .strip_prefix(QUOTA_ROOT)
                 .filter(|path| !path.is_empty());
-            let (limits, version) =
-                read_quota_values(&zk, join(&directory.path, LIMITS_NODE)).await?;
-            let (used, _) = read_quota_values(&zk, join(&directory.path, STATS_NODE)).await?;
+            let (limits, version) = read_quota_values(&zk, join(&directory, LIMITS_NODE)).await?;
+            let (used, _) = read_quota_values(&zk, join(&directory, STATS_NODE)).await?;
             quotas.push(json!({
                 "path": path.unwrap_or("/"),
                 "limits": limits,
@@ -61,7 +61,7 @@ async fn read_quota_values(zk: &Handle, path: String) -> Result<(BTreeMap<String
     let Some(node) = zk.get(path).optional().await? else {
         return Ok(Default::default());
     };
-    let text = String::from_utf8_lossy(&node.data);
+    let text = String::from_utf8_lossy(node.data.get(..QUOTA_BYTES_MAX).unwrap_or(&node.data));
     let pairs = text.split([',', ';']).filter_map(|pair| {
         let (name, value) = pair.split_once('=')?;
         Some((name.to_owned(), value.trim_end_matches('=').parse().ok()?))
@@ -86,7 +86,7 @@ pub(crate) struct SetQuotaRequest {
 
 /// Sets or deletes a quota. A quota without limits is deleted.
 pub(crate) async fn set(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Json(change): Json<SetQuotaRequest>,
 ) -> Result<Json<Value>> {
     let path = change.path;
@@ -125,7 +125,7 @@ pub(crate) async fn set(
 }
 
 /// Rejects a path at which servers would not apply a quota.
-async fn check_quota_path(zk: &Handle, path: &str, quota: &str) -> Result<()> {
+async fn check_quota_path(zk: &UserHandle, path: &str, quota: &str) -> Result<()> {
     let is_quota = path == QUOTA_ROOT || path.starts_with(&format!("{QUOTA_ROOT}/"));
     if path == "/" || is_quota || zk.exists(path).await?.is_none() {
         let text = format!(
@@ -185,7 +185,7 @@ async fn delete(zk: &Handle, quota: &str, version: i32) -> zk_client::Result<()>
 
 /// Finds a quota above or among the first znodes below this one. The servers would use only the
 /// quota that is nearest to a znode.
-async fn find_nested_quota(zk: &Handle, quota: &str) -> Result<Option<String>> {
+async fn find_nested_quota(zk: &UserHandle, quota: &str) -> Result<Option<String>> {
     let shown = |path: &str| path.strip_prefix(QUOTA_ROOT).map(ToOwned::to_owned);
     let mut below = quota;
     while let Some((above, _)) = split(below)
@@ -196,10 +196,10 @@ async fn find_nested_quota(zk: &Handle, quota: &str) -> Result<Option<String>> {
         }
         below = above;
     }
-    let mut walk = ChunkedWalk::begin(zk.clone(), quota, None).await?;
-    while let Some(directory) = walk.next().await? {
-        if directory.path != quota && directory.names.iter().any(|name| name == LIMITS_NODE) {
-            return Ok(shown(&directory.path));
+    let mut walk = ChunkedWalk::new(zk, quota, None);
+    while let Some((directory, limits)) = walk.next(1, |name| name == LIMITS_NODE).await? {
+        if directory != quota && !limits.names.is_empty() {
+            return Ok(shown(&directory));
         }
     }
     Ok(None)
@@ -207,19 +207,13 @@ async fn find_nested_quota(zk: &Handle, quota: &str) -> Result<Option<String>> {
 
 /// Counts the znodes below each child and returns the largest subtrees.
 pub(crate) async fn largest_subtrees(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Query(PathQuery { path }): Query<PathQuery>,
 ) -> Result<Json<Value>> {
-    let below = zk.all_children_number(&path).submit();
-    let names = zk.children(&path).await?.names;
-    let (children, below) = (names.len(), below.await?);
+    let list = zk.list(&path, SUBTREES_COUNTED_MAX, |_| true).await?;
+    let (children, below) = (list.total, list.below);
     let has_subtrees = below > children;
-    let counted_max = if has_subtrees {
-        SUBTREES_COUNTED_MAX
-    } else {
-        0
-    };
-    let counts = names.into_iter().take(counted_max).map(|name| {
+    let counts = list.names.into_iter().filter(|_| has_subtrees).map(|name| {
         let below = zk.all_children_number(join(&path, &name));
         // If the znode is deleted, or if the user may not read it, it has no count.
         async move { Some((below.await.ok()?, name)) }

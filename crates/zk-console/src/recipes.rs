@@ -4,16 +4,17 @@
 
 use axum::Json;
 use axum::extract::Query;
-use futures::future::join_all;
+use futures::{FutureExt as _, StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use zk_client::layout::{Access, ContenderQueue, Family, QueueFormat};
-use zk_client::{ErrorKind, Handle, Node, Result};
+use zk_client::{ErrorKind, Node, Result};
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
 
 use crate::browser_sessions::UserHandle;
+use crate::children::{ChildList, or_empty};
 use crate::error;
 use crate::tree::PathQuery;
 use crate::walk::ChunkedWalk;
@@ -24,6 +25,8 @@ const RECIPES_PER_CHUNK_MAX: usize = 50;
 const NAMES_PER_CHUNK_MAX: usize = 20_000;
 /// The number of participants, items or revisions that are shown for each recipe.
 const ENTRIES_SHOWN_MAX: usize = 50;
+/// The number of znodes that are read at once. Each can have 1 MiB.
+const READS_IN_FLIGHT_MAX: usize = 4;
 /// The number of data bytes that are shown for each znode.
 const PREVIEW_BYTES: usize = 120;
 
@@ -113,21 +116,21 @@ pub(crate) struct FindRecipesQuery {
 /// Finds recipes in one chunk of a walk. The page computes its pause from `work_ms`.
 #[expect(clippy::disallowed_methods, reason = "measures the time of the work")]
 pub(crate) async fn find_recipes(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Query(from): Query<FindRecipesQuery>,
 ) -> error::Result<Json<Value>> {
     let began = Instant::now();
-    let mut walk = ChunkedWalk::begin(zk.clone(), &from.path, from.cursor.as_deref()).await?;
+    let mut walk = ChunkedWalk::new(&zk, &from.path, from.cursor);
     let (mut found, mut seen) = (Vec::new(), 0);
     while found.len() < RECIPES_PER_CHUNK_MAX
         && seen < NAMES_PER_CHUNK_MAX
-        && let Some(directory) = walk.next().await?
+        && let Some((path, children)) = walk.next(usize::MAX, |_| true).await?
     {
-        seen += directory.names.len();
-        let recipe = match directory.path.strip_suffix(DEAD_LETTER_SUFFIX) {
-            Some(_) if directory.path.ends_with(INNER_DEAD) => continue,
+        seen += children.total;
+        let recipe = match path.strip_suffix(DEAD_LETTER_SUFFIX) {
+            Some(_) if path.ends_with(INNER_DEAD) => continue,
             Some(queue) => find_empty_queue(&zk, queue).await,
-            None => detect_recipe(&zk, &directory.path, directory.names).await,
+            None => detect_recipe(&zk, &path, children).await,
         };
         match recipe {
             Ok(recipe) => found.extend(recipe),
@@ -148,49 +151,52 @@ pub(crate) async fn find_recipes(
 
 /// Finds a queue without items by its dead items. A walk does not return the queue's own directory,
 /// because this directory is empty.
-async fn find_empty_queue(zk: &Handle, path: &str) -> Result<Option<RecipeReport>> {
+async fn find_empty_queue(zk: &UserHandle, path: &str) -> Result<Option<RecipeReport>> {
     match child_names(zk, path).await? {
-        names if names.is_empty() => detect_recipe(zk, path, names).await,
+        children if children.total == 0 => detect_recipe(zk, path, children).await,
         _ => Ok(None),
     }
 }
 
 /// Returns the state of the recipe at a path, or null if its znode is empty or deleted.
 pub(crate) async fn get_recipe(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Query(PathQuery { path }): Query<PathQuery>,
 ) -> error::Result<Json<Value>> {
-    let names = child_names(&zk, &path).await?;
-    Ok(Json(json!(detect_recipe(&zk, &path, names).await?)))
+    let children = child_names(&zk, &path).await?;
+    Ok(Json(json!(detect_recipe(&zk, &path, children).await?)))
 }
 
 /// Recognises the recipe at a path by the names of its children.
 async fn detect_recipe(
-    zk: &Handle,
+    zk: &UserHandle,
     path: &str,
-    names: Vec<String>,
+    children: ChildList,
 ) -> Result<Option<RecipeReport>> {
+    let names = &children.names;
     let has = |name: &str| names.iter().any(|other| other == name);
-    let state = if is_part_of_other_recipe(zk, path, &names).await? {
+    let state = if is_part_of_other_recipe(zk, path, names).await? {
         None
     } else if has("locks") && has("leases") {
         Some(read_semaphore(zk, path).await?)
     } else if has("entries") && has("taken") {
         let items = join(path, "entries");
-        let names = child_names(zk, &items).await?;
-        Some(read_queue(zk, path, &items, &names).await?)
+        let children = child_names(zk, &items).await?;
+        Some(read_queue(zk, path, &items, &children).await?)
     } else if has("history") {
         read_configuration(zk, path, has("staged")).await?
-    } else if detect_queue_format(&names).is_some()
+    } else if detect_queue_format(names).is_some()
         || has(INNER_DEAD)
         || (names.is_empty() && has_dead_letters(zk, path).await?)
     {
-        Some(read_queue(zk, path, path, &names).await?)
+        Some(read_queue(zk, path, path, &children).await?)
     } else {
-        let mut names = names;
+        let (mut names, omitted) = (children.names, children.omitted);
         names.retain(|name| !name.starts_with(RESERVED_PREFIX));
         match ContenderQueue::new(names.iter().map(String::as_str)) {
-            queue if queue.contenders().is_empty() => read_group(zk, path, &names).await?,
+            queue if queue.contenders().is_empty() => read_group(zk, path, &names, omitted).await?,
+            // The holder may be among the omitted names.
+            _ if omitted > 0 => None,
             queue => Some(read_lock_or_election(zk, path, &queue).await),
         }
     };
@@ -199,7 +205,7 @@ async fn detect_recipe(
 }
 
 /// Whether a directory is a part of another recipe. That recipe shows its contents.
-async fn is_part_of_other_recipe(zk: &Handle, path: &str, names: &[String]) -> Result<bool> {
+async fn is_part_of_other_recipe(zk: &UserHandle, path: &str, names: &[String]) -> Result<bool> {
     let Some((parent, name)) = split(path) else {
         return Ok(false);
     };
@@ -225,23 +231,22 @@ async fn is_part_of_other_recipe(zk: &Handle, path: &str, names: &[String]) -> R
 }
 
 /// Returns the names of the children. Returns no names if the znode does not exist.
-async fn child_names(zk: &Handle, path: &str) -> Result<Vec<String>> {
-    let children = zk.children(path).optional().await?;
-    Ok(children.map_or_else(Vec::new, |children| children.names))
+async fn child_names(zk: &UserHandle, path: &str) -> Result<ChildList> {
+    match zk.list(path, usize::MAX, |_| true).await {
+        Err(error) if error.kind() == ErrorKind::NoNode => Ok(ChildList::default()),
+        children => children,
+    }
 }
 
 /// Returns the names of the children of a directory without which the recipe is still complete.
 /// Returns no names if the znode does not exist or the user may not read it.
-async fn child_names_if_readable(zk: &Handle, path: &str) -> Result<Vec<String>> {
-    match child_names(zk, path).await {
-        Err(error) if error.kind() == ErrorKind::NoAuth => Ok(Vec::new()),
-        names => names,
-    }
+async fn child_names_if_readable(zk: &UserHandle, path: &str) -> Result<ChildList> {
+    or_empty(child_names(zk, path).await)
 }
 
-async fn has_dead_letters(zk: &Handle, path: &str) -> Result<bool> {
+async fn has_dead_letters(zk: &UserHandle, path: &str) -> Result<bool> {
     let dead = child_names_if_readable(zk, &format!("{path}{DEAD_LETTER_SUFFIX}")).await?;
-    Ok(detect_queue_format(&dead).is_some())
+    Ok(detect_queue_format(&dead.names).is_some())
 }
 
 fn detect_queue_format(names: &[String]) -> Option<QueueFormat> {
@@ -252,16 +257,22 @@ fn detect_queue_format(names: &[String]) -> Option<QueueFormat> {
 /// Reads the first of these znodes. Leaves out znodes that are deleted or that the user may not
 /// read.
 async fn read_recipe_nodes<'a>(
-    zk: &Handle,
+    zk: &UserHandle,
     path: &str,
     names: impl IntoIterator<Item = &'a str>,
 ) -> Vec<RecipeNode> {
-    let names: Vec<_> = names.into_iter().take(ENTRIES_SHOWN_MAX).collect();
-    let nodes = names.iter().map(|name| zk.get(join(path, name)).submit());
-    let nodes = join_all(nodes.collect::<Vec<_>>()).await;
-    let nodes = names.into_iter().zip(nodes);
+    let read = async |name: &str| Some(to_recipe_node(name, &zk.get(join(path, name)).await.ok()?));
+    let reads: Vec<_> = names
+        .into_iter()
+        .take(ENTRIES_SHOWN_MAX)
+        .map(|name| read(name).boxed())
+        .collect();
+    let nodes = stream::iter(reads).buffered(READS_IN_FLIGHT_MAX).boxed();
     nodes
-        .filter_map(|(name, node)| Some(to_recipe_node(name, &node.ok()?)))
+        .collect::<Vec<_>>()
+        .await
+        .into_iter()
+        .flatten()
         .collect()
 }
 
@@ -286,7 +297,11 @@ fn text_preview(data: &[u8]) -> String {
     text.get(..end).filter(|_| is_text).unwrap_or("").to_owned()
 }
 
-async fn read_lock_or_election(zk: &Handle, path: &str, queue: &ContenderQueue<'_>) -> RecipeState {
+async fn read_lock_or_election(
+    zk: &UserHandle,
+    path: &str,
+    queue: &ContenderQueue<'_>,
+) -> RecipeState {
     let contenders = queue.contenders();
     let names = contenders.iter().map(|contender| contender.name());
     // Either the readers at the front hold the lock together, or the first contender holds it.
@@ -315,24 +330,30 @@ async fn read_lock_or_election(zk: &Handle, path: &str, queue: &ContenderQueue<'
     }
 }
 
-async fn read_semaphore(zk: &Handle, path: &str) -> Result<RecipeState> {
+async fn read_semaphore(zk: &UserHandle, path: &str) -> Result<RecipeState> {
     let (leases, locks) = (join(path, "leases"), join(path, "locks"));
     let (holding, waiting) = (
         child_names(zk, &leases).await?,
         child_names(zk, &locks).await?,
     );
-    let queue = ContenderQueue::new(waiting.iter().map(String::as_str));
+    let queue = ContenderQueue::new(waiting.names.iter().map(String::as_str));
     let waiting = queue.contenders().iter().map(|contender| contender.name());
     Ok(RecipeState::Semaphore(HoldersAndWaiters {
         holding: holding.len(),
-        holders: read_recipe_nodes(zk, &leases, holding.iter().map(String::as_str)).await,
+        holders: read_recipe_nodes(zk, &leases, holding.names.iter().map(String::as_str)).await,
         waiting: queue.contenders().len(),
         waiters: read_recipe_nodes(zk, &locks, waiting).await,
     }))
 }
 
-/// Reads the queue at `path`. Its items are the children `names` of `items`.
-async fn read_queue(zk: &Handle, path: &str, items: &str, names: &[String]) -> Result<RecipeState> {
+/// Reads the queue at `path`. Its items are the `children` of `items`.
+async fn read_queue(
+    zk: &UserHandle,
+    path: &str,
+    items: &str,
+    children: &ChildList,
+) -> Result<RecipeState> {
+    let names = &children.names;
     let format = detect_queue_format(names).unwrap_or_default();
     let mut keyed: Vec<_> = names
         .iter()
@@ -349,37 +370,36 @@ async fn read_queue(zk: &Handle, path: &str, items: &str, names: &[String]) -> R
     let claimed = child_names_if_readable(zk, &claims).await?;
     let mut dead_path = join(path, INNER_DEAD);
     let mut dead = child_names_if_readable(zk, &dead_path).await?;
-    if dead.is_empty() {
+    if dead.total == 0 {
         dead_path = format!("{path}{DEAD_LETTER_SUFFIX}");
         dead = child_names_if_readable(zk, &dead_path).await?;
     }
-    dead.sort_unstable();
     let mut next = read_recipe_nodes(zk, items, keyed.iter().map(|(_, name)| *name)).await;
     let is_shown = |claim: &&str| next.iter().any(|item| item.name == *claim);
-    let shown = claimed.iter().map(String::as_str).filter(is_shown);
+    let shown = claimed.names.iter().map(String::as_str).filter(is_shown);
     for claim in read_recipe_nodes(zk, &claims, shown.collect::<Vec<_>>()).await {
         if let Some(item) = next.iter_mut().find(|item| item.name == claim.name) {
             item.session = claim.session;
         }
     }
     Ok(RecipeState::Queue {
-        length: keyed.len(),
+        length: keyed.len() + children.omitted,
         claimed: claimed.len(),
         next,
         dead: dead.len(),
-        dead_items: read_recipe_nodes(zk, &dead_path, dead.iter().map(String::as_str)).await,
+        dead_items: read_recipe_nodes(zk, &dead_path, dead.names.iter().map(String::as_str)).await,
         dead_path,
     })
 }
 
 /// Reads a configuration. Returns `None` if the history does not belong to a configuration.
 async fn read_configuration(
-    zk: &Handle,
+    zk: &UserHandle,
     path: &str,
     is_staged: bool,
 ) -> Result<Option<RecipeState>> {
     let history = join(path, "history");
-    let mut revisions = child_names(zk, &history).await?;
+    let mut revisions = child_names(zk, &history).await?.names;
     revisions.retain(|name| name.starts_with(REVISION_PREFIX));
     revisions.sort_unstable_by(|a, b| b.cmp(a));
     if revisions.is_empty() {
@@ -395,7 +415,12 @@ async fn read_configuration(
 }
 
 /// Reads a group. A znode is a group if all its children are ephemeral.
-async fn read_group(zk: &Handle, path: &str, names: &[String]) -> Result<Option<RecipeState>> {
+async fn read_group(
+    zk: &UserHandle,
+    path: &str,
+    names: &[String],
+    omitted: usize,
+) -> Result<Option<RecipeState>> {
     let Some(first) = names.first() else {
         return Ok(None);
     };
@@ -407,10 +432,8 @@ async fn read_group(zk: &Handle, path: &str, names: &[String]) -> Result<Option<
     if !is_ephemeral {
         return Ok(None);
     }
-    let mut names: Vec<_> = names.iter().map(String::as_str).collect();
-    names.sort_unstable();
-    let size = names.len();
-    let members = read_recipe_nodes(zk, path, names).await;
+    let size = names.len() + omitted;
+    let members = read_recipe_nodes(zk, path, names.iter().map(String::as_str)).await;
     let is_group = members.iter().all(|member| member.session.is_some());
     Ok(is_group.then_some(RecipeState::Group { size, members }))
 }

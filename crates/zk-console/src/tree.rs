@@ -78,7 +78,7 @@ impl From<Stat> for StatJson {
 }
 
 pub(crate) async fn get_node(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Query(PathQuery { path }): Query<PathQuery>,
 ) -> Result<Json<Value>> {
     let acl = zk.get_acl(&path).submit();
@@ -109,23 +109,17 @@ pub(crate) struct ChildrenQuery {
 }
 
 pub(crate) async fn list_children(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Query(page): Query<ChildrenQuery>,
 ) -> Result<Json<Value>> {
-    let mut names = zk.children(&page.path).await?.names;
-    let total = names.len();
-    names.retain(|name| name.contains(&page.filter));
-    let matching = names.len();
-    if let Some(after) = page.after {
-        names.retain(|name| *name > after);
-    }
-    let has_more = names.len() > CHILDREN_PER_PAGE;
-    if has_more {
-        // Select the names of this page first, so that only they must be sorted.
-        names.select_nth_unstable(CHILDREN_PER_PAGE);
-        names.truncate(CHILDREN_PER_PAGE);
-    }
-    names.sort_unstable();
+    let mut matching = 0;
+    let is_on_page = |name: &str| {
+        let matches = name.contains(&page.filter);
+        matching += usize::from(matches);
+        matches && Some(name) > page.after.as_deref()
+    };
+    let list = zk.list(&page.path, CHILDREN_PER_PAGE, is_on_page).await?;
+    let names = &list.names;
     let stats = names
         .iter()
         .map(|name| zk.exists(join(&page.path, name)).submit());
@@ -136,10 +130,10 @@ pub(crate) async fn list_children(
         json!({ "name": name, "stat": stat })
     });
     Ok(Json(json!({
-        "total": total,
+        "total": list.total,
         "matching": matching,
         "children": children.collect::<Vec<_>>(),
-        "next": names.last().filter(|_| has_more),
+        "next": names.last().filter(|_| list.omitted > 0),
     })))
 }
 
@@ -152,7 +146,7 @@ pub(crate) struct SearchQuery {
 
 /// Searches one chunk of a subtree for names that contain a text. The search ignores case.
 pub(crate) async fn search(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Query(search): Query<SearchQuery>,
 ) -> Result<Json<Value>> {
     let text = search.text.to_lowercase();
@@ -160,19 +154,15 @@ pub(crate) async fn search(
         let text = "Enter a part of a name to search for.".to_owned();
         return Err(ApiError(StatusCode::BAD_REQUEST, text));
     }
-    let mut walk = ChunkedWalk::begin(zk, &search.path, search.cursor.as_deref()).await?;
+    let mut walk = ChunkedWalk::new(&zk, &search.path, search.cursor);
+    let matches = |name: &str| name.to_lowercase().contains(&text);
     let (mut found, mut seen) = (Vec::new(), 0);
     while found.len() < SEARCH_PARENTS_MAX
-        && let Some(mut directory) = walk.next().await?
+        && let Some((path, list)) = walk.next(MATCHES_PER_PARENT_MAX, matches).await?
     {
-        seen += directory.names.len();
-        let names = &mut directory.names;
-        names.retain(|name| name.to_lowercase().contains(&text));
-        names.sort_unstable();
-        let count = names.len();
-        names.truncate(MATCHES_PER_PARENT_MAX);
-        if count > 0 {
-            found.push(json!({ "path": directory.path, "names": names, "count": count }));
+        seen += list.total;
+        if !list.names.is_empty() {
+            found.push(json!({ "path": path, "names": list.names, "count": list.len() }));
         }
     }
     Ok(Json(
@@ -204,7 +194,7 @@ impl WriteNodeRequest {
 }
 
 pub(crate) async fn set(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Json(change): Json<WriteNodeRequest>,
 ) -> Result<Json<Value>> {
     let data = change.decode_data()?;
@@ -214,7 +204,7 @@ pub(crate) async fn set(
 
 /// Creates a znode with the ACL of its parent.
 pub(crate) async fn create(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Json(change): Json<WriteNodeRequest>,
 ) -> Result<Json<Value>> {
     let data = change.decode_data()?;
@@ -235,7 +225,7 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn delete(
-    UserHandle(zk): UserHandle,
+    zk: UserHandle,
     Json(change): Json<WriteNodeRequest>,
 ) -> Result<Json<Value>> {
     zk.delete(change.path).version(change.version).await?;

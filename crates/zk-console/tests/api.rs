@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tower::ServiceExt;
-use zk_client::{Acl, Client, Handle, Id, Perms};
+use zk_client::{Acl, Client, Handle, Id, Perms, Stat};
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ErrorCode, OpCode, ServerId};
 use zk_recipes::{ConfigStore, Group, LeaderLatch, Mutex, Queue, Semaphore};
@@ -25,7 +25,7 @@ use zk_testkit::{Direction, FaultProxy, TestServer};
 
 /// A server without an ensemble. The console connects to the address, which can be a proxy's.
 #[derive(Debug)]
-struct StandaloneHost(TestServer, SocketAddr);
+struct StandaloneHost(TestServer, SocketAddr, Client);
 
 impl zk_console::HostServer for StandaloneHost {
     fn address(&self) -> String {
@@ -36,6 +36,29 @@ impl zk_console::HostServer for StandaloneHost {
         TcpStream::connect(self.1).boxed()
     }
 
+    fn admit_session(&self, _: IpAddr) -> zk_console::SessionPlace {
+        let (displaced, touch) = (Default::default(), Box::new(|| ()));
+        zk_console::SessionPlace { displaced, touch }
+    }
+
+    fn is_writable(&self, _: IpAddr) -> bool {
+        true
+    }
+
+    fn visit_children<'a>(
+        &'a self,
+        path: String,
+        _: Stat,
+        visit: &'a mut (dyn FnMut(&str) + Send),
+    ) -> BoxFuture<'a, bool> {
+        async move {
+            let names = self.2.children(path).await.unwrap().names;
+            names.iter().for_each(|name| visit(name));
+            true
+        }
+        .boxed()
+    }
+
     fn ensemble(&self) -> BoxFuture<'_, Option<(ServerId, EnsembleConfig)>> {
         async { None }.boxed()
     }
@@ -44,7 +67,7 @@ impl zk_console::HostServer for StandaloneHost {
         !headers.contains_key("origin")
     }
 
-    fn answer_four_letter_word(&self, word: &'static str) -> BoxFuture<'_, String> {
+    fn answer_four_letter_word(&self, word: &'static str, _: IpAddr) -> BoxFuture<'_, String> {
         async move { self.0.send_four_letter_word(word).await.unwrap() }.boxed()
     }
 }
@@ -125,7 +148,8 @@ async fn start_server() -> TestServer {
 /// Opens a console that connects to `address`, and a client that connects to the server itself.
 async fn open_console(server: TestServer, address: SocketAddr) -> (Client, Browser) {
     let zk = server.client().await.unwrap();
-    let router = zk_console::router(Arc::new(StandaloneHost(server, address)));
+    let host = StandaloneHost(server, address, zk.clone());
+    let router = zk_console::router(Arc::new(host), |routes| routes);
     (zk, Browser::new(router))
 }
 
@@ -360,6 +384,52 @@ async fn recipes_are_found_with_their_state() {
         .get(&format!("client?id={}", session.as_str().unwrap()))
         .await;
     assert!(held["holds"]["count"].as_u64() >= Some(4), "{held}");
+}
+
+#[tokio::test]
+async fn the_sessions_view_shows_nothing_that_acls_hide() {
+    let (zk, mut browser) = start_console().await;
+    zk.add_auth("digest", "alice:secret").await.unwrap();
+    let hers = [Acl::new(Perms::ALL, Id::new("auth", ""))];
+    zk.create("/hers", "").acl(hers.clone()).await.unwrap();
+    // Only the ACL of an ancestor hides these two paths.
+    zk.create("/hers/open", "").await.unwrap();
+    zk.create("/hers/open/a", "").ephemeral().await.unwrap();
+    let _watch = zk.exists("/hers/b").watched().await.unwrap();
+    let id = zk.session().id().to_string();
+    let details = format!("client?id={id}");
+    assert!(!browser.get("clients").await.to_string().contains(&id));
+    assert_eq!(browser.get(&details).await["connection"], Value::Null);
+
+    zk.create("/public", "").ephemeral().await.unwrap();
+    assert_eq!(browser.get("clients").await["sessions"][0]["holds"], 1);
+    let seen = browser.get(&details).await;
+    assert_eq!(seen["holds"], json!({ "count": 1, "paths": ["/public"] }));
+    assert_eq!(seen["watches"], json!({ "count": 0, "paths": [] }));
+
+    zk.set_acl("/", hers).await.unwrap();
+    assert_eq!(browser.get("clients").await["total"], 0);
+    browser.log_in_as_alice().await;
+    let seen = browser.get(&details).await;
+    assert_eq!(seen["holds"]["count"], 2);
+    assert_eq!(seen["watches"]["paths"], json!(["/hers/b"]));
+}
+
+#[tokio::test]
+async fn long_names_make_pages_and_chunks_shorter() {
+    let (zk, mut browser) = start_console().await;
+    zk.create("/a", "").await.unwrap();
+    let long = "x".repeat(60_000);
+    create_znodes(&zk, (10..90).map(|n| format!("/a/{n}{long}"))).await;
+    create_znodes(&zk, (10..90).map(|n| format!("/a/{n}{long}/y"))).await;
+    // This name would fit, but the page must have no gap.
+    zk.create("/a/z", "").await.unwrap();
+    let page = browser.get("children?path=/a").await;
+    assert_eq!(page["children"].as_array().unwrap().len(), 69);
+    assert!(page["next"] == format!("78{long}"));
+    let chunk = browser.get("search?path=/&text=y").await;
+    assert_eq!(chunk["found"].as_array().unwrap().len(), 1);
+    assert!(chunk["cursor"].is_string());
 }
 
 #[tokio::test]

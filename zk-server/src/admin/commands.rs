@@ -1,20 +1,19 @@
 //! The commands, by the names that `Commands.java` (3.9.5) gives them.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{Html, IntoResponse as _, Response};
-use futures::stream;
 use serde::Serialize;
 use serde_json::json;
-use tokio::sync::{Mutex, OwnedSemaphorePermit};
 use tokio::task::spawn_blocking;
-use tokio::time::{Interval, MissedTickBehavior, interval};
+use tokio::time::sleep;
 use tracing::debug;
 use zk_server_core::Core;
 
@@ -28,16 +27,18 @@ use super::responses::{
 use super::restore::RestoreCommand;
 use super::{host_names, json, snapshot};
 use crate::context::ServerContext;
+use crate::fair_mutex::FairMutex;
+use crate::four_letter::AnswerError::{self, NotServing};
 use crate::four_letter::dump::SessionDump;
+use crate::four_letter::lists::ListWriter;
 use crate::four_letter::report::CoreStats;
 use crate::four_letter::values::{ConnectionReport, DirSizes, SettingsReport, version_dir};
-use crate::four_letter::{NOT_SERVING, NotServing, environment, lists, monitor, query_if_serving};
+use crate::four_letter::{environment, monitor, query_if_serving};
 use crate::http;
+use crate::places::Occupant;
 
 /// Minimum time between two commands. Further commands wait.
 const COMMAND_INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// Bytes of an answer that the server keeps for a client at once.
-const CHUNK_BYTES: usize = 64 << 10;
 
 /// Each command with its other names, in the order of the alphabet.
 const COMMANDS: [(&str, &[&str]); 28] = [
@@ -85,19 +86,17 @@ const REJECTED_MESSAGE: &str =
 pub(super) struct CommandHandler {
     server: Arc<ServerContext>,
     host_names: Vec<String>,
-    rate_limiter: Mutex<Interval>,
+    rate_limiter: FairMutex,
     snapshot_limiter: RateLimiter,
     restore: Arc<RestoreCommand>,
 }
 
 impl CommandHandler {
     pub(super) fn new(server: &Arc<ServerContext>, restore: Arc<RestoreCommand>) -> Self {
-        let mut rate_limiter = interval(COMMAND_INTERVAL_MIN);
-        rate_limiter.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             server: Arc::clone(server),
             host_names: host_names(&server.config),
-            rate_limiter: Mutex::new(rate_limiter),
+            rate_limiter: FairMutex::default(),
             snapshot_limiter: snapshot::rate_limiter(server),
             restore,
         }
@@ -107,6 +106,7 @@ impl CommandHandler {
 /// Answers a request for a command, and passes all others on.
 pub(super) async fn handle_request(
     State(commands): State<Arc<CommandHandler>>,
+    Extension(client): Extension<Arc<Occupant>>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -142,7 +142,9 @@ pub(super) async fn handle_request(
         return Html(COMMANDS.iter().map(link).collect::<String>()).into_response();
     }
     debug!(name, "admin command");
-    commands.rate_limiter.lock().await.tick().await;
+    let turn = commands.rate_limiter.lock(client.address).await;
+    sleep(COMMAND_INTERVAL_MIN).await;
+    drop(turn);
     let Some(name) = known else {
         return error_response(name, &format!("Unknown command: {name}"));
     };
@@ -155,14 +157,15 @@ pub(super) async fn handle_request(
         let answer = commands.restore.run(server, request).await;
         return answer.unwrap_or_else(|refusal| refusal_response(name, refusal));
     }
-    let answer = run_command(server, name).await;
-    answer.unwrap_or_else(|NotServing| error_response(name, NOT_SERVING.trim_end()))
+    let answer = run_command(server, name, client.address).await;
+    answer.unwrap_or_else(|error| error_response(name, &error.to_string()))
 }
 
 async fn run_command(
     server: &Arc<ServerContext>,
     name: &'static str,
-) -> Result<Response, NotServing> {
+    client: IpAddr,
+) -> Result<Response, AnswerError> {
     Ok(match name {
         "environment" => success_response(name, &OrderedMap(environment::entries().into())),
         "get_trace_mask" => {
@@ -177,8 +180,13 @@ async fn run_command(
                 .await;
             success_response(name, &state.ok_or(NotServing)?)
         }
-        "dump" | "watches" | "watches_by_path" | "connections" | "stats" => {
-            run_list_command(server, name).await?
+        "connections" | "stats" => {
+            let list = render_list(name, Arc::clone(server));
+            json_response(server.connection_lists.run(client, list).await?)
+        }
+        "dump" | "watches" | "watches_by_path" => {
+            let list = render_list(name, Arc::clone(server));
+            json_response(server.long_lists.run(client, list).await?)
         }
         _ => {
             query_if_serving(server, |_| ()).await?;
@@ -191,7 +199,7 @@ async fn run_command(
 async fn run_short_command(
     server: &ServerContext,
     name: &'static str,
-) -> Result<Response, NotServing> {
+) -> Result<Response, AnswerError> {
     Ok(match name {
         "ruok" => success_response(name, &()),
         "configuration" => success_response(name, &SettingsReport::of(server)),
@@ -239,52 +247,41 @@ async fn run_short_command(
     })
 }
 
-/// A command that lists what clients have. Another thread renders it, and the next such answer
-/// begins when this one is sent.
-async fn run_list_command(
-    server: &Arc<ServerContext>,
+/// A command that lists what clients have.
+async fn render_list(
     name: &'static str,
-) -> Result<Response, NotServing> {
-    let permit = lists::acquire_permit(server).await;
-    let shared = Arc::clone(server);
-    let run = |render: Box<dyn FnOnce() -> String + Send>| server.blocking_worker.run(render);
-    let json = match name {
+    server: Arc<ServerContext>,
+) -> Result<String, AnswerError> {
+    let state = CoreStats::query(&server).await?;
+    let mut list = ListWriter::new(&server);
+    let written = match name {
         "dump" => {
-            let dump = SessionDump::query(server).await?;
-            run(Box::new(move || render(name, &DumpResponse::of(dump)))).await
+            let dump = DumpResponse::of(SessionDump::query(&mut list).await?);
+            json::write(&mut list, &success(name, dump))
         }
         "watches" => {
-            let watches = lists::collect_watches(server).await?;
-            run(Box::new(move || {
-                render(name, &WatchesBySession::of(&watches))
-            }))
-            .await
+            let watches = list.collect_watches().await?;
+            json::write(&mut list, &success(name, WatchesBySession::of(&watches)))
         }
         "watches_by_path" => {
-            let watches = lists::collect_watches(server).await?;
-            run(Box::new(move || render(name, &WatchesByPath::of(&watches)))).await
+            let watches = list.collect_watches().await?;
+            json::write(&mut list, &success(name, WatchesByPath::of(&watches)))
         }
         "connections" => {
-            query_if_serving(server, |_| ()).await?;
-            run(Box::new(move || {
-                render(
-                    name,
-                    &ConnectionsResponse::of(&shared, ConnectionWithSession::of),
-                )
-            }))
-            .await
+            let connections = ConnectionsResponse::of(&server, ConnectionWithSession::of);
+            json::write(&mut list, &success(name, connections))
         }
         _ => {
-            let state = CoreStats::query(server).await?;
-            let stats = ServerStatsResponse::of(server, &state).await;
-            run(Box::new(move || {
-                let connections = ConnectionsResponse::of(&shared, ConnectionReport::of);
-                render(name, &StatsResponse { stats, connections })
-            }))
-            .await
+            let stats = ServerStatsResponse::of(&server, &state).await;
+            let connections = ConnectionsResponse::of(&server, ConnectionReport::of);
+            json::write(
+                &mut list,
+                &success(name, StatsResponse { stats, connections }),
+            )
         }
     };
-    Ok(json_response(chunked_body(json, permit)))
+    written.or(Err(AnswerError::TooLarge))?;
+    list.finish()
 }
 
 /// An answer with the last two fields that all have.
@@ -296,16 +293,16 @@ struct CommandResponse<'a, T> {
     error: Option<&'a str>,
 }
 
-fn render(command: &str, fields: &impl Serialize) -> String {
-    json::render(&CommandResponse {
+const fn success<T>(command: &str, fields: T) -> CommandResponse<'_, T> {
+    CommandResponse {
         fields,
         command,
         error: None,
-    })
+    }
 }
 
 pub(super) fn success_response(command: &str, fields: &impl Serialize) -> Response {
-    json_response(render(command, fields).into())
+    json_response(json::render(&success(command, fields)))
 }
 
 /// Apache's server has the status 200 for these, too.
@@ -315,23 +312,13 @@ fn error_response(command: &str, error: &str) -> Response {
         command,
         error: Some(error),
     };
-    json_response(json::render(&answer).into())
+    json_response(json::render(&answer))
 }
 
 fn refusal_response(command: &str, Refusal(status, text): Refusal) -> Response {
     (status, error_response(command, &text)).into_response()
 }
 
-fn json_response(body: Body) -> Response {
+fn json_response(body: String) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], body).into_response()
-}
-
-/// A body that holds `permit` until the client has read it.
-fn chunked_body(text: String, permit: OwnedSemaphorePermit) -> Body {
-    let chunks = stream::unfold((Bytes::from(text), permit), async |(mut rest, permit)| {
-        let chunk = rest.split_to(rest.len().min(CHUNK_BYTES));
-        let chunk = Some(chunk).filter(|chunk| !chunk.is_empty())?;
-        Some((Ok::<_, std::io::Error>(chunk), (rest, permit)))
-    });
-    Body::from_stream(chunks)
 }

@@ -5,37 +5,81 @@
 )]
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use axum::Router;
-use axum::http::HeaderMap;
-use futures::FutureExt;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use axum::{Extension, Router};
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryStreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::TaskTracker;
-use zk_proto::ServerId;
+use zk_console::SessionPlace;
 use zk_proto::quorum::EnsembleConfig;
+use zk_proto::{ServerId, Stat};
 
+use crate::config::{ConsoleMode, ListenAddress};
 use crate::context::ServerContext;
+use crate::fair_mutex::FairMutex;
 use crate::four_letter::{self, FourLetterWord};
 use crate::http;
 use crate::net;
+use crate::places::{Occupant, Places};
+
+const SESSIONS_MAX: usize = 64;
+/// The sessions also count for maxClientCnxns, and must leave room for clients at that address.
+const SESSIONS_PER_ADDRESS_MAX: usize = 16;
+/// Enough for the data of a znode in Base64.
+const BODY_BYTES_MAX: usize = 2 << 20;
 
 /// Returns the routes of the console. `connections` are the tasks of client connections, to which
 /// the console adds its own.
 pub(crate) fn console_routes(server: Arc<ServerContext>, connections: TaskTracker) -> Router {
-    zk_console::router(Arc::new(ConsoleHost {
+    if server.config.admin.console == Some(ConsoleMode::Off) {
+        return Router::new();
+    }
+    let host = Arc::new(ConsoleHost {
         server,
         connections,
-    }))
+        sessions: Places::new("sessions of the console", SESSIONS_MAX),
+        requests: FairMutex::default(),
+    });
+    let in_turn = from_fn_with_state(Arc::clone(&host), run_in_turn);
+    zk_console::router(host, |routes| routes.route_layer(in_turn))
+}
+
+/// Runs one request at a time, on another thread. A request waits for its turn only when its body
+/// is complete, so a slow client delays nobody.
+async fn run_in_turn(
+    State(host): State<Arc<ConsoleHost>>,
+    Extension(client): Extension<Arc<Occupant>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, StatusCode> {
+    let (head, body) = request.into_parts();
+    let (mut chunks, mut body, mut charge) = (body.into_data_stream(), Vec::new(), None);
+    while let Some(chunk) = chunks.try_next().await.or(Err(StatusCode::BAD_REQUEST))? {
+        if body.len() + chunk.len() > BODY_BYTES_MAX {
+            return Err(StatusCode::PAYLOAD_TOO_LARGE);
+        }
+        body.extend_from_slice(&chunk);
+        drop(charge.take());
+        charge = Some(host.server.charge_buffer(&client, body.capacity()));
+    }
+    let request = Request::from_parts(head, body.into());
+    Ok(host.requests.run(client.address, next.run(request)).await)
 }
 
 #[derive(Debug)]
 struct ConsoleHost {
     server: Arc<ServerContext>,
     connections: TaskTracker,
+    sessions: Arc<Places>,
+    requests: FairMutex,
 }
 
 impl zk_console::HostServer for ConsoleHost {
@@ -54,11 +98,62 @@ impl zk_console::HostServer for ConsoleHost {
                 // Another process on this machine may have connected first.
                 if peer == own {
                     let browser = SocketAddr::new(browser, own.port());
-                    let open_files_max = net::open_files_max();
-                    net::admit_connection(stream, browser, open_files_max, &server, &connections);
+                    net::admit_connection(stream, browser, &server, &connections).await;
                     return Ok(client);
                 }
             }
+        }
+        .boxed()
+    }
+
+    fn admit_session(&self, browser: IpAddr) -> SessionPlace {
+        if self.sessions.size(Some(browser)) >= SESSIONS_PER_ADDRESS_MAX {
+            self.sessions.displace(Some(browser));
+        }
+        let place = self.sessions.take(Occupant::new(browser), 1);
+        SessionPlace {
+            displaced: place.occupant.displaced.clone(),
+            touch: Box::new(move || place.occupant.touch()),
+        }
+    }
+
+    fn is_writable(&self, browser: IpAddr) -> bool {
+        // A proxy on this machine can make strangers look local. Such proxies use other loopback
+        // addresses, or the port is open to the network.
+        let is_local =
+            |address: IpAddr| address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST;
+        let admin = &self.server.config.admin;
+        let is_private = match &admin.address {
+            ListenAddress::Host(host) => host == "localhost" || host.parse().is_ok_and(is_local),
+            address => *address == ListenAddress::Loopback,
+        };
+        let default = is_private && is_local(browser);
+        admin
+            .console
+            .map_or(default, |mode| mode == ConsoleMode::Writable)
+    }
+
+    fn visit_children<'a>(
+        &'a self,
+        path: String,
+        checked: Stat,
+        visit: &'a mut (dyn FnMut(&str) + Send),
+    ) -> BoxFuture<'a, bool> {
+        let view = self.server.query_core(move |core| {
+            let node = core.tree().get(&path)?;
+            let Stat {
+                czxid, aversion, ..
+            } = node.stat();
+            (czxid == checked.czxid && aversion == checked.aversion).then(|| node.child_names())
+        });
+        async move {
+            let Some(mut names) = view.await.flatten() else {
+                return false;
+            };
+            while let Some(name) = names.next() {
+                visit(name);
+            }
+            true
         }
         .boxed()
     }
@@ -79,14 +174,20 @@ impl zk_console::HostServer for ConsoleHost {
         http::is_same_origin(headers, &super::host_names(&self.server.config))
     }
 
-    fn answer_four_letter_word(&self, word: &'static str) -> BoxFuture<'_, String> {
+    fn answer_four_letter_word(
+        &self,
+        word: &'static str,
+        browser: IpAddr,
+    ) -> BoxFuture<'_, String> {
         async move {
             match word
                 .as_bytes()
                 .first_chunk()
                 .and_then(FourLetterWord::parse)
             {
-                Some(word) => four_letter::answer_without_whitelist(word, 0, &self.server).await,
+                Some(word) => {
+                    four_letter::answer_without_whitelist(word, 0, browser, &self.server).await
+                }
                 None => format!("{word} is not a four-letter word\n"),
             }
         }

@@ -10,10 +10,16 @@ use serde_json::ser::Formatter;
 /// The text of an answer.
 pub(super) fn render(answer: &impl Serialize) -> String {
     let mut text = Vec::new();
-    let mut serializer = Serializer::with_formatter(&mut text, JacksonFormatter::default());
-    let written = answer.serialize(&mut serializer);
+    let written = write(&mut text, answer);
     written.expect("an answer has text as its keys, and memory takes every byte");
     String::from_utf8(text).expect("JSON is UTF-8")
+}
+
+pub(super) fn write(to: impl Write, answer: &impl Serialize) -> serde_json::Result<()> {
+    answer.serialize(&mut Serializer::with_formatter(
+        to,
+        JacksonFormatter::default(),
+    ))
 }
 
 /// The notation of Jackson's default pretty printer: an object has a line for each field, an array

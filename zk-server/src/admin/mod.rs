@@ -108,7 +108,8 @@ impl AdminServer {
             .with_state(Arc::clone(server))
             .merge(console_routes)
             // Before all routes, because admin.commandURL may be any path.
-            .layer(from_fn_with_state(Arc::new(commands), commands::handle_request));
+            .layer(from_fn_with_state(Arc::new(commands), commands::handle_request))
+            .layer(from_fn_with_state(Arc::clone(server), http::charge_answer));
         drop(self.routes.send_replace(routes));
     }
 }

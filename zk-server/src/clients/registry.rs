@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use zk_server_core::ConnId;
 
 use super::ClientLink;
+use crate::places::Places;
 
 /// The reason why a connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +27,8 @@ pub(crate) enum ConnectionLimitError {
 /// The open connections.
 #[derive(Debug)]
 pub(crate) struct ConnectionRegistry {
+    /// The connections that have sent no handshake. They make room at each limit.
+    pub(crate) sessionless: Arc<Places>,
     per_address_max: Option<NonZeroU32>,
     total_max: Option<NonZeroU32>,
     connections: Mutex<OpenConnections>,
@@ -43,6 +46,7 @@ struct OpenConnections {
 impl ConnectionRegistry {
     pub(crate) fn new(per_address_max: Option<NonZeroU32>, total_max: Option<NonZeroU32>) -> Self {
         Self {
+            sessionless: Places::new("maxClientCnxns, maxCnxns or open files", usize::MAX),
             per_address_max,
             total_max,
             connections: Mutex::default(),

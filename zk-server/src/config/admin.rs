@@ -16,6 +16,9 @@ pub struct AdminConfig {
     /// Host names at which browsers can open the console, besides the names in `address` and in the
     /// membership. If the server runs alone, they include the host of its `server.N` line.
     pub host_names: Vec<String>,
+    /// What the web console allows. With `None`, it is writable only on loopback, and otherwise
+    /// read-only.
+    pub console: Option<ConsoleMode>,
     /// The path of the commands, without a final slash.
     pub command_url: String,
     /// The server closes a connection that is idle for this time.
@@ -31,6 +34,17 @@ pub struct AdminConfig {
     pub trusts_root_acl: Option<bool>,
 }
 
+/// What the web console allows, in addition to the checks of the ACLs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConsoleMode {
+    /// The admin server has no console.
+    Off,
+    /// Visitors can read znodes.
+    ReadOnly,
+    /// Visitors can also change znodes, ACLs and quotas.
+    Writable,
+}
+
 impl Default for AdminConfig {
     fn default() -> Self {
         Self {
@@ -38,6 +52,7 @@ impl Default for AdminConfig {
             address: ListenAddress::Loopback,
             port: 8080,
             host_names: Vec::new(),
+            console: None,
             command_url: "/commands".to_owned(),
             idle_timeout: Duration::from_secs(30),
             is_snapshot_enabled: true,

@@ -58,7 +58,7 @@ mod warning;
 mod tests;
 
 pub use address::ListenAddress;
-pub use admin::AdminConfig;
+pub use admin::{AdminConfig, ConsoleMode};
 pub use client_port::ClientPortConfig;
 pub use document::reference_markdown;
 pub use effective::{EffectiveConfig, EffectiveSetting};

@@ -1,7 +1,7 @@
 //! `dump`: sessions, ephemerals and connections (`DumpCommand`, 3.9.5).
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +11,9 @@ use zk_proto::quorum::ServerState;
 use zk_server_core::SessionInfo;
 
 use super::report::JavaAddress;
-use super::{NotServing, lists, query_if_serving};
+use super::{AnswerError, ListWriter, query_if_serving};
 use crate::clients::ClientLink;
 use crate::clock::{ServerClock, wall_ms};
-use crate::context::ServerContext;
 use crate::stats::to_millis;
 
 /// The data that `dump` shows.
@@ -31,13 +30,14 @@ pub(crate) struct SessionDump {
 }
 
 impl SessionDump {
-    pub(crate) async fn query(server: &ServerContext) -> Result<Self, NotServing> {
+    pub(crate) async fn query(list: &mut ListWriter<'_>) -> Result<Self, AnswerError> {
+        let server = list.server;
         let (role, is_read_only) =
             query_if_serving(server, |core| (core.state(), core.is_read_only())).await?;
         let has_local_sessions = server.config.quorum.has_local_sessions || is_read_only;
         Ok(Self {
-            sessions: lists::collect_sessions(server).await?,
-            ephemerals: lists::collect_ephemerals(server).await?,
+            sessions: list.collect_sessions().await?,
+            ephemerals: list.collect_ephemerals().await?,
             role,
             has_local_sessions: role.is_some() && has_local_sessions,
             links: server.registry.links(),
@@ -48,10 +48,10 @@ impl SessionDump {
 }
 
 /// The complete text.
-pub(super) fn render(dump: &SessionDump) -> String {
-    let mut text = "SessionTracker dump:\n".to_owned();
-    render_sessions(&mut text, dump);
-    text.push_str("ephemeral nodes dump:\n");
+pub(super) fn write(dump: &SessionDump, text: &mut ListWriter<'_>) {
+    _ = writeln!(text, "SessionTracker dump:");
+    render_sessions(text, dump);
+    _ = writeln!(text, "ephemeral nodes dump:");
     let owners = dump.ephemerals.len();
     _ = writeln!(text, "Sessions with Ephemerals ({owners}):");
     for (owner, paths) in &dump.ephemerals {
@@ -60,7 +60,7 @@ pub(super) fn render(dump: &SessionDump) -> String {
             _ = writeln!(text, "\t{path}");
         }
     }
-    text.push_str("Connections dump:\nConnections ");
+    _ = write!(text, "Connections dump:\nConnections ");
     let now = dump.clock.elapsed();
     let mut sets: BTreeMap<Duration, Vec<String>> = BTreeMap::new();
     for link in &dump.links {
@@ -70,23 +70,20 @@ pub(super) fn render(dump: &SessionDump) -> String {
         let line = format!("ip: {} sessionId: {:#x}", JavaAddress(link.peer), session.0);
         due.or_default().push(line);
     }
-    render_expiry_sets(&mut text, &sets, dump.clock);
-    text
+    render_expiry_sets(text, &sets, dump.clock);
 }
 
 /// Lists the sessions. If this server decides when a session expires, the list shows the expiry
 /// time. Otherwise it shows the timeout (`LeaderSessionTracker`, `LearnerSessionTracker`).
-fn render_sessions(text: &mut String, dump: &SessionDump) {
+fn render_sessions(text: &mut ListWriter<'_>, dump: &SessionDump) {
     if dump.has_local_sessions {
-        text.push_str("Local ");
+        _ = write!(text, "Local ");
         render_session_expiries(text, dump, |session| !session.is_global);
     }
     if matches!(dump.role, None | Some(ServerState::Leading)) {
-        text.push_str(if dump.has_local_sessions {
-            "Global "
-        } else {
-            ""
-        });
+        if dump.has_local_sessions {
+            _ = write!(text, "Global ");
+        }
         render_session_expiries(text, dump, |session| session.is_global);
         return;
     }
@@ -99,7 +96,7 @@ fn render_sessions(text: &mut String, dump: &SessionDump) {
 }
 
 fn render_session_expiries(
-    text: &mut String,
+    text: &mut ListWriter<'_>,
     dump: &SessionDump,
     is_shown: fn(&SessionInfo) -> bool,
 ) {
@@ -110,7 +107,7 @@ fn render_session_expiries(
             due.push(session.id.to_string());
         }
     }
-    text.push_str("Session ");
+    _ = write!(text, "Session ");
     render_expiry_sets(text, &sets, dump.clock);
 }
 
@@ -122,7 +119,7 @@ fn round_to_next_tick(at: Duration, tick: Duration) -> Duration {
 
 /// Lists sessions or connections by their expiry time (`ExpiryQueue.dump`).
 fn render_expiry_sets(
-    text: &mut String,
+    text: &mut ListWriter<'_>,
     sets: &BTreeMap<Duration, Vec<String>>,
     clock: ServerClock,
 ) {

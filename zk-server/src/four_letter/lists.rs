@@ -1,72 +1,145 @@
-//! Reads long lists from the core in chunks. The loop serves clients between two chunks.
+//! Answers that grow with what clients do. Another thread prepares them, and reads from the core in
+//! chunks. The loop serves clients between two chunks.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::io;
 
-use tokio::sync::OwnedSemaphorePermit;
 use zk_proto::SessionId;
 use zk_server_core::{Core, SessionInfo};
 
-use super::{NotServing, query_if_serving};
+use super::{AnswerError, query_if_serving};
 use crate::context::ServerContext;
 
-/// Number of entries in one chunk. The loop needs less than a millisecond for it.
-const ENTRIES_PER_CHUNK: usize = 1_000;
+/// Size of one chunk. The loop needs less than a millisecond for it.
+const CHUNK_BYTES: usize = 128 << 10;
+/// Memory for one entry of a list, without its path.
+const ENTRY_BYTES: usize = 128;
+/// A list can always use this much, so that operators see the clients while the budget is full.
+const LIST_BYTES_MIN: usize = 1 << 20;
 
-/// Waits until no other long list is in memory. The next caller waits until the returned permit is
-/// dropped.
-pub(crate) async fn acquire_permit(server: &ServerContext) -> OwnedSemaphorePermit {
-    let permit = Arc::clone(&server.long_list_permit).acquire_owned().await;
-    permit.expect("it is never closed")
+/// Entries of the core from a cursor on. Each has the next cursor, and its size without
+/// [`ENTRY_BYTES`].
+type Entries<'a, C, T> = Box<dyn Iterator<Item = (C, usize, T)> + 'a>;
+
+/// Collects entries and text in at most half of the free memory budget. Above that, writes fail and
+/// so does [`finish`](Self::finish). So a caller need not check each write.
+pub(crate) struct ListWriter<'a> {
+    pub(crate) server: &'a ServerContext,
+    text: Vec<u8>,
+    bytes: usize,
+    bytes_max: usize,
 }
 
-/// The open sessions, ordered by id.
-pub(crate) async fn collect_sessions(
-    server: &ServerContext,
-) -> Result<Vec<SessionInfo>, NotServing> {
-    let chunk = |core: &Core, cursor: &u32| {
-        core.sessions_from(*cursor)
-            .take(ENTRIES_PER_CHUNK)
-            .collect()
-    };
-    let mut sessions = collect_chunks(server, 0, chunk).await?;
-    sessions.sort_unstable_by_key(|session| session.id);
-    Ok(sessions)
-}
-
-/// The paths of all ephemeral znodes, by session.
-pub(crate) async fn collect_ephemerals(
-    server: &ServerContext,
-) -> Result<BTreeMap<SessionId, Vec<String>>, NotServing> {
-    let first = (SessionId(i64::MIN), 0);
-    let chunk = |core: &Core, cursor: &(SessionId, u32)| {
-        let ephemerals = core.tree().ephemerals_from(*cursor).take(ENTRIES_PER_CHUNK);
-        let owned = ephemerals.map(|(next, path)| (next, (next.0, path)));
-        owned.collect()
-    };
-    let mut by_owner: BTreeMap<SessionId, Vec<String>> = BTreeMap::new();
-    for (owner, path) in collect_chunks(server, first, chunk).await? {
-        by_owner.entry(owner).or_default().push(path);
+impl<'a> ListWriter<'a> {
+    pub(crate) fn new(server: &'a ServerContext) -> Self {
+        let free = (server.memory.limit_bytes()).saturating_sub(server.memory.used_bytes());
+        Self {
+            server,
+            text: Vec::new(),
+            bytes: 0,
+            bytes_max: LIST_BYTES_MIN.max(free / 2),
+        }
     }
-    Ok(by_owner)
+
+    pub(crate) fn finish(mut self) -> Result<String, AnswerError> {
+        self.charge(0)?;
+        Ok(String::from_utf8(std::mem::take(&mut self.text)).expect("all writes are text"))
+    }
+
+    /// The open sessions, ordered by id.
+    pub(crate) async fn collect_sessions(&mut self) -> Result<Vec<SessionInfo>, AnswerError> {
+        let collect = self.collect(0, |core, from| {
+            Box::new(core.sessions_from(from).map(|(next, it)| (next, 0, it)))
+        });
+        let mut sessions = collect.await?;
+        sessions.sort_unstable_by_key(|session| session.id);
+        Ok(sessions)
+    }
+
+    /// The paths of all ephemeral znodes, by session.
+    pub(crate) async fn collect_ephemerals(
+        &mut self,
+    ) -> Result<BTreeMap<SessionId, Vec<String>>, AnswerError> {
+        let collect = self.collect((SessionId(i64::MIN), 0), |core, from| {
+            let ephemerals = core.tree().ephemerals_from(from);
+            Box::new(ephemerals.map(|(next, path)| (next, path.len(), (next.0, path))))
+        });
+        let mut by_owner: BTreeMap<SessionId, Vec<String>> = BTreeMap::new();
+        for (owner, path) in collect.await? {
+            by_owner.entry(owner).or_default().push(path);
+        }
+        Ok(by_owner)
+    }
+
+    /// The paths with data watches, in order. Each path has the sessions that watch it.
+    pub(crate) async fn collect_watches(
+        &mut self,
+    ) -> Result<BTreeMap<String, Vec<SessionId>>, AnswerError> {
+        let collect = self.collect(0, |core, from| {
+            Box::new(core.watches_from(from).map(|(next, path, mut sessions)| {
+                sessions.sort_unstable();
+                // `group_by_session` needs memory for each session too.
+                let bytes = path.len() + 4 * size_of_val(&*sessions);
+                (next, bytes, (path.to_owned(), sessions))
+            }))
+        });
+        Ok(collect.await?.into_iter().collect())
+    }
+
+    /// Requests chunks until one is empty.
+    async fn collect<C: Copy + Send + 'static, T: Send + 'static>(
+        &mut self,
+        mut cursor: C,
+        entries: fn(&Core, C) -> Entries<'_, C, T>,
+    ) -> Result<Vec<T>, AnswerError> {
+        let mut all = Vec::new();
+        loop {
+            let read = move |core: &Core| {
+                let (mut entries, mut bytes, mut chunk) = (entries(core, cursor), 0, Vec::new());
+                while bytes < CHUNK_BYTES
+                    && let Some((next, size, entry)) = entries.next()
+                {
+                    (cursor, bytes) = (next, bytes + ENTRY_BYTES + size);
+                    chunk.push(entry);
+                }
+                (cursor, bytes, chunk)
+            };
+            let (next, bytes, chunk) = query_if_serving(self.server, read).await?;
+            if chunk.is_empty() {
+                return Ok(all);
+            }
+            self.charge(bytes)?;
+            all.extend(chunk);
+            cursor = next;
+        }
+    }
+
+    fn charge(&mut self, bytes: usize) -> Result<(), AnswerError> {
+        if self.bytes <= self.bytes_max {
+            self.bytes += bytes;
+            self.server.memory.charge(bytes);
+        }
+        let fits = self.bytes <= self.bytes_max;
+        fits.then_some(()).ok_or(AnswerError::TooLarge)
+    }
 }
 
-/// The paths with data watches, in order. Each path has the sessions that watch it.
-pub(crate) async fn collect_watches(
-    server: &ServerContext,
-) -> Result<BTreeMap<String, Vec<SessionId>>, NotServing> {
-    let chunk = |core: &Core, cursor: &u32| {
-        let watches = core.watches_from(*cursor).take(ENTRIES_PER_CHUNK);
-        let watches = watches.map(|(next, path, mut sessions)| {
-            sessions.sort_unstable();
-            (next, (path.to_owned(), sessions))
-        });
-        watches.collect()
-    };
-    Ok(collect_chunks(server, 0, chunk)
-        .await?
-        .into_iter()
-        .collect())
+impl io::Write for ListWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // While the text moves to a larger buffer, it exists twice.
+        (self.charge(2 * bytes.len())).or(Err(io::ErrorKind::OutOfMemory))?;
+        self.text.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Drop for ListWriter<'_> {
+    fn drop(&mut self) {
+        self.server.memory.release(self.bytes);
+    }
 }
 
 /// Groups the watched paths by session.
@@ -80,23 +153,4 @@ pub(crate) fn group_by_session(
         }
     }
     by_session
-}
-
-/// Requests chunks until one is empty. Each entry contains the place at which to continue.
-async fn collect_chunks<P: Clone + Send + 'static, T: Send + 'static>(
-    server: &ServerContext,
-    first: P,
-    chunk: fn(&Core, &P) -> Vec<(P, T)>,
-) -> Result<Vec<T>, NotServing> {
-    let mut cursor = first;
-    let mut all = Vec::new();
-    loop {
-        let from = cursor.clone();
-        let entries = query_if_serving(server, move |core| chunk(core, &from)).await?;
-        let Some((next, _)) = entries.last() else {
-            return Ok(all);
-        };
-        cursor = next.clone();
-        all.extend(entries.into_iter().map(|(_, entry)| entry));
-    }
 }

@@ -10,15 +10,18 @@ pub(crate) mod report;
 pub(crate) mod values;
 
 use std::fmt;
+use std::io::Write as _;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tracing::debug;
 use zk_server_core::Core;
 
 use crate::context::ServerContext;
+use AnswerError::NotServing;
+use lists::ListWriter;
 pub(crate) use report::{CoreStats, ServerMode};
-
-pub(crate) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// A four-letter word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,9 +105,14 @@ impl fmt::Display for FourLetterWord {
     }
 }
 
-/// The error if the server does not serve clients.
-#[derive(Debug)]
-pub(crate) struct NotServing;
+/// Why a word or an admin command has no regular answer.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AnswerError {
+    #[error("This ZooKeeper instance is not currently serving requests")]
+    NotServing,
+    #[error("The answer is too large for limits.memoryBytes")]
+    TooLarge,
+}
 
 /// Reads the eight-byte mask that follows `stmk`. Returns `None` if it has not arrived completely,
 /// and 0 for all other words.
@@ -127,34 +135,41 @@ fn is_allowed(word: FourLetterWord, server: &ServerContext) -> bool {
 }
 
 /// The complete answer to a word. `mask` is the argument of `stmk`.
-pub(crate) async fn answer(word: FourLetterWord, mask: i64, server: &ServerContext) -> String {
+pub(crate) async fn answer(
+    word: FourLetterWord,
+    mask: i64,
+    client: IpAddr,
+    server: &Arc<ServerContext>,
+) -> String {
     if !is_allowed(word, server) {
         debug!(%word, "refusing a four-letter word that is not in 4lw.commands.whitelist");
         return format!("{word} is not executed because it is not in the whitelist.\n");
     }
     debug!(%word, "four-letter word");
-    answer_without_whitelist(word, mask, server).await
+    answer_without_whitelist(word, mask, client, server).await
 }
 
 /// The same, but without a check of the client port's whitelist.
 pub(crate) async fn answer_without_whitelist(
     word: FourLetterWord,
     mask: i64,
-    server: &ServerContext,
+    client: IpAddr,
+    server: &Arc<ServerContext>,
 ) -> String {
-    match try_answer(word, mask, server).await {
+    match try_answer(word, mask, client, server).await {
         Ok(text) => text,
         Err(NotServing) if word == FourLetterWord::Isro => "null".to_owned(),
-        Err(NotServing) if word == FourLetterWord::Hash => NOT_SERVING.trim_end().to_owned(),
-        Err(NotServing) => NOT_SERVING.to_owned(),
+        Err(NotServing) if word == FourLetterWord::Hash => NotServing.to_string(),
+        Err(error) => format!("{error}\n"),
     }
 }
 
 async fn try_answer(
     word: FourLetterWord,
     mask: i64,
-    server: &ServerContext,
-) -> Result<String, NotServing> {
+    client: IpAddr,
+    server: &Arc<ServerContext>,
+) -> Result<String, AnswerError> {
     Ok(match word {
         FourLetterWord::Ruok => "imok".to_owned(),
         FourLetterWord::Envi => environment::render(),
@@ -172,10 +187,6 @@ async fn try_answer(
             let is_read_only = query_if_serving(server, Core::is_read_only).await?;
             if is_read_only { "ro" } else { "rw" }.to_owned()
         }
-        FourLetterWord::Cons => {
-            query_if_serving(server, |_| ()).await?;
-            report::render_connections(server)
-        }
         FourLetterWord::Crst => {
             query_if_serving(server, |_| ()).await?;
             for link in server.registry.links() {
@@ -192,30 +203,44 @@ async fn try_answer(
             let state = CoreStats::query(server).await?;
             report::render_version(&state) + &report::render_server_stats(server, &state)
         }
-        FourLetterWord::Stat => {
-            let state = CoreStats::query(server).await?;
-            let clients = report::render_clients(server);
-            report::render_version(&state) + &clients + &report::render_server_stats(server, &state)
-        }
         FourLetterWord::Mntr => monitor::render_mntr(server).await?,
-        FourLetterWord::Dump => {
-            let _permit = lists::acquire_permit(server).await;
-            let dump = dump::SessionDump::query(server).await?;
-            let render = move || dump::render(&dump);
-            server.blocking_worker.run(render).await
-        }
         FourLetterWord::Hash => query_if_serving(server, report::render_digests).await?,
         FourLetterWord::Wchs => query_if_serving(server, report::watch_summary).await?,
-        FourLetterWord::Wchc | FourLetterWord::Wchp => {
-            let _permit = lists::acquire_permit(server).await;
-            let watches = lists::collect_watches(server).await?;
-            let render = match word {
-                FourLetterWord::Wchc => report::watches_by_session,
-                _ => report::watches_by_path,
-            };
-            server.blocking_worker.run(move || render(&watches)).await
+        FourLetterWord::Cons | FourLetterWord::Stat => {
+            let list = render_list(word, Arc::clone(server));
+            server.connection_lists.run(client, list).await?
+        }
+        FourLetterWord::Dump | FourLetterWord::Wchc | FourLetterWord::Wchp => {
+            let list = render_list(word, Arc::clone(server));
+            server.long_lists.run(client, list).await?
         }
     })
+}
+
+async fn render_list(
+    word: FourLetterWord,
+    server: Arc<ServerContext>,
+) -> Result<String, AnswerError> {
+    let state = CoreStats::query(&server).await?;
+    let mut list = ListWriter::new(&server);
+    match word {
+        FourLetterWord::Cons => report::write_connections(&mut list, false),
+        FourLetterWord::Stat => {
+            _ = writeln!(list, "{}Clients:", report::render_version(&state));
+            report::write_connections(&mut list, true);
+            _ = write!(list, "{}", report::render_server_stats(&server, &state));
+        }
+        FourLetterWord::Dump => dump::write(&dump::SessionDump::query(&mut list).await?, &mut list),
+        FourLetterWord::Wchc => {
+            let watches = list.collect_watches().await?;
+            report::write_groups(&mut list, &lists::group_by_session(&watches));
+        }
+        _ => {
+            let watches = list.collect_watches().await?;
+            report::write_groups(&mut list, &watches);
+        }
+    }
+    list.finish()
 }
 
 /// Runs `query` in the loop, with access to the core. Returns an error if the core does not
@@ -223,7 +248,7 @@ async fn try_answer(
 pub(crate) async fn query_if_serving<T: Send + 'static>(
     server: &ServerContext,
     query: impl FnOnce(&Core) -> T + Send + 'static,
-) -> Result<T, NotServing> {
+) -> Result<T, AnswerError> {
     let answer = server.query_core(|core| core.is_serving().then(|| query(core)));
     answer.await.flatten().ok_or(NotServing)
 }

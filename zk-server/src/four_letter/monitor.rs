@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 
-use super::NotServing;
+use super::AnswerError::{self, NotServing};
 use super::report::ServerMode;
 use crate::context::ServerContext;
 use crate::metrics::{MetricsSnapshot, mntr_values};
 use crate::version::FULL_VERSION;
 
-pub(crate) async fn render_mntr(server: &ServerContext) -> Result<String, NotServing> {
+pub(crate) async fn render_mntr(server: &ServerContext) -> Result<String, AnswerError> {
     let view = MetricsSnapshot::of(server).await.ok_or(NotServing)?;
     let mode = &view.serving.as_ref().ok_or(NotServing)?.core.mode;
     let mut text = format!(

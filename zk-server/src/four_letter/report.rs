@@ -1,7 +1,8 @@
 //! The four-letter words that show lists and counters.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
+use std::io::Write as _;
 use std::net::SocketAddr;
 
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer, ServerAddress, ServerRole, ServerState};
@@ -12,7 +13,7 @@ use super::values::{
     ConnectionReport, DirSizes, ServerStatsSnapshot, SessionReport, SettingsReport,
     SizeStatsSnapshot,
 };
-use super::{NotServing, lists, query_if_serving};
+use super::{AnswerError, ListWriter, query_if_serving};
 use crate::clients::ClientLink;
 use crate::config::Config;
 use crate::context::ServerContext;
@@ -77,7 +78,7 @@ impl ServerMode {
 }
 
 impl CoreStats {
-    pub(crate) async fn query(server: &ServerContext) -> Result<Self, NotServing> {
+    pub(crate) async fn query(server: &ServerContext) -> Result<Self, AnswerError> {
         query_if_serving(server, Self::of).await
     }
 
@@ -130,28 +131,16 @@ pub(super) fn render_server_stats(server: &ServerContext, state: &CoreStats) -> 
     )
 }
 
-/// The list of clients in `stat`.
-pub(super) fn render_clients(server: &ServerContext) -> String {
-    let mut text = "Clients:\n".to_owned();
-    for link in server.registry.links() {
-        write_connection_line(&mut text, &link, true);
+/// The list of connections in `cons`, or the brief one in `stat`.
+pub(super) fn write_connections(text: &mut ListWriter<'_>, is_brief: bool) {
+    for link in text.server.registry.links() {
+        write_connection_line(text, &link, is_brief);
     }
-    text.push('\n');
-    text
-}
-
-/// The list of connections in `cons`.
-pub(super) fn render_connections(server: &ServerContext) -> String {
-    let mut text = String::new();
-    for link in server.registry.links() {
-        write_connection_line(&mut text, &link, false);
-    }
-    text.push('\n');
-    text
+    _ = writeln!(text);
 }
 
 /// One line of `cons` or `stat` (`ServerCnxn.dumpConnectionInfo`).
-fn write_connection_line(text: &mut String, link: &ClientLink, is_brief: bool) {
+fn write_connection_line(text: &mut ListWriter<'_>, link: &ClientLink, is_brief: bool) {
     let stats = ConnectionReport::of(link);
     _ = write!(
         text,
@@ -184,13 +173,13 @@ fn write_connection_line(text: &mut String, link: &ClientLink, is_brief: bool) {
             stats.max_latency,
         );
     }
-    text.push_str(")\n");
+    _ = writeln!(text, ")");
 }
 
 /// A socket address in the notation of `InetSocketAddress.toString`.
 pub(super) struct JavaAddress(pub(super) SocketAddr);
 
-impl std::fmt::Display for JavaAddress {
+impl Display for JavaAddress {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let port = self.0.port();
         match self.0 {
@@ -209,7 +198,7 @@ impl std::fmt::Display for JavaAddress {
 
 /// The answer to `conf` (`ZooKeeperServer.dumpConf`). A value of −1 means that the setting is not
 /// configured.
-pub(super) async fn render_configuration(server: &ServerContext) -> Result<String, NotServing> {
+pub(super) async fn render_configuration(server: &ServerContext) -> Result<String, AnswerError> {
     let ensemble = query_if_serving(server, |core| core.ensemble_config().cloned()).await?;
     let mut text = server_configuration(server).await;
     if let (Some(membership), Some(ensemble)) = (&server.config.membership, ensemble) {
@@ -289,30 +278,18 @@ pub(super) fn watch_summary(core: &Core) -> String {
     )
 }
 
-/// The answer to `wchc`.
-pub(super) fn watches_by_session(watches: &BTreeMap<String, Vec<SessionId>>) -> String {
-    let mut text = String::new();
-    for (session, paths) in lists::group_by_session(watches) {
-        _ = writeln!(text, "{session}");
-        for path in paths {
-            _ = writeln!(text, "\t{path}");
+/// The answer to `wchc` or `wchp`.
+pub(super) fn write_groups(
+    text: &mut ListWriter<'_>,
+    groups: &BTreeMap<impl Display, Vec<impl Display>>,
+) {
+    for (group, members) in groups {
+        _ = writeln!(text, "{group}");
+        for member in members {
+            _ = writeln!(text, "\t{member}");
         }
     }
-    text.push('\n');
-    text
-}
-
-/// The answer to `wchp`.
-pub(super) fn watches_by_path(watches: &BTreeMap<String, Vec<SessionId>>) -> String {
-    let mut text = String::new();
-    for (path, sessions) in watches {
-        _ = writeln!(text, "{path}");
-        for session in sessions {
-            _ = writeln!(text, "\t{session}");
-        }
-    }
-    text.push('\n');
-    text
+    _ = writeln!(text);
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use prometheus::TEXT_FORMAT;
@@ -58,12 +59,13 @@ pub(crate) fn serve(listeners: Vec<TcpListener>, server: &Arc<ServerContext>) ->
 /// Other paths than `/metrics` are not found.
 fn routes(server: Arc<ServerContext>) -> Router {
     let exposition = PrometheusRenderer::new(server.config.metrics.exports_process_metrics);
+    let charge = from_fn_with_state(Arc::clone(&server), http::charge_answer);
     let exporter = Exporter {
         server,
         cache: Mutex::new((exposition, None)),
     };
     Router::new()
-        .route("/metrics", get(get_metrics))
+        .route("/metrics", get(get_metrics).layer(charge))
         .with_state(Arc::new(exporter))
 }
 

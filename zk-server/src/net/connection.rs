@@ -29,20 +29,20 @@ use tokio::time::{sleep, timeout};
 use tokio_util::io::poll_read_buf;
 use tracing::{debug, error};
 use zk_proto::{
-    ChunkedBuffer, DecodeError, FrameError, OpCode, Reader, Record, Request, RequestHeader, Writer,
-    Xid, split_frame,
+    ChunkedBuffer, ConnectRequest, DecodeError, FrameError, OpCode, Reader, Record, Request,
+    RequestHeader, Writer, Xid, split_frame,
 };
 use zk_server_core::IncomingRequest;
 
-use super::first_message::{self, FirstMessage, FirstMessageKind};
+use super::first_message::{self, FirstMessage};
 use crate::audit::{self, AuditedRequest};
 use crate::clients::ClientLink;
 use crate::clients::blocking_worker::{LONG_MESSAGE_BYTES, encode_long_replies, has_long_reply};
 use crate::clients::link::{LinkCommand, ToClient};
 use crate::context::ServerContext;
-use crate::four_letter::{self, FourLetterWord};
 use crate::log_limit::warn_limited;
 use crate::messages::ToCore;
+use crate::places::Place;
 use crate::stats::{LatencyClass, to_millis};
 
 /// Size of a read, unless the rest of a long frame is expected.
@@ -58,7 +58,7 @@ const COPIED_REPLY_BYTES_MAX: usize = 16 * 1024;
 const REQUESTS_PER_MESSAGE: usize = 64;
 /// Time for a client to read the end of a closed connection. It starts when everything is written
 /// or the server stops.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which a closing connection is dropped if the client accepts no data. A socket reports
 /// free space only when a good part of its buffer is free, which takes seconds on a slow link.
 const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,13 +68,23 @@ const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Serves a connection until it ends, then removes it from the registry.
-pub(crate) async fn serve(stream: TcpStream, link: Arc<ClientLink>, server: Arc<ServerContext>) {
+pub(crate) async fn serve(
+    stream: TcpStream,
+    place: Place,
+    link: Arc<ClientLink>,
+    server: Arc<ServerContext>,
+) {
     // The first message is boxed because it ends soon. An idle session then keeps no memory for it.
-    let first_message = Box::pin(first_message::read(stream, &link, &server));
+    let first_message = Box::pin(first_message::read(stream, place, &link, &server));
     match AssertUnwindSafe(first_message).catch_unwind().await {
-        Ok(Ok(FirstMessage { stream, rest, kind })) => {
+        Ok(Ok(FirstMessage {
+            stream,
+            rest,
+            request,
+            bytes,
+        })) => {
             let mut connection = ConnectionTask::new(stream, rest, &link, &server);
-            connection.serve(Box::new(kind)).await;
+            connection.serve(Box::new(request), bytes).await;
         }
         Ok(Err(ended)) => _ = ended.log(link.peer, &server),
         Err(_) => log_task_panic(&link, &server),
@@ -264,8 +274,10 @@ impl ConnectionTask {
         }
     }
 
-    async fn serve(&mut self, kind: Box<FirstMessageKind>) {
-        let ended = AssertUnwindSafe(self.run(kind)).catch_unwind().await;
+    async fn serve(&mut self, request: Box<ConnectRequest>, bytes: usize) {
+        let ended = AssertUnwindSafe(self.run(request, bytes))
+            .catch_unwind()
+            .await;
         if let Some(client) = &self.audit {
             let unanswered = self
                 .requests
@@ -295,59 +307,30 @@ impl ConnectionTask {
         }
     }
 
-    async fn run(&mut self, kind: Box<FirstMessageKind>) -> DisconnectReason {
-        match *kind {
-            FirstMessageKind::FourLetterWord(word, mask) => {
-                Box::pin(self.answer_four_letter_word(word, mask)).await
-            }
-            FirstMessageKind::Handshake(request, bytes) => {
-                let latency_class = match request.session_id.0 {
-                    0 => LatencyClass::Update,
-                    _ => LatencyClass::Untimed,
-                };
-                if latency_class == LatencyClass::Update {
-                    self.server.stats.prep.requests.fetch_add(1, Relaxed);
-                }
-                self.push_unanswered(
-                    OpCode::CREATE_SESSION,
-                    Xid(0),
-                    latency_class,
-                    bytes,
-                    self.now_ms(),
-                );
-                self.is_known_to_core = true;
-                let connect = ToCore::Connect {
-                    link: Arc::clone(&self.link),
-                    request,
-                };
-                if self.send_to_loop(connect).await.is_err() {
-                    return DisconnectReason::Stopped;
-                }
-                self.serve_session().await
-            }
+    async fn run(&mut self, request: Box<ConnectRequest>, bytes: usize) -> DisconnectReason {
+        let latency_class = match request.session_id.0 {
+            0 => LatencyClass::Update,
+            _ => LatencyClass::Untimed,
+        };
+        if latency_class == LatencyClass::Update {
+            self.server.stats.prep.requests.fetch_add(1, Relaxed);
         }
-    }
-
-    /// Answers a four-letter word.
-    async fn answer_four_letter_word(
-        &mut self,
-        word: FourLetterWord,
-        mask: i64,
-    ) -> DisconnectReason {
-        let text = four_letter::answer(word, mask, &self.server).await;
-        if !text.is_empty() {
-            self.server.stats.packets_sent.fetch_add(1, Relaxed);
+        self.push_unanswered(
+            OpCode::CREATE_SESSION,
+            Xid(0),
+            latency_class,
+            bytes,
+            self.now_ms(),
+        );
+        self.is_known_to_core = true;
+        let connect = ToCore::Connect {
+            link: Arc::clone(&self.link),
+            request: *request,
+        };
+        if self.send_to_loop(connect).await.is_err() {
+            return DisconnectReason::Stopped;
         }
-        match timeout(
-            self.server.config.limits.handshake_deadline,
-            self.stream.write_all(text.as_bytes()),
-        )
-        .await
-        {
-            Ok(Ok(())) => DisconnectReason::Closed,
-            Ok(Err(error)) => DisconnectReason::Io(error),
-            Err(_) => DisconnectReason::SlowReader,
-        }
+        self.serve_session().await
     }
 
     async fn serve_session(&mut self) -> DisconnectReason {

@@ -1,4 +1,4 @@
-//! Reads the first bytes of a connection: a four-letter word or the handshake.
+//! Reads the first bytes of a connection: the handshake, or a four-letter word, which it answers.
 //!
 //! Clients send this first message in one piece. If only a part has arrived, the task removes the
 //! socket from the poller for a while. Each further pause is much longer. So many sockets that send
@@ -9,15 +9,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
+use tokio_util::io::InspectWriter;
 use zk_proto::{ConnectRequest, Reader, Record, split_frame};
 
-use super::connection::DisconnectReason;
+use super::connection::{DisconnectReason, LINGER_TIMEOUT};
 use crate::clients::ClientLink;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
+use crate::places::{Occupant, Place};
 
 /// The longest frame of a connection without a session.
 const FRAME_BYTES_MAX: usize = 4096;
@@ -28,49 +30,100 @@ const PAUSE_GROWTH_FACTOR: u32 = 8;
 /// Number of consecutive connections with different pauses.
 const JITTER_STEPS: u32 = 256;
 
-/// A connection with its first message.
+/// A connection with its handshake.
 pub(super) struct FirstMessage {
     pub(super) stream: TcpStream,
-    /// Bytes after the first message.
+    /// Bytes after the handshake.
     pub(super) rest: BytesMut,
-    pub(super) kind: FirstMessageKind,
+    pub(super) request: ConnectRequest,
+    /// The length of the frame without the length field.
+    pub(super) bytes: usize,
 }
 
-pub(super) enum FirstMessageKind {
+enum FirstMessageKind {
     /// A four-letter word, with the mask of `stmk`.
     FourLetterWord(FourLetterWord, i64),
     /// A handshake, with the length of its frame without the length field.
     Handshake(ConnectRequest, usize),
 }
 
-/// Reads the first message. Closes the connection if the first message is invalid or does not
-/// arrive in time, or if the server stops.
+/// Reads the handshake. Closes the connection if the first message is anything else or does not
+/// arrive in time, if a newcomer needs its place, or if the server stops.
 pub(super) async fn read(
     stream: TcpStream,
+    place: Place,
     link: &ClientLink,
     server: &Arc<ServerContext>,
 ) -> Result<FirstMessage, DisconnectReason> {
-    let deadline = server.config.limits.handshake_deadline;
-    let in_time = timeout(deadline, read_until_complete(stream, link, server));
-    tokio::select! {
-        message = in_time => message.unwrap_or(Err(DisconnectReason::HandshakeDeadline)),
+    let serve = async {
+        let deadline = server.config.limits.handshake_deadline;
+        let read = timeout(deadline, read_until_complete(stream, link, server)).await;
+        match read.or(Err(DisconnectReason::HandshakeDeadline))?? {
+            (stream, rest, FirstMessageKind::Handshake(request, bytes)) => Ok(FirstMessage {
+                stream,
+                rest,
+                request,
+                bytes,
+            }),
+            (stream, _, FirstMessageKind::FourLetterWord(word, mask)) => {
+                Box::pin(answer(stream, word, mask, &place.occupant, link, server)).await?;
+                Err(DisconnectReason::Closed)
+            }
+        }
+    };
+    let message = tokio::select! {
+        biased;
         () = server.stop.cancelled() => Err(DisconnectReason::Stopped),
+        message = serve => message,
+        () = place.occupant.displaced.cancelled() => Err(DisconnectReason::Closed),
+    };
+    // A newcomer checks the limits again when `place` is dropped.
+    message.inspect_err(|_| server.registry.remove(link))
+}
+
+async fn answer(
+    mut stream: TcpStream,
+    word: FourLetterWord,
+    mask: i64,
+    client: &Arc<Occupant>,
+    link: &ClientLink,
+    server: &Arc<ServerContext>,
+) -> Result<(), DisconnectReason> {
+    let deadline = server.config.limits.handshake_deadline;
+    let text = timeout(
+        deadline,
+        four_letter::answer(word, mask, client.address, server),
+    )
+    .await;
+    let text = text.or(Err(DisconnectReason::HandshakeDeadline))?;
+    if !text.is_empty() {
+        server.stats.packets_sent.fetch_add(1, Relaxed);
     }
+    let charge = server.charge_buffer(client, text.len());
+    let mut writer = InspectWriter::new(&mut stream, |_| client.touch());
+    let written = timeout(deadline, writer.write_all(text.as_bytes())).await;
+    written.or(Err(DisconnectReason::SlowReader))??;
+    drop((text, charge));
+    // When the client sees the end of the connection, the server must no longer list it.
+    server.registry.mark_closing(link);
+    stream.shutdown().await?;
+    // Closing a socket with unread input would discard the answer.
+    _ = timeout(LINGER_TIMEOUT, copy(&mut stream, &mut sink())).await;
+    Ok(())
 }
 
 async fn read_until_complete(
     mut stream: TcpStream,
     link: &ClientLink,
     server: &Arc<ServerContext>,
-) -> Result<FirstMessage, DisconnectReason> {
+) -> Result<(TcpStream, BytesMut, FirstMessageKind), DisconnectReason> {
     let mut input = BytesMut::new();
     let number = u32::try_from(link.id.0 % u64::from(JITTER_STEPS)).unwrap_or(0);
     let mut pause = INITIAL_POLL_PAUSE + INITIAL_POLL_PAUSE * number / JITTER_STEPS;
     loop {
         if let Some((kind, bytes)) = parse(&mut input, server)? {
             link.count_received(&server.stats, 1, bytes);
-            let rest = input;
-            return Ok(FirstMessage { stream, rest, kind });
+            return Ok((stream, input, kind));
         }
         if !input.is_empty() {
             stream = pause_polling(stream, pause).await?;

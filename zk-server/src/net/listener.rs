@@ -22,6 +22,7 @@ use crate::config::{ClientPortConfig, ListenAddress};
 use crate::context::ServerContext;
 use crate::error::ServerError;
 use crate::log_limit::warn_limited;
+use crate::places::{Occupant, Place, Places};
 
 /// Number of connections that can wait to be accepted, unless the configuration sets another
 /// number.
@@ -31,6 +32,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Open files that are reserved for logs, snapshots and other servers. If the system's limit is
 /// low, a quarter of it is reserved instead. A server that cannot open its next log must stop.
 const FILES_RESERVED: u64 = 256;
+/// The connections that each other port can have while only reserved files are left.
+const CONNECTIONS_IN_RESERVE_MAX: usize = 4;
 /// Number of connections that are accepted before other tasks run.
 const ACCEPTS_PER_TURN: u32 = 16;
 
@@ -129,66 +132,91 @@ pub(crate) fn is_ipv6_unavailable(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// Accepts connections and starts a task for each, until it is cancelled.
+/// Accepts the next connection on a port that is not for clients, and gives it one of `places`.
+pub(crate) async fn accept(
+    listener: &TcpListener,
+    places: &Arc<Places>,
+) -> (TcpStream, SocketAddr, Place) {
+    let (stream, peer) = accept_socket(listener).await;
+    while check_open_files(&stream).is_err()
+        && places.size(None) >= CONNECTIONS_IN_RESERVE_MAX
+        && let Some(closed) = places.displace(None)
+    {
+        _ = closed.await;
+    }
+    (stream, peer, places.take(Occupant::new(peer.ip()), 1))
+}
+
+async fn accept_socket(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match listener.accept().await {
+            Ok((stream, peer)) => return (stream, (peer.ip().to_canonical(), peer.port()).into()),
+            Err(error) => warn!(%error, "cannot accept a connection"),
+        }
+        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+    }
+}
+
+/// Accepts clients and starts a task for each, until it is cancelled.
 pub(crate) async fn accept_connections(
     listener: TcpListener,
     server: Arc<ServerContext>,
     tasks: TaskTracker,
 ) {
-    let open_files_max = open_files_max();
     loop {
         for _ in 0..ACCEPTS_PER_TURN {
-            match listener.accept().await {
-                Ok((stream, peer)) => {
-                    admit_connection(stream, peer, open_files_max, &server, &tasks)
-                }
-                Err(error) => {
-                    warn!(%error, "cannot accept a connection");
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            }
+            let (stream, peer) = accept_socket(&listener).await;
+            admit_connection(stream, peer, &server, &tasks).await;
         }
         yield_now().await;
     }
 }
 
-/// Number of open files above which the server refuses new clients.
-pub(crate) fn open_files_max() -> u64 {
+/// Fails if `socket` is one of the reserved files. The system gives a new file the lowest free
+/// number, so at least this many other files are open.
+fn check_open_files(socket: &impl AsRawFd) -> Result<(), ConnectionLimitError> {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    limit - FILES_RESERVED.min(limit / 4)
+    let max = limit - FILES_RESERVED.min(limit / 4);
+    let has_files = u64::try_from(socket.as_raw_fd()).is_ok_and(|others| others < max);
+    has_files
+        .then_some(())
+        .ok_or(ConnectionLimitError::OpenFiles(max))
 }
 
-/// Serves a client's connection, or closes it if a limit is reached.
-pub(crate) fn admit_connection(
-    stream: TcpStream,
+/// Serves a client's connection. At a limit, a connection without a session makes room. If there is
+/// none, this closes the new connection.
+pub(crate) async fn admit_connection(
+    mut stream: TcpStream,
     peer: SocketAddr,
-    open_files_max: u64,
     server: &Arc<ServerContext>,
     tasks: &TaskTracker,
 ) {
-    let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-    // The system gives a new file the lowest free number. So at least this many other files are
-    // open.
-    let has_files = u64::try_from(stream.as_raw_fd()).is_ok_and(|others| others < open_files_max);
-    let admitted = if has_files {
-        server.registry.admit(peer, wall_ms())
-    } else {
-        Err(ConnectionLimitError::OpenFiles(open_files_max))
-    };
-    let link = match admitted {
-        Ok(link) => link,
-        Err(refusal) => {
-            server.stats.connections_rejected.fetch_add(1, Relaxed);
+    let sessionless = &server.registry.sessionless;
+    let link = loop {
+        let refusal =
+            match check_open_files(&stream).and_then(|()| server.registry.admit(peer, wall_ms())) {
+                Ok(link) => break link,
+                Err(refusal) => refusal,
+            };
+        let address = matches!(refusal, ConnectionLimitError::PerAddress(_)).then(|| peer.ip());
+        server.stats.connections_rejected.fetch_add(1, Relaxed);
+        let Some(closed) = sessionless.displace(address) else {
             let kind = &server.warnings.connection_refused;
-            warn_limited!(kind, %peer, %refusal, "connection refused");
-            return;
+            return warn_limited!(kind, %peer, %refusal, "connection refused");
+        };
+        _ = closed.await;
+        if matches!(refusal, ConnectionLimitError::OpenFiles(_)) {
+            // A copy of the socket gets the number that has become free.
+            let copy = SockRef::from(&stream).try_clone();
+            stream = (copy.and_then(|copy| TcpStream::from_std(copy.into()))).unwrap_or(stream);
         }
     };
     if let Err(error) = set_options(&stream, server.config.client_port.has_keep_alive) {
         let kind = &server.warnings.socket_options;
         warn_limited!(kind, %peer, %error, "cannot set the options of a socket");
     }
-    tasks.spawn(serve(stream, link, Arc::clone(server)));
+    let place = sessionless.take(Occupant::new(peer.ip()), 1);
+    tasks.spawn(serve(stream, place, link, Arc::clone(server)));
 }
 
 fn set_options(stream: &TcpStream, keep_alive: bool) -> io::Result<()> {

@@ -8,8 +8,8 @@ mod first_message;
 mod listener;
 
 pub(crate) use connection::serve;
-pub(crate) use listener::{
-    accept_connections, bind, bind_client_port, is_ipv6_unavailable, listen, resolve,
-};
 #[cfg(feature = "console")]
-pub(crate) use listener::{admit_connection, open_files_max};
+pub(crate) use listener::admit_connection;
+pub(crate) use listener::{
+    accept, accept_connections, bind, bind_client_port, is_ipv6_unavailable, listen, resolve,
+};

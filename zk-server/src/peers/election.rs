@@ -15,7 +15,6 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 use tracing::debug;
 use zk_proto::quorum::{
     Address, InitialMessage, InitialMessageError, InitialMessageFormat, NOTIFICATION_BYTES_MAX,
@@ -27,10 +26,11 @@ use zk_server_core::election::links::{
     AcceptDecision, DialDecision, ElectionLinks, LinkEffect, LinkId, LinkRefusal, LinksConfig,
 };
 
-use super::unidentified::{UNIDENTIFIED_MAX, UnidentifiedConnections};
 use super::unreachable::UnreachableVoters;
 use super::{FromPeer, PeerContext, PeerPort, socket};
 use crate::log_limit::warn_limited;
+use crate::net;
+use crate::places::{Place, Places};
 
 /// Maximum size of one read.
 const READ_BUFFER_BYTES: usize = 4 << 10;
@@ -296,12 +296,12 @@ fn send_to_task(to_task: &VoterSender, message: ToVoter) {
 /// Accepts connections. [`ElectionLinks`] limits the number of those that have identified
 /// themselves.
 pub(super) async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>) {
-    let mut unidentified = UnidentifiedConnections::default();
+    let places = Places::new("connections without a server id", socket::UNIDENTIFIED_MAX);
     loop {
-        let (stream, peer) = socket::accept(&listener, peers.config.has_keep_alive).await;
-        let displaced = unidentified.admit();
+        let (stream, peer, place) = net::accept(&listener, &places).await;
+        socket::set_options(&stream, peers.config.has_keep_alive);
         let serving = Arc::clone(&peers);
-        peers.spawn(async move { serve_accepted(&serving, stream, peer, displaced).await });
+        peers.spawn(async move { serve_accepted(&serving, stream, peer, place).await });
     }
 }
 
@@ -311,16 +311,12 @@ async fn serve_accepted(
     peers: &PeerContext,
     mut stream: TcpStream,
     peer: SocketAddr,
-    displaced: CancellationToken,
+    place: Place,
 ) {
     let introduced = read_peer_identity(peers, &mut stream, peer);
-    let Some(introduced) = displaced.run_until_cancelled(introduced).await else {
-        let kind = &peers.warnings.too_many_voters;
-        let max = UNIDENTIFIED_MAX;
-        warn_limited!(kind, %peer, max, "too many connections to the election port");
-        return;
-    };
-    if let Some((link, input, orders)) = introduced {
+    let introduced = place.occupant.displaced.run_until_cancelled(introduced);
+    if let Some((link, input, orders)) = introduced.await.flatten() {
+        drop(place);
         serve(peers, link, stream, input, orders).await;
     }
 }

@@ -16,7 +16,6 @@ pub(crate) mod growth;
 mod quorum;
 mod send_queue;
 mod socket;
-mod unidentified;
 mod unreachable;
 
 use std::net::TcpListener as StdTcpListener;

@@ -17,15 +17,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use futures::future::join;
+use futures::future::join3;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::error::SendError;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 use zk_proto::quorum::{FromLeader, FromLearner, Packet, split_packet};
 use zk_proto::{DecodeError, ServerId};
@@ -33,9 +32,10 @@ use zk_server_core::{LearnerPort, QuorumLink, SnapshotView};
 use zk_storage::send_snapshot;
 
 use super::send_queue::DRAIN_TIMEOUT;
-use super::unidentified::{UNIDENTIFIED_MAX, UnidentifiedConnections};
 use super::{FromPeer, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses, socket};
 use crate::log_limit::warn_limited;
+use crate::net;
+use crate::places::{Occupant, Place, Places};
 use crate::recovery::SnapshotViewSource;
 use crate::stats::LearnerStats;
 
@@ -138,33 +138,27 @@ pub(super) async fn accept_observers(listener: TcpListener, peers: Arc<PeerConte
 }
 
 async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>, port: LearnerPort) {
-    let mut unidentified = UnidentifiedConnections::default();
-    let slots = Arc::new(LearnerSlots::default());
+    let places = Places::new("connections without a server id", socket::UNIDENTIFIED_MAX);
+    let slots = LearnerSlots {
+        members: Places::new("learners that are members", LEARNERS_MAX),
+        non_members: Places::new("learners that are not members", LEARNERS_MAX),
+    };
     loop {
-        let (stream, peer) = socket::accept(&listener, peers.config.has_keep_alive).await;
-        let displaced = unidentified.admit();
-        let (serving, slots) = (Arc::clone(&peers), Arc::clone(&slots));
+        let (stream, peer, place) = net::accept(&listener, &places).await;
+        socket::set_options(&stream, peers.config.has_keep_alive);
+        let (serving, slots) = (Arc::clone(&peers), slots.clone());
         peers.spawn(async move {
-            serve_accepted(&serving, &slots, stream, peer, port, displaced).await;
+            serve_accepted(&serving, &slots, stream, peer, port, place).await;
         });
     }
 }
 
 /// Limits the number of identified learners. Members have their own limit, so that unknown servers
 /// cannot take their places.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct LearnerSlots {
-    members: Semaphore,
-    non_members: Semaphore,
-}
-
-impl Default for LearnerSlots {
-    fn default() -> Self {
-        Self {
-            members: Semaphore::new(LEARNERS_MAX),
-            non_members: Semaphore::new(LEARNERS_MAX),
-        }
-    }
+    members: Arc<Places>,
+    non_members: Arc<Places>,
 }
 
 /// Waits for the learner's first packet, then serves the link. Closes the connection if newer
@@ -175,22 +169,15 @@ async fn serve_accepted(
     mut stream: TcpStream,
     peer: SocketAddr,
     port: LearnerPort,
-    displaced: CancellationToken,
+    place: Place,
 ) {
     let mut input = BytesMut::new();
     let introduced = read_peer_identity(peers, &mut stream, peer, &mut input);
-    let introduced = match displaced.run_until_cancelled(introduced).await {
-        Some(Some(introduced)) => introduced,
-        Some(None) => return,
-        None => {
-            let kind = &peers.warnings.too_many_learners;
-            warn_limited!(
-                kind, %peer, max = UNIDENTIFIED_MAX,
-                "too many connections without a server id; closing the oldest one"
-            );
-            return;
-        }
+    let introduced = place.occupant.displaced.run_until_cancelled(introduced);
+    let Some(introduced) = introduced.await.flatten() else {
+        return;
     };
+    drop(place);
     let server = match &introduced {
         FromLearner::FollowerInfo { info, .. } | FromLearner::ObserverInfo { info, .. } => {
             info.map(|info| info.server)
@@ -203,14 +190,7 @@ async fn serve_accepted(
     } else {
         &slots.non_members
     };
-    let Ok(_permit) = slots.try_acquire() else {
-        let kind = &peers.warnings.too_many_learners;
-        warn_limited!(
-            kind, %peer, max = LEARNERS_MAX,
-            "too many learners; closing the connection"
-        );
-        return;
-    };
+    let place = slots.take(Occupant::new(peer.ip()), 1);
     let link = QuorumLink(peers.next_link_id());
     let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
     let outgoing = Arc::new(SendQueue::new(peers.queue_bytes_max).with_learner_stats(learner));
@@ -235,8 +215,17 @@ async fn serve_accepted(
         reader,
         input,
     );
+    let make_room = async {
+        place
+            .occupant
+            .displaced
+            .run_until_cancelled(outgoing.closed())
+            .await;
+        outgoing.close();
+    };
     // The address check may take long. The learner does not wait for it.
-    join(serving, peers.warn_if_unknown_address(server, peer)).await;
+    let check = peers.warn_if_unknown_address(server, peer);
+    join3(serving, make_room, check).await;
 }
 
 /// Reads the first packet, which must identify the learner. Returns `None` if it does not.

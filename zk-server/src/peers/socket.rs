@@ -26,8 +26,9 @@ const BACKLOG: u32 = 1_024;
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Delay between the attempts to connect to the addresses of one server.
 const DIAL_STAGGER_DELAY: Duration = Duration::from_millis(100);
-/// Pause after a failed accept. The usual cause is a lack of file descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Maximum number of connections per port that have not identified themselves. A member does so at
+/// once.
+pub(super) const UNIDENTIFIED_MAX: usize = 1_024;
 
 /// Listens on each address. With `on_all`, listens on the same ports of all interfaces.
 pub(super) async fn bind(
@@ -104,28 +105,6 @@ pub(super) fn to_tokio_listener(listener: StdTcpListener) -> Result<TcpListener,
     })
 }
 
-/// Accepts the next connection.
-pub(super) async fn accept(
-    listener: &TcpListener,
-    has_keep_alive: bool,
-) -> (TcpStream, SocketAddr) {
-    loop {
-        match listener.accept().await {
-            Ok((stream, peer)) => {
-                set_options(&stream, has_keep_alive);
-                return (
-                    stream,
-                    SocketAddr::new(peer.ip().to_canonical(), peer.port()),
-                );
-            }
-            Err(error) => {
-                warn!(%error, "cannot accept a connection of another server");
-                sleep(ACCEPT_RETRY_DELAY).await;
-            }
-        }
-    }
-}
-
 /// Tries all addresses of a server, including all addresses of each name. Returns the first
 /// connection that succeeds.
 pub(super) async fn dial(
@@ -176,7 +155,7 @@ pub(super) fn set_tcp_user_timeout(stream: &TcpStream, silence: Duration) {
 #[cfg(not(target_os = "linux"))]
 pub(super) fn set_tcp_user_timeout(_: &TcpStream, _: Duration) {}
 
-fn set_options(stream: &TcpStream, has_keep_alive: bool) {
+pub(super) fn set_options(stream: &TcpStream, has_keep_alive: bool) {
     let set = || {
         stream.set_nodelay(true)?;
         if has_keep_alive {

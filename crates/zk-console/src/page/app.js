@@ -40,12 +40,14 @@ function showStatus() {
 }
 
 async function showAccount() {
-  const { user } = await get('me');
+  const { user, writable } = await get('me');
+  document.body.classList.toggle('read-only', !writable);
   const change = (name, act) => h('button', { type: 'button', onclick: act }, name);
   const logout = () => post('logout').then(() => location.reload());
   update(document.getElementById('account'), user
     ? [h('span', {}, 'Logged in as ', h('strong', {}, user)), change('Log out', logout)]
-    : [h('span', {}, 'Not logged in'), change('Log in', login)]);
+    : [h('span', {}, 'Not logged in'), change('Log in', login)],
+  !writable && h('span', {}, 'Read-only'));
 }
 
 function login() {

@@ -32,7 +32,7 @@ function quotas({ quotas: all, visited_max: cutAt }, load) {
       h('p', { class: 'lead' }, all.length > 0
         ? 'A quota limits the znodes and the data of a subtree.'
         : 'No quota limits a part of the tree.'),
-      h('button', { type: 'button', onclick: () => edit({ limits: {} }, load) }, 'Set a quota')),
+      h('button', { type: 'button', class: 'writes', onclick: () => edit({ limits: {} }, load) }, 'Set a quota')),
     all.length > 0 && h('ul', { class: 'card quotas' }, all.map((quota) => row(quota, load))),
     cutAt && h('p', { class: 'hint' }, `These are the quotas in the first ${number(cutAt)} znodes of /zookeeper/quota.`));
 }
@@ -43,7 +43,7 @@ function row(quota, load) {
   return h('li', { 'data-key': path },
     h('div', { class: 'toolbar' },
       h('a', { class: 'name', href: linkTo(path) }, path),
-      h('button', { type: 'button', 'aria-label': `Change the quota of ${path}`, onclick: () => edit(quota, load) }, 'Change')),
+      h('button', { type: 'button', class: 'writes', 'aria-label': `Change the quota of ${path}`, onclick: () => edit(quota, load) }, 'Change')),
     set.map(([name, unit, write, things, act]) => {
       const [limit, now] = [limits[name], used[unit] ?? 0];
       const level = now > limit ? 'bad' : now > 0.8 * limit ? 'warn' : 'good';

@@ -158,8 +158,8 @@ function znode(node) {
       h('h1', {}, nameOf(path)),
       h('div', { class: 'actions' },
         h('button', { type: 'button', onclick: reload }, 'Reload'),
-        h('button', { type: 'button', onclick: () => create(path) }, 'New child'),
-        path !== '/' && h('button', { type: 'button', onclick: () => remove(node), 'data-successor': '' }, 'Delete'))),
+        h('button', { type: 'button', class: 'writes', onclick: () => create(path) }, 'New child'),
+        path !== '/' && h('button', { type: 'button', class: 'writes', onclick: () => remove(node), 'data-successor': '' }, 'Delete'))),
     data(node),
     about(node));
 }
@@ -173,7 +173,7 @@ function about(node) {
     h('dl', { class: 'words' }, inWords(newest.stat).map(([term, text]) => h('div', {}, h('dt', {}, term), h('dd', {}, text)))),
     h('div', { class: 'toolbar' },
       h('h2', {}, 'Who may use it'),
-      h('button', { type: 'button', onclick: () => editAcl(newest, refresh) }, 'Change permissions')),
+      h('button', { type: 'button', class: 'writes', onclick: () => editAcl(newest, refresh) }, 'Change permissions')),
     h('ul', { class: 'words' }, newest.acl.map((entry) => h('li', {}, permission(entry)))));
   view(node);
   return box;
@@ -266,7 +266,7 @@ function data(node) {
       h('div', { class: 'toolbar' },
         h('div', { class: 'tabs', role: 'group', 'aria-label': 'Show the data as' }, forms.map(([name]) =>
           h('button', { type: 'button', 'aria-pressed': String(name === form), onclick: () => view(name) }, name))),
-        text !== null && h('button', { type: 'button', onclick: () => edit(node, text, box, () => view(form)) }, 'Edit')),
+        text !== null && h('button', { type: 'button', class: 'writes', onclick: () => edit(node, text, box, () => view(form)) }, 'Edit')),
       raw.length ? h('pre', { class: form, role: 'region', tabindex: 0, 'aria-label': 'Data' }, content) : h('p', { class: 'empty' }, 'This znode has no data.'),
       ...(all ? [] : [h('button', { type: 'button', onclick: showAll }, `Show all ${bytes(raw.length)}`)]));
   };

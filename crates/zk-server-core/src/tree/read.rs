@@ -253,7 +253,8 @@ impl<'a> NodeRef<'a> {
 
     /// The current names of the children, to be read in chunks. Later changes of the tree have no
     /// effect on them.
-    pub(crate) fn child_names(&self) -> ChildNames {
+    #[must_use]
+    pub fn child_names(&self) -> ChildNames {
         ChildNames {
             nodes: self.tree.nodes.pages().clone(),
             next: self.record.first_child,
@@ -322,13 +323,18 @@ impl PathBuilder {
 
 /// The names of a znode's children at one moment. While this value exists, the tree copies each
 /// page of znodes before it changes it.
-pub(crate) struct ChildNames {
+pub struct ChildNames {
     nodes: NodePages,
     next: u32,
 }
 
 impl ChildNames {
-    pub(crate) fn next(&mut self) -> Option<&str> {
+    /// The next name, in the order of [`NodeRef::children`].
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "the name borrows from this value"
+    )]
+    pub fn next(&mut self) -> Option<&str> {
         if self.next == NO_SLOT {
             return None;
         }

@@ -1,7 +1,8 @@
 //! Keys of the admin server and the audit log.
 
+use crate::config::ConsoleMode;
 use crate::config::field::ConfigField::{Address, List, Millis, Phrase, Port, Switch};
-use crate::config::format::ValueFormat::{AtLeast, Bool, Host, Names, Text, UrlPath};
+use crate::config::format::ValueFormat::{AtLeast, Bool, Host, Names, OneOf, Text, UrlPath};
 use crate::config::format::{ANY_INT, PORT};
 use crate::config::key::KeySource::{Extension, Property};
 use crate::config::key::{ConfigKey, KeysWithoutEffect, key};
@@ -21,6 +22,24 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| Port(&mut c.admin.port),
         "The TCP port of the admin server; 0 lets the system choose. If the port is taken, the \
          server logs a warning and serves clients without an admin server.",
+    ),
+    key(
+        "admin.console",
+        Extension,
+        OneOf(&["off", "read-only", "writable"]),
+    )
+    .setter(
+        None,
+        |c, v| {
+            c.admin.console = Some(match v.text() {
+                "off" => ConsoleMode::Off,
+                "writable" => ConsoleMode::Writable,
+                _ => ConsoleMode::ReadOnly,
+            });
+        },
+        "What the web console allows, as far as the ACLs do. Not set, it is writable only if the \
+         admin server listens on 127.0.0.1 or ::1 and the browser connects from there, and \
+         otherwise read-only.",
     ),
     key("admin.hostNames", Extension, Names).field(
         |c| List(&mut c.admin.host_names),

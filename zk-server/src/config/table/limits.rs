@@ -28,12 +28,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("maxClientCnxns", File, ANY_INT).field(
         |c| OptionalCount(&mut c.limits.connections_per_address_max),
-        "Most connections from one IP address. The server closes any further one at once. 0 means \
-         no limit.",
+        "Most connections from one IP address. A further one displaces a connection without a \
+         session, or is closed at once. 0 means no limit.",
     ),
     key("maxCnxns", Property, ANY_INT).field(
         |c| OptionalCount(&mut c.limits.connections_max),
-        "Most connections in total. The server closes any further one at once. 0 means no limit, \
+        "Most connections in total, with the same rule as `maxClientCnxns`. 0 means no limit, \
          which is Apache ZooKeeper's default. The server also refuses clients when only 256 of \
          its open files, or a quarter of them, are left. It needs these for logs, snapshots and \
          other servers.",

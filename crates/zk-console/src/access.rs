@@ -1,5 +1,4 @@
-//! Rejects requests from pages of other origins. A browser sends such requests with the user's
-//! cookie or from inside the user's network.
+//! Checks that come before the ACLs.
 
 use std::sync::Arc;
 
@@ -9,9 +8,11 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use crate::HostServer;
+use crate::browser_sessions::BrowserKey;
 use crate::error::ApiError;
 
-/// Rejects a request if a page of another origin has caused it.
+/// Rejects a request if a page of another origin has caused it. A browser sends such requests with
+/// the user's cookie or from inside the user's network.
 pub(crate) async fn reject_foreign_origin(
     State(server): State<Arc<dyn HostServer>>,
     request: Request,
@@ -22,6 +23,20 @@ pub(crate) async fn reject_foreign_origin(
     } else {
         let text = "The console does not know this host name. Open it with the server's IP \
             address, or add the name to admin.hostNames in the server's configuration.";
+        ApiError(StatusCode::FORBIDDEN, text.to_owned()).into_response()
+    }
+}
+
+pub(crate) async fn reject_if_read_only(
+    State(server): State<Arc<dyn HostServer>>,
+    key: BrowserKey,
+    request: Request,
+    next: Next,
+) -> Response {
+    if server.is_writable(key.browser) {
+        next.run(request).await
+    } else {
+        let text = "The console is read-only. The server's setting admin.console changes that.";
         ApiError(StatusCode::FORBIDDEN, text.to_owned()).into_response()
     }
 }

@@ -1,0 +1,190 @@
+//! Limited places that strangers can occupy: connections, logins and unread answers.
+//!
+//! A newcomer always gets a place. The address that holds most makes room, with the place that has
+//! been idle longest. So one address cannot take the places of others.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use crate::log_limit::{WarningLimiter, warn_limited};
+
+/// Only this many of the oldest places are compared, so that a newcomer causes little work.
+const CANDIDATES_MAX: usize = 256;
+/// Addresses with at most one of this many parts count as equal. Otherwise a flood from many
+/// addresses would always displace the client that has two connections.
+const SMALL_SHARE_DIVISOR: usize = 64;
+
+/// Orders the uses of all occupants.
+static USE_COUNT: AtomicU64 = AtomicU64::new(0);
+
+/// A connection or a login. It can have several places.
+#[derive(Debug)]
+pub(crate) struct Occupant {
+    pub(crate) address: IpAddr,
+    /// Cancelled when a newcomer needs a place. The owner must then drop all its places.
+    pub(crate) displaced: CancellationToken,
+    last_use: AtomicU64,
+}
+
+impl Occupant {
+    pub(crate) fn new(address: IpAddr) -> Arc<Self> {
+        Arc::new(Self {
+            address,
+            displaced: CancellationToken::new(),
+            last_use: USE_COUNT.fetch_add(1, Relaxed).into(),
+        })
+    }
+
+    /// Records that the occupant is not idle.
+    pub(crate) fn touch(&self) {
+        self.last_use
+            .store(USE_COUNT.fetch_add(1, Relaxed), Relaxed);
+    }
+}
+
+/// Places with a limited total size. The size of a place is 1, or a number of bytes.
+#[derive(Debug)]
+pub(crate) struct Places {
+    /// What the places are for, in the log.
+    name: &'static str,
+    capacity: usize,
+    warnings: WarningLimiter,
+    table: Mutex<PlaceTable>,
+}
+
+#[derive(Debug, Default)]
+struct PlaceTable {
+    next_id: u64,
+    size: usize,
+    /// The occupant and size of each place, and a channel that closes when the place is dropped.
+    places: BTreeMap<u64, (Arc<Occupant>, usize, oneshot::Receiver<()>)>,
+    /// The total size and the places of each address.
+    addresses: BTreeMap<IpAddr, (usize, BTreeSet<u64>)>,
+}
+
+/// A place, which becomes free when this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Place {
+    pub(crate) occupant: Arc<Occupant>,
+    places: Arc<Places>,
+    id: u64,
+    _dropped: oneshot::Sender<()>,
+}
+
+impl Places {
+    pub(crate) fn new(name: &'static str, capacity: usize) -> Arc<Self> {
+        Arc::new(Self {
+            name,
+            capacity,
+            warnings: WarningLimiter::default(),
+            table: Mutex::default(),
+        })
+    }
+
+    /// Takes a place, and displaces others until it fits or is the only one.
+    pub(crate) fn take(self: &Arc<Self>, occupant: Arc<Occupant>, size: usize) -> Place {
+        while self.size(None) + size > self.capacity && self.displace(None).is_some() {}
+        let mut table = self.lock();
+        let (id, (_dropped, on_drop)) = (table.next_id, oneshot::channel());
+        table.next_id += 1;
+        table.size += size;
+        let (address_size, ids) = table.addresses.entry(occupant.address).or_default();
+        *address_size += size;
+        ids.insert(id);
+        table
+            .places
+            .insert(id, (Arc::clone(&occupant), size, on_drop));
+        Place {
+            occupant,
+            places: Arc::clone(self),
+            id,
+            _dropped,
+        }
+    }
+
+    /// The total size of the places of one address, or of all.
+    pub(crate) fn size(&self, of: Option<IpAddr>) -> usize {
+        let table = self.lock();
+        of.map_or(table.size, |address| table.size_of(address))
+    }
+
+    /// Frees a place of one address, or of any. Returns `None` if there is no such place. The
+    /// channel closes when the occupant has dropped the place.
+    pub(crate) fn displace(&self, of: Option<IpAddr>) -> Option<oneshot::Receiver<()>> {
+        let mut table = self.lock();
+        let id = match of {
+            Some(address) => table.choose(table.addresses.get(&address)?.1.iter()),
+            None => table.choose(table.places.keys()),
+        };
+        let (occupant, on_drop) = table.remove(id?)?;
+        drop(table);
+        occupant.displaced.cancel();
+        let (address, limit) = (occupant.address, self.name);
+        warn_limited!(self.warnings, %address, limit, "closing an idle connection to make room");
+        Some(on_drop)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, PlaceTable> {
+        self.table.lock().expect("no holder of the lock panics")
+    }
+}
+
+impl PlaceTable {
+    fn size_of(&self, address: IpAddr) -> usize {
+        self.addresses.get(&address).map_or(0, |(size, _)| *size)
+    }
+
+    fn choose<'a>(&self, ids: impl Iterator<Item = &'a u64>) -> Option<u64> {
+        ids.take(CANDIDATES_MAX).copied().max_by_key(|id| {
+            let (occupant, ..) = self.places.get(id)?;
+            let share = self.size_of(occupant.address);
+            let share = share.max(self.size / SMALL_SHARE_DIVISOR);
+            Some((share, Reverse(occupant.last_use.load(Relaxed))))
+        })
+    }
+
+    fn remove(&mut self, id: u64) -> Option<(Arc<Occupant>, oneshot::Receiver<()>)> {
+        let (occupant, size, on_drop) = self.places.remove(&id)?;
+        self.size -= size;
+        let (address_size, ids) = self.addresses.get_mut(&occupant.address)?;
+        *address_size -= size;
+        ids.remove(&id);
+        if ids.is_empty() {
+            self.addresses.remove(&occupant.address);
+        }
+        Some((occupant, on_drop))
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.places.lock().remove(self.id);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_address_that_holds_most_loses_the_place_that_has_been_idle_longest() {
+        let places = Places::new("test", 4);
+        let take = |host, size| places.take(Occupant::new([10, 0, 0, host].into()), size);
+        let held = [take(1, 1), take(2, 1), take(2, 1), take(2, 1)];
+        let displaced = || {
+            held.each_ref()
+                .map(|it| it.occupant.displaced.is_cancelled())
+        };
+        held[1].occupant.touch();
+        drop(take(3, 1));
+        assert_eq!(displaced(), [false, false, true, false]);
+        let _large = take(3, 3);
+        assert_eq!(displaced(), [true, false, true, true]);
+    }
+}
