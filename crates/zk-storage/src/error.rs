@@ -415,6 +415,13 @@ pub enum HistoryError {
         /// The first known transaction after the gap.
         next: Zxid,
     },
+    /// The logs continue with a newer epoch, and the flushed mark does not confirm that nothing is
+    /// missing before it.
+    #[error("{last} is not known to be the last transaction of its epoch")]
+    UnknownEpochEnd {
+        /// The last transaction before the newer epoch.
+        last: Zxid,
+    },
     /// A log was purged before it could be read.
     #[error("{} was purged", path.display())]
     Purged {

@@ -50,6 +50,8 @@ pub struct TxnCursor {
     history_generation: u64,
     reader: MultiLogReader,
     sequence: TxnSequence,
+    /// The last transactions of the newest epochs, from the flushed mark.
+    epoch_ends: Vec<Zxid>,
     /// The first transaction to return. It was read to find the start.
     first_txn: Option<LocatedTxn>,
     start: Zxid,
@@ -85,11 +87,14 @@ impl HistoryReader {
         // logs of every snapshot in this list were still there.
         let snapshots = names::list_snapshots(&*self.dirs.fs, &self.dirs.snap_dir)?;
         let snapshots: Vec<_> = snapshots.iter().map(|snapshot| snapshot.zxid).collect();
+        let (_, milestones) =
+            flushed_mark::read_mark_unless_copied(&*self.dirs.fs, &self.dirs.log_dir)?;
         let mut txns = TxnCursor {
             dirs: Arc::clone(&self.dirs),
             history_generation,
             reader: MultiLogReader::new(logs),
             sequence: TxnSequence::new(from, Vec::new()),
+            epoch_ends: milestones.epoch_ends,
             first_txn: None,
             start: from,
             requested_record: None,
@@ -120,7 +125,7 @@ impl HistoryReader {
             Some(newest) => newest,
             None => return Err(HistoryError::TooOld { from, oldest }),
         };
-        txns.sequence = TxnSequence::new(txns.start, snapshots);
+        txns.sequence = TxnSequence::new(txns.start, [&snapshots[..], &txns.epoch_ends].concat());
         Ok(txns)
     }
 
@@ -252,13 +257,19 @@ impl TxnCursor {
                     None => break,
                 },
             };
+            let last = self.sequence.last_zxid();
             match self.sequence.push_if_next(step.zxid, &step.entry) {
+                // The first transaction of an epoch can follow any zxid. Recovery has not read the
+                // logs before its snapshot, so one of them may be lost or cut without notice.
+                TxnOrder::Next if step.zxid != last.next() && !self.epoch_ends.contains(&last) => {
+                    return Err(HistoryError::UnknownEpochEnd { last });
+                }
                 TxnOrder::Next => {}
                 TxnOrder::Duplicate => continue,
                 TxnOrder::Conflict => return Err(self.reader.conflict_error(&step).into()),
                 TxnOrder::AfterGap => {
                     return Err(HistoryError::Gap {
-                        after: self.sequence.last_zxid(),
+                        after: last,
                         next: step.zxid,
                     });
                 }

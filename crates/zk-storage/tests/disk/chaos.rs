@@ -359,6 +359,8 @@ impl ChaosRun {
             Ok(found) => assert_eq!(found, (from, expected.to_vec())),
             // The log was purged, it is older than an installed snapshot, or the disk failed.
             Err(HistoryError::TooOld { .. } | HistoryError::Unreadable(_)) => {}
+            // A power cut has erased the ends of the older epochs.
+            Err(HistoryError::UnknownEpochEnd { .. }) => {}
             Err(error) => panic!("after {from} up to {flushed}: {error}"),
         }
         self.fail_if_powered_off(member)

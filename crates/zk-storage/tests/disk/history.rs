@@ -189,6 +189,36 @@ fn a_gap_in_the_logs_is_reported() {
     }
 }
 
+/// A start reads no log before the newest snapshot, so it does not notice these losses.
+#[test]
+fn a_lost_log_before_a_newer_epoch_is_not_skipped() {
+    // The logs with the end of an epoch, and with a whole epoch.
+    for lost in ["log.100000002", "log.200000001"] {
+        for is_mark_lost in [false, true] {
+            let (disk, mut server) = StorageServer::on_empty_disk();
+            for zxid in [1, EPOCH_1 + 1, EPOCH_1 + 2, EPOCH_2 + 1, EPOCH_3 + 1] {
+                server.append([zxid]);
+                server.recovered.log.roll().unwrap();
+            }
+            server.write_snapshot();
+            let intact = read_zxids(&server.recovered.history, 1, EPOCH_3 + 1);
+            assert_eq!(intact.unwrap().1.len(), 4);
+            drop(server);
+            disk.lose_file(&data_path(lost));
+            if is_mark_lost {
+                disk.lose_file(&data_path("flushed"));
+            }
+            let error = read_zxids(&open_history(&disk), 1, EPOCH_3 + 1).unwrap_err();
+            let is_expected = match error {
+                HistoryError::Gap { .. } => !is_mark_lost,
+                HistoryError::UnknownEpochEnd { .. } => is_mark_lost,
+                _ => false,
+            };
+            assert!(is_expected, "{lost}: {error}");
+        }
+    }
+}
+
 #[test]
 fn an_installed_snapshot_starts_the_history() {
     let disk = disk_with_three_epochs();
