@@ -108,13 +108,14 @@ fn any_learner_packet() -> impl Strategy<Value = FromLearner> {
 fn any_leader_packet() -> impl Strategy<Value = FromLeader> {
     prop_oneof![
         any_history_tag().prop_map(FromLeader::History),
-        (any_zxid(), any::<i32>(), any::<(bool, bool)>()).prop_map(
-            |(zxid, protocol_version, (without_vote, accepts_disconnects))| {
+        (any_zxid(), any::<(i32, bool, bool, Option<i64>)>()).prop_map(
+            |(zxid, (protocol_version, without_vote, accepts_disconnects, leader))| {
                 FromLeader::LeaderInfo {
                     zxid,
                     protocol_version,
                     without_vote,
                     accepts_disconnects,
+                    leader: leader.map(ServerId),
                 }
             }
         ),

@@ -27,6 +27,9 @@ pub enum FromLeader {
         /// [`FromLearner::Ping`](super::FromLearner::Ping). Apache's servers neither send nor read
         /// this.
         accepts_disconnects: bool,
+        /// The leader, if a follower sends this packet to an observer. Apache's servers neither
+        /// send nor read this.
+        leader: Option<ServerId>,
     },
     /// DIFF (13): proposals and commits follow, at least up to `zxid`.
     Diff {
@@ -152,7 +155,7 @@ impl Record for FromLeader {
         let packet = RawPacket::decode(reader)?;
         let zxid = packet.zxid;
         Ok(match packet.kind {
-            // int protocol version, [bool without vote, [bool accepts disconnects]]
+            // int protocol version, [bool without vote, [bool accepts disconnects, [long leader]]]
             kind::LEADER_INFO => {
                 let mut content = Reader::new(packet.required_data("leader info")?);
                 Self::LeaderInfo {
@@ -160,6 +163,10 @@ impl Record for FromLeader {
                     protocol_version: content.i32()?,
                     without_vote: content.remaining() > 0 && content.bool()?,
                     accepts_disconnects: content.remaining() > 0 && content.bool()?,
+                    leader: match content.remaining() {
+                        0 => None,
+                        _ => Some(ServerId(content.i64()?)),
+                    },
                 }
             }
             // DIFF, TRUNC and SNAP: null, or
@@ -245,15 +252,17 @@ impl Record for FromLeader {
                 protocol_version,
                 without_vote,
                 accepts_disconnects,
+                leader,
             } => {
                 let version = protocol_version.to_be_bytes();
-                let options: &[u8] = match (without_vote, accepts_disconnects) {
-                    (false, false) => &[],
-                    (true, false) => &[1],
-                    (false, true) => &[0, 1],
-                    (true, true) => &[1, 1],
+                let options: &[u8] = match (*without_vote, *accepts_disconnects, leader) {
+                    (false, false, None) => &[],
+                    (true, false, None) => &[1],
+                    (first, second, _) => &[first.into(), second.into()],
                 };
-                put(kind::LEADER_INFO, *zxid, Some(&[&version, options]));
+                let leader = leader.map(|id| id.0.to_be_bytes());
+                let parts = [&version, options, leader.as_slice().as_flattened()];
+                put(kind::LEADER_INFO, *zxid, Some(&parts));
             }
             Self::Diff {
                 zxid,

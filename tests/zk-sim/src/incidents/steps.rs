@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use zk_proto::{ServerId, Zxid};
 use zk_storage::SetAsideKind;
 
 use crate::check::markers::Marker;
@@ -53,7 +54,10 @@ impl World {
         while !is_reached(self) {
             if self.ctx.now >= deadline {
                 let problem = self.first_health_problem();
-                let what = format!("expected within {timeout:?} that {goal}; {problem:?}");
+                let states: Vec<_> = self.servers.iter().map(|it| self.idle_state(it)).collect();
+                let what = format!(
+                    "expected within {timeout:?} that {goal}; {problem:?}, states {states:x?}"
+                );
                 self.ctx.checker.fail_check(self.ctx.now, "C9", what);
             }
             self.run_for(HEALTH_CHECK_INTERVAL)?;
@@ -148,17 +152,19 @@ impl World {
         })
     }
 
+    /// The last zxid, the digest and the leader of a server that serves and has nothing left to do.
+    fn idle_state(&self, server: &SimServer) -> Option<(Zxid, u64, Option<ServerId>)> {
+        let core = server
+            .core()
+            .filter(|_| server.is_serving(&self.ctx.plan))?;
+        let is_idle = core.outstanding_count() == 0 && !core.has_long_txn();
+        let last = server
+            .flushed_zxid()
+            .filter(|&it| is_idle && it == core.last_zxid())?;
+        Some((last, core.tree().digest(), core.leader()))
+    }
+
     pub(crate) fn is_settled(&self) -> bool {
-        let state_of = |server: &SimServer| {
-            let core = server
-                .core()
-                .filter(|_| server.is_serving(&self.ctx.plan))?;
-            let is_idle = core.outstanding_count() == 0 && !core.has_long_txn();
-            let last = server
-                .flushed_zxid()
-                .filter(|&it| is_idle && it == core.last_zxid())?;
-            Some((last, core.tree().digest(), core.leader()))
-        };
         let is_expected = |server: &&SimServer| {
             server.stop_reason.is_none() && !self.servers_kept_down.contains(&server.index)
         };
@@ -166,7 +172,7 @@ impl World {
             .servers
             .iter()
             .filter(is_expected)
-            .map(state_of)
+            .map(|server| self.idle_state(server))
             .collect();
         states.len() == 1 && !states.contains(&None) && self.serving_servers().next().is_some()
     }

@@ -529,6 +529,7 @@ impl Leader {
             protocol_version: PROTOCOL_VERSION,
             without_vote,
             accepts_disconnects: true,
+            leader: None,
         };
         send_packets(replica, link, packet.to_bytes());
     }

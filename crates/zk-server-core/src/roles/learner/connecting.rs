@@ -168,6 +168,7 @@ impl EpochOffer {
             protocol_version: PROTOCOL_VERSION..,
             without_vote,
             accepts_disconnects,
+            leader,
         } = packet
         else {
             return Err(LeaveReason::UnexpectedPacket);
@@ -187,6 +188,8 @@ impl EpochOffer {
             role.is_observer = true;
             ctx.push_effect(QuorumEffect::StateChanged(ServerState::Observing));
         }
+        // A follower also accepts an observer whose election ended with another leader.
+        role.leader = leader.unwrap_or(role.leader);
         Ok(Self {
             epoch: seen,
             accepts_disconnects,

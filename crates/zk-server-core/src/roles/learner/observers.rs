@@ -318,6 +318,7 @@ impl ServingPhase {
                 let packet = FromLeader::LeaderInfo {
                     without_vote: false,
                     accepts_disconnects: self.accepts_disconnects,
+                    leader: Some(self.role.leader),
                     zxid: epoch,
                     protocol_version: PROTOCOL_VERSION,
                 };

@@ -28,7 +28,7 @@ pub(in crate::roles) const UNSOLICITED_PING_ZXID: Zxid = Zxid::ZERO;
 /// A learner after UPTODATE.
 #[derive(Debug)]
 pub(crate) struct ServingPhase {
-    role: LearnerRole,
+    pub(super) role: LearnerRole,
     pub(super) uplink: MasterLink,
     /// Whether the leader accepts reports of sessions whose clients have disconnected.
     pub(super) accepts_disconnects: bool,

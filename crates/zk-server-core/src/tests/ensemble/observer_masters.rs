@@ -127,6 +127,32 @@ fn observers_spread_over_the_followers() {
 }
 
 #[test]
+fn an_observer_with_outdated_votes_reports_the_leader_of_its_follower() {
+    let mut ensemble = with_observer_masters(1);
+    let (observer, leader) = (ServerId(4), ensemble.leader());
+    let [loser, follower] = ensemble.follower_array();
+    ensemble.restart(observer);
+    for from in [leader, loser, follower] {
+        let notification = Notification {
+            history: None,
+            state: ServerState::Looking,
+            leader: loser,
+            zxid: ensemble.core(leader).last_zxid(),
+            round: 1,
+            peer_epoch: ensemble.disk(leader).current_epoch.into(),
+            version: 2,
+            config: None,
+        };
+        ensemble.handle_quorum_input(observer, QuorumInput::Vote { from, notification });
+    }
+    ensemble.votes.clear();
+    assert_eq!(ensemble.core(observer).leader(), Some(loser));
+    ensemble.run_for(TICK);
+    assert_eq!(ensemble.observer_masters()[&observer], follower);
+    assert_eq!(ensemble.core(observer).leader(), Some(leader));
+}
+
+#[test]
 fn clients_of_an_observer_behind_a_follower_can_do_everything() {
     let mut ensemble = with_observer_masters(2);
     for id in ensemble.observers() {

@@ -167,6 +167,7 @@ fn the_leader_of_a_younger_ensemble_does_not_stop_a_member() {
         protocol_version: zk_proto::quorum::PROTOCOL_VERSION,
         without_vote: true,
         accepts_disconnects: true,
+        leader: None,
     }];
     ensemble.handle_quorum_input(follower, QuorumInput::FromLeader { link, packets });
     ensemble.run_for(Duration::from_secs(5));
