@@ -1,11 +1,9 @@
 //! The effective configuration, which `zk-server check` prints for people and scripts.
 
-use super::format::SettingValue;
 use super::key::{ConfigKey, KeySupport};
 use super::origin::SettingOrigin;
 use super::settings::Setting;
 use super::table;
-use super::warning::ConfigWarning;
 use super::{Config, ListenAddress};
 use serde::Serialize;
 use std::fmt;
@@ -47,44 +45,34 @@ impl EffectiveConfig {
         settings: &[Setting],
         config: &Config,
         client_origin: Option<&SettingOrigin>,
-        warnings: &[ConfigWarning],
+        warnings: &[String],
     ) -> Self {
         let mut rows = Vec::new();
         for key in table::keys() {
-            let given: Vec<_> = settings
-                .iter()
-                .filter(|s| std::ptr::eq(s.key, key))
-                .collect();
-            let used = effective_value(key, config);
-            let value = |name, text| {
-                used.clone()
-                    .unwrap_or_else(|| redacted_value(key, name, text))
-            };
-            rows.extend(given.iter().map(|setting| EffectiveSetting {
-                key: setting.name.clone(),
-                value: Some(value(&setting.name, &setting.text)),
-                origin: setting.origin.to_string(),
-            }));
-            if given.is_empty() && key.status == KeySupport::Supported {
+            let is_client = matches!(key.name, "clientPort" | "clientPortAddress");
+            let mut add_row = |name: &str, text: Option<String>, origin: &SettingOrigin| {
+                let line =
+                    client_origin.filter(|_| is_client && *origin != SettingOrigin::CommandLine);
                 rows.push(EffectiveSetting {
-                    key: key.name.to_owned(),
-                    value: used.or_else(|| key.default_text()),
-                    origin: SettingOrigin::Default.to_string(),
+                    key: name.to_owned(),
+                    value: effective_value(key, config).or(text),
+                    origin: line.unwrap_or(origin).to_string(),
                 });
+            };
+            let mut given = settings
+                .iter()
+                .filter(|it| it.key.name == key.name)
+                .peekable();
+            if given.peek().is_none() && key.status == KeySupport::Supported {
+                add_row(key.name, key.default_text(), &SettingOrigin::Default);
             }
-        }
-        if let Some(origin) = client_origin {
-            let command_line = SettingOrigin::CommandLine.to_string();
-            for row in &mut rows {
-                let is_client = matches!(row.key.as_str(), "clientPort" | "clientPortAddress");
-                if is_client && row.origin != command_line {
-                    row.origin = origin.to_string();
-                }
+            for setting in given {
+                add_row(&setting.name, Some(setting.shown_value()), &setting.origin);
             }
         }
         Self {
             settings: rows,
-            warnings: warnings.iter().map(ConfigWarning::to_string).collect(),
+            warnings: warnings.to_vec(),
         }
     }
 }
@@ -107,32 +95,14 @@ fn effective_value(key: &ConfigKey, config: &Config) -> Option<String> {
     }
 }
 
-/// The value of a key as text. A secret value is hidden.
-pub(super) fn redacted_value(key: &ConfigKey, name: &str, text: &str) -> String {
-    match key.parse_value(text) {
-        _ if key.is_secret(name) => "(hidden)".to_owned(),
-        Some(SettingValue::Int(number)) => number.to_string(),
-        _ => text.to_owned(),
-    }
-}
-
 impl fmt::Display for EffectiveConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const VALUE_WIDTH_MAX: usize = 40;
         let value = |row: &EffectiveSetting| row.value.clone().unwrap_or_else(|| "-".to_owned());
-        let key_width = self
-            .settings
-            .iter()
-            .map(|row| row.key.len())
-            .max()
-            .unwrap_or(0);
-        let value_width = self
-            .settings
-            .iter()
-            .map(|row| value(row).len())
-            .max()
-            .unwrap_or(0);
-        let value_width = value_width.min(VALUE_WIDTH_MAX);
+        let key_width = self.settings.iter().map(|row| row.key.len()).max();
+        let value_width = self.settings.iter().map(|row| value(row).len()).max();
+        let key_width = key_width.unwrap_or(0);
+        let value_width = value_width.unwrap_or(0).min(VALUE_WIDTH_MAX);
         for row in &self.settings {
             let (key, value, origin) = (&row.key, value(row), &row.origin);
             writeln!(f, "{key:key_width$}  {value:value_width$}  {origin}")?;

@@ -93,35 +93,22 @@ pub(super) enum IntegerNotation {
 }
 
 /// Every 32-bit integer.
-pub(super) const ANY_INT: ValueFormat = ValueFormat::Int {
-    min: i32::MIN as i64,
-    max: i32::MAX as i64,
-};
+pub(super) const ANY_INT: ValueFormat = between(i32::MIN as i64, i32::MAX as i64);
 /// A count, a duration or a size. It is never negative.
-pub(super) const NON_NEGATIVE: ValueFormat = ValueFormat::Int {
-    min: 0,
-    max: i32::MAX as i64,
-};
+pub(super) const NON_NEGATIVE: ValueFormat = between(0, i32::MAX as i64);
 /// A count, a duration or a size. It is never zero.
-pub(super) const POSITIVE: ValueFormat = ValueFormat::Int {
-    min: 1,
-    max: i32::MAX as i64,
-};
+pub(super) const POSITIVE: ValueFormat = between(1, i32::MAX as i64);
 /// A natural number, or −1 for "not set".
-pub(super) const NON_NEGATIVE_OR_UNSET: ValueFormat = ValueFormat::Int {
-    min: -1,
-    max: i32::MAX as i64,
-};
+pub(super) const NON_NEGATIVE_OR_UNSET: ValueFormat = between(-1, i32::MAX as i64);
 /// An integer of 64 bits that does not overflow when it is multiplied by 1024.
-pub(super) const KILOBYTES: ValueFormat = ValueFormat::Int {
-    min: i64::MIN / 1024,
-    max: i64::MAX / 1024,
-};
+pub(super) const KILOBYTES: ValueFormat = between(i64::MIN / 1024, i64::MAX / 1024);
 /// A TCP port. If it is 0, the system chooses one.
-pub(super) const PORT: ValueFormat = ValueFormat::Int {
-    min: 0,
-    max: u16::MAX as i64,
-};
+pub(super) const PORT: ValueFormat = between(0, u16::MAX as i64);
+
+/// An integer between two bounds, which are included.
+pub(super) const fn between(min: i64, max: i64) -> ValueFormat {
+    ValueFormat::Int { min, max }
+}
 
 impl ValueFormat {
     /// Reads `text`, which has no blanks around it. Returns `None` if the text does not have this

@@ -19,7 +19,7 @@ pub(super) struct JvmFlags {
 /// A quote that is never closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error("a {0} that is never closed")]
-pub struct UnclosedQuoteError(pub char);
+pub(super) struct UnclosedQuoteError(char);
 
 impl JvmFlags {
     /// Splits `text` into words as a POSIX shell does. Blanks separate words. Single quotes

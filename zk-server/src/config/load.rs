@@ -8,7 +8,6 @@
 use super::effective::EffectiveConfig;
 use super::error::ConfigError;
 use super::resolve;
-use super::warning::ConfigWarning;
 use super::{Config, ListenAddress};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -37,9 +36,9 @@ pub struct ConfigSources<'a> {
 pub struct LoadedConfig {
     /// The configuration.
     pub config: Config,
-    /// Warnings for the operator, in the order of the sources. Log them once, when the server
-    /// starts.
-    pub warnings: Vec<ConfigWarning>,
+    /// Warnings about settings whose effect may surprise the operator, in the order of the sources.
+    /// Each is one line, and never contains a secret. Log them once, when the server starts.
+    pub warnings: Vec<String>,
     /// Every key with its value and origin, at the time of loading.
     pub effective: EffectiveConfig,
 }
@@ -85,7 +84,7 @@ impl Config {
         sources: &ConfigSources<'_>,
         read_file: impl Fn(&Path) -> io::Result<Option<String>>,
     ) -> Result<LoadedConfig, ConfigError> {
-        resolve::resolve(sources, read_file)
+        resolve::resolve(sources, &read_file)
     }
 
     /// Returns the configuration of a development server. A tick is 2 s, all four-letter words are

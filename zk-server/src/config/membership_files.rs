@@ -141,10 +141,7 @@ impl MembershipFiles {
     ) -> Result<(), MembershipFileError> {
         let version = config.version();
         if version > self.active && self.proposed.is_none_or(|proposed| version > proposed) {
-            self.write(
-                &proposed_file_path(&self.path),
-                format_membership(config, true).as_bytes(),
-            )?;
+            self.write_proposed(config)?;
             self.proposed = Some(version);
         }
         Ok(())
@@ -166,10 +163,7 @@ impl MembershipFiles {
         }
         let version = proposed.map(EnsembleConfig::version);
         if let Some(config) = proposed.filter(|_| version != self.proposed) {
-            self.write(
-                &proposed_file_path(&self.path),
-                format_membership(config, true).as_bytes(),
-            )?;
+            self.write_proposed(config)?;
         }
         if proposed.is_none() {
             self.remove(&proposed_file_path(&self.path))?;
@@ -177,6 +171,11 @@ impl MembershipFiles {
         self.active = active.version();
         self.proposed = version;
         Ok(())
+    }
+
+    fn write_proposed(&self, config: &EnsembleConfig) -> Result<(), MembershipFileError> {
+        let text = format_membership(config, true);
+        self.write(&proposed_file_path(&self.path), text.as_bytes())
     }
 
     fn write_active(&mut self, config: &EnsembleConfig) -> Result<(), MembershipFileError> {

@@ -52,7 +52,6 @@ mod resolve;
 mod settings;
 mod storage;
 mod table;
-mod warning;
 
 #[cfg(test)]
 mod tests;
@@ -64,18 +63,15 @@ pub use document::reference_markdown;
 pub use effective::{EffectiveConfig, EffectiveSetting};
 pub use error::ConfigError;
 pub use four_letter::FourLetterWords;
-pub use jvm_flags::UnclosedQuoteError;
 pub use limits::LimitsConfig;
 pub use load::{ConfigSources, JVM_VARIABLES, LoadedConfig};
 pub use membership_files::MembershipFileError;
 #[doc(hidden)]
 pub use membership_files::MembershipFiles;
 pub use metrics::MetricsConfig;
-pub use origin::SettingOrigin;
 pub use properties::InvalidEscapeError;
 pub use quorum::{Membership, QuorumConfig};
 pub use storage::StorageConfig;
-pub use warning::ConfigWarning;
 pub use zk_proto::ServerId;
 pub use zk_server_core::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, ReaperConfig};
 

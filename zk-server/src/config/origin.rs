@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 /// The place of a value, as messages and the effective configuration show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum SettingOrigin {
+pub(super) enum SettingOrigin {
     /// The key's default.
     Default,
     /// A line of the configuration file.

@@ -1,7 +1,7 @@
 //! Creates a configuration from settings, and checks the rules between keys.
 
-use super::effective::{EffectiveConfig, redacted_value};
-use super::error::ConfigError;
+use super::effective::EffectiveConfig;
+use super::error::{ConfigError, invalid};
 use super::format::ValueFormat;
 use super::key::KeySupport;
 use super::load::{ConfigSources, LoadedConfig};
@@ -9,7 +9,6 @@ use super::membership_files::{own_line_path, proposed_file_path};
 use super::origin::SettingOrigin;
 use super::settings::{self, Setting};
 use super::table;
-use super::warning::ConfigWarning;
 use super::{Config, ListenAddress, Membership, ServerId};
 use std::io;
 use std::path::Path;
@@ -22,22 +21,26 @@ const MY_ID_FILE: &str = "myid";
 /// The families of lines that define the members.
 const MEMBER_KEY_PREFIXES: [&str; 3] = ["server.", "group.", "weight."];
 
+/// Returns the content of a file, or `None` if it does not exist.
+type FileReader<'a> = &'a dyn Fn(&Path) -> io::Result<Option<String>>;
+
 /// Creates a configuration from its sources. `read_file` returns the content of `myid` and of the
 /// dynamic configuration file.
 pub(super) fn resolve(
     sources: &ConfigSources<'_>,
-    read_file: impl Fn(&Path) -> io::Result<Option<String>>,
+    read_file: FileReader<'_>,
 ) -> Result<LoadedConfig, ConfigError> {
     let mut warnings = Vec::new();
     let settings = SettingsResolver {
         path: sources.path,
+        read_file,
         list: settings::collect_settings(sources, &mut warnings)?,
     };
     let mut config = settings.to_config();
     settings.require("dataDir", "the directory of snapshots")?;
-    config.my_id = read_my_id(&config.data_dir, &read_file)?;
-    let ensemble = settings.read_ensemble(&read_file)?;
-    config.membership = settings.membership(&config, ensemble.as_ref(), &read_file)?;
+    config.my_id = settings.read_my_id(&config.data_dir)?;
+    let ensemble = settings.read_ensemble()?;
+    config.membership = settings.membership(&config, ensemble.as_ref())?;
     if config.membership.is_none() {
         // A server that runs alone does not keep its `server.N` line, but browsers can open the web
         // console at the host in this line.
@@ -55,14 +58,16 @@ pub(super) fn resolve(
             settings.require("clientPort", "the port that clients connect to")?;
         }
         config.client_port.address = ListenAddress::Nowhere;
-        warnings.push(ConfigWarning::NoClientPort);
+        let warning = "clientPort is not set: this member votes and can lead, and clients cannot \
+                       connect to it";
+        warnings.push(warning.to_owned());
     }
     settings.check_timeouts(&mut config)?;
     settings.check_enforced_auth(&config)?;
-    settings.warn_of_unsafe_settings(&config, &mut warnings);
+    settings.warn_of_unsafe_settings(&mut warnings);
     settings.warn_of_metrics(&config, &mut warnings);
     let given = settings.list.iter();
-    let given = given.map(|it| (it.name.clone(), redacted_value(it.key, &it.name, &it.text)));
+    let given = given.map(|it| (it.name.clone(), it.shown_value()));
     config.explicit_settings = given.collect();
     let effective =
         EffectiveConfig::new(&settings.list, &config, client_origin.as_ref(), &warnings);
@@ -73,29 +78,10 @@ pub(super) fn resolve(
     })
 }
 
-fn read_my_id(
-    data_dir: &Path,
-    read_file: impl Fn(&Path) -> io::Result<Option<String>>,
-) -> Result<Option<ServerId>, ConfigError> {
-    let path = data_dir.join(MY_ID_FILE);
-    let text = match read_file(&path) {
-        Ok(Some(text)) => text,
-        Ok(None) => return Ok(None),
-        Err(source) => return Err(ConfigError::Read { path, source }),
-    };
-    let first_line = text.lines().next().unwrap_or_default();
-    match first_line.trim().parse() {
-        Ok(id) => Ok(Some(ServerId(id))),
-        Err(_) => Err(ConfigError::InvalidMyId {
-            path,
-            text: first_line.to_owned(),
-        }),
-    }
-}
-
-/// The effective settings, and the path of the configuration file.
+/// The effective settings, the path of the configuration file, and access to the other files.
 struct SettingsResolver<'a> {
     path: &'a Path,
+    read_file: FileReader<'a>,
     list: Vec<Setting>,
 }
 
@@ -110,14 +96,37 @@ impl SettingsResolver<'_> {
     }
 
     fn require(&self, key: &'static str, expected: &'static str) -> Result<(), ConfigError> {
-        match self.get(key) {
-            Some(_) => Ok(()),
-            None => Err(ConfigError::Missing {
-                path: self.path.to_owned(),
-                key,
-                expected,
-            }),
+        if self.get(key).is_some() {
+            return Ok(());
         }
+        let message = format!("{key} is not set: {expected}");
+        Err(invalid(self.path.display(), message))
+    }
+
+    fn read(&self, path: &Path) -> Result<Option<String>, ConfigError> {
+        (self.read_file)(path).map_err(|source| ConfigError::Read {
+            path: path.to_owned(),
+            source,
+        })
+    }
+
+    /// The membership in a file. `None` if there is no such file.
+    fn read_members(&self, path: &Path) -> Result<Option<EnsembleConfig>, ConfigError> {
+        let members = self.read(path)?.map(|text| text.parse()).transpose();
+        members.map_err(|error| invalid(path.display(), error))
+    }
+
+    fn read_my_id(&self, data_dir: &Path) -> Result<Option<ServerId>, ConfigError> {
+        let path = data_dir.join(MY_ID_FILE);
+        let Some(text) = self.read(&path)? else {
+            return Ok(None);
+        };
+        let line = text.lines().next().unwrap_or_default();
+        let Ok(id) = line.trim().parse() else {
+            let message = format!("{line:?} is not a server id: expected an integer of 64 bits");
+            return Err(invalid(path.display(), message));
+        };
+        Ok(Some(ServerId(id)))
     }
 
     /// Applies the settings to the defaults, in the order of the key table.
@@ -131,39 +140,45 @@ impl SettingsResolver<'_> {
 
     /// The servers in the configuration file or in the dynamic configuration file. `None` if there
     /// are none.
-    fn read_ensemble(
-        &self,
-        read_file: impl Fn(&Path) -> io::Result<Option<String>>,
-    ) -> Result<Option<EnsembleConfig>, ConfigError> {
+    fn read_ensemble(&self) -> Result<Option<EnsembleConfig>, ConfigError> {
         let is_line = |setting: &&Setting| MEMBER_KEY_PREFIXES.contains(&setting.key.name);
         let lines: Vec<&Setting> = self.list.iter().filter(is_line).collect();
         for line in &lines {
-            parse_key_number(line)?;
+            let family = line.key.name;
+            let number = line.name.strip_prefix(family);
+            if number.is_none_or(|number| number.parse::<i64>().is_err()) {
+                return Err(line.conflict(&format!("expected {family}N with an integer N")));
+            }
         }
-        let ensemble = match self.get("dynamicConfigFile") {
-            Some(file) => {
-                if let Some(line) = lines.first() {
-                    return Err(conflict_error(line, "it belongs in the dynamicConfigFile"));
-                }
-                read_dynamic_config(Path::new(file.value.text()), read_file)?
+        let has_server = lines.iter().any(|it| it.key.format == ValueFormat::Server);
+        let ensemble = match (self.get("dynamicConfigFile"), lines.first()) {
+            (Some(_), Some(line)) => {
+                return Err(line.conflict("it belongs in the dynamicConfigFile"));
             }
-            None if lines
-                .iter()
-                .any(|line| line.key.format == ValueFormat::Server) =>
-            {
+            (Some(file), None) => self.read_dynamic_config(Path::new(file.value.text()))?,
+            (None, Some(first)) if has_server => {
                 let entries = lines.iter().map(|l| (l.name.as_str(), l.text.as_str()));
-                EnsembleConfig::from_entries(entries).map_err(|source| {
-                    let place = lines
-                        .first()
-                        .map_or(SettingOrigin::Default, |l| l.origin.clone());
-                    let place = place.to_string();
-                    ConfigError::Ensemble { place, source }
-                })?
+                EnsembleConfig::from_entries(entries).map_err(|it| invalid(&first.origin, it))?
             }
-            None => return Ok(None),
+            (None, _) => return Ok(None),
         };
         self.check_addresses(&ensemble)?;
         Ok(Some(ensemble).filter(|ensemble| !ensemble.servers().is_empty()))
+    }
+
+    /// The servers of a dynamic configuration file. The version is the hexadecimal number at the
+    /// end of its name, if there is one (`QuorumPeerConfig.getVersionFromFilename`, 3.9.5).
+    fn read_dynamic_config(&self, path: &Path) -> Result<EnsembleConfig, ConfigError> {
+        let ensemble = self.read_members(path)?.ok_or_else(|| ConfigError::Read {
+            path: path.to_owned(),
+            source: io::ErrorKind::NotFound.into(),
+        })?;
+        let suffix = path.extension().and_then(|suffix| suffix.to_str());
+        let version = suffix.and_then(|suffix| u64::from_str_radix(suffix, 16).ok());
+        Ok(match version {
+            Some(version) => ensemble.with_version(Zxid(version.cast_signed())),
+            None => ensemble,
+        })
     }
 
     fn check_addresses(&self, ensemble: &EnsembleConfig) -> Result<(), ConfigError> {
@@ -171,14 +186,11 @@ impl SettingsResolver<'_> {
             return Ok(());
         }
         let mut servers = ensemble.servers().iter();
-        match servers.find(|(_, server)| server.addresses().len() > 1) {
-            None => Ok(()),
-            Some((&id, _)) => Err(self.server_conflict_error(
-                id,
-                Some(ensemble),
-                "several addresses need multiAddress.enabled=true",
-            )),
-        }
+        let Some((&id, server)) = servers.find(|(_, server)| server.addresses().len() > 1) else {
+            return Ok(());
+        };
+        let message = "several addresses need multiAddress.enabled=true";
+        Err(self.server_conflict(id, server, message))
     }
 
     /// The place of a server's line.
@@ -190,19 +202,14 @@ impl SettingsResolver<'_> {
         }
     }
 
-    fn server_conflict_error(
-        &self,
-        id: ServerId,
-        ensemble: Option<&EnsembleConfig>,
-        message: &str,
-    ) -> ConfigError {
+    fn server_conflict(&self, id: ServerId, server: &EnsembleServer, message: &str) -> ConfigError {
         let name = format!("server.{id}");
-        let written = self.get(&name).map(|setting| setting.text.clone());
-        let read = || Some(ensemble?.servers().get(&id)?.to_string());
-        let value = written.or_else(read).unwrap_or_default();
-        ConfigError::Conflict {
-            origin: self.server_origin(id),
-            message: format!("{name}={value}: {message}"),
+        match self.get(&name) {
+            Some(line) => line.conflict(message),
+            None => invalid(
+                self.server_origin(id),
+                format!("{name}={server}: {message}"),
+            ),
         }
     }
 
@@ -212,66 +219,57 @@ impl SettingsResolver<'_> {
         &self,
         config: &Config,
         ensemble: Option<&EnsembleConfig>,
-        read_file: impl Fn(&Path) -> io::Result<Option<String>>,
     ) -> Result<Option<Membership>, ConfigError> {
         let may_be_alone = config.quorum.may_run_alone;
         let Some(ensemble) = ensemble else {
             return match self.get("standaloneEnabled") {
-                Some(setting) if !may_be_alone => {
-                    Err(conflict_error(setting, "expected lines server.N"))
-                }
+                Some(setting) if !may_be_alone => Err(setting.conflict("expected lines server.N")),
                 _ => Ok(None),
             };
         };
         let participants = ensemble.participants().count();
         if may_be_alone && participants == 1 {
-            let other = (ensemble.participants().map(|(id, _)| id))
-                .find(|&id| config.my_id.is_some_and(|my_id| my_id != id));
-            return match ensemble.observers().next() {
-                None => match other {
-                    None => Ok(None),
-                    Some(id) => Err(self.server_conflict_error(
-                        id,
-                        Some(ensemble),
-                        "it is the only server, and myid names another one: this server would run \
-                         alone beside it, and accept writes that the other does not have",
-                    )),
-                },
-                Some((id, _)) => Err(self.server_conflict_error(
-                    id,
-                    Some(ensemble),
-                    "an observer of a single participant needs standaloneEnabled=false",
-                )),
-            };
+            if let Some((id, observer)) = ensemble.observers().next() {
+                let message = "an observer of a single participant needs standaloneEnabled=false";
+                return Err(self.server_conflict(id, observer, message));
+            }
+            let is_other = |id| config.my_id.is_some_and(|my_id| my_id != id);
+            if let Some((id, other)) = ensemble.participants().find(|&(id, _)| is_other(id)) {
+                let message = "it is the only server, and myid names another one: this server \
+                               would run alone beside it, and accept writes that the other does \
+                               not have";
+                return Err(self.server_conflict(id, other, message));
+            }
+            return Ok(None);
         }
         for key in ["initLimit", "syncLimit"] {
             self.require(key, "a member of an ensemble needs it")?;
             if let Some(limit) = self.get(key).filter(|limit| limit.value.int() == 0) {
-                return Err(conflict_error(
-                    limit,
-                    "a member of an ensemble needs at least 1",
-                ));
+                return Err(limit.conflict("a member of an ensemble needs at least 1"));
             }
         }
         let path = config.data_dir.join(MY_ID_FILE);
         let Some(id) = config.my_id else {
-            return Err(ConfigError::NoMyId { path });
+            let missing = format!("{} is missing", path.display());
+            let message = "write the number N of this server's server.N line into it";
+            return Err(invalid(missing, message));
         };
         let proposed = if config.core.reconfig_enabled {
             self.check_members_are_in_file()?;
-            self.read_proposed_membership(ensemble, &read_file)?
+            self.read_proposed_membership(ensemble)?
         } else {
             None
         };
         let own_line = if config.core.reconfig_enabled && !ensemble.servers().contains_key(&id) {
-            self.read_own_line(id, read_file)?
+            self.read_own_line(id)?
         } else {
             None
         };
-        match Membership::from_files(id, ensemble.clone(), proposed, own_line) {
-            Some(membership) => Ok(Some(membership)),
-            None => Err(ConfigError::NotAMember { path, id }),
-        }
+        let membership = Membership::from_files(id, ensemble.clone(), proposed, own_line);
+        membership.map(Some).ok_or_else(|| {
+            let message = format!("{id} is not a member: expected the number N of a server.N line");
+            invalid(path.display(), message)
+        })
     }
 
     /// Checks that the members are defined in the configuration file. The server writes a changed
@@ -286,7 +284,7 @@ impl SettingsResolver<'_> {
         misplaced.next().map_or(Ok(()), |setting| {
             let message = "reconfigEnabled=true needs it in the configuration file, which is \
                            rewritten when the members change";
-            Err(conflict_error(setting, message))
+            Err(setting.conflict(message))
         })
     }
 
@@ -295,39 +293,24 @@ impl SettingsResolver<'_> {
     fn read_proposed_membership(
         &self,
         active: &EnsembleConfig,
-        read_file: impl Fn(&Path) -> io::Result<Option<String>>,
     ) -> Result<Option<EnsembleConfig>, ConfigError> {
-        let path = proposed_file_path(self.path);
-        let text = match read_file(&path) {
-            Ok(Some(text)) => text,
-            Ok(None) => return Ok(None),
-            Err(source) => return Err(ConfigError::Read { path, source }),
+        let Some(proposed) = self.read_members(&proposed_file_path(self.path))? else {
+            return Ok(None);
         };
-        let proposed: EnsembleConfig = text.parse().map_err(|source| ConfigError::Ensemble {
-            place: path.display().to_string(),
-            source,
-        })?;
         self.check_addresses(&proposed)?;
         Ok(Some(proposed).filter(|proposed| proposed.version() > active.version()))
     }
 
     /// The line that this server saved when it stored a membership without this line.
-    fn read_own_line(
-        &self,
-        id: ServerId,
-        read_file: impl Fn(&Path) -> io::Result<Option<String>>,
-    ) -> Result<Option<EnsembleServer>, ConfigError> {
+    fn read_own_line(&self, id: ServerId) -> Result<Option<EnsembleServer>, ConfigError> {
         let path = own_line_path(self.path);
-        let key = format!("server.{id}=");
-        let read = || {
-            let text = read_file(&path)?.unwrap_or_default();
-            let line = text.trim().strip_prefix(&key);
-            line.map(str::parse).transpose().map_err(io::Error::other)
-        };
-        read().map_err(|source| ConfigError::Read { path, source })
+        let text = self.read(&path)?.unwrap_or_default();
+        let line = text.trim().strip_prefix(&format!("server.{id}="));
+        let server = line.map(str::parse).transpose();
+        server.map_err(|error| invalid(path.display(), error))
     }
 
-    fn warn_of_ensemble_keys(&self, warnings: &mut Vec<ConfigWarning>) {
+    fn warn_of_ensemble_keys(&self, warnings: &mut Vec<String>) {
         let is_tuning = |setting: &&Setting| {
             setting.key.status == KeySupport::EnsembleOnly
                 && setting.key.format != ValueFormat::Server
@@ -336,38 +319,31 @@ impl SettingsResolver<'_> {
             .map(|setting| setting.name.clone())
             .collect();
         if !keys.is_empty() {
-            warnings.push(ConfigWarning::EnsembleOnly { keys });
+            let keys = keys.join(", ");
+            warnings.push(format!(
+                "these settings have an effect only in an ensemble: {keys}"
+            ));
         }
     }
 
-    fn warn_of_membership(&self, config: &Config, warnings: &mut Vec<ConfigWarning>) {
-        let mut ignore = |key: &str, message: &str| {
-            warnings.push(ConfigWarning::Ignored {
-                origin: self.origin(key),
-                message: message.to_owned(),
-            });
-        };
-        let peer_type = self.get("peerType").map(|setting| setting.value.text());
-        let Some(membership) = &config.membership else {
-            if peer_type == Some("observer") {
-                ignore(
-                    "peerType",
-                    "peerType=observer is not used: a server that runs alone is a participant",
-                );
-            }
-            return;
-        };
-        let role = membership.own_server().role().as_str();
-        if let Some(peer_type) = peer_type.filter(|&peer_type| peer_type != role) {
-            let id = membership.id;
-            ignore(
-                "peerType",
-                &format!("peerType={peer_type} is not used: server.{id} is a {role}"),
-            );
+    fn warn_of_membership(&self, config: &Config, warnings: &mut Vec<String>) {
+        let membership = config.membership.as_ref();
+        let role = membership.map_or("participant", |it| it.own_server().role().as_str());
+        if let Some(given) = self.get("peerType").filter(|it| it.value.text() != role) {
+            let (origin, peer_type) = (&given.origin, given.value.text());
+            let server = membership.map(|it| format!("server.{}", it.id));
+            let server = server.as_deref().unwrap_or("a server that runs alone");
+            warnings.push(format!(
+                "{origin}: peerType={peer_type} is not used: {server} is a {role}"
+            ));
         }
-        let participants = membership.ensemble.participants().count();
-        if participants < 3 || participants.is_multiple_of(2) {
-            warnings.push(ConfigWarning::FewServers { participants });
+        let participants = membership.map(|it| it.ensemble.participants().count());
+        if let Some(participants) = participants.filter(|&it| it < 3 || it.is_multiple_of(2)) {
+            let tolerated = participants.saturating_sub(1) / 2;
+            warnings.push(format!(
+                "the ensemble tolerates the loss of only {tolerated} of {participants} \
+                 participants: use an odd number of at least 3"
+            ));
         }
     }
 
@@ -378,15 +354,15 @@ impl SettingsResolver<'_> {
         &self,
         ensemble: Option<&EnsembleConfig>,
         config: &mut Config,
-        warnings: &mut Vec<ConfigWarning>,
+        warnings: &mut Vec<String>,
     ) -> Result<Option<SettingOrigin>, ConfigError> {
         let own = match (&config.membership, ensemble) {
             (Some(membership), _) => Some((membership.id, membership.own_server())),
             (None, Some(ensemble)) => ensemble.servers().iter().map(|(&id, s)| (id, s)).next(),
             (None, None) => None,
         };
-        let Some((id, client)) =
-            own.and_then(|(id, server)| Some((id, server.client_address()?.clone())))
+        let Some((id, server, client)) =
+            own.and_then(|(id, server)| Some((id, server, server.client_address()?)))
         else {
             return Ok(None);
         };
@@ -404,14 +380,12 @@ impl SettingsResolver<'_> {
                     own.port,
                     self.origin("clientPort")
                 );
-                return Err(self.server_conflict_error(id, ensemble, &message));
+                return Err(self.server_conflict(id, server, &message));
             }
             Some(variable @ SettingOrigin::Environment(_)) if !is_same => {
-                warnings.push(ConfigWarning::Overridden {
-                    origin: variable.clone(),
-                    key: "clientPort".to_owned(),
-                    overridden_by: origin.clone(),
-                });
+                warnings.push(format!(
+                    "{variable}: clientPort has no effect: {origin} replaces it"
+                ));
             }
             _ => {}
         }
@@ -448,7 +422,7 @@ impl SettingsResolver<'_> {
                  that"
             ),
         };
-        Err(ConfigError::Conflict { origin, message })
+        Err(invalid(origin, message))
     }
 
     fn check_enforced_auth(&self, config: &Config) -> Result<(), ConfigError> {
@@ -457,10 +431,7 @@ impl SettingsResolver<'_> {
         };
         let schemes = &config.core.auth.enforced_schemes;
         if schemes.is_empty() {
-            return Err(conflict_error(
-                enabled,
-                "expected schemes in enforce.auth.schemes",
-            ));
+            return Err(enabled.conflict("expected schemes in enforce.auth.schemes"));
         }
         let is_known = |scheme: &&String| match scheme.as_str() {
             "digest" => config.core.auth.digest_enabled,
@@ -468,105 +439,44 @@ impl SettingsResolver<'_> {
         };
         match schemes.iter().find(|scheme| !is_known(scheme)) {
             None => Ok(()),
-            Some(scheme) => Err(ConfigError::Conflict {
-                origin: self.origin("enforce.auth.schemes"),
-                message: format!("enforce.auth.schemes names {scheme}: expected ip or digest"),
-            }),
+            Some(scheme) => Err(invalid(
+                self.origin("enforce.auth.schemes"),
+                format!("enforce.auth.schemes names {scheme}: expected ip or digest"),
+            )),
         }
     }
 
-    fn warn_of_metrics(&self, config: &Config, warnings: &mut Vec<ConfigWarning>) {
+    fn warn_of_metrics(&self, config: &Config, warnings: &mut Vec<String>) {
         let given = self
             .get("metricsProvider.httpPort")
             .or(self.get("metricsProvider.httpHost"));
         if let Some(port) = given.filter(|_| !config.metrics.is_enabled) {
-            warnings.push(ConfigWarning::Ignored {
-                origin: port.origin.clone(),
-                message: format!(
-                    "{} is not used: the port for Prometheus is open only if \
-                     metricsProvider.className names PrometheusMetricsProvider",
-                    port.name
-                ),
-            });
+            warnings.push(format!(
+                "{}: {} is not used: the port for Prometheus is open only if \
+                 metricsProvider.className names PrometheusMetricsProvider",
+                port.origin, port.name
+            ));
         }
     }
 
-    fn warn_of_unsafe_settings(&self, config: &Config, warnings: &mut Vec<ConfigWarning>) {
-        for (key, is_unsafe, consequence) in [
-            (
-                "forceSync",
-                !config.storage.force_sync,
-                "a power cut loses acknowledged writes",
-            ),
+    fn warn_of_unsafe_settings(&self, warnings: &mut Vec<String>) {
+        for (key, unsafe_value, consequence) in [
+            ("forceSync", false, "a power cut loses acknowledged writes"),
             (
                 "skipACL",
-                config.core.skip_acl,
+                true,
                 "every client may read and change everything",
             ),
             (
                 "snapshot.trust.empty",
-                config.storage.trusts_empty_snapshot,
+                true,
                 "a lost snapshot goes unnoticed",
             ),
-            (
-                "txnLog.acceptHoles",
-                config.storage.accepts_log_holes,
-                "a lost txn goes unnoticed",
-            ),
+            ("txnLog.acceptHoles", true, "a lost txn goes unnoticed"),
         ] {
-            if is_unsafe {
-                warnings.push(ConfigWarning::Unsafe {
-                    origin: self.origin(key),
-                    key,
-                    consequence,
-                });
+            if let Some(setting) = self.get(key).filter(|it| it.value.bool() == unsafe_value) {
+                warnings.push(format!("{}: {key}: {consequence}", setting.origin));
             }
         }
-    }
-}
-
-/// The number in the name of a line.
-fn parse_key_number(setting: &Setting) -> Result<i64, ConfigError> {
-    let family = setting.key.name;
-    let number = setting.name.strip_prefix(family).map(str::parse);
-    match number {
-        Some(Ok(number)) => Ok(number),
-        Some(Err(_)) | None => Err(ConfigError::InvalidValue {
-            origin: setting.origin.clone(),
-            key: setting.name.clone(),
-            value: setting.text.clone(),
-            expected: format!("{family}N with an integer N"),
-        }),
-    }
-}
-
-/// The servers of a dynamic configuration file. The version is the hexadecimal number at the end of
-/// its name, if there is one (`QuorumPeerConfig.getVersionFromFilename`, 3.9.5).
-fn read_dynamic_config(
-    path: &Path,
-    read_file: impl Fn(&Path) -> io::Result<Option<String>>,
-) -> Result<EnsembleConfig, ConfigError> {
-    let missing = || io::Error::from(io::ErrorKind::NotFound);
-    let text = read_file(path).and_then(|text| text.ok_or_else(missing));
-    let text = text.map_err(|source| ConfigError::Read {
-        path: path.to_owned(),
-        source,
-    })?;
-    let ensemble: EnsembleConfig = text.parse().map_err(|source| ConfigError::Ensemble {
-        place: path.display().to_string(),
-        source,
-    })?;
-    let suffix = path.extension().and_then(|suffix| suffix.to_str());
-    let version = suffix.and_then(|suffix| u64::from_str_radix(suffix, 16).ok());
-    Ok(match version {
-        Some(version) => ensemble.with_version(Zxid(version.cast_signed())),
-        None => ensemble,
-    })
-}
-
-fn conflict_error(setting: &Setting, message: &str) -> ConfigError {
-    ConfigError::Conflict {
-        origin: setting.origin.clone(),
-        message: format!("{}={}: {message}", setting.name, setting.text),
     }
 }

@@ -3,19 +3,19 @@
 //! This module knows the precedence and the status of each key. It does not know how the server
 //! uses a value.
 
-use super::error::ConfigError;
-use super::format::{SettingValue, ValueFormat};
+use super::error::{ConfigError, invalid};
+use super::format::{ANY_INT, SettingValue, ValueFormat};
 use super::jvm_flags::JvmFlags;
 use super::key::{ConfigKey, KeySupport, PROPERTY_PREFIX};
 use super::load::{ConfigSources, JVM_VARIABLES};
 use super::origin::SettingOrigin;
 use super::properties;
 use super::table;
-use super::warning::ConfigWarning;
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+
+const HIDDEN_VALUE: &str = "(hidden)";
 
 /// An effective setting.
 #[derive(Debug, Clone)]
@@ -31,6 +31,25 @@ pub(super) struct Setting {
     pub(super) value: SettingValue,
     /// The place of the setting.
     pub(super) origin: SettingOrigin,
+}
+
+impl Setting {
+    /// The value for outputs. An integer is decimal, and a secret is hidden.
+    pub(super) fn shown_value(&self) -> String {
+        match self.value {
+            _ if self.key.is_secret(&self.name) => HIDDEN_VALUE.to_owned(),
+            SettingValue::Int(number) => number.to_string(),
+            _ => self.text.clone(),
+        }
+    }
+
+    /// An error for a setting that contradicts another one.
+    pub(super) fn conflict(&self, message: &str) -> ConfigError {
+        invalid(
+            &self.origin,
+            format!("{}={}: {message}", self.name, self.text),
+        )
+    }
 }
 
 /// A setting of a known key, as a source contains it.
@@ -49,110 +68,96 @@ struct RawSetting {
 /// without effect.
 pub(super) fn collect_settings(
     sources: &ConfigSources<'_>,
-    warnings: &mut Vec<ConfigWarning>,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<Setting>, ConfigError> {
     let mut given = Vec::new();
     for (spelling, text, origin) in read_sources(sources, warnings)? {
         match RawSetting::new(&spelling, &text, &origin) {
             Some(setting) => given.push(setting),
-            None => warnings.push(ConfigWarning::UnknownKey {
-                origin,
-                suggestion: table::find_similar(&spelling),
-                key: spelling,
-            }),
+            None => {
+                let hint = table::find_similar(&spelling);
+                let hint = hint.map_or_else(String::new, |key| format!(": did you mean {key}?"));
+                warnings.push(format!(
+                    "{origin}: {spelling} is not a known key and has no effect{hint}"
+                ));
+            }
         }
     }
-    let mut counting = Vec::new();
-    for candidate in select_by_precedence(given, warnings) {
-        counting.push(candidate.validate(warnings)?);
-    }
-    Ok(counting)
+    let winners = select_by_precedence(&given, warnings);
+    winners.iter().map(|it| it.validate(warnings)).collect()
 }
 
 /// Reads every key and value of every source. The file comes first, then the environment, then the
 /// command line.
 fn read_sources(
     sources: &ConfigSources<'_>,
-    warnings: &mut Vec<ConfigWarning>,
+    warnings: &mut Vec<String>,
 ) -> Result<Vec<(String, String, SettingOrigin)>, ConfigError> {
     let mut all = Vec::new();
     let path = Arc::new(sources.path.to_owned());
-    let properties =
-        properties::parse(sources.text).map_err(|source| ConfigError::InvalidEscape {
-            path: sources.path.to_owned(),
-            source,
-        })?;
-    for property in properties {
-        let origin = SettingOrigin::File {
-            path: Arc::clone(&path),
-            line: property.line,
-        };
+    let place = |line| SettingOrigin::File {
+        path: Arc::clone(&path),
+        line,
+    };
+    let properties = properties::parse(sources.text);
+    for property in properties.map_err(|error| invalid(place(error.line), error))? {
+        let origin = place(property.line);
         if property.has_latin1 {
-            warnings.push(ConfigWarning::Latin1 {
-                origin: origin.clone(),
-            });
+            warnings.push(format!(
+                "{origin}: bytes above 127 are read as ISO-8859-1: write \\uXXXX escapes instead"
+            ));
         }
         all.push((property.key, property.value, origin));
     }
     for (variable, text) in JVM_VARIABLES.into_iter().zip(sources.jvm_flags) {
-        let flags = JvmFlags::parse(text)
-            .map_err(|source| ConfigError::Environment { variable, source })?;
+        let flags = JvmFlags::parse(text).map_err(|error| invalid(variable, error))?;
         if !flags.options.is_empty() {
-            let options = flags.options;
-            warnings.push(ConfigWarning::JvmOptions { variable, options });
+            let options = flags.options.join(" ");
+            warnings.push(format!(
+                "{variable}: ignoring options for the JVM: {options}"
+            ));
         }
         let properties = flags.properties.into_iter();
         all.extend(properties.map(|(key, text)| (key, text, SettingOrigin::Environment(variable))));
     }
     for text in sources.overrides {
-        let pair = text
-            .split_once('=')
-            .filter(|(key, _)| !key.trim().is_empty());
-        let (key, value) =
-            pair.ok_or_else(|| ConfigError::InvalidOverride { text: text.clone() })?;
-        all.push((key.to_owned(), value.to_owned(), SettingOrigin::CommandLine));
+        let origin = SettingOrigin::CommandLine;
+        match text.split_once('=') {
+            Some((key, value)) if !key.trim().is_empty() => {
+                all.push((key.to_owned(), value.to_owned(), origin));
+            }
+            _ => return Err(invalid(origin, format!("{text:?} is not key=value"))),
+        }
     }
     Ok(all)
 }
 
 /// Selects one setting for each name, in the order of the sources. It adds a warning for each of
 /// the others.
-fn select_by_precedence(
-    given: Vec<RawSetting>,
-    warnings: &mut Vec<ConfigWarning>,
-) -> Vec<RawSetting> {
-    let mut by_name: BTreeMap<String, Vec<(usize, RawSetting)>> = BTreeMap::new();
-    for (index, setting) in given.into_iter().enumerate() {
-        by_name
-            .entry(setting.name.clone())
-            .or_default()
-            .push((index, setting));
+fn select_by_precedence<'a>(
+    given: &'a [RawSetting],
+    warnings: &mut Vec<String>,
+) -> Vec<&'a RawSetting> {
+    let mut by_name = BTreeMap::new();
+    for setting in given {
+        let winner = by_name.entry(&setting.name).or_insert(setting);
+        if setting.precedence() >= winner.precedence() {
+            *winner = setting;
+        }
     }
     let mut winners = Vec::new();
-    let mut losers = Vec::new();
-    for mut rivals in by_name.into_values() {
-        rivals.sort_by_key(|(index, setting)| Reverse((setting.precedence(), *index)));
-        let mut rivals = rivals.into_iter();
-        let Some((index, winner)) = rivals.next() else {
-            continue;
-        };
-        losers.extend(rivals.map(|(index, loser)| {
-            let overridden_by = winner.origin.clone();
-            (
-                index,
-                ConfigWarning::Overridden {
-                    origin: loser.origin,
-                    key: loser.spelling,
-                    overridden_by,
-                },
-            )
-        }));
-        winners.push((index, winner));
+    for setting in given {
+        match by_name.get(&setting.name) {
+            Some(&winner) if !std::ptr::eq(winner, setting) => {
+                warnings.push(format!(
+                    "{}: {} has no effect: {} replaces it",
+                    setting.origin, setting.spelling, winner.origin
+                ));
+            }
+            _ => winners.push(setting),
+        }
     }
-    losers.sort_by_key(|(index, _)| *index);
-    warnings.extend(losers.into_iter().map(|(_, warning)| warning));
-    winners.sort_by_key(|(index, _)| *index);
-    winners.into_iter().map(|(_, winner)| winner).collect()
+    winners
 }
 
 impl RawSetting {
@@ -188,106 +193,69 @@ impl RawSetting {
     }
 
     /// Reads the value and treats it according to the key's status.
-    fn validate(self, warnings: &mut Vec<ConfigWarning>) -> Result<Setting, ConfigError> {
-        let Self {
-            key,
-            origin,
-            spelling,
-            ..
-        } = &self;
-        let value = key
-            .parse_value(&self.text)
-            .ok_or_else(|| ConfigError::InvalidValue {
-                origin: origin.clone(),
-                key: spelling.clone(),
-                value: self.redacted_value(),
-                expected: key.format.describe_expected(&self.text),
-            })?;
+    fn validate(&self, warnings: &mut Vec<String>) -> Result<Setting, ConfigError> {
+        let (key, origin, spelling) = (self.key, &self.origin, &self.spelling);
+        let is_secret = key.is_secret(&self.name);
+        let text = if is_secret { HIDDEN_VALUE } else { &self.text };
+        let Some(value) = key.parse_value(&self.text) else {
+            let expected = key.format.describe_expected(&self.text);
+            return Err(invalid(
+                origin,
+                format!("{spelling}={text}: expected {expected}"),
+            ));
+        };
         let reason = key.description;
         match key.status {
-            KeySupport::Refused(_) if !key.matches_fixed_behavior(&value) => {
-                return Err(ConfigError::Refused {
-                    origin: origin.clone(),
-                    key: spelling.clone(),
-                    value: self.redacted_value(),
-                    reason,
-                });
-            }
-            KeySupport::NoEffect(_) if !key.matches_fixed_behavior(&value) => {
-                let (origin, key) = (origin.clone(), spelling.clone());
-                warnings.push(ConfigWarning::NoEffect {
-                    origin,
-                    key,
-                    reason,
-                });
-            }
-            KeySupport::Refused(_) | KeySupport::NoEffect(_) => {}
             KeySupport::Supported | KeySupport::EnsembleOnly => {
-                self.warn_of_unexpected_effects(&value, warnings)
+                self.warn_of_unexpected_effects(warnings);
+            }
+            _ if key.matches_fixed_behavior(&value) => {}
+            KeySupport::Refused(_) => {
+                return Err(invalid(
+                    origin,
+                    format!("{spelling}={text} is refused: {reason}"),
+                ));
+            }
+            KeySupport::NoEffect(_) => {
+                warnings.push(format!("{origin}: {spelling} has no effect: {reason}"));
             }
         }
         Ok(Setting {
             key,
             value,
-            name: self.name,
-            text: self.text,
-            origin: self.origin,
+            name: self.name.clone(),
+            text: self.text.clone(),
+            origin: origin.clone(),
         })
     }
 
     /// Warns about a setting that has an effect, but not the one that the operator may expect.
-    fn warn_of_unexpected_effects(&self, value: &SettingValue, warnings: &mut Vec<ConfigWarning>) {
-        let (origin, key) = (self.origin.clone(), self.spelling.clone());
-        if !self.key.is_read_by_apache(&origin, self.has_prefix) {
+    fn warn_of_unexpected_effects(&self, warnings: &mut Vec<String>) {
+        let (origin, key, text) = (&self.origin, &self.spelling, &self.text);
+        if !self.key.is_read_by_apache(origin, self.has_prefix) {
             let read_from = self.key.describe_apache_source(&self.name);
-            let (origin, key) = (origin.clone(), key.clone());
-            warnings.push(ConfigWarning::ApacheIgnores {
-                origin,
-                key,
-                read_from,
-            });
+            warnings.push(format!(
+                "{origin}: {key} has an effect here, but Apache ZooKeeper reads it only as \
+                 {read_from}"
+            ));
         }
-        match (self.key.format, value) {
-            (ValueFormat::AtLeast { floor }, SettingValue::Int(effective_value))
-                if self.is_below_minimum(floor) =>
-            {
-                let (value, effective_value) = (self.text.clone(), *effective_value);
-                warnings.push(ConfigWarning::RaisedToMinimum {
-                    origin,
-                    key,
-                    value,
-                    effective_value,
-                });
+        match self.key.format {
+            ValueFormat::AtLeast { floor } if self.is_below_minimum(floor) => {
+                warnings.push(format!(
+                    "{origin}: {key}={text} is too small: using {floor}"
+                ));
             }
-            (ValueFormat::Path, SettingValue::Text(path))
-                if Path::new(path).is_relative() && !path.starts_with("./") =>
-            {
-                warnings.push(ConfigWarning::RelativePath {
-                    origin,
-                    key,
-                    path: path.clone(),
-                });
+            ValueFormat::Path if Path::new(text).is_relative() && !text.starts_with("./") => {
+                warnings.push(format!(
+                    "{origin}: {key}={text} is a relative path: write ./{text} if you intend this"
+                ));
             }
             _ => {}
         }
     }
 
     fn is_below_minimum(&self, floor: i64) -> bool {
-        let min = i64::from(i32::MIN);
-        let below = ValueFormat::Int {
-            min,
-            max: floor - 1,
-        };
-        below
-            .parse_value(&self.text, self.key.integer_notation())
-            .is_some()
-    }
-
-    fn redacted_value(&self) -> String {
-        if self.key.is_secret(&self.name) {
-            "(hidden)".to_owned()
-        } else {
-            self.text.clone()
-        }
+        let number = ANY_INT.parse_value(&self.text, self.key.integer_notation());
+        number.is_some_and(|number| number.int() < floor)
     }
 }

@@ -95,11 +95,7 @@ fn load_error(lines: &str) -> String {
 }
 
 fn warnings(lines: &str) -> Vec<String> {
-    warning_texts(&load(lines).unwrap())
-}
-
-fn warning_texts(loaded: &LoadedConfig) -> Vec<String> {
-    loaded.warnings.iter().map(ToString::to_string).collect()
+    load(lines).unwrap().warnings
 }
 
 #[track_caller]
@@ -137,9 +133,7 @@ clientPort=2181
     assert_eq!(config.core.tick, Duration::from_secs(2));
     assert_eq!(config.core.session_timeout_min, Duration::from_secs(4));
     assert_eq!(config.core.session_timeout_max, Duration::from_secs(40));
-    let expected = ConfigWarning::EnsembleOnly {
-        keys: vec!["initLimit".into(), "syncLimit".into()],
-    };
+    let expected = "these settings have an effect only in an ensemble: initLimit, syncLimit";
     assert_eq!(loaded.warnings, [expected]);
     assert_effective(&loaded, "tickTime", "2000", "zoo.cfg:2");
 }
@@ -256,7 +250,7 @@ fn a_jvm_bound_to_ipv4_listens_on_ipv4() {
     let flags = TestSources::new(MINIMAL_CONFIG).jvm_flags("-Djava.net.preferIPv4Stack=true");
     let loaded = flags.load().unwrap();
     assert_eq!(loaded.config.client_port.address, ListenAddress::AnyIpv4);
-    assert_eq!(loaded.warnings, []);
+    assert_eq!(loaded.warnings, [""; 0]);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use crate::config::Config;
 use crate::config::field::ConfigField::{Limit, Millis, OptionalCount, PositiveCount, Size};
-use crate::config::format::ValueFormat::{Bool, Float, Int};
-use crate::config::format::{ANY_INT, NON_NEGATIVE, POSITIVE, SettingValue};
+use crate::config::format::ValueFormat::{Bool, Float};
+use crate::config::format::{ANY_INT, NON_NEGATIVE, POSITIVE, SettingValue, between};
 use crate::config::key::KeySource::{Extension, File, Flag, Property};
 use crate::config::key::{ConfigKey, KeysWithoutEffect, key};
 
@@ -38,15 +38,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          its open files, or a quarter of them, are left. It needs these for logs, snapshots and \
          other servers.",
     ),
-    key(
-        "limits.memoryBytes",
-        Extension,
-        Int {
-            min: 1 << 20,
-            max: i64::MAX,
-        },
-    )
-    .setter(
+    key("limits.memoryBytes", Extension, between(1 << 20, i64::MAX)).setter(
         None,
         |c, v| c.limits.memory_bytes_max = v.positive(),
         "Most bytes that the server holds for all clients together. Not set, it is a quarter of \

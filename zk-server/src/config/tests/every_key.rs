@@ -131,16 +131,11 @@ fn assert_key_handled(
             assert!(message.ends_with(&refusal), "{message}");
         }
         (KeySupport::NoEffect(_), Ok(loaded)) if !is_accepted_value => {
-            let matches = |warning: &ConfigWarning| {
-                let message = warning.to_string();
-                message.starts_with(&format!("{origin}: "))
-                    && message.ends_with(&format!("{name} has no effect: {reason}"))
+            let matches = |warning: &&String| {
+                warning.starts_with(&format!("{origin}: "))
+                    && warning.ends_with(&format!("{name} has no effect: {reason}"))
             };
-            let found = loaded
-                .warnings
-                .iter()
-                .filter(|warning| matches(warning))
-                .count();
+            let found = loaded.warnings.iter().filter(matches).count();
             assert_eq!(found, 1, "{name}: {:?}", loaded.warnings);
         }
         (_, Ok(loaded)) => {

@@ -38,7 +38,7 @@ fn the_file_wins_over_the_environment_for_system_properties() {
     assert_eq!(loaded.config.core.snapshot_txns, 10);
     assert!(loaded.config.core.enforce_quota);
     let expected = "SERVER_JVMFLAGS: zookeeper.snapCount has no effect: zoo.cfg:3 replaces it";
-    assert_eq!(warning_texts(&loaded), [expected]);
+    assert_eq!(loaded.warnings, [expected]);
     assert_effective(&loaded, "enforceQuota", "true", "SERVER_JVMFLAGS");
 }
 
@@ -49,7 +49,7 @@ fn the_environment_wins_for_keys_that_apache_reads_only_there() {
     let loaded = given.load().unwrap();
     assert_eq!(loaded.config.limits.frame_bytes_max.get(), 20);
     let expected = "zoo.cfg:3: jute.maxbuffer has no effect: SERVER_JVMFLAGS replaces it";
-    assert_eq!(warning_texts(&loaded), [expected]);
+    assert_eq!(loaded.warnings, [expected]);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_spelling_that_apache_ignores_counts_only_without_another_setting() {
     assert_eq!(loaded.config.core.tick.as_millis(), 500);
     assert_eq!(loaded.config.limits.frame_bytes_max.get(), 30);
     assert_eq!(
-        warning_texts(&loaded),
+        loaded.warnings,
         [
             "zoo.cfg:3: zookeeper.snapCount has no effect: SERVER_JVMFLAGS replaces it",
             "zoo.cfg:4: jute.maxbuffer has an effect here, but Apache ZooKeeper reads it only as \
@@ -101,7 +101,7 @@ fn set_replaces_invalid_values_of_the_file() {
 fn a_repeated_line_causes_a_warning_and_the_later_line_wins() {
     let loaded = load("tickTime=1\ntickTime = 2 ").unwrap();
     assert_eq!(loaded.config.core.tick.as_millis(), 2);
-    let warning = loaded.warnings.first().unwrap().to_string();
+    let warning = loaded.warnings.first().unwrap();
     let expected = "zoo.cfg:3: tickTime has no effect: zoo.cfg:4 replaces it";
     assert_eq!(warning, expected);
 }

@@ -36,7 +36,7 @@ fn a_server_with_several_server_lines_is_a_member() {
     assert_eq!(quorum.snapshot_size_factor, Some(0.33));
     assert_eq!(quorum.bind_attempts, NonZeroU32::new(3));
     assert!(quorum.leader_serves && !quorum.listens_on_all && !quorum.has_keep_alive);
-    assert_eq!(loaded.warnings, []);
+    assert_eq!(loaded.warnings, [""; 0]);
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn a_single_server_can_be_an_ensemble() {
     let loaded = load_member(lines, "1").unwrap();
     assert!(loaded.config.membership.is_some());
     assert_eq!(
-        warning_texts(&loaded),
+        loaded.warnings,
         [
             "the ensemble tolerates the loss of only 0 of 1 participants: use an odd number of \
              at least 3"
@@ -185,7 +185,7 @@ fn a_single_server_can_be_an_ensemble() {
 fn settings_without_effect_on_a_member_cause_warnings() {
     let lines = format!("{THREE_SERVERS}\npeerType=observer\noraclePath=/oracle");
     assert_eq!(
-        warning_texts(&load_member(&lines, "1").unwrap()),
+        load_member(&lines, "1").unwrap().warnings,
         [
             "zoo.cfg:9: oraclePath has no effect: a quorum decides, also in an ensemble of two",
             "zoo.cfg:8: peerType=observer is not used: server.1 is a participant",
@@ -238,7 +238,7 @@ fn a_member_needs_no_client_port() {
     let loaded = given(members).load().unwrap();
     assert_eq!(loaded.config.client_port.address, ListenAddress::Nowhere);
     assert_eq!(effective_value_and_origin(&loaded, "clientPort").0, None);
-    let warnings = warning_texts(&loaded);
+    let warnings = loaded.warnings;
     assert!(
         warnings[0].starts_with("clientPort is not set"),
         "{warnings:?}"
@@ -324,7 +324,7 @@ fn the_client_part_of_a_server_line_wins_over_the_environment() {
     let loaded = given.load().unwrap();
     assert_eq!(loaded.config.client_port.port, 2182);
     assert_eq!(loaded.config.client_port.address, ListenAddress::AnyIpv4);
-    let warning = loaded.warnings.last().unwrap().to_string();
+    let warning = loaded.warnings.last().unwrap();
     let expected = "SERVER_JVMFLAGS: clientPort has no effect: zoo.cfg:2 replaces it";
     assert_eq!(warning, expected);
 }

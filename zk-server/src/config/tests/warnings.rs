@@ -10,7 +10,7 @@ fn a_warning_about_an_unknown_key_suggests_a_spelling() {
         ..EMPTY_SOURCES
     };
     assert_eq!(
-        warning_texts(&given.load().unwrap()),
+        given.load().unwrap().warnings,
         [
             "SERVER_JVMFLAGS: ignoring options for the JVM: -Xmx1g -XX:+UseG1GC",
             "zoo.cfg:4: snapcount is not a known key and has no effect: did you mean snapCount?",
@@ -60,7 +60,7 @@ fn values_below_the_minimum_are_raised() {
         "zoo.cfg:3: autopurge.snapRetainCount=1 is too small: using 3",
         "zoo.cfg:4: snapCount=-1 is too small: using 2",
     ];
-    assert_eq!(warning_texts(&loaded), expected);
+    assert_eq!(loaded.warnings, expected);
 }
 
 #[test]
@@ -72,5 +72,5 @@ fn relative_paths_and_bytes_above_127_cause_warnings() {
     assert_eq!(loaded.config.data_log_dir, Path::new("/donnÃ©es"));
     let expected =
         "zoo.cfg:3: bytes above 127 are read as ISO-8859-1: write \\uXXXX escapes instead";
-    assert_eq!(loaded.warnings.first().unwrap().to_string(), expected);
+    assert_eq!(loaded.warnings.first().unwrap(), expected);
 }
