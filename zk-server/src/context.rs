@@ -157,7 +157,7 @@ impl ServerContext {
     /// Resets all counters. `counters` are the core's current counters, because the core never
     /// resets its own.
     pub(crate) fn reset_stats(&self, counters: CoreCounters) {
-        self.stats.reset();
+        crate::metrics::reset(&self.stats);
         self.quota_refusals.counts().clear();
         *self.lock_counters() = counters;
     }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use super::table::{always_zero, clients, disk, ensemble, process, steps, tree};
-use super::{Metric, MetricReader};
+use super::{Metric, MetricKind};
 
 const INTRODUCTION: &str = include_str!("document.md");
 
@@ -53,30 +53,23 @@ fn reference_markdown() -> String {
         writeln!(text, "\n## {title}\n\n{introduction}").unwrap();
         writeln!(text, "\n| Name | Type | Meaning |\n|---|---|---|").unwrap();
         for metric in metrics {
-            writeln!(
-                text,
-                "| `{}` | {} | {} |",
-                metric.name,
-                describe_metric_type(metric),
-                metric.help
-            )
-            .unwrap();
+            let (name, kind, help) = (metric.name, describe_type(metric), metric.help);
+            assert!(!help.is_empty(), "{name} has no help");
+            writeln!(text, "| `{name}` | {kind} | {help} |").unwrap();
         }
     }
     text
 }
 
-fn describe_metric_type(metric: &Metric) -> String {
-    match metric.reader {
-        MetricReader::Counter(_) => "counter".to_owned(),
-        MetricReader::Gauge(_) => "gauge".to_owned(),
-        MetricReader::LabelledCounters(label, _) => format!("counter by `{label}`"),
-        MetricReader::LabelledGauges(label, _) => format!("gauge by `{label}`"),
-        MetricReader::Summary(_) => "summary".to_owned(),
-        MetricReader::Percentiles(_) => "histogram".to_owned(),
-        MetricReader::KeyedSummary(_) => "summary by `key`".to_owned(),
-        MetricReader::KeyedPercentiles(_) => "histogram by `key`".to_owned(),
-    }
+pub(super) fn describe_type(metric: &Metric) -> String {
+    let kind = match metric.kind {
+        MetricKind::Counter => "counter",
+        MetricKind::Gauge => "gauge",
+        MetricKind::Summary => "summary",
+        MetricKind::Percentiles => "histogram",
+    };
+    let by_label = metric.label().map(|label| format!(" by `{label}`"));
+    format!("{kind}{}", by_label.unwrap_or_default())
 }
 
 #[test]

@@ -5,7 +5,6 @@
 //! added up over servers. Its name ends with `_histogram`.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::TextEncoder;
@@ -14,8 +13,8 @@ use prometheus::proto::{
     Quantile, Summary,
 };
 
-use super::{Metric, MetricReader, MetricValue, MetricsSnapshot, table};
-use crate::stats::{BucketCounts, CountSumMinMax, Distribution};
+use super::{Metric, MetricKind, MetricSample, MetricValue, MetricsSnapshot, table};
+use crate::stats::{BucketCounts, CountSumMinMax};
 
 /// The quantiles of a summary, in thousandths.
 const MEDIAN: &[u64] = &[500];
@@ -68,7 +67,7 @@ impl PrometheusRenderer {
         let mut counts = BTreeMap::new();
         let mut families = Vec::new();
         for metric in table::metrics().chain(process.into_iter().flatten()) {
-            self.add_metric(&mut families, metric, view, &mut counts);
+            families.extend(self.to_families(metric, view, &mut counts));
         }
         if self
             .checkpoints
@@ -85,83 +84,46 @@ impl PrometheusRenderer {
         text.expect("each family has a name and a sample")
     }
 
-    fn add_metric(
+    /// The family of a metric, and that of its histograms. Both can be empty.
+    fn to_families(
         &self,
-        families: &mut Vec<MetricFamily>,
         metric: &'static Metric,
         view: &MetricsSnapshot<'_>,
         all_counts: &mut CountsByMetric,
-    ) {
-        let mut summarize = |quantiles, distributions: &[(Option<&str>, &Distribution)]| {
-            self.summarize(metric, quantiles, distributions, all_counts)
-        };
-        let one = |kind, samples| vec![metric_family(metric.name, metric.help, kind, samples)];
-        families.extend(match &metric.reader {
-            MetricReader::Counter(read) => {
-                one(MetricType::COUNTER, vec![counter_sample(read(view))])
-            }
-            MetricReader::Gauge(read) => one(
-                MetricType::GAUGE,
-                read(view).map(gauge_sample).into_iter().collect(),
-            ),
-            MetricReader::LabelledCounters(label, read) => one(
-                MetricType::COUNTER,
-                to_labelled_samples(label, read(view), counter_sample),
-            ),
-            MetricReader::LabelledGauges(label, read) => one(
-                MetricType::GAUGE,
-                to_labelled_samples(label, read(view), gauge_sample),
-            ),
-            MetricReader::Summary(read) => summarize(MEDIAN, &[(None, read(view.stats))]),
-            MetricReader::Percentiles(read) => summarize(QUANTILES, &[(None, read(view.stats))]),
-            MetricReader::KeyedSummary(read) => {
-                summarize(MEDIAN, &distributions_by_key(&read(view.stats).all()))
-            }
-            MetricReader::KeyedPercentiles(read) => {
-                summarize(QUANTILES, &distributions_by_key(&read(view.stats).all()))
-            }
-        });
-    }
-
-    /// The summaries and the histograms of a metric, one of each for each key.
-    fn summarize(
-        &self,
-        metric: &'static Metric,
-        quantiles: &[u64],
-        distributions: &[(Option<&str>, &Distribution)],
-        all_counts: &mut CountsByMetric,
-    ) -> Vec<MetricFamily> {
+    ) -> [MetricFamily; 2] {
         let (name, help) = (metric.name, metric.help);
-        let (mut summaries, mut histograms) = (Vec::new(), Vec::new());
-        for &(key, distribution) in distributions {
-            let (totals, counts) = (distribution.totals(), distribution.counts());
-            let id = (name, key.map(str::to_owned));
-            let earlier = self.checkpoints.front().and_then(|it| it.counts.get(&id));
-            let recent = earlier.map(|earlier| counts.since(earlier));
-            let with_key = |sample| match key {
-                Some(key) => with_label(sample, "key", key.to_owned()),
-                None => sample,
+        let (kind, quantiles) = match metric.kind {
+            MetricKind::Counter => (MetricType::COUNTER, &[][..]),
+            MetricKind::Gauge => (MetricType::GAUGE, &[][..]),
+            MetricKind::Summary => (MetricType::SUMMARY, MEDIAN),
+            MetricKind::Percentiles => (MetricType::SUMMARY, QUANTILES),
+        };
+        let (mut samples, mut histograms) = (Vec::new(), Vec::new());
+        metric.visit_samples(view, |key, sample| {
+            let label = metric.label().zip(key);
+            let sample = match sample {
+                MetricSample::Value(value) if kind == MetricType::COUNTER => counter_sample(value),
+                MetricSample::Value(value) => gauge_sample(value),
+                MetricSample::Distribution(distribution) => {
+                    let (totals, counts) = (distribution.totals(), distribution.counts());
+                    let id = (name, key.map(str::to_owned));
+                    let earlier = self.checkpoints.front().and_then(|it| it.counts.get(&id));
+                    let recent = earlier.map_or_else(|| counts.clone(), |it| counts.since(it));
+                    if metric.kind == MetricKind::Percentiles {
+                        histograms.push(with_label(histogram_sample(&totals, &counts), label));
+                    }
+                    all_counts.insert(id, counts);
+                    summary_sample(&totals, &recent, quantiles)
+                }
             };
-            let recent = recent.as_ref().unwrap_or(&counts);
-            summaries.push(with_key(summary_sample(&totals, recent, quantiles)));
-            if quantiles.len() > 1 {
-                histograms.push(with_key(histogram_sample(&totals, &counts)));
-            }
-            all_counts.insert(id, counts);
-        }
+            samples.push(with_label(sample, label));
+        });
         let histogram_name = format!("{name}_histogram");
-        vec![
-            metric_family(name, help, MetricType::SUMMARY, summaries),
+        [
+            metric_family(name, help, kind, samples),
             metric_family(&histogram_name, help, MetricType::HISTOGRAM, histograms),
         ]
     }
-}
-
-fn distributions_by_key(
-    all: &BTreeMap<String, Arc<Distribution>>,
-) -> Vec<(Option<&str>, &Distribution)> {
-    let all = all.iter();
-    all.map(|(key, it)| (Some(key.as_str()), &**it)).collect()
 }
 
 fn metric_family(name: &str, help: &str, kind: MetricType, samples: Vec<Sample>) -> MetricFamily {
@@ -186,20 +148,13 @@ fn gauge_sample(value: MetricValue) -> Sample {
     Sample::from_gauge(gauge_sample)
 }
 
-fn to_labelled_samples(
-    label: &str,
-    values: Vec<(String, MetricValue)>,
-    sample: fn(MetricValue) -> Sample,
-) -> Vec<Sample> {
-    let labelled = |(name, value)| with_label(sample(value), label, name);
-    values.into_iter().map(labelled).collect()
-}
-
-fn with_label(mut sample: Sample, label: &str, value: String) -> Sample {
-    let mut pair = LabelPair::default();
-    pair.set_name(label.to_owned());
-    pair.set_value(value);
-    sample.set_label(vec![pair]);
+fn with_label(mut sample: Sample, label: Option<(&str, &str)>) -> Sample {
+    if let Some((name, value)) = label {
+        let mut pair = LabelPair::default();
+        pair.set_name(name.to_owned());
+        pair.set_value(value.to_owned());
+        sample.set_label(vec![pair]);
+    }
     sample
 }
 

@@ -21,84 +21,130 @@ mod view;
 use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
+use zk_server_core::CoreCounters;
+
 use crate::stats::{Distribution, KeyedDistributions, ServerStats};
 
 pub(crate) use exporter::{listen, serve};
 pub(crate) use mntr::mntr_values;
 pub(crate) use process::{container_and_machine_bytes, unused_memory_bytes};
 pub(crate) use view::MetricsSnapshot;
+use view::QuotaTotals;
 
 /// One row of the table.
 pub(crate) struct Metric {
     name: &'static str,
-    reader: MetricReader,
+    kind: MetricKind,
+    source: MetricSource,
     /// The meaning, with the unit.
     help: &'static str,
 }
 
-/// The type of a metric, and how to read its value.
-enum MetricReader {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MetricKind {
     /// Grows until `srst` or a restart.
-    Counter(fn(&MetricsSnapshot<'_>) -> MetricValue),
-    /// A value at the moment. `None` while the server has none, for example without a leader.
-    Gauge(fn(&MetricsSnapshot<'_>) -> Option<MetricValue>),
-    /// A counter for each value of a label.
-    LabelledCounters(
-        &'static str,
-        fn(&MetricsSnapshot<'_>) -> Vec<(String, MetricValue)>,
-    ),
-    /// A gauge for each value of a label.
-    LabelledGauges(
-        &'static str,
-        fn(&MetricsSnapshot<'_>) -> Vec<(String, MetricValue)>,
-    ),
+    Counter,
+    /// A value at the moment.
+    Gauge,
     /// The count, sum and median of many values.
-    Summary(fn(&ServerStats) -> &Distribution),
+    Summary,
     /// The same with more percentiles.
-    Percentiles(fn(&ServerStats) -> &Distribution),
-    /// A summary for each value of the label `key`.
-    KeyedSummary(fn(&ServerStats) -> &KeyedDistributions),
-    /// The same with more percentiles.
-    KeyedPercentiles(fn(&ServerStats) -> &KeyedDistributions),
+    Percentiles,
 }
 
-/// Constructors of rows.
+/// Where the value of a metric comes from.
+#[derive(Clone, Copy)]
+enum MetricSource {
+    Counter(fn(&ServerStats) -> &AtomicU64),
+    CoreCounter(fn(&CoreCounters) -> u64),
+    /// `None` while the server has no value, for example without a leader.
+    Computed(fn(&MetricsSnapshot<'_>) -> Option<MetricValue>),
+    /// A value for each value of a label.
+    Labelled(
+        &'static str,
+        fn(&MetricsSnapshot<'_>) -> Vec<(String, MetricValue)>,
+    ),
+    /// A sum over the quotas of each namespace.
+    Quotas(fn(&QuotaTotals) -> i64),
+    Distribution(fn(&ServerStats) -> &Distribution),
+    Keyed(fn(&ServerStats) -> &KeyedDistributions),
+}
+
+/// The value of a metric for one value of its label.
+#[derive(Clone, Copy)]
+enum MetricSample<'a> {
+    Value(MetricValue),
+    Distribution(&'a Distribution),
+}
+
 impl Metric {
-    const fn counter(
-        name: &'static str,
-        read: fn(&MetricsSnapshot<'_>) -> MetricValue,
-        help: &'static str,
-    ) -> Self {
-        let reader = MetricReader::Counter(read);
-        Self { name, reader, help }
+    const fn help(mut self, help: &'static str) -> Self {
+        self.help = help;
+        self
     }
 
-    const fn gauge(
-        name: &'static str,
-        read: fn(&MetricsSnapshot<'_>) -> Option<MetricValue>,
-        help: &'static str,
-    ) -> Self {
-        let reader = MetricReader::Gauge(read);
-        Self { name, reader, help }
+    /// The name of the label, if the metric has one.
+    const fn label(&self) -> Option<&'static str> {
+        match self.source {
+            MetricSource::Labelled(label, _) => Some(label),
+            MetricSource::Quotas(_) | MetricSource::Keyed(_) => Some("key"),
+            _ => None,
+        }
     }
 
-    const fn summary(
-        name: &'static str,
-        read: fn(&ServerStats) -> &Distribution,
-        help: &'static str,
-    ) -> Self {
-        let reader = MetricReader::Summary(read);
-        Self { name, reader, help }
+    /// Passes each sample to `visit`, with the value of its label.
+    fn visit_samples(
+        &self,
+        view: &MetricsSnapshot<'_>,
+        mut visit: impl FnMut(Option<&str>, MetricSample<'_>),
+    ) {
+        use MetricSample::{Distribution, Value};
+        match self.source {
+            MetricSource::Counter(read) => visit(None, Value(read(view.stats).into())),
+            MetricSource::CoreCounter(read) => {
+                visit(None, Value(view.counter_since_reset(read).into()))
+            }
+            MetricSource::Computed(read) => {
+                if let Some(value) = read(view) {
+                    visit(None, Value(value));
+                }
+            }
+            MetricSource::Labelled(_, read) => {
+                for (key, value) in read(view) {
+                    visit(Some(&key), Value(value));
+                }
+            }
+            MetricSource::Quotas(read) => {
+                for (key, totals) in view.serving.iter().flat_map(|it| &it.quotas) {
+                    visit(Some(key), Value(read(totals).into()));
+                }
+            }
+            MetricSource::Distribution(read) => visit(None, Distribution(read(view.stats))),
+            MetricSource::Keyed(read) => {
+                for (key, distribution) in read(view.stats).all() {
+                    visit(Some(&key), Distribution(&distribution));
+                }
+            }
+        }
     }
+}
 
-    const fn percentiles(
-        name: &'static str,
-        read: fn(&ServerStats) -> &Distribution,
-        help: &'static str,
-    ) -> Self {
-        let reader = MetricReader::Percentiles(read);
-        Self { name, reader, help }
+/// Resets the values that `srst` resets. Values that describe the current state remain.
+pub(crate) fn reset(stats: &ServerStats) {
+    for metric in table::metrics() {
+        match metric.source {
+            MetricSource::Counter(read) => read(stats).store(0, Relaxed),
+            MetricSource::Distribution(read) => read(stats).reset(),
+            MetricSource::Keyed(read) => read(stats).reset(),
+            _ => {}
+        }
     }
+    // No row of the table has these values as its counter.
+    stats.packets_received.store(0, Relaxed);
+    stats.packets_sent.store(0, Relaxed);
+    stats.log.slow_flushes.store(0, Relaxed);
+    stats.startup.digest_mismatches.store(0, Relaxed);
+    stats.response_sizes.reset();
 }
 
 /// A value, which `mntr` prints as Java does.

@@ -32,7 +32,7 @@ pub(crate) struct MetricsSnapshot<'a> {
 /// The state that exists only while the server serves clients.
 pub(crate) struct ServingStats {
     pub(crate) core: CoreStats,
-    quotas: BTreeMap<String, QuotaTotals>,
+    pub(super) quotas: BTreeMap<String, QuotaTotals>,
     /// The members that vote. `None` on a server that runs alone.
     voters: Option<BTreeSet<ServerId>>,
 }
@@ -143,14 +143,6 @@ impl<'a> MetricsSnapshot<'a> {
         })
     }
 
-    /// A sum over the quotas of each namespace.
-    pub(super) fn quota_totals(&self, read: fn(&QuotaTotals) -> i64) -> Vec<(String, MetricValue)> {
-        let quotas = self.serving.iter().flat_map(|serving| &serving.quotas);
-        quotas
-            .map(|(name, quotas)| (name.clone(), read(quotas).into()))
-            .collect()
-    }
-
     /// The writes that a quota refused, by namespace.
     pub(super) fn quota_refusals(&self) -> Vec<(String, MetricValue)> {
         let counts = self.server.quota_refusals.counts();
@@ -195,20 +187,17 @@ fn quota_totals(tree: &Tree) -> BTreeMap<String, QuotaTotals> {
         let (limits, usage) = (quota.limits, quota.usage);
         let limit = |hard, soft| if hard > -1 { hard } else { soft };
         let sums = namespace_entry(&mut sums, namespace);
-        for (sum, value) in [
-            (
-                &mut sums.count_limit,
-                limit(limits.count_hard, limits.count),
-            ),
-            (
-                &mut sums.bytes_limit,
-                limit(limits.bytes_hard, limits.bytes),
-            ),
-            (&mut sums.count_usage, usage.count),
-            (&mut sums.bytes_usage, usage.bytes),
-        ] {
-            *sum = sum.saturating_add(value);
-        }
+        let add = |sum: &mut i64, value| *sum = sum.saturating_add(value);
+        add(
+            &mut sums.count_limit,
+            limit(limits.count_hard, limits.count),
+        );
+        add(
+            &mut sums.bytes_limit,
+            limit(limits.bytes_hard, limits.bytes),
+        );
+        add(&mut sums.count_usage, usage.count);
+        add(&mut sums.bytes_usage, usage.bytes);
     }
     sums
 }

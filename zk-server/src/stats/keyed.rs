@@ -39,7 +39,7 @@ impl KeyedDistributions {
     }
 
     /// Removes all keys.
-    pub(super) fn reset(&self) {
+    pub(crate) fn reset(&self) {
         self.lock().clear();
     }
 

@@ -150,63 +150,6 @@ impl ServerStats {
         all.merge(&self.update_latency.totals());
         all
     }
-
-    /// Resets the values that `srst` resets. Values that describe the current state remain.
-    pub(crate) fn reset(&self) {
-        for counter in [
-            &self.packets_received,
-            &self.packets_sent,
-            &self.bytes_received,
-            &self.reply_bytes,
-            &self.event_bytes,
-            &self.connection_requests,
-            &self.connections_rejected,
-            &self.connections_dropped,
-            &self.sessionless_expired,
-            &self.connection_panics,
-            &self.snapshot_errors,
-            &self.snapshots_rate_limited,
-            &self.restore_errors,
-            &self.restores_rate_limited,
-            &self.prep.requests,
-            &self.log.txns,
-            &self.log.slow_flushes,
-            &self.startup.digest_mismatches,
-        ] {
-            counter.store(0, Relaxed);
-        }
-        for distribution in [
-            &self.watch_triggers.created,
-            &self.watch_triggers.deleted,
-            &self.watch_triggers.changed,
-            &self.watch_triggers.children,
-            &self.prep.queue_size,
-            &self.log.queue_size,
-            &self.log.batch_size,
-            &self.log.process_time,
-            &self.snapshot_time,
-            &self.restore_time,
-            &self.startup.total_time,
-            &self.startup.snapshot_time,
-            &self.startup.txns_time,
-            &self.startup.txns,
-            &self.read_latency,
-            &self.update_latency,
-            &self.prep.queue_time,
-            &self.log.queue_time,
-            &self.log.flush_time,
-            &self.log.queue_and_flush_time,
-            &self.log.propagation_latency,
-        ] {
-            distribution.reset();
-        }
-        self.response_sizes.reset();
-        self.read_per_namespace.reset();
-        self.write_per_namespace.reset();
-        self.steps.reset();
-        self.session_queues.reset();
-        self.quorum.reset();
-    }
 }
 
 /// The latency statistics to which a request belongs (`ServerStats.updateLatency`, 3.9.5).

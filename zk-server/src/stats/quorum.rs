@@ -98,34 +98,4 @@ impl QuorumStats {
         self.proposals.fetch_add(1, Relaxed);
         self.proposal_sizes.add(bytes, bytes, bytes);
     }
-
-    pub(super) fn reset(&self) {
-        for counter in [
-            &self.elections_started,
-            &self.proposals,
-            &self.snapshots_sent,
-            &self.proposals_received,
-            &self.commits_received,
-            &self.revalidations,
-            &self.commits,
-        ] {
-            counter.store(0, Relaxed);
-        }
-        for distribution in [
-            &self.election_time,
-            &self.unavailable_time,
-            &self.leader_unavailable_time,
-            &self.follower_sync_time,
-            &self.observer_sync_time,
-            &self.quorum_ack_latency,
-            &self.proposal_latency,
-            &self.ack_creation_latency,
-            &self.commit_propagation_latency,
-        ] {
-            distribution.reset();
-        }
-        self.ack_latency.reset();
-        self.learner_queue_size.reset();
-        self.learner_queue_time.reset();
-    }
 }

@@ -1,7 +1,7 @@
 //! Statistics of the loop's work. They replace the metrics of Apache's request
 //! processors.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
 
 use super::Distribution;
 
@@ -26,26 +26,6 @@ pub(crate) struct StepStats {
     pub(crate) changes_removed: AtomicU64,
 }
 
-impl StepStats {
-    pub(super) fn reset(&self) {
-        for distribution in [
-            &self.turn_time,
-            &self.prepare_time,
-            &self.close_session_time,
-            &self.propose_time,
-            &self.read_time,
-            &self.apply_time,
-            &self.inform_time,
-            &self.local_write_time,
-            &self.remote_write_time,
-        ] {
-            distribution.reset();
-        }
-        self.changes_queued.store(0, Relaxed);
-        self.changes_removed.store(0, Relaxed);
-    }
-}
-
 /// Requests that the core has received and not answered yet.
 #[derive(Debug, Default)]
 pub(crate) struct SessionQueueStats {
@@ -61,20 +41,4 @@ pub(crate) struct SessionQueueStats {
     /// The reads that one turn has answered after a write: of one session, and of all sessions.
     pub(crate) reads_after_write_per_session: Distribution,
     pub(crate) reads_after_write_per_turn: Distribution,
-}
-
-impl SessionQueueStats {
-    pub(super) fn reset(&self) {
-        for distribution in [
-            &self.read_time,
-            &self.write_time,
-            &self.length,
-            &self.sessions_waiting,
-            &self.sessions_drained,
-            &self.reads_after_write_per_session,
-            &self.reads_after_write_per_turn,
-        ] {
-            distribution.reset();
-        }
-    }
 }

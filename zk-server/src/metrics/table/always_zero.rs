@@ -13,11 +13,8 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         "cnxn_closed_without_zk_server_running",
         "the client port is closed until the server is ready",
     ),
-    Metric::gauge(
-        "connection_drop_probability",
-        |_| Some(MetricValue::Float(0.0)),
-        "there is no probabilistic connection throttle",
-    ),
+    super::gauge("connection_drop_probability", |_| Some(0.0.into()))
+        .help("there is no probabilistic connection throttle"),
     counter("request_throttle_wait_count", NO_THROTTLE_HELP),
     counter("large_requests_rejected", NO_THROTTLE_HELP),
     counter("throttled_ops", NO_THROTTLE_HELP),
@@ -102,17 +99,17 @@ const NO_LEARNER_HANDLER_HELP: &str =
     "belongs to the way in which Apache's leader serves its learners";
 
 const fn counter(name: &'static str, help: &'static str) -> Metric {
-    Metric::counter(name, |_| MetricValue::Int(0), help)
+    super::core_counter(name, |_| 0).help(help)
 }
 
 const fn gauge(name: &'static str, help: &'static str) -> Metric {
-    Metric::gauge(name, |_| Some(MetricValue::Int(0)), help)
+    super::gauge(name, |_| Some(MetricValue::Int(0))).help(help)
 }
 
 const fn summary(name: &'static str, help: &'static str) -> Metric {
-    Metric::summary(name, |_| &EMPTY_DISTRIBUTION, help)
+    super::summary(name, |_| &EMPTY_DISTRIBUTION).help(help)
 }
 
 const fn percentiles(name: &'static str, help: &'static str) -> Metric {
-    Metric::percentiles(name, |_| &EMPTY_DISTRIBUTION, help)
+    super::percentiles(name, |_| &EMPTY_DISTRIBUTION).help(help)
 }

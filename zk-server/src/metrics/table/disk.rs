@@ -1,131 +1,73 @@
 //! The transaction log, snapshots, and the start.
 
+use super::{counter, gauge, percentiles, summary};
 use crate::metrics::Metric;
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
-    Metric::summary(
-        "fsynctime",
-        |stats| &stats.log.flush_time,
-        "time to write and sync the transaction log, in ms. Every write waits for it",
-    ),
-    Metric::counter(
-        "sync_processor_request_queued",
-        |it| (&it.stats.log.txns).into(),
-        "transactions passed to the log thread",
-    ),
-    Metric::summary(
-        "sync_processor_queue_size",
-        |stats| &stats.log.queue_size,
-        "transactions that the log thread found waiting",
-    ),
-    Metric::summary(
-        "sync_processor_batch_size",
-        |stats| &stats.log.batch_size,
-        "transactions written with one sync",
-    ),
-    Metric::summary(
-        "sync_process_time",
-        |stats| &stats.log.process_time,
-        "time from taking transactions until they are on disk, in ms",
-    ),
-    Metric::percentiles(
-        "sync_processor_queue_time_ms",
-        |stats| &stats.log.queue_time,
-        "time that transactions waited for the log thread, in ms",
-    ),
-    Metric::percentiles(
-        "sync_processor_queue_flush_time_ms",
-        |stats| &stats.log.flush_time,
-        "the values of `fsynctime`, in ms",
-    ),
-    Metric::percentiles(
-        "sync_processor_queue_and_flush_time_ms",
-        |stats| &stats.log.queue_and_flush_time,
-        "time from passing a transaction to the log thread until it is on disk, in ms",
-    ),
-    Metric::summary(
-        "snapshottime",
-        |stats| &stats.snapshot_time,
-        "time to write a snapshot, in ms",
-    ),
-    Metric::counter(
-        "snapshot_error_count",
-        |it| (&it.stats.snapshot_errors).into(),
-        "snapshots that the admin command `snapshot` could not send completely",
-    ),
-    Metric::counter(
-        "snapshot_rate_limited_count",
-        |it| (&it.stats.snapshots_rate_limited).into(),
-        "calls of the admin command `snapshot` that the rate limit rejected",
-    ),
-    Metric::counter(
-        "restore_error_count",
-        |it| (&it.stats.restore_errors).into(),
-        "uploads that the admin command `restore` rejected or could not write",
-    ),
-    Metric::counter(
-        "restore_rate_limited_count",
-        |it| (&it.stats.restores_rate_limited).into(),
-        "calls of the admin command `restore` that the rate limit rejected",
-    ),
-    Metric::summary(
-        "restore_time",
-        |stats| &stats.restore_time,
-        "time to write an uploaded snapshot and to start on it, in ms",
-    ),
-    Metric::summary(
-        "dbinittime",
-        |stats| &stats.startup.total_time,
-        "time to load all data at the start, in ms",
-    ),
-    Metric::summary(
-        "startup_snap_load_time",
-        |stats| &stats.startup.snapshot_time,
-        "time to load the snapshot at the start, in ms",
-    ),
-    Metric::summary(
-        "startup_txns_load_time",
-        |stats| &stats.startup.txns_time,
-        "time to replay the transaction log at the start, in ms",
-    ),
-    Metric::summary(
-        "startup_txns_loaded",
-        |stats| &stats.startup.txns,
-        "transactions replayed at the start",
-    ),
-    Metric::gauge(
-        "set_aside_committed_copies",
-        |it| Some((&it.stats.set_aside.committed_copies).into()),
+    summary("fsynctime", |it| &it.log.flush_time)
+        .help("time to write and sync the transaction log, in ms. Every write waits for it"),
+    counter("sync_processor_request_queued", |it| &it.log.txns)
+        .help("transactions passed to the log thread"),
+    summary("sync_processor_queue_size", |it| &it.log.queue_size)
+        .help("transactions that the log thread found waiting"),
+    summary("sync_processor_batch_size", |it| &it.log.batch_size)
+        .help("transactions written with one sync"),
+    summary("sync_process_time", |it| &it.log.process_time)
+        .help("time from taking transactions until they are on disk, in ms"),
+    percentiles("sync_processor_queue_time_ms", |it| &it.log.queue_time)
+        .help("time that transactions waited for the log thread, in ms"),
+    percentiles("sync_processor_queue_flush_time_ms", |it| {
+        &it.log.flush_time
+    })
+    .help("the values of `fsynctime`, in ms"),
+    percentiles("sync_processor_queue_and_flush_time_ms", |it| {
+        &it.log.queue_and_flush_time
+    })
+    .help("time from passing a transaction to the log thread until it is on disk, in ms"),
+    summary("snapshottime", |it| &it.snapshot_time).help("time to write a snapshot, in ms"),
+    counter("snapshot_error_count", |it| &it.snapshot_errors)
+        .help("snapshots that the admin command `snapshot` could not send completely"),
+    counter("snapshot_rate_limited_count", |it| {
+        &it.snapshots_rate_limited
+    })
+    .help("calls of the admin command `snapshot` that the rate limit rejected"),
+    counter("restore_error_count", |it| &it.restore_errors)
+        .help("uploads that the admin command `restore` rejected or could not write"),
+    counter("restore_rate_limited_count", |it| &it.restores_rate_limited)
+        .help("calls of the admin command `restore` that the rate limit rejected"),
+    summary("restore_time", |it| &it.restore_time)
+        .help("time to write an uploaded snapshot and to start on it, in ms"),
+    summary("dbinittime", |it| &it.startup.total_time)
+        .help("time to load all data at the start, in ms"),
+    summary("startup_snap_load_time", |it| &it.startup.snapshot_time)
+        .help("time to load the snapshot at the start, in ms"),
+    summary("startup_txns_load_time", |it| &it.startup.txns_time)
+        .help("time to replay the transaction log at the start, in ms"),
+    summary("startup_txns_loaded", |it| &it.startup.txns)
+        .help("transactions replayed at the start"),
+    gauge("set_aside_committed_copies", |it| {
+        Some((&it.stats.set_aside.committed_copies).into())
+    })
+    .help(
         "set-aside copies with committed transactions that a leader lacked. Not in Apache's server",
     ),
-    Metric::gauge(
-        "set_aside_damaged_copies",
-        |it| Some((&it.stats.set_aside.damaged_copies).into()),
-        "set-aside copies that were made because of damaged files. Not in Apache's server",
-    ),
-    Metric::gauge(
-        "set_aside_bytes",
-        |it| Some((&it.stats.set_aside.bytes).into()),
-        "disk space of all set-aside copies, in bytes. Not in Apache's server",
-    ),
-    Metric::counter(
-        "unrecoverable_error_count",
-        |it| (&it.stats.connection_panics).into(),
-        "bugs in the server that ended a connection",
-    ),
-    Metric::gauge(
-        "open_file_descriptor_count",
-        |it| Some(it.process.open_files?.into()),
-        "open files and sockets of the process",
-    ),
-    Metric::gauge(
-        "max_file_descriptor_count",
-        |it| Some(it.process.open_files_max?.into()),
-        "files and sockets that the process may open",
-    ),
-    Metric::gauge(
-        "uptime",
-        |it| Some(it.uptime_ms().into()),
-        "time since the start, in ms",
-    ),
+    gauge("set_aside_damaged_copies", |it| {
+        Some((&it.stats.set_aside.damaged_copies).into())
+    })
+    .help("set-aside copies that were made because of damaged files. Not in Apache's server"),
+    gauge("set_aside_bytes", |it| {
+        Some((&it.stats.set_aside.bytes).into())
+    })
+    .help("disk space of all set-aside copies, in bytes. Not in Apache's server"),
+    counter("unrecoverable_error_count", |it| &it.connection_panics)
+        .help("bugs in the server that ended a connection"),
+    gauge("open_file_descriptor_count", |it| {
+        Some(it.process.open_files?.into())
+    })
+    .help("open files and sockets of the process"),
+    gauge("max_file_descriptor_count", |it| {
+        Some(it.process.open_files_max?.into())
+    })
+    .help("files and sockets that the process may open"),
+    gauge("uptime", |it| Some(it.uptime_ms().into())).help("time since the start, in ms"),
 ];

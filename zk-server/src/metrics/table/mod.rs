@@ -8,7 +8,13 @@ pub(super) mod process;
 pub(super) mod steps;
 pub(super) mod tree;
 
-use super::Metric;
+use std::sync::atomic::AtomicU64;
+
+use zk_server_core::CoreCounters;
+
+use super::view::QuotaTotals;
+use super::{Metric, MetricKind, MetricSource, MetricValue, MetricsSnapshot};
+use crate::stats::{Distribution, ServerStats};
 
 /// The metrics that `mntr` and `/metrics` show.
 pub(super) fn metrics() -> impl Iterator<Item = &'static Metric> {
@@ -23,12 +29,53 @@ pub(super) fn metrics() -> impl Iterator<Item = &'static Metric> {
     areas.into_iter().flatten()
 }
 
+/// Begins a row. [`Metric::help`] completes it.
+const fn metric(name: &'static str, kind: MetricKind, source: MetricSource) -> Metric {
+    Metric {
+        name,
+        kind,
+        source,
+        help: "",
+    }
+}
+
+const fn counter(name: &'static str, read: fn(&ServerStats) -> &AtomicU64) -> Metric {
+    metric(name, MetricKind::Counter, MetricSource::Counter(read))
+}
+
+const fn core_counter(name: &'static str, read: fn(&CoreCounters) -> u64) -> Metric {
+    metric(name, MetricKind::Counter, MetricSource::CoreCounter(read))
+}
+
+const fn gauge(
+    name: &'static str,
+    read: fn(&MetricsSnapshot<'_>) -> Option<MetricValue>,
+) -> Metric {
+    metric(name, MetricKind::Gauge, MetricSource::Computed(read))
+}
+
+const fn quota_gauge(name: &'static str, read: fn(&QuotaTotals) -> i64) -> Metric {
+    metric(name, MetricKind::Gauge, MetricSource::Quotas(read))
+}
+
+const fn summary(name: &'static str, read: fn(&ServerStats) -> &Distribution) -> Metric {
+    metric(name, MetricKind::Summary, MetricSource::Distribution(read))
+}
+
+const fn percentiles(name: &'static str, read: fn(&ServerStats) -> &Distribution) -> Metric {
+    metric(
+        name,
+        MetricKind::Percentiles,
+        MetricSource::Distribution(read),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::metrics::MetricReader;
+    use crate::metrics::document::describe_type;
 
     /// The metrics of Apache's server 3.9, by type.
     const APACHE_METRICS: [(&str, &str); 8] = [
@@ -45,7 +92,7 @@ mod tests {
              znode_count",
         ),
         (
-            "gauges",
+            "gauge by `key`",
             "quota_bytes_limit_per_namespace quota_bytes_usage_per_namespace \
              quota_count_limit_per_namespace quota_count_usage_per_namespace",
         ),
@@ -70,7 +117,7 @@ mod tests {
              sync_processor_request_queued throttled_ops tls_handshake_exceeded \
              unrecoverable_error_count unsuccessful_handshake watch_bytes",
         ),
-        ("counters", "quota_exceeded_error_per_namespace"),
+        ("counter by `key`", "quota_exceeded_error_per_namespace"),
         (
             "summary",
             "commit_commit_proc_req_queued commit_process_time \
@@ -92,7 +139,7 @@ mod tests {
              write_commit_proc_req_queued",
         ),
         (
-            "percentiles",
+            "histogram",
             "close_session_prep_time commit_propagation_latency \
              dead_watchers_cleaner_latency jvm_pause_time_ms \
              local_write_committed_time_ms om_commit_process_time_ms om_proposal_process_time_ms \
@@ -104,35 +151,26 @@ mod tests {
              write_final_proc_time_ms",
         ),
         (
-            "keyed summary",
+            "summary by `key`",
             "learner_handler_qp_size read_per_namespace write_per_namespace",
         ),
         (
-            "keyed percentiles",
+            "histogram by `key`",
             "ack_latency learner_handler_qp_time_ms",
         ),
     ];
 
-    const fn metric_type_name(reader: &MetricReader) -> &'static str {
-        match reader {
-            MetricReader::Counter(_) => "counter",
-            MetricReader::Gauge(_) => "gauge",
-            MetricReader::LabelledCounters(..) => "counters",
-            MetricReader::LabelledGauges(..) => "gauges",
-            MetricReader::Summary(_) => "summary",
-            MetricReader::Percentiles(_) => "percentiles",
-            MetricReader::KeyedSummary(_) => "keyed summary",
-            MetricReader::KeyedPercentiles(_) => "keyed percentiles",
-        }
-    }
-
     #[test]
     fn names_and_types_are_apaches() {
-        let of_apache: BTreeMap<&str, &str> = (APACHE_METRICS.iter())
-            .flat_map(|&(kind, names)| names.split_whitespace().map(move |name| (name, kind)))
+        let of_apache: BTreeMap<&str, String> = (APACHE_METRICS.iter())
+            .flat_map(|&(kind, names)| {
+                names
+                    .split_whitespace()
+                    .map(move |name| (name, kind.into()))
+            })
             .collect();
-        let ours: BTreeMap<&str, &str> = metrics()
-            .map(|metric| (metric.name, metric_type_name(&metric.reader)))
+        let ours: BTreeMap<&str, String> = metrics()
+            .map(|metric| (metric.name, describe_type(metric)))
             .collect();
         assert_eq!(ours.len(), metrics().count(), "each name comes once");
         // Apache's server has no set-aside copies and no memory budget.

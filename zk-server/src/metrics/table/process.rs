@@ -4,73 +4,68 @@
 //! place, so that `jvm_memory_bytes_used / jvm_memory_bytes_max` still shows when memory runs out.
 
 use super::always_zero::EMPTY_DISTRIBUTION;
-use crate::metrics::{Metric, MetricReader, MetricValue};
+use super::{gauge, metric, summary};
+use crate::metrics::MetricKind::{Counter, Gauge};
+use crate::metrics::MetricSource::{Computed, Labelled};
+use crate::metrics::{Metric, MetricValue};
 
 /// `mntr` also shows this metric, because the console reads the memory of each member there.
-pub(in crate::metrics) const RESIDENT_MEMORY: Metric = Metric::gauge(
-    "process_resident_memory_bytes",
-    |it| Some(it.process.resident_bytes?.into()),
-    "memory in use",
-);
+pub(in crate::metrics) const RESIDENT_MEMORY: Metric =
+    gauge("process_resident_memory_bytes", |it| {
+        Some(it.process.resident_bytes?.into())
+    })
+    .help("memory in use");
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
-    Metric::counter(
+    metric(
         "process_cpu_seconds_total",
-        |it| it.process.cpu_seconds.unwrap_or_default().into(),
-        "processor time in seconds",
-    ),
-    Metric::gauge(
-        "process_start_time_seconds",
-        |it| Some(it.process.started_seconds?.into()),
-        "start of the process in seconds since the Unix epoch",
-    ),
-    Metric::gauge(
-        "process_open_fds",
-        |it| Some(it.process.open_files?.into()),
-        "open files and sockets",
-    ),
-    Metric::gauge(
-        "process_max_fds",
-        |it| Some(it.process.open_files_max?.into()),
-        "files and sockets that the process may open",
-    ),
+        Counter,
+        Computed(|it| Some(it.process.cpu_seconds.unwrap_or_default().into())),
+    )
+    .help("processor time in seconds"),
+    gauge("process_start_time_seconds", |it| {
+        Some(it.process.started_seconds?.into())
+    })
+    .help("start of the process in seconds since the Unix epoch"),
+    gauge("process_open_fds", |it| Some(it.process.open_files?.into()))
+        .help("open files and sockets"),
+    gauge("process_max_fds", |it| {
+        Some(it.process.open_files_max?.into())
+    })
+    .help("files and sockets that the process may open"),
     RESIDENT_MEMORY,
-    Metric::gauge(
-        "process_virtual_memory_bytes",
-        |it| Some(it.process.virtual_bytes?.into()),
-        "virtual memory",
-    ),
-    Metric {
-        name: "jvm_memory_bytes_used",
-        reader: MetricReader::LabelledGauges("area", |it| {
+    gauge("process_virtual_memory_bytes", |it| {
+        Some(it.process.virtual_bytes?.into())
+    })
+    .help("virtual memory"),
+    metric(
+        "jvm_memory_bytes_used",
+        Gauge,
+        Labelled("area", |it| {
             labelled_bytes("heap", it.process.resident_bytes)
         }),
-        help: "memory in use, as `process_resident_memory_bytes`",
-    },
-    Metric {
-        name: "jvm_memory_bytes_max",
-        reader: MetricReader::LabelledGauges("area", |it| {
+    )
+    .help("memory in use, as `process_resident_memory_bytes`"),
+    metric(
+        "jvm_memory_bytes_max",
+        Gauge,
+        Labelled("area", |it| {
             labelled_bytes("heap", it.process.memory_bytes_max)
         }),
-        help: "memory that the process may use: the limit of its cgroup, or the whole machine",
-    },
-    Metric {
-        name: "jvm_memory_pool_bytes_used",
-        reader: MetricReader::LabelledGauges("pool", |it| {
+    )
+    .help("memory that the process may use: the limit of its cgroup, or the whole machine"),
+    metric(
+        "jvm_memory_pool_bytes_used",
+        Gauge,
+        Labelled("pool", |it| {
             labelled_bytes("process", it.process.resident_bytes)
         }),
-        help: "memory in use, as `process_resident_memory_bytes`. The only pool is `process`",
-    },
-    Metric::summary(
-        "jvm_gc_collection_seconds",
-        |_| &EMPTY_DISTRIBUTION,
-        "always zero, because there is no garbage collector",
-    ),
-    Metric::gauge(
-        "jvm_threads_current",
-        |it| Some(it.process.threads?.into()),
-        "threads of the process",
-    ),
+    )
+    .help("memory in use, as `process_resident_memory_bytes`. The only pool is `process`"),
+    summary("jvm_gc_collection_seconds", |_| &EMPTY_DISTRIBUTION)
+        .help("always zero, because there is no garbage collector"),
+    gauge("jvm_threads_current", |it| Some(it.process.threads?.into()))
+        .help("threads of the process"),
 ];
 
 fn labelled_bytes(label: &str, bytes: Option<u64>) -> Vec<(String, MetricValue)> {

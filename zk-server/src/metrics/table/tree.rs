@@ -1,71 +1,47 @@
 //! Znodes, watches and quotas.
 
-use crate::metrics::{Metric, MetricReader};
+use super::{gauge, metric, quota_gauge, summary};
+use crate::metrics::Metric;
+use crate::metrics::MetricKind::Counter;
+use crate::metrics::MetricSource::Labelled;
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
-    Metric::gauge(
-        "znode_count",
-        |it| it.value_if_serving(|core| core.node_count),
-        "znodes",
-    ),
-    Metric::gauge(
-        "ephemerals_count",
-        |it| it.value_if_serving(|core| core.ephemerals),
-        "ephemeral znodes",
-    ),
-    Metric::gauge(
-        "approximate_data_size",
-        |it| it.value_if_serving(|core| core.data_bytes),
-        "bytes of all paths and data",
-    ),
-    Metric::gauge(
-        "watch_count",
-        |it| it.value_if_serving(|core| core.watches),
-        "watches of the clients of this server",
-    ),
-    Metric::summary(
-        "node_created_watch_count",
-        |stats| &stats.watch_triggers.created,
-        "connections that received an event because a znode was created",
-    ),
-    Metric::summary(
-        "node_deleted_watch_count",
-        |stats| &stats.watch_triggers.deleted,
-        "connections that received an event because a znode was deleted",
-    ),
-    Metric::summary(
-        "node_changed_watch_count",
-        |stats| &stats.watch_triggers.changed,
-        "connections that received an event because the data of a znode changed",
-    ),
-    Metric::summary(
-        "node_children_watch_count",
-        |stats| &stats.watch_triggers.children,
-        "connections that received an event because the children of a znode changed",
-    ),
-    Metric {
-        name: "quota_count_limit_per_namespace",
-        reader: MetricReader::LabelledGauges("key", |it| it.quota_totals(|sums| sums.count_limit)),
-        help: "znodes that the quotas allow, by the first name of the path",
-    },
-    Metric {
-        name: "quota_bytes_limit_per_namespace",
-        reader: MetricReader::LabelledGauges("key", |it| it.quota_totals(|sums| sums.bytes_limit)),
-        help: "bytes that the quotas allow, by the first name of the path",
-    },
-    Metric {
-        name: "quota_count_usage_per_namespace",
-        reader: MetricReader::LabelledGauges("key", |it| it.quota_totals(|sums| sums.count_usage)),
-        help: "znodes below a quota, by the first name of the path",
-    },
-    Metric {
-        name: "quota_bytes_usage_per_namespace",
-        reader: MetricReader::LabelledGauges("key", |it| it.quota_totals(|sums| sums.bytes_usage)),
-        help: "bytes below a quota, by the first name of the path",
-    },
-    Metric {
-        name: "quota_exceeded_error_per_namespace",
-        reader: MetricReader::LabelledCounters("key", |it| it.quota_refusals()),
-        help: "writes that a quota refused, by the first name of the path",
-    },
+    gauge("znode_count", |it| {
+        it.value_if_serving(|core| core.node_count)
+    })
+    .help("znodes"),
+    gauge("ephemerals_count", |it| {
+        it.value_if_serving(|core| core.ephemerals)
+    })
+    .help("ephemeral znodes"),
+    gauge("approximate_data_size", |it| {
+        it.value_if_serving(|core| core.data_bytes)
+    })
+    .help("bytes of all paths and data"),
+    gauge("watch_count", |it| it.value_if_serving(|core| core.watches))
+        .help("watches of the clients of this server"),
+    summary("node_created_watch_count", |it| &it.watch_triggers.created)
+        .help("connections that received an event because a znode was created"),
+    summary("node_deleted_watch_count", |it| &it.watch_triggers.deleted)
+        .help("connections that received an event because a znode was deleted"),
+    summary("node_changed_watch_count", |it| &it.watch_triggers.changed)
+        .help("connections that received an event because the data of a znode changed"),
+    summary("node_children_watch_count", |it| {
+        &it.watch_triggers.children
+    })
+    .help("connections that received an event because the children of a znode changed"),
+    quota_gauge("quota_count_limit_per_namespace", |sums| sums.count_limit)
+        .help("znodes that the quotas allow, by the first name of the path"),
+    quota_gauge("quota_bytes_limit_per_namespace", |sums| sums.bytes_limit)
+        .help("bytes that the quotas allow, by the first name of the path"),
+    quota_gauge("quota_count_usage_per_namespace", |sums| sums.count_usage)
+        .help("znodes below a quota, by the first name of the path"),
+    quota_gauge("quota_bytes_usage_per_namespace", |sums| sums.bytes_usage)
+        .help("bytes below a quota, by the first name of the path"),
+    metric(
+        "quota_exceeded_error_per_namespace",
+        Counter,
+        Labelled("key", |it| it.quota_refusals()),
+    )
+    .help("writes that a quota refused, by the first name of the path"),
 ];
