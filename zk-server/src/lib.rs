@@ -22,6 +22,9 @@ mod http;
 mod instance;
 mod local_ensemble;
 mod log_limit;
+#[cfg(feature = "program")]
+#[doc(hidden)]
+pub mod logging;
 mod memory;
 mod messages;
 mod metrics;

@@ -1,33 +1,41 @@
 //! The program's log.
 //!
 //! ```text
-//! any thread ── a line ──> bounded queue ──> log thread ──> standard error
+//! any thread ───── a line, or dropped ────> queue ──> log thread ──> standard error
+//! thread `audit` ── an audit line, waits ─┘
 //! ```
 //!
-//! The reader of standard error can stall, for example a container's log driver. Then only the log
-//! thread waits. The server continues, and when the queue is full, further lines are dropped and
-//! counted.
+//! The reader of standard error can stall, for example a container's log driver. The server then
+//! continues, and ordinary lines that do not fit into the queue are dropped and counted. Audit
+//! lines must be complete, so their thread waits for room. Each kind of line has its own part of
+//! the queue.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
+use std::collections::VecDeque;
 use std::io::{self, IsTerminal as _, Write};
 use std::panic::PanicHookInfo;
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::Duration;
 
-use tracing::{error, warn};
-use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
+use tracing::{Metadata, error, warn};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::fmt::MakeWriter;
 
-/// Maximum number of lines that wait for the log thread. Further lines are dropped.
-const LINES_WAITING_MAX: usize = 8_192;
-/// Time limit for writing the last lines when the program ends.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Bytes of the waiting lines of each kind. A longer line is accepted if its part is empty.
+const QUEUE_BYTES_MAX: usize = 1 << 20;
+/// The memory that a waiting line needs in addition to its text.
+const LINE_OVERHEAD_BYTES: usize = 48;
+/// When the program ends, it gives up on a reader that takes no line for this time.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The target of audit lines, and the name of the only thread that may wait for the log.
+const AUDIT: &str = "audit";
+const NOT_POISONED: &str = "nothing panics while it holds the queue";
 
 /// How log lines are written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
     /// For people.
     #[default]
     Text,
@@ -35,100 +43,189 @@ pub(crate) enum LogFormat {
     Json,
 }
 
-/// The program's log. [`LogGuard::finish`] ends it.
-#[derive(Debug)]
-pub(crate) struct LogGuard {
-    format: LogFormat,
-    thread: WorkerGuard,
-}
+/// The program's log. [`Log::finish`] ends it.
+#[derive(Debug, Clone)]
+pub struct Log(Arc<LineQueue>);
 
-/// Sends the log lines that pass `filter` to standard error. Panics are logged, too.
-///
-/// # Errors
-/// If `filter` is not valid.
-pub(crate) fn init(format: LogFormat, filter: &str) -> Result<LogGuard, ParseError> {
-    let filter = EnvFilter::builder().parse(filter)?;
-    let dropped = Arc::new(OnceLock::new());
-    let output = StderrWriter {
-        dropped: Arc::clone(&dropped),
-        reported_drops: 0,
-    };
-    let (queue, thread) = NonBlockingBuilder::default()
-        .buffered_lines_limit(LINES_WAITING_MAX)
-        .lossy(true)
-        .thread_name("log")
-        .finish(output);
-    dropped.get_or_init(|| queue.error_counter());
-    let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        // Internal errors would go to standard error directly, which may block or be closed.
-        .log_internal_errors(false)
-        .with_ansi(io::stderr().is_terminal())
-        .with_writer(queue);
-    match format {
-        LogFormat::Text => lines.init(),
-        LogFormat::Json => lines.json().init(),
-    }
-    std::panic::set_hook(Box::new(log_panic));
-    Ok(LogGuard { format, thread })
-}
-
-impl LogGuard {
-    /// Writes the waiting lines, then the error that ends the program, if there is one. Returns
-    /// after [`DRAIN_TIMEOUT`] at the latest, because there may be no reader.
-    pub(crate) fn finish(self, error: Option<String>) {
-        let Self { format, thread } = self;
-        if let (Some(error), LogFormat::Json) = (&error, format) {
-            error!("{error}");
+impl Log {
+    /// Sends the log lines that pass `filter` to standard error. Panics are logged, too.
+    ///
+    /// # Errors
+    /// If `filter` is not valid.
+    pub fn init(format: LogFormat, filter: &str) -> Result<Self, ParseError> {
+        let filter = EnvFilter::builder().parse(filter)?;
+        let log = Self::spawn(io::stderr());
+        let lines = tracing_subscriber::fmt()
+            .with_env_filter(filter)
+            // Internal errors would go to standard error directly, which may block or be closed.
+            .log_internal_errors(false)
+            .with_ansi(io::stderr().is_terminal())
+            .with_writer(log.clone());
+        match format {
+            LogFormat::Text => lines.init(),
+            LogFormat::Json => lines.json().init(),
         }
-        let (finished, is_finished) = mpsc::channel();
-        thread::spawn(move || {
-            // This may block: it prints to standard output when the queue stays full.
-            drop(thread);
-            if let (Some(error), LogFormat::Text) = (&error, format) {
-                // Ignore the error, because standard error may be closed.
-                _ = writeln!(io::stderr(), "zk-server: {error}");
-            }
-            _ = finished.send(());
-        });
-        _ = is_finished.recv_timeout(DRAIN_TIMEOUT);
+        std::panic::set_hook(Box::new(log_panic));
+        Ok(log)
+    }
+
+    fn spawn(output: impl Write + Send + 'static) -> Self {
+        let queue = Arc::new(LineQueue::default());
+        let log = Self(Arc::clone(&queue));
+        let thread = thread::Builder::new().name("log".to_owned());
+        let thread = thread.spawn(move || queue.write_lines(output));
+        thread.expect("a program that has just started can create a thread");
+        log
+    }
+
+    /// From now on, the audit thread drops its lines if the reader stalls. Call this before
+    /// anything waits for the end of that thread.
+    pub fn begin_stop(&self) {
+        self.0.lock().stall_timeout.get_or_insert(STALL_TIMEOUT);
+        self.0.line_written.notify_all();
+    }
+
+    /// Writes the waiting lines, then `last_text` as it is. Returns early if the reader stalls.
+    pub fn finish(self, last_text: &str) {
+        self.begin_stop();
+        let queue = &self.0;
+        queue.push(queue.lock(), LineKind::Ordinary, last_text.as_bytes());
+        drop(queue.wait_until(|state| state.ordinary_bytes + state.audit_bytes == 0));
     }
 }
 
-/// Standard error, for the log thread.
-#[derive(Debug)]
-struct StderrWriter {
-    dropped: Arc<OnceLock<ErrorCounter>>,
-    /// Number of dropped lines that the log has already reported.
-    reported_drops: usize,
-}
+impl<'a> MakeWriter<'a> for Log {
+    type Writer = LineWriter<'a>;
 
-impl StderrWriter {
-    /// Reports dropped lines. The report also goes through the queue. If it is dropped, it counts
-    /// as a dropped line, and the next line causes another report.
-    fn report_dropped(&mut self) {
-        let dropped = self.dropped.get().map_or(0, ErrorCounter::dropped_lines);
-        if dropped > self.reported_drops {
-            let lines = dropped - self.reported_drops;
-            self.reported_drops = dropped;
-            warn!(
-                lines,
-                total = dropped,
-                "log lines were dropped, because standard error was not read fast enough"
-            );
+    fn make_writer(&'a self) -> LineWriter<'a> {
+        LineWriter(&self.0, LineKind::Ordinary)
+    }
+
+    fn make_writer_for(&'a self, line: &Metadata<'_>) -> LineWriter<'a> {
+        if line.target() == AUDIT && thread::current().name() == Some(AUDIT) {
+            return LineWriter(&self.0, LineKind::Audit);
         }
+        self.make_writer()
     }
 }
 
-impl Write for StderrWriter {
+/// Adds one line to the queue. `tracing` passes the whole line in one call.
+#[derive(Debug)]
+pub struct LineWriter<'a>(&'a LineQueue, LineKind);
+
+impl Write for LineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(line)?;
-        self.report_dropped();
+        let Self(queue, kind) = *self;
+        let mut state = match kind {
+            LineKind::Ordinary => queue.lock(),
+            LineKind::Audit => queue.wait_until(|state| state.has_room(kind, line)),
+        };
+        if state.has_room(kind, line) {
+            queue.push(state, kind, line);
+        } else {
+            state.dropped_lines += 1;
+        }
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum LineKind {
+    Ordinary,
+    Audit,
+}
+
+#[derive(Debug, Default)]
+struct LineQueue {
+    state: Mutex<QueueState>,
+    line_added: Condvar,
+    line_written: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct QueueState {
+    lines: VecDeque<(LineKind, Box<[u8]>)>,
+    /// The memory of each kind of line, including the line that the log thread is writing.
+    ordinary_bytes: usize,
+    audit_bytes: usize,
+    dropped_lines: usize,
+    /// How long a thread waits for the next written line. `None` until the program ends.
+    stall_timeout: Option<Duration>,
+    /// Whether this timeout has passed since the last written line.
+    is_stalled: bool,
+}
+
+impl LineQueue {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().expect(NOT_POISONED)
+    }
+
+    fn push(&self, mut state: MutexGuard<'_, QueueState>, kind: LineKind, line: &[u8]) {
+        *state.bytes_mut(kind) += line.len() + LINE_OVERHEAD_BYTES;
+        state.lines.push_back((kind, line.into()));
+        drop(state);
+        self.line_added.notify_one();
+    }
+
+    /// Waits until the log thread has written enough, or until the reader counts as stalled.
+    fn wait_until(&self, is_done: impl Fn(&QueueState) -> bool) -> MutexGuard<'_, QueueState> {
+        let mut state = self.lock();
+        while !is_done(&state) && !state.is_stalled {
+            let timeout = state.stall_timeout.unwrap_or(Duration::MAX);
+            let (woken, wait) =
+                (self.line_written.wait_timeout(state, timeout)).expect(NOT_POISONED);
+            state = woken;
+            state.is_stalled |= wait.timed_out();
+        }
+        state
+    }
+
+    /// The log thread. It ends with the process.
+    fn write_lines(&self, mut output: impl Write) {
+        let mut reported_drops = 0;
+        loop {
+            let waited = (self.line_added).wait_while(self.lock(), |state| state.lines.is_empty());
+            let next = waited.expect(NOT_POISONED).lines.pop_front();
+            let (kind, line) = next.expect("the wait ends when there is a line");
+            // Standard error may be closed, and there is no other place to report that.
+            _ = output.write_all(&line);
+            let mut state = self.lock();
+            *state.bytes_mut(kind) -= line.len() + LINE_OVERHEAD_BYTES;
+            state.is_stalled = false;
+            let total = state.dropped_lines;
+            drop(state);
+            // If the report is dropped too, the next line causes another report.
+            if total > reported_drops {
+                warn!(
+                    lines = total - reported_drops,
+                    total,
+                    "log lines were dropped, because standard error was not read fast enough"
+                );
+                reported_drops = total;
+            }
+            self.line_written.notify_all();
+        }
+    }
+}
+
+impl QueueState {
+    fn has_room(&self, kind: LineKind, line: &[u8]) -> bool {
+        let bytes = match kind {
+            LineKind::Ordinary => self.ordinary_bytes,
+            LineKind::Audit => self.audit_bytes,
+        };
+        bytes == 0 || bytes + line.len() + LINE_OVERHEAD_BYTES <= QUEUE_BYTES_MAX
+    }
+
+    fn bytes_mut(&mut self, kind: LineKind) -> &mut usize {
+        match kind {
+            LineKind::Ordinary => &mut self.ordinary_bytes,
+            LineKind::Audit => &mut self.audit_bytes,
+        }
     }
 }
 
@@ -141,5 +238,89 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     match backtrace.status() {
         BacktraceStatus::Captured => error!(thread, "{panic}\n{backtrace}"),
         _ => error!(thread, "{panic}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, PipeReader};
+    use std::thread::JoinHandle;
+
+    use tracing::info;
+
+    use super::*;
+
+    const AUDIT_LINES: usize = 40_000;
+
+    /// A log whose reader has not read anything yet.
+    fn unread_log() -> (Log, PipeReader) {
+        let (reader, writer) = io::pipe().unwrap();
+        (Log::spawn(writer), reader)
+    }
+
+    fn log_on_thread(log: &Log, name: &str, emit: fn()) -> JoinHandle<()> {
+        let lines = tracing_subscriber::fmt().with_writer(log.clone()).finish();
+        let thread = thread::Builder::new().name(name.to_owned());
+        (thread.spawn(move || tracing::subscriber::with_default(lines, emit))).unwrap()
+    }
+
+    /// Returns when the audit lines have filled their part of the queue.
+    fn fill_with_audit_lines(log: &Log) -> JoinHandle<()> {
+        let emit = || (0..AUDIT_LINES).for_each(|n| info!(target: "audit", "znode=/{n}"));
+        let audit = log_on_thread(log, AUDIT, emit);
+        while log.0.lock().has_room(LineKind::Audit, &[0; 200]) {
+            assert!(!audit.is_finished(), "the audit thread must wait");
+            thread::sleep(Duration::from_millis(1));
+        }
+        audit
+    }
+
+    /// Ends the log when the threads have ended, and returns all its lines.
+    fn read_to_end(log: Log, reader: PipeReader, threads: Vec<JoinHandle<()>>) -> Vec<String> {
+        log.0.lock().stall_timeout = Some(Duration::MAX);
+        thread::spawn(move || {
+            threads.into_iter().for_each(|it| it.join().unwrap());
+            log.finish("end\n");
+        });
+        let lines = BufReader::new(reader).lines().map(Result::unwrap);
+        lines.take_while(|line| line != "end").collect()
+    }
+
+    #[test]
+    fn other_lines_and_other_threads_never_wait_and_are_bounded_in_bytes() {
+        let as_audit = || (0..80).for_each(|_| info!(target: "audit", "{:60000}", ""));
+        let as_ordinary = || (0..80).for_each(|_| info!("{:60000}", ""));
+        for (name, emit) in [("main", as_audit as fn()), (AUDIT, as_ordinary)] {
+            let (log, reader) = unread_log();
+            log_on_thread(&log, name, emit).join().unwrap();
+            let dropped = log.0.lock().dropped_lines;
+            let lines = read_to_end(log, reader, Vec::new());
+            assert_eq!(lines.len() + dropped, 80);
+            assert!(lines.concat().len() < 3 * QUEUE_BYTES_MAX, "with the pipe");
+        }
+    }
+
+    #[test]
+    fn audit_lines_wait_for_the_reader_and_leave_room_for_other_lines() {
+        let (log, reader) = unread_log();
+        let audit = fill_with_audit_lines(&log);
+        let other = log_on_thread(&log, "main", || info!("{:60000}", "ordinary"));
+        other.join().unwrap();
+        assert!(log.0.lock().audit_bytes <= QUEUE_BYTES_MAX);
+        let lines = read_to_end(log, reader, vec![audit]);
+        assert_eq!(lines.len(), AUDIT_LINES + 1);
+        let numbers = lines.iter().filter_map(|line| line.split_once("znode=/"));
+        assert!(numbers.map(|(_, n)| n.parse()).eq((0..AUDIT_LINES).map(Ok)));
+    }
+
+    #[test]
+    fn a_stalled_reader_does_not_keep_the_program_from_ending() {
+        let (log, _reader) = unread_log();
+        let audit = fill_with_audit_lines(&log);
+        log.0.lock().stall_timeout = Some(Duration::from_millis(1));
+        log.begin_stop();
+        audit.join().unwrap();
+        assert!(log.0.lock().dropped_lines > 0);
+        log.finish("");
     }
 }

@@ -4,7 +4,6 @@
     reason = "a program reads its environment and ends its process"
 )]
 
-mod logging;
 mod probe;
 
 use std::fmt::Display;
@@ -20,15 +19,14 @@ use futures::future::{join_all, select_all, try_join_all};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 use zk_server::config::{FourLetterWords, JVM_VARIABLES, LoadedConfig};
+use zk_server::logging::{Log, LogFormat};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
     ServerError, local_ensemble,
 };
 use zk_storage::OpenError;
-
-use logging::LogFormat;
 
 // With millions of small nodes, the system's allocator would not return freed memory.
 #[global_allocator]
@@ -137,7 +135,7 @@ impl DevArgs {
 
 fn main() -> ExitCode {
     let cli = ServerArgs::parse();
-    let log = match logging::init(cli.log_format, &cli.log) {
+    let log = match Log::init(cli.log_format, &cli.log) {
         Ok(log) => log,
         Err(error) => {
             print_line(
@@ -148,28 +146,32 @@ fn main() -> ExitCode {
         }
     };
     let result = match &cli.command {
-        ServerCommand::StartForeground(args) => start_foreground(args),
+        ServerCommand::StartForeground(args) => start_foreground(args, &log),
         ServerCommand::Check(args) => check_config(args).map(|()| ExitCode::SUCCESS),
         ServerCommand::Status(args) => print_status(args).map(|()| ExitCode::SUCCESS),
         ServerCommand::Version => {
             print_line(io::stdout(), FULL_VERSION);
             Ok(ExitCode::SUCCESS)
         }
-        ServerCommand::Dev(args) => run_dev_servers(args),
+        ServerCommand::Dev(args) => run_dev_servers(args, &log),
     };
-    let (code, error) = match result {
-        Ok(code) => (code, None),
+    let mut last_text = String::new();
+    let code = match result {
+        Ok(code) => code,
         Err(error) => {
             let hint = match &cli.command {
                 ServerCommand::Dev(args) => args.already_running_hint(&error),
                 _ => None,
             };
             let hint = hint.unwrap_or_default();
-            let code = ExitCode::from(error.exit_code());
-            (code, Some(format!("{error}{hint}")))
+            match cli.log_format {
+                LogFormat::Text => last_text = format!("zk-server: {error}{hint}\n"),
+                LogFormat::Json => error!("{error}{hint}"),
+            }
+            ExitCode::from(error.exit_code())
         }
     };
-    log.finish(error);
+    log.finish(&last_text);
     code
 }
 
@@ -179,12 +181,12 @@ fn print_line(mut to: impl io::Write, text: impl Display) {
     _ = writeln!(to, "{text}");
 }
 
-fn start_foreground(args: &ConfigArgs) -> Result<ExitCode, ServerError> {
+fn start_foreground(args: &ConfigArgs, log: &Log) -> Result<ExitCode, ServerError> {
     let loaded = load_config(args)?;
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
-    serve(vec![Server::builder().config(loaded.config)], |_| {})
+    serve(vec![Server::builder().config(loaded.config)], log, |_| {})
 }
 
 fn check_config(args: &ConfigArgs) -> Result<(), ServerError> {
@@ -210,12 +212,12 @@ fn load_config(args: &ConfigArgs) -> Result<LoadedConfig, ConfigError> {
     Config::load(&args.path, jvm_flags, &args.overrides)
 }
 
-fn run_dev_servers(args: &DevArgs) -> Result<ExitCode, ServerError> {
+fn run_dev_servers(args: &DevArgs, log: &Log) -> Result<ExitCode, ServerError> {
     let builders = match args.servers() {
         1 => vec![Server::builder().config(dev_config(&args.data, args.port))],
         servers => dev_ensemble(args, servers)?,
     };
-    serve(builders, |servers| print_greeting(servers, &args.data))
+    serve(builders, log, |servers| print_greeting(servers, &args.data))
 }
 
 /// The settings of a server for development. Its web console listens on a free port. All
@@ -287,6 +289,7 @@ fn print_greeting(servers: &[RunningServer], data: &Path) {
 /// signal ends the process at once, and the files on disk are then as after a crash.
 fn serve(
     builders: Vec<ServerBuilder>,
+    log: &Log,
     started: impl FnOnce(&[RunningServer]),
 ) -> Result<ExitCode, ServerError> {
     raise_file_limit();
@@ -321,6 +324,7 @@ fn serve(
             _ = interrupt.recv() => {}
         }
         info!("stopping; send the signal again to stop at once");
+        log.begin_stop();
         let stopping = servers.into_iter().map(RunningServer::shutdown);
         tokio::select! {
             ended = try_join_all(stopping) => ended.map(|_| ExitCode::SUCCESS),

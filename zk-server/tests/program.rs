@@ -107,28 +107,48 @@ fn write_config(dir: &Path, data: &Path, lines: &str) -> String {
 }
 
 /// This can happen in a container whose log driver stops reading for a while.
-#[tokio::test]
-async fn a_server_serves_while_nobody_reads_its_log_and_reports_dropped_lines() {
-    let dir = tempdir().unwrap();
-    let config = write_config(dir.path(), &dir.path().join("data"), "maxClientCnxns=0");
+/// Starts a server whose log is a pipe, and reads the log only until the server serves.
+fn start_with_unread_log(
+    dir: &Path,
+    lines: &str,
+    filter: &str,
+) -> (Child, SocketAddr, impl BufRead + use<>) {
+    let config = write_config(dir, &dir.join("data"), lines);
     let mut child = server_command()
-        .args(["start-foreground", &config])
-        .args(["--log", "debug"])
+        .args(["start-foreground", &config, "--log", filter])
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let mut log = BufReader::new(child.stderr.take().unwrap());
-    let mut next_with = |part: &str| {
-        let mut line = String::new();
-        while !line.contains(part) {
-            line.clear();
-            assert_ne!(log.read_line(&mut line).unwrap(), 0, "no {part:?}");
-        }
-        line
-    };
-    let serving = next_with("serving address=");
-    let port = serving.trim_end().rsplit_once(':').unwrap().1;
+    let serving = read_line_with(&mut log, "serving address=");
+    let port = serving.rsplit_once(':').unwrap().1;
     let address = SocketAddr::from(([127, 0, 0, 1], port.parse().unwrap()));
+    (child, address, log)
+}
+
+fn read_line_with(log: &mut impl BufRead, part: &str) -> String {
+    let found = log.lines().map(Result::unwrap).find(|it| it.contains(part));
+    found.unwrap_or_else(|| panic!("no {part:?}"))
+}
+
+#[tokio::test]
+async fn a_server_stops_although_nobody_reads_its_audit_log() {
+    let dir = tempdir().unwrap();
+    let (child, address, _log) = start_with_unread_log(dir.path(), "audit.enable=true", "info");
+    let mut client = open_session(address).await;
+    // These lines do not all fit into the pipe and the queue.
+    for number in 0..20 {
+        let request = create_request(&format!("/{number:060000}"), b"");
+        client.call_ok(request).await.unwrap();
+    }
+    assert_eq!(stop_with_signal(child, Signal::TERM), Some(0));
+}
+
+#[tokio::test]
+async fn a_server_serves_while_nobody_reads_its_log_and_reports_dropped_lines() {
+    let dir = tempdir().unwrap();
+    let (mut child, address, mut log) =
+        start_with_unread_log(dir.path(), "maxClientCnxns=0", "debug");
     // The server logs a line for each connection. Nobody reads these lines, and they do not all fit
     // into the pipe and the queue.
     for number in 0..12_000 {
@@ -143,9 +163,9 @@ async fn a_server_serves_while_nobody_reads_its_log_and_reports_dropped_lines() 
     }
     let mut client = open_session(address).await;
     client.call_ok(create_request("/a", b"")).await.unwrap();
-    next_with("log lines were dropped");
+    read_line_with(&mut log, "log lines were dropped");
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
-    next_with(" stopped");
+    read_line_with(&mut log, " stopped");
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
