@@ -45,8 +45,8 @@ pub(crate) struct ServerContext {
     pub(crate) blocking_worker: BlockingWorker,
     /// The server prepares one list of sessions or watches at a time.
     pub(crate) long_lists: FairMutex,
-    /// The same for lists of connections, which are much shorter.
-    pub(crate) connection_lists: FairMutex,
+    /// The same for lists of connections and metrics, which are much shorter.
+    pub(crate) short_lists: FairMutex,
     /// HTTP bodies and answers to four-letter words, by their bytes.
     buffers: Arc<Places>,
     /// The port on which clients connect. It is 0 until the port is open.
@@ -96,7 +96,7 @@ impl ServerContext {
             registry,
             blocking_worker: BlockingWorker::new(),
             long_lists: FairMutex::default(),
-            connection_lists: FairMutex::default(),
+            short_lists: FairMutex::default(),
             client_port: AtomicU16::new(0),
             status: watch::Sender::default(),
             newest_snapshot: watch::Sender::default(),

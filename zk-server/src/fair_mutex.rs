@@ -18,14 +18,14 @@ pub(crate) struct FairMutex {
 }
 
 impl FairMutex {
-    pub(crate) async fn lock(&self, address: IpAddr) -> OwnedMutexGuard<()> {
+    pub(crate) async fn lock(&self, address: IpAddr) -> [OwnedMutexGuard<()>; 2] {
         let queue = {
             let mut queues = self.queues.lock().expect("no holder of the lock panics");
             queues.retain(|_, queue| Arc::strong_count(queue) > 1);
             Arc::clone(queues.entry(address).or_default())
         };
-        let _first = queue.lock().await;
-        Arc::clone(&self.turn).lock_owned().await
+        let first = queue.lock_owned().await;
+        [Arc::clone(&self.turn).lock_owned().await, first]
     }
 
     /// Runs `work` with the lock on another thread, because on a small machine all clients share
@@ -64,6 +64,6 @@ mod tests {
             order.lock().await.push(host);
         };
         join_all([1, 1, 1, 1, 1, 2].map(request)).await;
-        assert_eq!(order.into_inner(), [1, 1, 2, 1, 1, 1]);
+        assert_eq!(order.into_inner(), [1, 2, 1, 1, 1, 1]);
     }
 }

@@ -5,7 +5,7 @@
 //! that is too long.
 //!
 //! Four-letter words ignore ACLs, so this module checks each path before it shows it. It also hides
-//! a session whose ephemeral znodes are all hidden, because the id of a session is enough to end it.
+//! a session whose ephemeral znodes are all hidden, because its id is enough to end it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -142,7 +142,7 @@ impl<'a> PathFilter<'a> {
         }
     }
 
-    /// Removes what the user may not see of a session. Returns false if the whole session is hidden.
+    /// Removes what the user may not see of a session. Returns false if all of it is hidden.
     async fn filter_session(&mut self, session: &mut SessionDetails) -> bool {
         let has_ephemerals = session.ephemerals.count > 0;
         for list in [

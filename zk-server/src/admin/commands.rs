@@ -182,7 +182,7 @@ async fn run_command(
         }
         "connections" | "stats" => {
             let list = render_list(name, Arc::clone(server));
-            json_response(server.connection_lists.run(client, list).await?)
+            json_response(server.short_lists.run(client, list).await?)
         }
         "dump" | "watches" | "watches_by_path" => {
             let list = render_list(name, Arc::clone(server));

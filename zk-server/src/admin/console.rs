@@ -8,6 +8,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -17,6 +18,7 @@ use axum::{Extension, Router};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 use zk_console::SessionPlace;
 use zk_proto::quorum::EnsembleConfig;
@@ -35,6 +37,8 @@ const SESSIONS_MAX: usize = 64;
 const SESSIONS_PER_ADDRESS_MAX: usize = 16;
 /// Enough for the data of a znode in Base64.
 const BODY_BYTES_MAX: usize = 2 << 20;
+/// How long one request can delay the others. It exceeds the time limit of the console's client.
+const TURN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the routes of the console. `connections` are the tasks of client connections, to which
 /// the console adds its own.
@@ -71,7 +75,9 @@ async fn run_in_turn(
         charge = Some(host.server.charge_buffer(&client, body.capacity()));
     }
     let request = Request::from_parts(head, body.into());
-    Ok(host.requests.run(client.address, next.run(request)).await)
+    let work = async { timeout(TURN_TIMEOUT, next.run(request)).await };
+    let answer = host.requests.run(client.address, work).await;
+    answer.or(Err(StatusCode::SERVICE_UNAVAILABLE))
 }
 
 #[derive(Debug)]
@@ -118,8 +124,8 @@ impl zk_console::HostServer for ConsoleHost {
     }
 
     fn is_writable(&self, browser: IpAddr) -> bool {
-        // A proxy on this machine can make strangers look local. Such proxies use other loopback
-        // addresses, or the port is open to the network.
+        // Sidecar proxies and port forwarding make strangers look local, so the browser's address
+        // alone is not enough.
         let is_local =
             |address: IpAddr| address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST;
         let admin = &self.server.config.admin;
@@ -127,10 +133,8 @@ impl zk_console::HostServer for ConsoleHost {
             ListenAddress::Host(host) => host == "localhost" || host.parse().is_ok_and(is_local),
             address => *address == ListenAddress::Loopback,
         };
-        let default = is_private && is_local(browser);
-        admin
-            .console
-            .map_or(default, |mode| mode == ConsoleMode::Writable)
+        admin.console == Some(ConsoleMode::Writable)
+            || (admin.console.is_none() && is_private && is_local(browser))
     }
 
     fn visit_children<'a>(
@@ -141,10 +145,8 @@ impl zk_console::HostServer for ConsoleHost {
     ) -> BoxFuture<'a, bool> {
         let view = self.server.query_core(move |core| {
             let node = core.tree().get(&path)?;
-            let Stat {
-                czxid, aversion, ..
-            } = node.stat();
-            (czxid == checked.czxid && aversion == checked.aversion).then(|| node.child_names())
+            let identify = |stat: Stat| (stat.czxid, stat.aversion);
+            (identify(node.stat()) == identify(checked)).then(|| node.child_names())
         });
         async move {
             let Some(mut names) = view.await.flatten() else {
@@ -180,16 +182,12 @@ impl zk_console::HostServer for ConsoleHost {
         browser: IpAddr,
     ) -> BoxFuture<'_, String> {
         async move {
-            match word
+            let word = word
                 .as_bytes()
                 .first_chunk()
-                .and_then(FourLetterWord::parse)
-            {
-                Some(word) => {
-                    four_letter::answer_without_whitelist(word, 0, browser, &self.server).await
-                }
-                None => format!("{word} is not a four-letter word\n"),
-            }
+                .and_then(FourLetterWord::parse);
+            let word = word.expect("the console sends only known words");
+            four_letter::answer_without_whitelist(word, 0, browser, &self.server).await
         }
         .boxed()
     }

@@ -126,8 +126,8 @@ impl<'a> ListWriter<'a> {
 
 impl io::Write for ListWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // While the text moves to a larger buffer, it exists twice.
-        (self.charge(2 * bytes.len())).or(Err(io::ErrorKind::OutOfMemory))?;
+        // The allocator keeps the smaller buffers that the text has outgrown for a while.
+        (self.charge(3 * bytes.len())).or(Err(io::ErrorKind::OutOfMemory))?;
         self.text.write(bytes)
     }
 

@@ -203,12 +203,11 @@ async fn try_answer(
             let state = CoreStats::query(server).await?;
             report::render_version(&state) + &report::render_server_stats(server, &state)
         }
-        FourLetterWord::Mntr => monitor::render_mntr(server).await?,
         FourLetterWord::Hash => query_if_serving(server, report::render_digests).await?,
         FourLetterWord::Wchs => query_if_serving(server, report::watch_summary).await?,
-        FourLetterWord::Cons | FourLetterWord::Stat => {
+        FourLetterWord::Cons | FourLetterWord::Stat | FourLetterWord::Mntr => {
             let list = render_list(word, Arc::clone(server));
-            server.connection_lists.run(client, list).await?
+            server.short_lists.run(client, list).await?
         }
         FourLetterWord::Dump | FourLetterWord::Wchc | FourLetterWord::Wchp => {
             let list = render_list(word, Arc::clone(server));
@@ -224,6 +223,7 @@ async fn render_list(
     let state = CoreStats::query(&server).await?;
     let mut list = ListWriter::new(&server);
     match word {
+        FourLetterWord::Mntr => return monitor::render_mntr(&server).await,
         FourLetterWord::Cons => report::write_connections(&mut list, false),
         FourLetterWord::Stat => {
             _ = writeln!(list, "{}Clients:", report::render_version(&state));

@@ -90,12 +90,9 @@ async fn answer(
     server: &Arc<ServerContext>,
 ) -> Result<(), DisconnectReason> {
     let deadline = server.config.limits.handshake_deadline;
-    let text = timeout(
-        deadline,
-        four_letter::answer(word, mask, client.address, server),
-    )
-    .await;
-    let text = text.or(Err(DisconnectReason::HandshakeDeadline))?;
+    let text = four_letter::answer(word, mask, client.address, server);
+    let text = timeout(deadline, text).await;
+    let text = text.unwrap_or_else(|_| "The server is too busy to answer\n".to_owned());
     if !text.is_empty() {
         server.stats.packets_sent.fetch_add(1, Relaxed);
     }

@@ -193,11 +193,11 @@ pub(crate) async fn admit_connection(
 ) {
     let sessionless = &server.registry.sessionless;
     let link = loop {
-        let refusal =
-            match check_open_files(&stream).and_then(|()| server.registry.admit(peer, wall_ms())) {
-                Ok(link) => break link,
-                Err(refusal) => refusal,
-            };
+        let has_files = check_open_files(&stream);
+        let refusal = match has_files.and_then(|()| server.registry.admit(peer, wall_ms())) {
+            Ok(link) => break link,
+            Err(refusal) => refusal,
+        };
         let address = matches!(refusal, ConnectionLimitError::PerAddress(_)).then(|| peer.ip());
         server.stats.connections_rejected.fetch_add(1, Relaxed);
         let Some(closed) = sessionless.displace(address) else {

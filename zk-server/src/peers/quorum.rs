@@ -139,10 +139,8 @@ pub(super) async fn accept_observers(listener: TcpListener, peers: Arc<PeerConte
 
 async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>, port: LearnerPort) {
     let places = Places::new("connections without a server id", socket::UNIDENTIFIED_MAX);
-    let slots = LearnerSlots {
-        members: Places::new("learners that are members", LEARNERS_MAX),
-        non_members: Places::new("learners that are not members", LEARNERS_MAX),
-    };
+    // Members have their own limit, so that unknown servers cannot take their places.
+    let slots = ["members", "other learners"].map(|name| Places::new(name, LEARNERS_MAX));
     loop {
         let (stream, peer, place) = net::accept(&listener, &places).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
@@ -153,19 +151,11 @@ async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>, port
     }
 }
 
-/// Limits the number of identified learners. Members have their own limit, so that unknown servers
-/// cannot take their places.
-#[derive(Debug, Clone)]
-struct LearnerSlots {
-    members: Arc<Places>,
-    non_members: Arc<Places>,
-}
-
 /// Waits for the learner's first packet, then serves the link. Closes the connection if newer
 /// connections need its place first.
 async fn serve_accepted(
     peers: &PeerContext,
-    slots: &LearnerSlots,
+    [members, others]: &[Arc<Places>; 2],
     mut stream: TcpStream,
     peer: SocketAddr,
     port: LearnerPort,
@@ -185,11 +175,7 @@ async fn serve_accepted(
         _ => None,
     };
     let member = server.filter(|&server| peers.is_member(server));
-    let slots = if member.is_some() {
-        &slots.members
-    } else {
-        &slots.non_members
-    };
+    let slots = if member.is_some() { members } else { others };
     let place = slots.take(Occupant::new(peer.ip()), 1);
     let link = QuorumLink(peers.next_link_id());
     let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
@@ -216,11 +202,8 @@ async fn serve_accepted(
         input,
     );
     let make_room = async {
-        place
-            .occupant
-            .displaced
-            .run_until_cancelled(outgoing.closed())
-            .await;
+        let displaced = &place.occupant.displaced;
+        displaced.run_until_cancelled(outgoing.closed()).await;
         outgoing.close();
     };
     // The address check may take long. The learner does not wait for it.
