@@ -276,6 +276,7 @@ mod tests {
     }
 
     /// Ends the log when the threads have ended, and returns all its lines.
+    #[expect(clippy::disallowed_methods, reason = "the log waits for the reader")]
     fn read_to_end(log: Log, reader: PipeReader, threads: Vec<JoinHandle<()>>) -> Vec<String> {
         log.0.lock().stall_timeout = Some(Duration::MAX);
         thread::spawn(move || {
