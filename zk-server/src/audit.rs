@@ -6,90 +6,253 @@
 //! ```
 //!
 //! Tabs separate the fields. The lines are part of the server's log, under the target `audit`.
+//!
+//! A thread of its own formats the lines, and waits for the reader of the log. While it is far
+//! behind, the writes of clients wait. If it makes no progress, the server continues, and drops and
+//! counts the writes beyond a limit.
 
-use std::net::IpAddr;
+use std::fmt::Write as _;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{io, thread};
 
 use bytes::Bytes;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 use tracing::{error, info};
-use zk_proto::{
-    Acl, Create, CreateMode, ErrorCode, MultiOp, MultiResult, OpCode, Perms, Reader, Record as _,
-    Request, Response, SessionId, Txn, TxnHeader, TxnRecord,
-};
+use zk_proto::{Acl, CreateMode, OpCode, Perms, Reader, Record as _, Txn, TxnHeader, TxnRecord};
+use zk_server_core::{AuditedChange, AuditedWrite};
 
+use crate::context::ServerContext;
 use crate::four_letter::environment;
+use crate::log_limit::{WarningLimiter, warn_limited};
+use crate::stats::to_millis;
 
-/// The znode that a reconfig changes.
-const CONFIG_PATH: &str = "/zookeeper/config";
+/// Writes wait while the thread has more bytes to do. It drops work beyond eight times as much.
+const BACKLOG_BYTES_MAX: usize = 4 << 20;
+/// After this time without a line, nobody reads the log, and nothing waits for it.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// A longer list of users is cut, because each line of a multi repeats it.
+const USERS_CHARS_MAX: usize = 256;
 
-/// A request that the audit log needs when the reply is known.
-#[derive(Debug)]
-pub(crate) enum AuditedRequest {
-    /// A single change.
-    Single(AuditedOperation),
-    /// The operations of a multi. `None` stands for a check, which changes nothing.
-    Multi(Vec<Option<AuditedOperation>>),
-    /// An authentication, with the name of the user.
-    Login(String),
+/// The loop's end of the audit log.
+pub(crate) struct AuditLog {
+    jobs: mpsc::Sender<(AuditJob, usize)>,
+    backlog: Arc<AuditBacklog>,
+    dropped: WarningLimiter,
 }
 
-/// A change as it was requested.
-#[derive(Debug)]
-pub(crate) struct AuditedOperation {
-    operation: &'static str,
-    path: Option<String>,
-    znode_type: Option<&'static str>,
-    acl: Option<String>,
+enum AuditJob {
+    Write(Box<AuditedWrite>),
+    /// The record of a closeSession.
+    SessionEnd(Bytes),
 }
 
-impl AuditedRequest {
-    /// Returns `None` if the audit log does not need the request.
-    pub(crate) fn of(request: &Request) -> Option<Box<Self>> {
-        Some(Box::new(match request {
-            Request::Create(create) => Self::Single(AuditedOperation::from_create(create)),
-            Request::Delete { path, .. } => Self::Single(AuditedOperation::new("delete", path)),
-            Request::SetData { path, .. } => Self::Single(AuditedOperation::new("setData", path)),
-            Request::SetAcl { path, acl, .. } => Self::Single(AuditedOperation {
-                acl: Some(acl.iter().map(format_acl_entry).collect()),
-                ..AuditedOperation::new("setAcl", path)
-            }),
-            Request::Reconfig(_) => Self::Single(AuditedOperation {
-                path: None,
-                ..AuditedOperation::new("reconfig", CONFIG_PATH)
-            }),
-            Request::Multi(ops) => Self::Multi(ops.iter().map(AuditedOperation::of).collect()),
-            Request::Auth(auth) if auth.scheme == "digest" => {
-                let name = auth.auth.split(|&byte| byte == b':').next();
-                Self::Login(String::from_utf8_lossy(name.unwrap_or_default()).into_owned())
+struct AuditBacklog {
+    server: Arc<ServerContext>,
+    bytes: AtomicUsize,
+    /// When the thread last began a job or wrote a line, in ms since the server's start.
+    progress_ms: AtomicU64,
+}
+
+/// Waits for the end of the audit thread.
+pub(crate) struct AuditJoinHandle(oneshot::Receiver<()>, Arc<AuditBacklog>);
+
+impl AuditLog {
+    /// Starts the thread, which logs the start of the server. It logs the stop of the server and
+    /// ends when the log is dropped.
+    pub(crate) fn start(server: &Arc<ServerContext>) -> io::Result<(Self, AuditJoinHandle)> {
+        let backlog = Arc::new(AuditBacklog {
+            server: Arc::clone(server),
+            bytes: AtomicUsize::new(0),
+            progress_ms: AtomicU64::new(0),
+        });
+        let ((jobs, received), (ended, has_ended)) = (mpsc::channel(), oneshot::channel());
+        let shared = Arc::clone(&backlog);
+        thread::Builder::new().name("audit".into()).spawn(move || {
+            shared.write_all(received);
+            _ = ended.send(());
+        })?;
+        let join = AuditJoinHandle(has_ended, Arc::clone(&backlog));
+        let dropped = WarningLimiter::default();
+        Ok((
+            Self {
+                jobs,
+                backlog,
+                dropped,
+            },
+            join,
+        ))
+    }
+
+    /// Whether the writes of clients should wait for the log.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.backlog.bytes.load(Relaxed) > BACKLOG_BYTES_MAX && !self.backlog.is_stalled()
+    }
+
+    pub(crate) fn log_write(&self, write: Box<AuditedWrite>) {
+        let acl_bytes =
+            |entry: &Acl| size_of_val(entry) + entry.id.scheme.len() + entry.id.id.len();
+        let change_bytes = |change: &AuditedChange| {
+            size_of_val(change)
+                + change.path.len()
+                + change.acl.iter().map(acl_bytes).sum::<usize>()
+        };
+        let users = write.users.iter().map(|id| size_of_val(id) + id.id.len());
+        let bytes: usize = write.changes.iter().map(change_bytes).chain(users).sum();
+        self.send(AuditJob::Write(write), size_of::<AuditedWrite>() + bytes);
+    }
+
+    /// If the transaction closes a session, logs the ephemeral znodes that it deletes. Every server
+    /// does this when it appends the transaction.
+    pub(crate) fn log_session_end(&self, record: &Bytes) {
+        let header = TxnHeader::decode(&mut Reader::new(record));
+        if header.is_ok_and(|header| header.op == OpCode::CLOSE_SESSION) {
+            // A copy, because the record shares its buffer with other transactions.
+            let job = AuditJob::SessionEnd(Bytes::copy_from_slice(record));
+            self.send(job, record.len());
+        }
+    }
+
+    fn send(&self, job: AuditJob, bytes: usize) {
+        let backlog = &self.backlog;
+
+        if backlog.bytes.load(Relaxed) > 8 * BACKLOG_BYTES_MAX {
+            let dropped = &self.dropped;
+            return warn_limited!(
+                dropped,
+                "dropping audit lines, because nobody reads the log"
+            );
+        }
+        if backlog.bytes.fetch_add(bytes, Relaxed) == 0 {
+            backlog.note_progress();
+        }
+        backlog.server.memory.charge(bytes);
+        let sent = self.jobs.send((job, bytes));
+        assert!(
+            sent.is_ok(),
+            "the audit thread runs until the log is dropped"
+        );
+    }
+}
+
+impl AuditJoinHandle {
+    /// Waits until all lines are written, or until nobody reads them.
+    pub(crate) async fn join(mut self) {
+        while timeout(STALL_TIMEOUT, &mut self.0).await.is_err() && !self.1.is_stalled() {}
+    }
+}
+
+impl AuditBacklog {
+    fn note_progress(&self) {
+        (self.progress_ms).store(to_millis(self.server.clock.elapsed()), Relaxed);
+    }
+
+    fn is_stalled(&self) -> bool {
+        let progress = Duration::from_millis(self.progress_ms.load(Relaxed));
+        self.server.clock.elapsed() > progress + STALL_TIMEOUT
+    }
+
+    fn write_all(&self, jobs: mpsc::Receiver<(AuditJob, usize)>) {
+        let user = environment::user_name();
+        let server_event = |operation| [("user", Some(&*user)), ("operation", Some(operation))];
+        self.write_line(&server_event("serverStart"), Some(true));
+        for (job, bytes) in jobs {
+            match job {
+                AuditJob::Write(write) => self.write_changes(&write),
+                AuditJob::SessionEnd(record) => self.write_session_end(&record, &user),
             }
-            _ => return None,
-        }))
+            self.bytes.fetch_sub(bytes, Relaxed);
+            self.server.memory.release(bytes);
+        }
+        self.write_line(&server_event("serverStop"), None);
     }
-}
 
-impl AuditedOperation {
-    fn new(operation: &'static str, path: &str) -> Self {
-        Self {
-            operation,
-            path: Some(path.to_owned()),
-            znode_type: None,
-            acl: None,
+    fn write_changes(&self, write: &AuditedWrite) {
+        let session = format!("{:#x}", write.session.0);
+        let names = write.users.iter().map(|id| id.id.as_str());
+        let mut names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
+        names.dedup();
+        let users = format!("{:.USERS_CHARS_MAX$}", names.join(","));
+        let write_line = |operation, path, mode: Option<CreateMode>, acl: Option<&str>| {
+            let fields = [
+                ("session", Some(&*session)),
+                ("user", Some(&*users)),
+                ("ip", names.first().copied()),
+                ("operation", Some(operation)),
+                ("znode", path),
+                ("znode_type", mode.map(znode_type_name)),
+                ("acl", acl),
+            ];
+            self.write_line(&fields, write.is_applied);
+        };
+        if write.is_multi && write.is_applied == Some(false) {
+            return write_line("multiOperation", None, None, None);
+        }
+        for change in &write.changes {
+            let (mut path, mut acl) = (Some(&*change.path), None::<String>);
+            let operation = match change.op {
+                OpCode::CREATE => "create",
+                OpCode::DELETE => "delete",
+                OpCode::SET_DATA => "setData",
+                OpCode::SET_ACL => {
+                    acl = Some(change.acl.iter().map(format_acl_entry).collect());
+                    "setAcl"
+                }
+                _ => {
+                    path = path.filter(|_| write.is_applied != Some(false));
+                    "reconfig"
+                }
+            };
+            write_line(operation, path, change.mode, acl.as_deref());
         }
     }
 
-    fn from_create(create: &Create) -> Self {
-        Self {
-            znode_type: create.mode().map(znode_type_name),
-            ..Self::new("create", &create.path)
+    fn write_session_end(&self, record: &Bytes, user: &str) {
+        let Ok(TxnRecord {
+            header,
+            txn: Txn::CloseSession { paths: Some(paths) },
+            ..
+        }) = TxnRecord::decode(&mut Reader::new(record))
+        else {
+            return;
+        };
+        let session = format!("{:#x}", header.session.0);
+        for path in paths {
+            let operation = "ephemeralZNodeDeletionOnSessionCloseOrExpire";
+            let fields = [
+                ("session", Some(&*session)),
+                ("user", Some(user)),
+                ("operation", Some(operation)),
+                ("znode", Some(&*path)),
+            ];
+            self.write_line(&fields, Some(true));
         }
     }
 
-    fn of(op: &MultiOp) -> Option<Self> {
-        match op {
-            MultiOp::Create(create) => Some(Self::from_create(create)),
-            MultiOp::Delete { path, .. } => Some(Self::new("delete", path)),
-            MultiOp::SetData { path, .. } => Some(Self::new("setData", path)),
-            MultiOp::Check { .. } => None,
+    /// Writes a line. Fields without a value are omitted. Control characters are escaped, because a
+    /// client could use them to forge fields and lines.
+    fn write_line(&self, fields: &[(&str, Option<&str>)], is_applied: Option<bool>) {
+        let mut line = String::new();
+        for &(name, value) in fields {
+            let Some(value) = value else { continue };
+            _ = write!(line, "{name}=");
+            for character in value.chars() {
+                if character.is_control() {
+                    line.extend(character.escape_default());
+                } else {
+                    line.push(character);
+                }
+            }
+            line.push('\t');
         }
+        match is_applied {
+            Some(true) => info!(target: "audit", "{line}result=success"),
+            Some(false) => error!(target: "audit", "{line}result=failure"),
+            None => info!(target: "audit", "{line}result=invoked"),
+        }
+        self.note_progress();
     }
 }
 
@@ -122,188 +285,4 @@ fn format_acl_entry(Acl { perms, id }: &Acl) -> String {
     let letters = letters.iter().filter(|(perm, _)| perms.intersects(*perm));
     let letters: String = letters.map(|(_, letter)| letter).collect();
     format!("{}:{name}:{letters}", id.scheme)
-}
-
-/// The outcome of a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AuditResult {
-    Success,
-    Failure,
-    /// Unknown, because the client disconnected before the reply.
-    Invoked,
-}
-
-impl AuditResult {
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Success => "success",
-            Self::Failure => "failure",
-            Self::Invoked => "invoked",
-        }
-    }
-}
-
-/// The client of a connection, for the audit log.
-#[derive(Debug)]
-pub(crate) struct ClientAuditor {
-    ip: String,
-    /// The names of its identities, separated by commas.
-    users: String,
-}
-
-impl ClientAuditor {
-    pub(crate) fn new(ip: IpAddr) -> Self {
-        let ip = ip.to_string();
-        Self {
-            users: ip.clone(),
-            ip,
-        }
-    }
-
-    /// Logs a change when its reply is known. After a successful authentication, adds the user.
-    pub(crate) fn on_reply(
-        &mut self,
-        session: SessionId,
-        audited: AuditedRequest,
-        error: ErrorCode,
-        response: &Response,
-    ) {
-        let outcome = if error.is_ok() {
-            AuditResult::Success
-        } else {
-            AuditResult::Failure
-        };
-        match (audited, response) {
-            (AuditedRequest::Login(user), _) => {
-                if error.is_ok() && !self.users.split(',').any(|known| known == user) {
-                    self.users = format!("{},{user}", self.users);
-                }
-            }
-            (AuditedRequest::Single(mut change), response) => {
-                match response {
-                    Response::Path(path) | Response::PathAndStat(path, _) => {
-                        change.path = Some(path.clone());
-                    }
-                    _ if change.operation == "reconfig" && error.is_ok() => {
-                        change.path = Some(CONFIG_PATH.to_owned());
-                    }
-                    _ => {}
-                }
-                self.write_line(session, &change, outcome);
-            }
-            (AuditedRequest::Multi(changes), Response::Multi(results))
-                if error.is_ok() && !results.iter().any(is_error) =>
-            {
-                for (change, result) in changes.into_iter().zip(results) {
-                    let Some(mut change) = change else { continue };
-                    if let MultiResult::Create(path) | MultiResult::Create2(path, _) = result {
-                        change.path = Some(path.clone());
-                    }
-                    self.write_line(session, &change, AuditResult::Success);
-                }
-            }
-            (AuditedRequest::Multi(_), _) => self.write_multi_line(session, AuditResult::Failure),
-        }
-    }
-
-    /// Logs a change whose client disconnected before the reply.
-    pub(crate) fn on_disconnected(&self, session: SessionId, audited: &AuditedRequest) {
-        match audited {
-            AuditedRequest::Single(change) => {
-                self.write_line(session, change, AuditResult::Invoked)
-            }
-            AuditedRequest::Multi(_) => self.write_multi_line(session, AuditResult::Invoked),
-            AuditedRequest::Login(_) => {}
-        }
-    }
-
-    fn write_multi_line(&self, session: SessionId, outcome: AuditResult) {
-        let multi = AuditedOperation {
-            path: None,
-            ..AuditedOperation::new("multiOperation", "")
-        };
-        self.write_line(session, &multi, outcome);
-    }
-
-    fn write_line(&self, session: SessionId, change: &AuditedOperation, outcome: AuditResult) {
-        let session = format!("{:#x}", session.0);
-        let fields = [
-            ("session", Some(&*session)),
-            ("user", Some(&*self.users)),
-            ("ip", Some(&*self.ip)),
-            ("operation", Some(change.operation)),
-            ("znode", change.path.as_deref()),
-            ("znode_type", change.znode_type),
-            ("acl", change.acl.as_deref()),
-        ];
-        write_line(&fields, outcome);
-    }
-}
-
-const fn is_error(result: &MultiResult) -> bool {
-    matches!(result, MultiResult::Error(_))
-}
-
-/// Logs the start or the stop of the server.
-pub(crate) fn log_server_event(operation: &str, outcome: AuditResult) {
-    let user = environment::user_name();
-    write_line(
-        &[("user", Some(&user)), ("operation", Some(operation))],
-        outcome,
-    );
-}
-
-/// If the transaction closes a session, logs the ephemeral znodes that it deletes. Every server
-/// does this when it appends the transaction.
-pub(crate) fn log_session_end(record: &Bytes) {
-    let mut reader = Reader::new(record);
-    let is_end = TxnHeader::decode(&mut reader).is_ok_and(|it| it.op == OpCode::CLOSE_SESSION);
-    let record = is_end.then(|| TxnRecord::decode(&mut Reader::new(record)));
-    let Some(Ok(TxnRecord { header, txn, .. })) = record else {
-        return;
-    };
-    if let Txn::CloseSession { paths: Some(paths) } = txn {
-        let user = environment::user_name();
-        let session = format!("{:#x}", header.session.0);
-        for path in paths {
-            let fields = [
-                ("session", Some(&*session)),
-                ("user", Some(&*user)),
-                (
-                    "operation",
-                    Some("ephemeralZNodeDeletionOnSessionCloseOrExpire"),
-                ),
-                ("znode", Some(&*path)),
-            ];
-            write_line(&fields, AuditResult::Success);
-        }
-    }
-}
-
-/// Writes a line. Fields without a value are omitted.
-fn write_line(fields: &[(&str, Option<&str>)], outcome: AuditResult) {
-    let mut line = String::new();
-    for &(name, value) in fields {
-        if let Some(value) = value {
-            line += &format!("{name}={}\t", escape_control_characters(value));
-        }
-    }
-    line += &format!("result={}", outcome.as_str());
-    match outcome {
-        AuditResult::Failure => error!(target: "audit", "{line}"),
-        AuditResult::Success | AuditResult::Invoked => info!(target: "audit", "{line}"),
-    }
-}
-
-/// Escapes control characters. Otherwise a client could use them to forge fields and lines.
-fn escape_control_characters(value: &str) -> String {
-    let mut text = String::with_capacity(value.len());
-    for character in value.chars() {
-        if character.is_control() {
-            text.extend(character.escape_default());
-        } else {
-            text.push(character);
-        }
-    }
-    text
 }

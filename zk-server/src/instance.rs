@@ -23,7 +23,8 @@ use zk_storage::FileSystem;
 
 #[cfg(feature = "console")]
 use crate::admin::console::console_routes;
-use crate::audit::{self, AuditResult};
+use crate::audit::{AuditJoinHandle, AuditLog};
+use crate::clients::eviction;
 use crate::clock::ServerClock;
 use crate::config::{ClientPortConfig, Config, ListenAddress};
 use crate::context::ServerContext;
@@ -69,6 +70,7 @@ pub(crate) struct ServerInstance {
     connections: TaskTracker,
     peers: Option<Arc<PeerContext>>,
     storage_thread: StorageJoinHandle,
+    audit_thread: Option<AuditJoinHandle>,
     metrics: JoinSet<()>,
 }
 
@@ -122,6 +124,12 @@ impl ServerInstance {
             peers.serve(ports);
         }
         let metrics = metrics::serve(metrics, &server);
+        let audit = (server.config.core.is_audited).then(|| AuditLog::start(&server));
+        let what = "cannot start the thread of the audit log";
+        let audit = audit
+            .transpose()
+            .map_err(|source| ServerError::System { what, source })?;
+        let (audit, audit_thread) = audit.unzip();
         let driver = ServerDriver {
             core: opened.core,
             server: Arc::clone(&server),
@@ -129,6 +137,7 @@ impl ServerInstance {
             queries,
             storage,
             from_storage,
+            audit,
             peers,
         };
         Ok(Self {
@@ -140,6 +149,7 @@ impl ServerInstance {
             connections: TaskTracker::new(),
             peers: links,
             storage_thread,
+            audit_thread,
             metrics,
         })
     }
@@ -162,6 +172,7 @@ impl ServerInstance {
         let connections = self.connections;
         let accepting = accept_clients(self.listeners, Arc::clone(&server), connections.clone());
         let mut accepting = connections.spawn(accepting);
+        connections.spawn(eviction::enforce_budget(Arc::clone(&server)));
         let mut driver = tokio::spawn(self.driver.run());
         let mut restore = None;
         let stop_requested = async {
@@ -185,9 +196,6 @@ impl ServerInstance {
             }
         };
         accepting.abort();
-        if server.config.is_audited {
-            audit::log_server_event("serverStop", AuditResult::Invoked);
-        }
         // After a failure, this token is not cancelled yet.
         server.stop.cancel();
         if let Some(peers) = &self.peers {
@@ -195,6 +203,9 @@ impl ServerInstance {
         }
         close_connections(&server, &connections, result.is_ok()).await;
         self.metrics.shutdown().await;
+        if let Some(audit_thread) = self.audit_thread {
+            audit_thread.join().await;
+        }
         let result = result.and(self.storage_thread.join().await);
         let Some(request) = restore else {
             return result.map(|()| InstanceEnd::Shutdown);
@@ -218,9 +229,6 @@ fn log_start(server: &ServerContext, local_addr: SocketAddr) {
                 "started; waiting for a leader before serving clients"
             );
         }
-    }
-    if server.config.is_audited {
-        audit::log_server_event("serverStart", AuditResult::Success);
     }
 }
 

@@ -1,10 +1,13 @@
 //! One budget for the memory that clients make the server hold.
 //!
-//! This module only counts. Each user of the budget decides what it does near the limit.
+//! This module only counts. Above half of the limit, connections read fewer requests ahead. Above
+//! the limit, [eviction](crate::clients::eviction) disconnects clients.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use tokio::sync::Notify;
 
 use crate::metrics::container_and_machine_bytes;
 
@@ -16,6 +19,7 @@ const SHARED_MACHINE_BYTES_MAX: u64 = 512 << 20;
 pub(crate) struct MemoryBudget {
     limit_bytes: usize,
     used_bytes: AtomicUsize,
+    exceeded: Notify,
 }
 
 impl MemoryBudget {
@@ -25,6 +29,7 @@ impl MemoryBudget {
         Arc::new(Self {
             limit_bytes: limit_bytes.map_or_else(default, NonZeroUsize::get),
             used_bytes: AtomicUsize::new(0),
+            exceeded: Notify::new(),
         })
     }
 
@@ -38,7 +43,30 @@ impl MemoryBudget {
 
     /// Counts bytes that the server already holds, even above the limit.
     pub(crate) fn charge(&self, bytes: usize) {
-        self.used_bytes.fetch_add(bytes, Relaxed);
+        if self.used_bytes.fetch_add(bytes, Relaxed) + bytes > self.limit_bytes {
+            self.exceeded.notify_one();
+        }
+    }
+
+    /// Changes a charge of `charged` bytes to one of `bytes`.
+    pub(crate) fn update(&self, charged: &mut usize, bytes: usize) {
+        let before = std::mem::replace(charged, bytes);
+        if bytes > before {
+            self.charge(bytes - before);
+        } else if bytes < before {
+            self.release(before - bytes);
+        }
+    }
+
+    pub(crate) fn is_half_used(&self) -> bool {
+        self.used_bytes() > self.limit_bytes / 2
+    }
+
+    /// Waits until the limit is exceeded. Cancel safe, for one caller.
+    pub(crate) async fn exceeded(&self) {
+        while self.used_bytes() <= self.limit_bytes {
+            self.exceeded.notified().await;
+        }
     }
 
     /// Returns bytes that the caller has charged.

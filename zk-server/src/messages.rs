@@ -1,6 +1,5 @@
 //! Messages to the loop that owns the core.
 
-use std::fmt;
 use std::sync::Arc;
 
 use zk_proto::ConnectRequest;
@@ -14,6 +13,7 @@ pub(crate) const MESSAGES_WAITING_MAX: usize = 4096;
 pub(crate) const QUERIES_WAITING_MAX: usize = 16;
 
 /// A message from a connection to the loop.
+#[derive(Debug)]
 pub(crate) enum ToCore {
     /// A handshake. This is the first message of a connection.
     Connect {
@@ -31,6 +31,8 @@ pub(crate) enum ToCore {
         /// When the connection sent them to the loop, in ms since the server's start.
         sent_ms: u64,
     },
+    /// The connection has written everything up to its last [mark](crate::clients::ToClient::Mark).
+    Written(ConnId),
     /// The connection has ended. This is its last message.
     Disconnected {
         /// The connection.
@@ -42,15 +44,3 @@ pub(crate) enum ToCore {
 
 /// A query about the core's state. The loop answers it even while clients wait for the disk.
 pub(crate) type CoreQuery = Box<dyn FnOnce(&mut Core) + Send>;
-
-impl fmt::Debug for ToCore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Connect { link, .. } => write!(f, "Connect({:?})", link.id),
-            Self::Requests { conn, requests, .. } => {
-                write!(f, "Requests({conn:?}, {})", requests.len())
-            }
-            Self::Disconnected { conn, .. } => write!(f, "Disconnected({conn:?})"),
-        }
-    }
-}

@@ -9,11 +9,11 @@ use tempfile::tempdir;
 use tokio::io::AsyncWriteExt;
 use zk_proto::{CreateMode, ErrorCode, MultiOp, Request};
 use zk_server::RunningServer;
-use zk_testkit::raw::{AsyncRawClient, get_data, set_data};
+use zk_testkit::raw::{AsyncRawClient, create_op, get_data, set_data};
 
 use crate::common::{
-    create_ephemeral, create_request, create_request_with_mode, open_session, receive_event,
-    reply_code, start_server, start_temp_server, start_with_session,
+    create_ephemeral, create_request, open_session, raise_file_limit, receive_event, reply_code,
+    start_server, start_temp_server, start_with_session,
 };
 
 /// The number of requests that a connection passes to the loop in one message.
@@ -32,6 +32,11 @@ fn get_children_request(path: &str) -> Request {
         path: path.to_owned(),
         watch: false,
     }
+}
+
+fn create_children_request(count: usize) -> Request {
+    let child = create_op("/", None, CreateMode::PersistentSequential);
+    Request::Multi(vec![MultiOp::Create(child); count])
 }
 
 fn multi_of_writes(path: &str, ops: usize) -> Request {
@@ -77,14 +82,15 @@ async fn a_client_waits_for_only_one_long_request_of_another_client() {
     let address = server.local_addr();
     let mut good = open_session(address).await;
     good.call_ok(create_request("/a", b"")).await.unwrap();
+    good.call_ok(create_children_request(1_000)).await.unwrap();
     let answered = Arc::new(AtomicU64::new(0));
     let count = Arc::clone(&answered);
     let greedy = tokio::spawn(async move {
         let mut client = open_session(address).await;
-        let batch = vec![count_znodes_request(); 4 * REQUESTS_PER_MESSAGE];
+        let batch = vec![get_children_request("/"); 4 * REQUESTS_PER_MESSAGE];
         client.send(&batch).await.unwrap();
         loop {
-            client.send(&[count_znodes_request()]).await.unwrap();
+            client.send(&[get_children_request("/")]).await.unwrap();
             client.receive_header().await.unwrap();
             count.fetch_add(1, Relaxed);
         }
@@ -127,17 +133,14 @@ async fn a_session_is_closed_although_its_client_does_not_wait_for_replies() {
 #[tokio::test]
 async fn the_server_reads_its_sockets_between_the_chunks_of_a_request() {
     let (_dir, server, mut greedy) = start_with_session(|_| {}).await;
-    let Request::Create(child) =
-        create_request_with_mode("/", b"", CreateMode::PersistentSequential)
-    else {
-        unreachable!("it is a create");
-    };
     for _ in 0..10 {
-        let creates = vec![MultiOp::Create(child.clone()); 10_000];
-        greedy.call_ok(Request::Multi(creates)).await.unwrap();
+        greedy
+            .call_ok(create_children_request(10_000))
+            .await
+            .unwrap();
     }
     let mut good = open_session(server.local_addr()).await;
-    // The list takes 200 chunks.
+    // The list takes 100 turns.
     greedy.send(&[get_children_request("/")]).await.unwrap();
     let begins_to_arrive = tokio::spawn(async move { greedy.socket().peek(&mut [0]).await });
     let mut reads = 0;
@@ -154,6 +157,7 @@ async fn the_server_reads_its_sockets_between_the_chunks_of_a_request() {
 
 /// Starts a server, and opens a session for each client.
 async fn server_with_clients(dir: &Path, clients: usize) -> (RunningServer, Vec<AsyncRawClient>) {
+    raise_file_limit();
     let server = start_server(dir, |config| {
         config.limits.connections_per_address_max = None;
     })
@@ -182,7 +186,7 @@ async fn long_writes_of_clients_that_disconnect_do_not_block_later_ones() {
 #[tokio::test]
 async fn the_server_answers_reads_while_it_sends_an_event_to_many_clients() {
     let dir = tempdir().unwrap();
-    let (server, mut watchers) = server_with_clients(dir.path(), 202).await;
+    let (server, mut watchers) = server_with_clients(dir.path(), 1602).await;
     let (mut writer, mut reader) = (watchers.pop().unwrap(), watchers.pop().unwrap());
     for watcher in &mut watchers {
         let (path, watch) = ("/".to_owned(), true);

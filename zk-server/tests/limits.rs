@@ -150,10 +150,7 @@ async fn the_watches_of_a_session_are_limited() {
 /// server stops reading from it, and its memory stays within the limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_server_stops_reading_from_a_client_that_reads_no_replies() {
-    let (_dir, server, mut client) = start_with_session(|config| {
-        config.limits.reply_bytes_per_connection_max = NonZeroUsize::new(32 << 20).unwrap();
-    })
-    .await;
+    let (_dir, server, mut client) = start_with_session(|_| {}).await;
     let request = create_request("/a", &[1; 1 << 19]);
     client.call_ok(request).await.unwrap();
     let mut one = BytesMut::new();
@@ -179,12 +176,14 @@ async fn close_session_with_unread_replies(address: SocketAddr) -> (AsyncRawClie
     let data = vec![1; 1_000_000];
     client.call_ok(create_request("/a", &data)).await.unwrap();
     create_ephemeral(&mut client, "/e").await;
-    let mut requests = vec![get_data("/a"); REPLY_COUNT];
+    // Behind a write, the reads do not wait until the client takes the earlier replies.
+    let mut requests = vec![create_request("/b", b"")];
+    requests.extend(vec![get_data("/a"); REPLY_COUNT]);
     requests.push(Request::CloseSession);
     client.send(&requests).await.unwrap();
     loop {
         if reply_code(&mut other, get_data("/e")).await == ErrorCode::NO_NODE {
-            return (client, REPLY_COUNT + 1);
+            return (client, REPLY_COUNT + 2);
         }
     }
 }
@@ -218,7 +217,7 @@ async fn a_slow_client_receives_all_replies_of_a_closed_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_too_many_unread_events_is_disconnected() {
     let (_dir, server, mut lazy) = start_with_session(|config| {
-        config.limits.reply_bytes_per_connection_max = NonZeroUsize::new(64 << 10).unwrap();
+        config.limits.memory_bytes_max = NonZeroUsize::new(4 << 20);
     })
     .await;
     let add_watch = Request::AddWatch(zk_proto::AddWatch {

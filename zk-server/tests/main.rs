@@ -12,6 +12,7 @@ mod fairness;
 mod four_letter;
 mod handshake;
 mod limits;
+mod memory;
 mod metrics;
 mod places;
 mod program;

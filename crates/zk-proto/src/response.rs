@@ -97,6 +97,24 @@ pub enum MultiResult {
 }
 
 impl Response {
+    /// The approximate size in memory. Shared data counts in full.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        let id_bytes = |id: &Id| size_of::<Acl>() + id.scheme.len() + id.id.len();
+        size_of::<Self>()
+            + match self {
+                Self::Empty | Self::Stat(_) | Self::Number(_) | Self::Code(_) => 0,
+                Self::Path(path) | Self::PathAndStat(path, _) => path.len(),
+                Self::Data(data, _) | Self::Token(data) => data.as_ref().map_or(0, Bytes::len),
+                Self::Acl(acl, _) => acl.iter().map(|entry| id_bytes(&entry.id)).sum(),
+                Self::Identities(ids) => ids.iter().map(id_bytes).sum(),
+                Self::Children(names) | Self::ChildrenAndStat(names, _) => list_bytes(names),
+                Self::Ephemerals(paths) => list_bytes(paths),
+                Self::Multi(results) => results.iter().map(result_bytes).sum(),
+                Self::Encoded(pieces) => pieces.iter().map(Bytes::len).sum(),
+            }
+    }
+
     /// Decodes the content of a successful reply to `op`.
     ///
     /// # Errors
@@ -268,4 +286,22 @@ impl MultiResult {
         };
         header.encode(out);
     }
+}
+
+fn result_bytes(result: &MultiResult) -> usize {
+    size_of::<MultiResult>()
+        + match result {
+            MultiResult::Create(path) | MultiResult::Create2(path, _) => path.len(),
+            MultiResult::GetData(data, _) => data.as_ref().map_or(0, Bytes::len),
+            MultiResult::GetChildren(names) => list_bytes(names),
+            MultiResult::Delete
+            | MultiResult::SetData(_)
+            | MultiResult::Check
+            | MultiResult::Error(_) => 0,
+        }
+}
+
+fn list_bytes(names: &[impl AsRef<str>]) -> usize {
+    let text: usize = names.iter().map(|name| name.as_ref().len()).sum();
+    size_of_val(names) + text
 }

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
-use crate::SessionPasswords;
+use crate::scheduler::TURN_STEPS;
+use crate::{RateLimits, SessionPasswords};
 
 /// Settings of a server's core. [`Default`] has the values of Apache's server, 3.9.5, for all
 /// settings that exist there.
@@ -29,15 +30,13 @@ pub struct CoreConfig {
     pub session_timeout_max: Duration,
     /// The limits on what clients can make the core hold or do.
     pub limits: Limits,
-    /// Steps of a long transaction that the core prepares or applies at once. Clients can read
-    /// between two such chunks. A step is one operation, or 256 bytes of an operation, and takes
-    /// about 2 µs.
-    pub txn_chunk_steps: usize,
-    /// Most children that the core lists at once. The core reads a longer list in chunks.
-    pub children_at_once_max: usize,
-    /// Steps of one chunk of a long list of children. A short name takes 8 steps, and a step
-    /// takes about 0.05 µs. Zero counts as 1.
-    pub children_chunk_steps: u64,
+    /// The requests and bytes per second that clients may use.
+    pub rates: RateLimits,
+    /// Steps of one turn of the scheduler, for transactions and for connections each. A step takes
+    /// about 0.05 µs. Must not be zero.
+    pub turn_steps: usize,
+    /// A write with more steps is a long one, which short writes of other clients can pass.
+    pub long_write_steps: usize,
     /// Whether znodes with a time to live exist (`extendedTypesEnabled`).
     pub extended_types: bool,
     /// Whether the server refuses writes beyond a hard quota (`enforceQuota`). It logs writes
@@ -46,6 +45,8 @@ pub struct CoreConfig {
     /// Whether sessions begin as local ones. For a standalone server this must be
     /// [`LocalSessions::Off`].
     pub local_sessions: LocalSessions,
+    /// Whether the core reports the writes of its clients for the audit log (`audit.enable`).
+    pub is_audited: bool,
     /// Whether the server ignores ACLs (`skipACL`).
     pub skip_acl: bool,
     /// Whether reconfig is enabled (`reconfigEnabled`). A standalone server has no membership to
@@ -170,7 +171,7 @@ impl Limits {
     /// The default of `jute.maxbuffer`, the longest request of a client.
     pub const JUTE_MAX_BUFFER_BYTES: usize = 0xf_ffff;
     /// The bytes that a watch counts for in addition to its path.
-    pub const WATCH_OVERHEAD_BYTES: usize = 64;
+    pub const WATCH_OVERHEAD_BYTES: usize = 128;
 
     /// Whether a path is short enough to be created or watched.
     pub(crate) fn allows_path(&self, path: &str) -> bool {
@@ -192,12 +193,13 @@ impl Default for CoreConfig {
             session_timeout_min: tick * 2,
             session_timeout_max: tick * 20,
             limits: Limits::default(),
-            txn_chunk_steps: 256,
-            children_at_once_max: 1_000,
-            children_chunk_steps: 4_000,
+            rates: RateLimits::default(),
+            turn_steps: TURN_STEPS,
+            long_write_steps: TURN_STEPS / 4,
             extended_types: false,
             local_sessions: LocalSessions::Off,
             enforce_quota: false,
+            is_audited: false,
             skip_acl: false,
             reconfig_enabled: false,
             digest: true,
@@ -214,7 +216,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             sessions_max: 1_000_000,
-            watch_bytes_per_session_max: 64 << 20,
+            watch_bytes_per_session_max: 96 << 20,
             multi_read_ops_max: 1_000,
             multi_read_bytes_max: 64 << 20,
             list_bytes_max: 64 << 20,

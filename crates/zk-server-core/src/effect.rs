@@ -1,19 +1,21 @@
 //! The effects of the core. The caller performs each [`Effect`] after the input that caused it.
 
 use alloc::borrow::ToOwned as _;
+use alloc::boxed::Box;
 use alloc::string::{String, ToString as _};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use zk_proto::quorum::{EnsembleConfig, HistoryStatus, Notification, ServerState};
 use zk_proto::{
-    ConnectResponse, ErrorCode, ReplyHeader, Response, ServerId, SessionId, SnapshotSession,
-    WatcherEvent, Zxid,
+    ConnectResponse, ErrorCode, EventType, Id, ReplyHeader, Response, ServerId, SessionId,
+    SnapshotSession, WatcherEvent, Zxid,
 };
 
 use crate::membership::KnownMemberships;
 use crate::tree::TreeView;
-use crate::{ConnId, HistoryConflict, LearnerPort, QuorumLink};
+use crate::{AuditedWrite, ConnId, HistoryConflict, LearnerPort, QuorumLink};
 #[cfg(doc)]
 use crate::{Input, QuorumInput};
 
@@ -40,13 +42,29 @@ pub enum Effect {
     },
     /// Send a watch event.
     Notify {
-        /// The connections that receive the event. None occurs twice.
-        conns: Vec<ConnId>,
-        /// The zxid in the header: that of the transaction, or −1 for an event that the client
-        /// missed and that setWatches found.
-        zxid: Zxid,
-        /// The event.
-        event: WatcherEvent,
+        /// The connection.
+        conn: ConnId,
+        /// The event, which all its receivers share.
+        notification: Arc<WatchNotification>,
+    },
+    /// Answer with [`Input::Written`] when all earlier effects for the connection are written to
+    /// its socket. The core does not serve the connection until then.
+    AwaitWritten(ConnId),
+    /// Count a change of a znode that matches watches.
+    WatchesTriggered {
+        /// The kind of the change.
+        event: EventType,
+        /// The number of watches.
+        watches: usize,
+    },
+    /// Write the audit log. Only with [`CoreConfig::is_audited`](crate::CoreConfig).
+    Audit(Box<AuditedWrite>),
+    /// Log that a client is above its [rate](crate::RateLimits). At most once per minute for each.
+    RateExceeded {
+        /// The address or the identity, without its secret.
+        client: Id,
+        /// Whether the server delays its requests.
+        is_delayed: bool,
     },
     /// Close the connection after sending all earlier effects for it.
     Close {
@@ -81,6 +99,24 @@ pub enum Effect {
     /// Stop the server. Other servers contradict this server's history, so its answers to clients
     /// could be wrong.
     Halt(HaltReason),
+}
+
+/// A watch event with its transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchNotification {
+    /// The zxid in the header: that of the transaction, or −1 for an event that the client missed
+    /// and that setWatches found.
+    pub zxid: Zxid,
+    /// The event.
+    pub event: WatcherEvent,
+}
+
+impl WatchNotification {
+    /// The approximate size in memory, and of the frame.
+    #[must_use]
+    pub const fn size_bytes(&self) -> usize {
+        size_of::<Self>() + self.event.path.len()
+    }
 }
 
 /// A limit on the work and memory that one request or one session can cause.

@@ -64,13 +64,19 @@ pub enum Input {
         /// The handshake.
         request: ConnectRequest,
     },
-    /// Requests of one connection, in the order in which the client sent them.
+    /// Requests of one connection, in the order in which the client sent them. They wait for the
+    /// connection's turn in a later [`Input::Tick`].
     Requests {
         /// The connection.
         conn: ConnId,
         /// At least one request.
         requests: Vec<IncomingRequest>,
     },
+    /// Everything up to the connection's last [`Effect::AwaitWritten`] is written to its socket.
+    Written(ConnId),
+    /// Whether the writes of this server's clients have to wait, for example because the disk is
+    /// far behind. Reads continue.
+    HoldWrites(bool),
     /// The connection is closed. This input also follows [`Effect::Close`].
     Disconnected {
         /// The connection.

@@ -12,6 +12,7 @@
 
 extern crate alloc;
 
+mod audit;
 mod auth;
 mod config;
 mod effect;
@@ -33,18 +34,20 @@ mod tests;
 pub mod tree;
 mod util;
 
+pub use audit::{AuditedChange, AuditedWrite};
 pub use auth::{ACL_ENTRIES_MAX, AUTH_BYTES_MAX};
 pub use config::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, LocalSessions, ReaperConfig};
 pub use effect::{
     CloseReason, Effect, EpochUpdate, HaltReason, LeaveReason, Limit, QuorumEffect, QuorumWarning,
-    QuotaExceeded, QuotaResource, SnapshotView,
+    QuotaExceeded, QuotaResource, SnapshotView, WatchNotification,
 };
 pub use history::snapshot_schedule::RecoverySize;
 pub use input::{ConnId, IncomingRequest, Input, InputTime, LearnerPort, QuorumInput, QuorumLink};
 pub use roles::{HistoryConflict, MemberSettings};
+pub use scheduler::rates::{RateLimit, RateLimits};
 pub use server_core::{AdminAccess, Core};
 pub use session::passwords::SessionPasswords;
 pub use stats::{
-    ChangeCounts, CoreCounters, DigestSample, LearnerStatus, SessionInfo, WatchSummary,
+    ChangeCounts, ClientLoad, CoreCounters, DigestSample, LearnerStatus, SessionInfo, WatchSummary,
 };
 pub use util::random::SplitMix64;

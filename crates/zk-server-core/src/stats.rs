@@ -22,6 +22,15 @@ pub struct SessionInfo {
     pub conn: Option<ConnId>,
 }
 
+/// The load that one connection causes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ClientLoad {
+    /// The work of the core since the connection began. A step takes about 0.05 µs.
+    pub steps: u64,
+    /// The memory of its watches, unsent events and unfinished reply. Connections can share events.
+    pub held_bytes: usize,
+}
+
 /// A learner that is connected to this server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LearnerStatus {

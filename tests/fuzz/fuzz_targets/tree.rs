@@ -260,6 +260,7 @@ impl ModelComparison {
             self.core.handle(self.now, Input::Tick);
         }
         let effects: Vec<Effect> = self.core.drain_effects().collect();
+        let mut written = Vec::new();
         for effect in effects {
             match effect {
                 Effect::Append { zxid, record } => {
@@ -284,15 +285,20 @@ impl ModelComparison {
                         Err(header.err)
                     };
                     let expected = self.expected.remove(&(conn, header.xid)).unwrap();
-                    self.check_reply(conn, header.zxid, result.map(sort_response), expected);
+                    let op = match &expected {
+                        ExpectedReply::Read { request, .. } => request.op(),
+                        ExpectedReply::Write(..) => OpCode::MULTI,
+                    };
+                    let result = result.map(|response| sort_response(op, response));
+                    self.check_reply(conn, header.zxid, result, expected);
                 }
-                Effect::Notify { .. }
-                | Effect::Close { .. }
-                | Effect::Snapshot(_)
-                | Effect::QuotaExceeded(_)
-                | Effect::LimitReached { .. } => {}
+                Effect::AwaitWritten(conn) => written.push(conn),
                 Effect::Quorum(_) | Effect::Halt(_) => panic!("unexpected {effect:?}"),
+                _ => {}
             }
+        }
+        for conn in written {
+            self.handle(Input::Written(conn));
         }
     }
 
@@ -405,12 +411,11 @@ fn choose_multi_op(choices: &mut FuzzInput<'_>) -> MultiOp {
     }
 }
 
-fn sort_response(mut response: Response) -> Response {
-    // The core encodes no other reply to the requests of this target.
+fn sort_response(op: OpCode, mut response: Response) -> Response {
     if let Response::Encoded(pieces) = response {
         let content = Bytes::from(pieces.concat());
         let mut reader = Reader::new(&content);
-        response = Response::decode(OpCode::GET_EPHEMERALS, &mut reader).unwrap();
+        response = Response::decode(op, &mut reader).unwrap();
     }
     match &mut response {
         Response::Children(names) | Response::ChildrenAndStat(names, _) => names.sort_unstable(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::ValueEnum as _;
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer, GroupId, Hierarchy, ServerRole};
 use zk_proto::{ServerId, Zxid};
-use zk_server_core::{LocalSessions, MemberSettings};
+use zk_server_core::{CoreConfig, LocalSessions, MemberSettings};
 
 use crate::RecipeWorkload;
 use crate::client::workload::ClientAction;
@@ -26,9 +26,6 @@ const SERVERS_MAX: usize = 7;
 /// without them do not depend on these draws. With this value, the worlds in `seeds.txt` have no
 /// disconnect timeouts.
 const DISCONNECT_SEED_SALT: u64 = 0xd15c_2b73;
-
-/// Like [`DISCONNECT_SEED_SALT`], for the worlds in which lists of children are read in chunks.
-const LIST_CHUNK_SEED_SALT: u64 = 0x1158_fdd7;
 
 /// Like [`DISCONNECT_SEED_SALT`], for the worlds with lost disks and wrong volumes.
 const VOLUME_SEED_SALT: u64 = 0x1057_5eee;
@@ -60,11 +57,8 @@ pub(crate) struct WorldPlan {
     pub(crate) epoch_txns_max: u32,
     /// The longest transaction, in worlds where this limit is low.
     pub(crate) txn_bytes_max: Option<usize>,
-    /// The number of steps of a multi that are prepared or applied at once.
+    /// The steps of a turn of the scheduler. With the default, no work of a world would pause.
     pub(crate) turn_steps: usize,
-    /// The steps of one chunk, in worlds where servers read even short lists of children in
-    /// chunks. With the default settings, the trees of a world are too small for chunks.
-    pub(crate) children_chunk_steps: Option<u64>,
     pub(crate) recent_txns: usize,
     pub(crate) snapshot_txns: u32,
     pub(crate) digest: bool,
@@ -268,8 +262,7 @@ impl WorldPlan {
             workload,
             faults,
             observer_masters: random.chance(500),
-            turn_steps: random.pick(&[1, 2, usize::MAX]),
-            children_chunk_steps: draw_children_chunk_steps(seed),
+            turn_steps: random.pick(&[32, 256, CoreConfig::default().turn_steps]),
             disconnect_timeouts: Random::new(seed ^ DISCONNECT_SEED_SALT).chance(300),
             duration_min: Duration::from_secs(60),
             apps: AppsPlan::default(),
@@ -449,12 +442,6 @@ pub(crate) fn server_line(id: ServerId, role: ServerRole) -> EnsembleServer {
 
 fn narrow_to_u32(drawn: u64) -> u32 {
     u32::try_from(drawn).expect("it was drawn below a small bound")
-}
-
-/// In a fifth of the worlds, a chunk has one or three names.
-fn draw_children_chunk_steps(seed: u64) -> Option<u64> {
-    let mut random = Random::new(seed ^ LIST_CHUNK_SEED_SALT);
-    random.chance(200).then(|| random.pick(&[8, 24]))
 }
 
 /// Draws three groups. Each has a member with weight, and observers have no weight.

@@ -87,7 +87,6 @@ impl RealClients {
             sync_asks_quorum: false,
             local_sessions: LocalSessions::Off,
             txn_bytes_max: None,
-            turn_steps: usize::MAX,
             close_session_paths: true,
             extended_types: true,
             ..WorldPlan::draw(seed, FaultKinds::default())

@@ -48,6 +48,8 @@ pub(crate) enum SimEvent {
     ClosedLocally(ServerIndex, Incarnation, ConnNumber),
     /// The next deadline of a core.
     CoreTick(ServerIndex, Incarnation),
+    /// A server has written the replies to a client for which its core waits.
+    OutputWritten(ServerIndex, Incarnation, ConnNumber),
     /// The next deadline of a server's links to the election ports of its peers.
     LinksTick(ServerIndex, Incarnation),
     /// The log thread of a server has finished its current work.

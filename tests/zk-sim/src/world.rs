@@ -20,6 +20,8 @@ use std::time::Duration;
 use zk_proto::SessionId;
 use zk_server_core::quorum::Membership;
 
+use zk_server_core::{ConnId, Input};
+
 use crate::RecipeWorkload;
 use crate::apps::SimApp;
 use crate::check::{Coverage, CoveragePoint, InvariantChecker, Violation};
@@ -257,6 +259,11 @@ impl World {
             SimEvent::ClosedLocally(no, incarnation, conn) => {
                 self.dispatch_to_server(no, incarnation, event, |server, ctx| {
                     server.on_disconnected(ctx, conn, false);
+                });
+            }
+            SimEvent::OutputWritten(no, incarnation, conn) => {
+                self.dispatch_to_server(no, incarnation, event, |server, ctx| {
+                    server.handle_input(ctx, Input::Written(ConnId(conn.into())));
                 });
             }
             SimEvent::CoreTick(no, incarnation) => {

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use zk_proto::{ChunkedBuffer, Response};
 
-use super::link::{ToClient, response_bytes};
+use super::link::ToClient;
 
 /// Requests and replies of at least this size are long.
 pub(crate) const LONG_MESSAGE_BYTES: usize = 32 << 10;
@@ -50,7 +50,7 @@ pub(crate) fn has_long_reply(replies: &[ToClient]) -> bool {
 /// Whether a response takes long to encode. Data and encoded content are only passed on.
 fn is_long_response(response: &Response) -> bool {
     let is_passed_on = matches!(response, Response::Data(..) | Response::Encoded(_));
-    !is_passed_on && response_bytes(response) >= LONG_MESSAGE_BYTES
+    !is_passed_on && response.size_bytes() >= LONG_MESSAGE_BYTES
 }
 
 /// Encodes the content of the long replies and leaves the others unchanged.

@@ -1,15 +1,15 @@
 //! State that the loop and a connection's task share: replies, commands and statistics.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU8, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Context;
 
-use bytes::Bytes;
 use futures::task::AtomicWaker;
-use zk_proto::{ConnectResponse, Id, MultiResult, ReplyHeader, Response, SessionId};
-use zk_server_core::ConnId;
+use zk_proto::{ConnectResponse, ReplyHeader, Response, SessionId};
+use zk_server_core::{ConnId, WatchNotification};
 
+use crate::memory::MemoryBudget;
 use crate::stats::{ConnectionStats, ServerStats};
 
 /// An item for a client.
@@ -19,8 +19,10 @@ pub(crate) enum ToClient {
     Accept(ConnectResponse),
     /// The response to a request.
     Reply(ReplyHeader, Response),
-    /// A watch event as a complete frame. All clients that receive the event share it.
-    Event(Bytes),
+    /// A watch event. All clients that receive the event share it.
+    Event(Arc<WatchNotification>),
+    /// The task reports to the loop when it has written all earlier items.
+    Mark,
 }
 
 impl ToClient {
@@ -28,55 +30,11 @@ impl ToClient {
     pub(crate) fn size_bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
-                Self::Accept(_) => 0,
-                Self::Reply(_, response) => response_bytes(response),
-                Self::Event(frame) => frame.len(),
+                Self::Accept(_) | Self::Mark => 0,
+                Self::Reply(_, response) => response.size_bytes(),
+                Self::Event(notification) => notification.size_bytes(),
             }
     }
-}
-
-pub(crate) fn response_bytes(response: &Response) -> usize {
-    match response {
-        Response::Empty
-        | Response::Stat(_)
-        | Response::Number(_)
-        | Response::Code(_)
-        | Response::Token(None)
-        | Response::Data(None, _) => 0,
-        Response::Path(path) | Response::PathAndStat(path, _) => path.len(),
-        Response::Data(Some(data), _) | Response::Token(Some(data)) => data.len(),
-        Response::Acl(acl, _) => {
-            size_of_val(acl.as_slice()) + identity_bytes(acl.iter().map(|entry| &entry.id))
-        }
-        Response::Identities(ids) => size_of_val(ids.as_slice()) + identity_bytes(ids),
-        Response::Children(names) | Response::ChildrenAndStat(names, _) => list_bytes(names),
-        Response::Ephemerals(paths) => list_bytes(paths),
-        Response::Multi(results) => results.iter().map(result_bytes).sum(),
-        Response::Encoded(pieces) => pieces.iter().map(Bytes::len).sum(),
-    }
-}
-
-fn result_bytes(result: &MultiResult) -> usize {
-    size_of::<MultiResult>()
-        + match result {
-            MultiResult::Create(path) | MultiResult::Create2(path, _) => path.len(),
-            MultiResult::GetData(data, _) => data.as_ref().map_or(0, Bytes::len),
-            MultiResult::GetChildren(names) => list_bytes(names),
-            MultiResult::Delete
-            | MultiResult::SetData(_)
-            | MultiResult::Check
-            | MultiResult::Error(_) => 0,
-        }
-}
-
-fn list_bytes(names: &[impl AsRef<str>]) -> usize {
-    let text: usize = names.iter().map(|name| name.as_ref().len()).sum();
-    size_of_val(names) + text
-}
-
-fn identity_bytes<'a>(ids: impl IntoIterator<Item = &'a Id>) -> usize {
-    let ids = ids.into_iter();
-    ids.map(|id| id.scheme.len() + id.id.len()).sum()
 }
 
 /// The loop's last command to the connection's task.
@@ -86,7 +44,7 @@ pub(crate) enum LinkCommand {
     Serve,
     /// Write all posted items, then close.
     Close,
-    /// Close at once, because the client does not read its replies or the server has failed.
+    /// Close at once, because the client holds too much memory or the server has failed.
     Abort,
 }
 
@@ -102,22 +60,12 @@ pub(crate) struct ClientLink {
     session: AtomicI64,
     session_timeout_ms: AtomicI32,
     outstanding: AtomicUsize,
-    /// Size of the posted items that are not written yet.
-    unwritten_bytes: AtomicUsize,
-    /// Whether the loop is processing a message from the task: [`NO_MESSAGE`], [`MESSAGE_PENDING`]
-    /// or [`MESSAGE_AWAITED`].
-    message_state: AtomicU8,
+    /// The memory of the connection's requests, and of the posted items that are not written yet.
+    held_bytes: AtomicUsize,
     mailbox: Mutex<Mailbox>,
     waker: AtomicWaker,
     stats: Mutex<ConnectionStats>,
 }
-
-/// The loop has no message from the task.
-const NO_MESSAGE: u8 = 0;
-/// The loop has a message from the task.
-const MESSAGE_PENDING: u8 = 1;
-/// The loop has a message, and the task waits until it is processed.
-const MESSAGE_AWAITED: u8 = 2;
 
 #[derive(Debug)]
 struct Mailbox {
@@ -134,8 +82,7 @@ impl ClientLink {
             session: AtomicI64::new(0),
             session_timeout_ms: AtomicI32::new(0),
             outstanding: AtomicUsize::new(0),
-            unwritten_bytes: AtomicUsize::new(0),
-            message_state: AtomicU8::new(NO_MESSAGE),
+            held_bytes: AtomicUsize::new(0),
             mailbox: Mutex::new(Mailbox {
                 items: Vec::new(),
                 command: LinkCommand::Serve,
@@ -145,12 +92,15 @@ impl ClientLink {
         }
     }
 
-    /// Posts `items` with a total `size_bytes` and wakes the task.
-    pub(crate) fn post(&self, items: Vec<ToClient>, size_bytes: usize) {
-        self.unwritten_bytes
-            .fetch_add(size_bytes, Ordering::Relaxed);
+    /// Posts `items`, charges their [size](ToClient::size_bytes), and wakes the task.
+    pub(crate) fn post(&self, items: Vec<ToClient>, memory: &MemoryBudget) {
+        let bytes = items.iter().map(ToClient::size_bytes).sum();
         {
             let mut mailbox = self.mailbox();
+            if mailbox.command == LinkCommand::Abort {
+                return;
+            }
+            self.charge(bytes, memory);
             if mailbox.items.is_empty() {
                 mailbox.items = items;
             } else {
@@ -160,28 +110,30 @@ impl ClientLink {
         self.waker.wake();
     }
 
-    /// Records that the task sends a message with requests. The task sends the next message only
-    /// after the loop has processed this one. So the loop can measure a client's replies before
-    /// more requests arrive.
-    pub(crate) fn mark_message_pending(&self) {
-        self.message_state.store(MESSAGE_PENDING, Ordering::Relaxed);
+    /// Counts memory for this connection and in the server's budget.
+    pub(crate) fn charge(&self, bytes: usize, memory: &MemoryBudget) {
+        self.held_bytes.fetch_add(bytes, Ordering::Relaxed);
+        memory.charge(bytes);
     }
 
-    /// Whether the loop is still processing the task's message. If so, the loop wakes the task
-    /// afterwards.
-    pub(crate) fn register_wait_for_loop(&self) -> bool {
-        let (success, failure) = (Ordering::Relaxed, Ordering::Acquire);
-        let before =
-            self.message_state
-                .compare_exchange(MESSAGE_PENDING, MESSAGE_AWAITED, success, failure);
-        before != Err(NO_MESSAGE)
+    pub(crate) fn release(&self, bytes: usize, memory: &MemoryBudget) {
+        self.held_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        memory.release(bytes);
     }
 
-    /// Records that the loop has processed the message and posted the immediate replies.
-    pub(crate) fn mark_message_processed(&self) {
-        if self.message_state.swap(NO_MESSAGE, Ordering::AcqRel) == MESSAGE_AWAITED {
-            self.waker.wake();
-        }
+    /// Releases everything when the task ends. Later items are dropped.
+    pub(crate) fn release_all(&self, memory: &MemoryBudget) {
+        let mut mailbox = self.mailbox();
+        (mailbox.command, mailbox.items) = (LinkCommand::Abort, Vec::new());
+        self.release(self.held_bytes(), memory);
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.held_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_aborted(&self) -> bool {
+        self.mailbox().command == LinkCommand::Abort
     }
 
     /// Commands the task to close the connection after it has written all posted items.
@@ -217,17 +169,6 @@ impl ClientLink {
     pub(crate) fn pending_command(&self, context: &Context<'_>) -> LinkCommand {
         self.waker.register(context.waker());
         self.mailbox().command
-    }
-
-    /// Records that items with a total `size_bytes` are written.
-    pub(crate) fn on_written(&self, size_bytes: usize) {
-        self.unwritten_bytes
-            .fetch_sub(size_bytes, Ordering::Relaxed);
-    }
-
-    /// Size of the posted items that are not written yet.
-    pub(crate) fn unwritten_bytes(&self) -> usize {
-        self.unwritten_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_session(&self, session: SessionId, timeout_ms: i32) {
@@ -279,7 +220,7 @@ impl ClientLink {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use zk_proto::{Acl, ErrorCode, Id, Perms, Stat, Xid, Zxid};
+    use zk_proto::{Acl, ErrorCode, Id, MultiResult, Perms, Stat, Xid, Zxid};
 
     use super::*;
 

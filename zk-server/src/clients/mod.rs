@@ -1,6 +1,7 @@
 //! The state of client connections that their tasks, the loop and the reports share.
 
 pub(crate) mod blocking_worker;
+pub(crate) mod eviction;
 pub(crate) mod link;
 pub(crate) mod registry;
 

@@ -1,6 +1,6 @@
 //! The open client connections and the limits for their number.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -39,7 +39,7 @@ struct OpenConnections {
     last_id: u64,
     links: BTreeMap<ConnId, Arc<ClientLink>>,
     /// Connections that are closing. They count only for the limits.
-    closing: BTreeSet<ConnId>,
+    closing: BTreeMap<ConnId, Arc<ClientLink>>,
     per_address: BTreeMap<IpAddr, u32>,
 }
 
@@ -86,15 +86,17 @@ impl ConnectionRegistry {
     /// [`remove`](Self::remove).
     pub(crate) fn mark_closing(&self, link: &ClientLink) {
         let mut connections = self.lock();
-        if connections.links.remove(&link.id).is_some() {
-            connections.closing.insert(link.id);
+        if let Some(link) = connections.links.remove(&link.id) {
+            connections.closing.insert(link.id, link);
         }
     }
 
     /// Removes a closed connection.
     pub(crate) fn remove(&self, link: &ClientLink) {
         let mut connections = self.lock();
-        if connections.links.remove(&link.id).is_none() && !connections.closing.remove(&link.id) {
+        if connections.links.remove(&link.id).is_none()
+            && connections.closing.remove(&link.id).is_none()
+        {
             return;
         }
         let address = link.peer.ip();
@@ -109,6 +111,16 @@ impl ConnectionRegistry {
     /// All listed connections, the oldest first.
     pub(crate) fn links(&self) -> Vec<Arc<ClientLink>> {
         self.lock().links.values().map(Arc::clone).collect()
+    }
+
+    /// All connections, including those that are closing.
+    pub(crate) fn links_with_closing(&self) -> Vec<Arc<ClientLink>> {
+        let connections = self.lock();
+        let all = connections
+            .links
+            .values()
+            .chain(connections.closing.values());
+        all.map(Arc::clone).collect()
     }
 
     /// Number of listed connections.

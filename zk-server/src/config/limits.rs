@@ -24,9 +24,6 @@ pub struct LimitsConfig {
     pub outstanding_requests_max: NonZeroU32,
     /// `limits.outstandingBytesPerConnection`: the bytes of one connection's unanswered requests.
     pub outstanding_bytes_per_connection_max: NonZeroUsize,
-    /// `limits.replyBytesPerConnection`: the bytes of replies and events that the client has not
-    /// received yet.
-    pub reply_bytes_per_connection_max: NonZeroUsize,
     /// `limits.bytesPerPeer`: the bytes that another server of the ensemble has not received yet.
     pub bytes_per_peer_max: NonZeroUsize,
 }
@@ -42,7 +39,6 @@ impl Default for LimitsConfig {
             memory_bytes_max: None,
             outstanding_requests_max: NonZeroU32::new(1_000).expect("not zero"),
             outstanding_bytes_per_connection_max: bytes(4 << 20),
-            reply_bytes_per_connection_max: bytes(64 << 20),
             bytes_per_peer_max: bytes(128 << 20),
         }
     }

@@ -73,7 +73,9 @@ pub use properties::InvalidEscapeError;
 pub use quorum::{Membership, QuorumConfig};
 pub use storage::StorageConfig;
 pub use zk_proto::ServerId;
-pub use zk_server_core::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, ReaperConfig};
+pub use zk_server_core::{
+    AuthConfig, CoreConfig, DigestAlgorithm, Limits, RateLimit, RateLimits, ReaperConfig,
+};
 
 use std::path::PathBuf;
 
@@ -110,8 +112,6 @@ pub struct Config {
     pub limits: LimitsConfig,
     /// Settings of the transaction log and of the snapshots, and when they are deleted.
     pub storage: StorageConfig,
-    /// Whether the server logs every change by a client.
-    pub is_audited: bool,
     /// The admin server.
     pub admin: AdminConfig,
     /// The port from which Prometheus reads metrics.

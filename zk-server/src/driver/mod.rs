@@ -7,26 +7,21 @@
 //! timer ──────────────────────────────┘                  └──> snapshot
 //! ```
 //!
-//! A turn first takes all waiting messages, and sends out the effects only at its end. So a busy
-//! server needs few wake-ups. Long requests are the exception: the [`turn_budget`] limits how many
-//! of them a turn takes, so that other clients get their answers in between.
+//! A turn passes all waiting messages to the core, lets the core's scheduler do a limited amount of
+//! work, and sends out the effects only at its end. So a busy server needs few wake-ups.
 //!
-//! The loop only decides whose requests come next. The core makes all other decisions, and the loop
-//! has one handler for each effect.
+//! The core decides whose work is next. The loop has one handler for each effect.
 
 mod dispatcher;
 mod ensemble;
-mod long_writes;
+mod recorder;
 mod session_queues;
 mod step_timer;
 #[cfg(test)]
 mod tests;
-mod turn_budget;
 mod txn_latencies;
 
-use std::collections::{BTreeMap, VecDeque};
 use std::future::ready;
-use std::iter::from_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -37,29 +32,28 @@ use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
-use zk_proto::Request;
-use zk_proto::quorum::{FromLeader, FromLearner, ServerState};
-use zk_server_core::{ConnId, Core, IncomingRequest, Input, InputTime, QuorumInput, QuorumLink};
+use zk_proto::quorum::ServerState;
+use zk_server_core::{Core, Input, InputTime, QuorumInput};
 
+use crate::audit::AuditLog;
 use crate::context::{ServerContext, UNFLUSHED_BYTES_SOFT_LIMIT};
 use crate::error::ServerError;
 use crate::messages::{CoreQuery, ToCore};
 use crate::peers::{FromPeer, PeerContext, PeerReceivers, QuorumEvent};
-use crate::stats::to_millis;
 use crate::status::ServerStatus;
 use crate::storage::{FromStorage, StorageThread};
 use dispatcher::EffectDispatcher;
 use ensemble::EnsembleLinks;
-use step_timer::{CoreAfterStep, StepTimer};
-use turn_budget::RequestCost;
-use txn_latencies::TxnLatencies;
+use recorder::StatsRecorder;
 
 /// Maximum number of messages that a turn takes from one queue. Their effects leave before the loop
 /// takes more.
 const MESSAGES_PER_TURN: usize = 256;
-/// When this limit is reached, the loop takes neither packets nor requests. A leader whose disk is
+/// When this limit is reached, the loop takes no packets, and writes wait. A leader whose disk is
 /// this far behind loses its followers.
 const UNFLUSHED_BYTES_HARD_LIMIT: usize = 4 * UNFLUSHED_BYTES_SOFT_LIMIT;
+/// While writes wait, the loop checks this often whether they may continue.
+const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Time for which a stopping member waits for outstanding transactions. Without a quorum, they
 /// would never be committed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -72,6 +66,8 @@ pub(crate) struct ServerDriver {
     pub(crate) queries: mpsc::Receiver<CoreQuery>,
     pub(crate) storage: StorageThread,
     pub(crate) from_storage: mpsc::UnboundedReceiver<FromStorage>,
+    /// `None` unless `audit.enable` is set.
+    pub(crate) audit: Option<AuditLog>,
     /// The other servers, if this server is in an ensemble.
     pub(crate) peers: Option<(Arc<PeerContext>, PeerReceivers)>,
 }
@@ -91,6 +87,7 @@ impl ServerDriver {
             mut queries,
             storage,
             mut from_storage,
+            audit,
             peers,
         } = self;
         let clock = server.clock;
@@ -102,7 +99,8 @@ impl ServerDriver {
             }
             None => (None, PeerReceivers::for_standalone()),
         };
-        let mut state = LoopState::new(core, server, storage, ensemble);
+        let dispatcher = EffectDispatcher::new(Arc::clone(&server), storage, audit, ensemble);
+        let mut state = LoopState::new(core, server, dispatcher);
         let mut stop = pin!(stop.cancelled());
         let mut waiting = Vec::with_capacity(MESSAGES_PER_TURN);
         // On a single-threaded runtime, connections and links can run only while the loop yields.
@@ -111,13 +109,6 @@ impl ServerDriver {
         // The deadline to which the timer is set.
         let mut armed = None;
         let mut timer = pin!(sleep(Duration::ZERO));
-        if let Some(role) = state.core.state() {
-            state
-                .server
-                .stats
-                .quorum
-                .on_role_changed(role, clock.elapsed());
-        }
         // The core has effects even before its first input.
         state.end_turn(clock.now())?;
         loop {
@@ -126,8 +117,9 @@ impl ServerDriver {
             //
             // Work that is due at once needs no timer. An expired timer would wake this task, and
             // the runtime would then run the next chunk without polling the sockets first.
-            if let Some(deadline) = state.next_deadline()
-                && !(deadline.is_zero() && state.has_immediate_work())
+            let deadline = state.next_deadline();
+            let has_work = deadline == Some(Duration::ZERO);
+            if let Some(deadline) = deadline.filter(|_| !has_work)
                 && armed.is_none_or(|armed| deadline < armed)
             {
                 armed = Some(deadline);
@@ -147,50 +139,35 @@ impl ServerDriver {
                     from_leader = Some(from);
                 }
                 Some(query) = queries.recv() => query(&mut state.core),
-                _ = messages.recv_many(&mut waiting, MESSAGES_PER_TURN),
-                    if state.accepts_requests() => {}
+                _ = messages.recv_many(&mut waiting, MESSAGES_PER_TURN) => {}
                 () = &mut timer, if armed.is_some() => armed = None,
-                () = ready(()), if state.has_immediate_work() => {}
+                () = ready(()), if has_work => {}
             }
-            if shares_thread || state.has_immediate_work() {
+            if shares_thread || has_work {
                 yield_now().await;
             }
             let now = clock.now();
-            state.begin_turn(now);
+            state.recorder.on_turn_begin(now);
             while let Some(from) = from_disk.take().or_else(|| from_storage.try_recv().ok()) {
                 state.on_storage_message(now, from)?;
             }
-            if state.accepts_packets() {
-                for from in take_batch(&mut peers.from_others, from_peer) {
-                    state.on_peer_message(now, from)?;
-                }
+            let accepts = LoopState::accepts_packets;
+            state.take_packets(now, from_peer, &mut peers.from_others, accepts)?;
+            let accepts = LoopState::accepts_leader_packets;
+            state.take_packets(now, from_leader, &mut peers.from_leader, accepts)?;
+            while waiting.len() < MESSAGES_PER_TURN
+                && let Ok(message) = messages.try_recv()
+            {
+                waiting.push(message);
             }
-            if state.accepts_leader_packets() {
-                for from in take_batch(&mut peers.from_leader, from_leader) {
-                    state.on_peer_message(now, from)?;
-                    if !state.accepts_leader_packets() {
-                        break;
-                    }
-                }
+            state.on_step_end();
+            for message in waiting.drain(..) {
+                state.on_client_message(now, message);
             }
             state.on_tick(now);
-            state.record_step_stats();
-            if state.accepts_requests() {
-                while waiting.len() < MESSAGES_PER_TURN {
-                    let Ok(message) = messages.try_recv() else {
-                        break;
-                    };
-                    waiting.push(message);
-                }
-                state.on_client_messages(now, &mut waiting);
-                state.record_step_stats();
-            }
+            state.on_step_end();
             state.end_turn(now)?;
-            state.record_turn_stats();
             if state.is_shutdown_complete(now) {
-                while state.dispatcher.has_pending_events() {
-                    state.dispatcher.dispatch();
-                }
                 if let Some(ensemble) = &state.dispatcher.ensemble {
                     ensemble.drain_and_close().await;
                 }
@@ -201,62 +178,30 @@ impl ServerDriver {
     }
 }
 
-/// Takes the messages of one turn from a queue. `first` is a message that was already taken.
-fn take_batch<T>(queue: &mut mpsc::Receiver<T>, first: Option<T>) -> impl Iterator<Item = T> {
-    let more = from_fn(|| queue.try_recv().ok());
-    first.into_iter().chain(more).take(MESSAGES_PER_TURN)
-}
-
-/// What postponed requests wait for.
-#[derive(Debug, Clone, Copy)]
-enum PostponeReason {
-    /// The next turn.
-    NextTurn,
-    /// The end of earlier long writes.
-    LongWrites,
-    /// The next reply on their connection.
-    Reply,
-}
-
 /// The state of the loop, and the steps of a turn.
 struct LoopState {
     core: Core,
     server: Arc<ServerContext>,
     dispatcher: EffectDispatcher,
-    txn_latencies: TxnLatencies,
-    step_timer: StepTimer,
-    /// Messages of clients that an earlier turn postponed.
-    next_turn_queue: VecDeque<ToCore>,
-    /// Messages of clients that wait until earlier [long writes](long_writes) are answered.
-    awaiting_long_writes: VecDeque<ToCore>,
-    /// Messages of clients that wait for their connection's next reply, because of
-    /// [heavy reads](Core::has_heavy_reads).
-    awaiting_reply: BTreeMap<ConnId, ToCore>,
-    /// Whether this turn has already done its share of long work.
-    had_long_work: bool,
+    recorder: StatsRecorder,
+    /// The last [`Input::HoldWrites`].
+    holds_writes: bool,
+    /// The core's part of the memory budget.
+    charged_bytes: usize,
     /// Set when the server stops. A member then stops at this time at the latest.
     shutdown_deadline: Option<Duration>,
     has_logged_mismatch: bool,
 }
 
 impl LoopState {
-    fn new(
-        core: Core,
-        server: Arc<ServerContext>,
-        storage: StorageThread,
-        ensemble: Option<EnsembleLinks>,
-    ) -> Self {
-        let id = server.config.membership.as_ref().map(|member| member.id);
+    fn new(core: Core, server: Arc<ServerContext>, dispatcher: EffectDispatcher) -> Self {
         Self {
-            dispatcher: EffectDispatcher::new(Arc::clone(&server), storage, ensemble),
+            recorder: StatsRecorder::new(Arc::clone(&server), core.state()),
             core,
             server,
-            txn_latencies: TxnLatencies::new(id),
-            step_timer: StepTimer::default(),
-            next_turn_queue: VecDeque::new(),
-            awaiting_long_writes: VecDeque::new(),
-            awaiting_reply: BTreeMap::new(),
-            had_long_work: false,
+            dispatcher,
+            holds_writes: false,
+            charged_bytes: 0,
             shutdown_deadline: None,
             has_logged_mismatch: false,
         }
@@ -265,42 +210,51 @@ impl LoopState {
     fn next_deadline(&self) -> Option<Duration> {
         let election = self.dispatcher.ensemble.as_ref();
         let election = election.and_then(EnsembleLinks::next_deadline);
-        let retires = self.shutdown_deadline;
-        let release = self.dispatcher.long_writes.next_deadline();
-        let release = release.filter(|_| !self.awaiting_long_writes.is_empty());
-        [self.core.next_deadline(), election, retires, release]
-            .into_iter()
-            .flatten()
-            .min()
+        let recheck =
+            (self.holds_writes).then(|| self.server.clock.elapsed() + HOLD_CHECK_INTERVAL);
+        let deadlines = [
+            self.core.next_deadline(),
+            election,
+            self.shutdown_deadline,
+            recheck,
+        ];
+        deadlines.into_iter().flatten().min()
     }
 
     fn accepts_leader_packets(&self) -> bool {
-        !self.server.is_disk_behind() && self.core.accepts_leader_packets()
+        !self.server.is_disk_behind()
+            && !self.core.has_postponed_inputs()
+            && self.core.accepts_leader_packets()
     }
 
     fn accepts_packets(&self) -> bool {
-        self.server.unflushed_bytes.load(Relaxed) < UNFLUSHED_BYTES_HARD_LIMIT
+        !self.is_disk_far_behind() && !self.core.has_postponed_inputs()
     }
 
-    /// Whether the loop takes requests of clients. A follower forwards their writes to the leader.
-    /// If the leader is slower than the clients, the clients must wait. Otherwise the queue to the
-    /// leader would overflow, and the follower would lose its leader.
-    fn accepts_requests(&self) -> bool {
-        let ensemble = self.dispatcher.ensemble.as_ref();
-        self.accepts_packets() && !ensemble.is_some_and(EnsembleLinks::is_forwarding_behind)
+    fn is_disk_far_behind(&self) -> bool {
+        self.server.unflushed_bytes.load(Relaxed) >= UNFLUSHED_BYTES_HARD_LIMIT
     }
 
-    fn begin_turn(&mut self, now: InputTime) {
-        let now_ms = to_millis(now.monotonic);
-        self.dispatcher.queues.now_ms = now_ms;
-        self.dispatcher.long_writes.on_tick(now.monotonic);
-        self.step_timer.begin_turn(now_ms);
+    /// Whether the writes of clients are faster than the disk, the audit log or the leader. Without
+    /// a pause, the queue to the leader would overflow, and a follower would lose its leader.
+    fn must_hold_writes(&self) -> bool {
+        let (ensemble, audit) = (&self.dispatcher.ensemble, &self.dispatcher.audit);
+        self.is_disk_far_behind()
+            || (ensemble.as_ref()).is_some_and(EnsembleLinks::is_forwarding_behind)
+            || audit.as_ref().is_some_and(AuditLog::is_behind)
     }
 
     fn handle_input(&mut self, now: InputTime, input: Input) {
-        self.dispatcher.work.has_input = true;
+        (self.recorder).on_input(now, &input, self.dispatcher.ensemble.as_ref());
         self.core.handle(now, input);
-        self.dispatcher.collect_effects(self.core.drain_effects());
+        self.collect_effects();
+    }
+
+    fn collect_effects(&mut self) {
+        for effect in self.core.drain_effects() {
+            self.recorder.on_effect(&effect);
+            self.dispatcher.collect_effect(effect);
+        }
     }
 
     fn begin_shutdown(&mut self, now: InputTime) {
@@ -339,8 +293,6 @@ impl LoopState {
         let input = match from {
             FromStorage::Flushed { zxid, bytes } => {
                 self.server.unflushed_bytes.fetch_sub(bytes, Relaxed);
-                let role = self.core.state();
-                (self.txn_latencies).on_flushed(zxid, role, now, &self.server.stats);
                 Input::Flushed { zxid }
             }
             FromStorage::SnapshotWritten { zxid, bytes } => {
@@ -366,6 +318,25 @@ impl LoopState {
         Ok(())
     }
 
+    /// Handles `first`, and then the messages of one turn from a queue while `accepts` holds.
+    fn take_packets(
+        &mut self,
+        now: InputTime,
+        mut first: Option<FromPeer>,
+        queue: &mut mpsc::Receiver<FromPeer>,
+        accepts: fn(&Self) -> bool,
+    ) -> Result<(), ServerError> {
+        for _ in 0..MESSAGES_PER_TURN {
+            let has_more = || self.dispatcher.ensemble.is_some() && accepts(self);
+            let next = first
+                .take()
+                .or_else(|| has_more().then(|| queue.try_recv().ok())?);
+            let Some(from) = next else { break };
+            self.on_peer_message(now, from)?;
+        }
+        Ok(())
+    }
+
     fn on_peer_message(&mut self, now: InputTime, from: FromPeer) -> Result<(), ServerError> {
         let ensemble = self.dispatcher.ensemble.as_mut();
         let ensemble = ensemble.expect("only members have links to other servers");
@@ -377,7 +348,6 @@ impl LoopState {
                 self.drain_election_inputs(now);
             }
             FromPeer::Quorum(QuorumEvent::FromLearner { link, packets }) => {
-                self.count_learner_packets(now, link, &packets);
                 let input = QuorumInput::FromLearner { link, packets };
                 self.handle_input(now, Input::Quorum(input));
             }
@@ -387,17 +357,6 @@ impl LoopState {
                 snapshot,
             }) => {
                 ensemble.store_snapshot_stream(link, snapshot);
-                let stats = &self.server.stats.quorum;
-                let (mut proposals, mut commits) = (0, 0);
-                for packet in &packets {
-                    match packet {
-                        FromLeader::Proposal { .. } => proposals += 1,
-                        FromLeader::Commit { .. } | FromLeader::Inform { .. } => commits += 1,
-                        _ => {}
-                    }
-                }
-                stats.proposals_received.fetch_add(proposals, Relaxed);
-                stats.commits_received.fetch_add(commits, Relaxed);
                 let input = QuorumInput::FromLeader { link, packets };
                 self.handle_input(now, Input::Quorum(input));
             }
@@ -410,29 +369,6 @@ impl LoopState {
         Ok(())
     }
 
-    /// Counts the packets of a learner, and times the last ACK among them.
-    fn count_learner_packets(&self, now: InputTime, link: QuorumLink, packets: &[FromLearner]) {
-        let (mut revalidations, mut acked) = (0, None);
-        for packet in packets {
-            match packet {
-                FromLearner::Revalidate { .. } => revalidations += 1,
-                &FromLearner::Ack { zxid } => acked = Some(zxid),
-                _ => {}
-            }
-        }
-        let stats = &self.server.stats.quorum;
-        stats.revalidations.fetch_add(revalidations, Relaxed);
-        let ensemble = self.dispatcher.ensemble.as_ref();
-        if let Some(learner) = ensemble.and_then(|ensemble| ensemble.learner_stats(link)) {
-            learner.on_received(packets);
-            if let Some(age_ms) =
-                acked.and_then(|zxid| self.txn_latencies.proposal_age_ms(zxid, now))
-            {
-                learner.on_acked(age_ms);
-            }
-        }
-    }
-
     /// Applies changes of the election links, reports them to the core, and sends the core's votes.
     fn drain_election_inputs(&mut self, now: InputTime) {
         let next = |ensemble: &mut EnsembleLinks| ensemble.next_input(now.monotonic);
@@ -441,10 +377,13 @@ impl LoopState {
         }
     }
 
-    /// Handles all deadlines that have passed.
+    /// Handles all deadlines that have passed. This includes the turn of the core's scheduler.
     fn on_tick(&mut self, now: InputTime) {
-        let due = self.core.next_deadline();
-        if due.is_some_and(|at| at <= now.monotonic) {
+        if self.holds_writes != self.must_hold_writes() {
+            self.holds_writes = !self.holds_writes;
+            self.handle_input(now, Input::HoldWrites(self.holds_writes));
+        }
+        if (self.core.next_deadline()).is_some_and(|at| at <= now.monotonic) {
             self.handle_input(now, Input::Tick);
         }
         if let Some(ensemble) = &mut self.dispatcher.ensemble {
@@ -452,269 +391,55 @@ impl LoopState {
         }
     }
 
-    /// Whether the next turn already has work: postponed requests, events, or a request that the
-    /// core serves in chunks.
-    fn has_immediate_work(&self) -> bool {
-        let may_release =
-            !self.awaiting_long_writes.is_empty() && self.dispatcher.long_writes.has_capacity();
-        (may_release || !self.next_turn_queue.is_empty()) && self.accepts_requests()
-            || self.dispatcher.has_pending_events()
-            || self.core.next_deadline() == Some(Duration::ZERO)
-    }
-
-    fn on_client_messages(&mut self, now: InputTime, messages: &mut Vec<ToCore>) {
-        if !messages.is_empty() {
-            let prep = &self.server.stats.prep;
-            prep.queue_size.add(messages.len() as u64);
-        }
-        self.had_long_work = false;
-        if self.dispatcher.long_writes.has_capacity()
-            && let Some(message) = self.awaiting_long_writes.pop_front()
-        {
-            self.on_client_message(now, message);
-        }
-        // After long work, the remaining messages stay in the queue, which costs nothing. The fixed
-        // count keeps a turn from looking at the same message twice.
-        for _ in 0..self.next_turn_queue.len().min(MESSAGES_PER_TURN) {
-            if self.had_long_work {
-                break;
-            }
-            if let Some(message) = self.next_turn_queue.pop_front() {
-                self.on_client_message(now, message);
-            }
-        }
-        for message in messages.drain(..) {
-            self.on_client_message(now, message);
-        }
-    }
-
     fn on_client_message(&mut self, now: InputTime, message: ToCore) {
         let is_stopping = self.shutdown_deadline.is_some();
-        match message {
+        let input = match message {
             ToCore::Connect { link, request } if !is_stopping => {
-                let input = Input::Connect {
-                    conn: link.id,
-                    peer: link.peer.ip(),
-                    request,
-                };
+                let (conn, peer) = (link.id, link.peer.ip());
                 self.dispatcher.add_client(link);
-                self.handle_input(now, input);
-            }
-            ToCore::Disconnected { conn, by_client } => {
-                if self.dispatcher.has_postponed_requests(conn) {
-                    self.drop_postponed_requests(now, conn);
-                }
-                if self.dispatcher.remove_client(conn) {
-                    self.handle_input(now, Input::Disconnected { conn, by_client });
+                Input::Connect {
+                    conn,
+                    peer,
+                    request,
                 }
             }
             ToCore::Requests {
                 conn,
                 requests,
                 sent_ms,
-            } if !is_stopping => self.on_requests(now, conn, requests, sent_ms),
-            ToCore::Connect { .. } | ToCore::Requests { .. } => {}
-        }
-    }
-
-    /// Drops the postponed requests of a connection that has ended, except for a closeSession.
-    ///
-    /// The limits on connections no longer cover this client. If the loop served its requests, a
-    /// client could fill the memory with unread replies, one connection after the other.
-    fn drop_postponed_requests(&mut self, now: InputTime, conn: ConnId) {
-        self.next_turn_queue
-            .extend(self.awaiting_reply.remove(&conn));
-        let mut requests = Vec::new();
-        for queue in [&mut self.awaiting_long_writes, &mut self.next_turn_queue] {
-            queue.retain_mut(|message| match message {
-                ToCore::Requests {
-                    conn: of,
-                    requests: postponed,
-                    ..
-                } if *of == conn => {
-                    requests.append(postponed);
-                    false
-                }
-                _ => true,
-            });
-        }
-        requests.retain(|incoming| matches!(incoming.request, Ok(Request::CloseSession)));
-        let is_accepted = self.shutdown_deadline.is_none() && !self.dispatcher.is_closing(conn);
-        if is_accepted && !requests.is_empty() {
-            self.dispatcher.on_requests(conn, &requests);
-            self.handle_input(now, Input::Requests { conn, requests });
-        }
-    }
-
-    /// Passes a connection's requests to the core in parts, and measures the replies after each
-    /// part. After long work or large replies, the remaining requests wait for a later turn.
-    fn on_requests(
-        &mut self,
-        now: InputTime,
-        conn: ConnId,
-        mut requests: Vec<IncomingRequest>,
-        sent_ms: u64,
-    ) {
-        let queued_ms = to_millis(now.monotonic).saturating_sub(sent_ms);
-        let mut has_large_replies = false;
-        while !requests.is_empty() && !self.dispatcher.is_closing(conn) {
-            let chunk = turn_budget::next_chunk(&requests, self.forwarded_identity_bytes(conn));
-            if let Some(wait) = self.postpone_reason(conn, chunk.cost, has_large_replies) {
-                return self.postpone_requests(wait, conn, requests, sent_ms);
+            } if !is_stopping => {
+                self.recorder.on_requests_received(requests.len(), sent_ms);
+                self.dispatcher.expect_replies(conn, requests.len());
+                Input::Requests { conn, requests }
             }
-            let rest = requests.split_off(chunk.requests);
-            self.dispatcher.on_requests(conn, &requests);
-            if let RequestCost::LongWrite { steps } = chunk.cost {
-                let unanswered = self.dispatcher.unanswered_count(conn);
-                self.dispatcher.long_writes.add(conn, unanswered, steps);
-            } else {
-                self.dispatcher
-                    .long_writes
-                    .on_short_requests(conn, &requests);
+            ToCore::Connect { .. } | ToCore::Requests { .. } => return,
+            ToCore::Written(conn) => Input::Written(conn),
+            ToCore::Disconnected { conn, by_client } => {
+                self.dispatcher.remove_client(conn);
+                Input::Disconnected { conn, by_client }
             }
-            let prep = &self.server.stats.prep;
-            prep.requests.fetch_add(chunk.requests as u64, Relaxed);
-            prep.queue_time.add_many(queued_ms, chunk.requests as u64);
-            self.handle_input(now, Input::Requests { conn, requests });
-            requests = rest;
-            has_large_replies =
-                self.dispatcher.unposted_reply_bytes(conn) >= turn_budget::LARGE_REPLY_BYTES;
-            self.had_long_work |= has_large_replies || chunk.cost.is_long();
-        }
-        if self.core.has_paused_request(conn) {
-            // The core is still working on the last request. The connection must not read more
-            // until the reply is complete, because the reply may be large. The empty message checks
-            // this again.
-            self.dispatcher.clear_postponed(conn);
-            let nothing = ToCore::Requests {
-                conn,
-                requests: Vec::new(),
-                sent_ms,
-            };
-            self.next_turn_queue.push_back(nothing);
-        } else {
-            self.dispatcher.mark_message_processed(conn);
-        }
-    }
-
-    /// The length of the identities that this server sends to the leader with each write.
-    fn forwarded_identity_bytes(&self, conn: ConnId) -> usize {
-        if self.dispatcher.forwards_writes() {
-            self.core.identity_bytes(conn)
-        } else {
-            0
-        }
-    }
-
-    /// Why the next requests of a connection have to wait, if they do.
-    fn postpone_reason(
-        &self,
-        conn: ConnId,
-        work: RequestCost,
-        has_large_replies: bool,
-    ) -> Option<PostponeReason> {
-        let is_busy = has_large_replies || self.core.has_paused_request(conn);
-        if self.core.has_heavy_reads(conn) {
-            Some(PostponeReason::Reply)
-        } else if matches!(work, RequestCost::LongWrite { .. })
-            && !self.dispatcher.long_writes.has_capacity()
-        {
-            Some(PostponeReason::LongWrites)
-        } else if is_busy || self.had_long_work && work != RequestCost::Short {
-            Some(PostponeReason::NextTurn)
-        } else {
-            None
-        }
-    }
-
-    fn postpone_requests(
-        &mut self,
-        wait: PostponeReason,
-        conn: ConnId,
-        requests: Vec<IncomingRequest>,
-        sent_ms: u64,
-    ) {
-        self.dispatcher.postpone_message(conn);
-        let message = ToCore::Requests {
-            conn,
-            requests,
-            sent_ms,
         };
-        match wait {
-            PostponeReason::NextTurn => self.next_turn_queue.push_back(message),
-            PostponeReason::LongWrites => self.awaiting_long_writes.push_back(message),
-            PostponeReason::Reply => {
-                let earlier = self.awaiting_reply.insert(conn, message);
-                assert!(
-                    earlier.is_none(),
-                    "a connection sends one message at a time"
-                );
-            }
-        }
+        self.handle_input(now, input);
     }
 
-    /// Lets the next turn try the waiting messages of connections that receive a reply.
-    fn requeue_after_replies(&mut self) {
-        if !self.awaiting_reply.is_empty() {
-            let answered = self.dispatcher.dirty_clients().iter();
-            (self.next_turn_queue)
-                .extend(answered.filter_map(|conn| self.awaiting_reply.remove(conn)));
-        }
+    fn on_step_end(&mut self) {
+        (self.recorder).on_step_end(&self.core, self.dispatcher.ensemble.as_ref());
     }
 
     /// Sends out the effects of this turn.
     fn end_turn(&mut self, now: InputTime) -> Result<(), ServerError> {
-        self.dispatcher.collect_effects(self.core.drain_effects());
+        self.collect_effects();
         self.drain_election_inputs(now);
-        self.requeue_after_replies();
+        let held_bytes = self.core.held_bytes();
+        (self.server.memory).update(&mut self.charged_bytes, held_bytes);
         self.dispatcher.dispatch();
-        self.record_txn_latencies(now);
         self.log_digest_mismatch();
-        self.dispatcher
-            .storage
-            .report_committed(self.core.committed_zxid());
+        (self.dispatcher.storage).report_committed(self.core.committed_zxid());
         let bytes = self.dispatcher.send_to_storage()?;
         self.server.unflushed_bytes.fetch_add(bytes, Relaxed);
         self.publish_status();
+        self.recorder.on_turn_end(now, &self.core);
         Ok(())
-    }
-
-    /// Times a step of the turn, if the core has handled an input in it.
-    fn record_step_stats(&mut self) {
-        let work = std::mem::take(&mut self.dispatcher.work);
-        if !work.has_input {
-            return;
-        }
-        let (role, ensemble) = (self.core.state(), self.dispatcher.ensemble.as_ref());
-        let serves = self.core.is_serving() || role == Some(ServerState::Leading);
-        let core = CoreAfterStep {
-            applied_zxid: serves.then(|| self.core.last_zxid()),
-            has_long_txn: self.core.has_long_txn(),
-            has_observers: role == Some(ServerState::Following)
-                && ensemble.is_some_and(EnsembleLinks::has_learners),
-        };
-        let now_ms = to_millis(self.server.clock.elapsed());
-        (self.step_timer).finish_step(now_ms, work, core, &self.server.stats.steps);
-    }
-
-    fn record_turn_stats(&mut self) {
-        let stats = &self.server.stats.steps;
-        self.step_timer
-            .record_change_counts(self.core.change_counts(), stats);
-        let now_ms = to_millis(self.server.clock.elapsed());
-        self.step_timer.finish_turn(now_ms, stats);
-    }
-
-    fn record_txn_latencies(&mut self, now: InputTime) {
-        let (role, stats) = (self.core.state(), &self.server.stats);
-        // A learner that is still synchronizing receives old transactions, which would distort the
-        // times.
-        let is_in_time = self.core.is_serving() || role == Some(ServerState::Leading);
-        if let Some(batch) = self.dispatcher.logged_batch().filter(|_| is_in_time) {
-            self.txn_latencies.add(batch, role, now, stats);
-        }
-        let applied = self.core.last_zxid();
-        self.txn_latencies.on_applied(applied, role, now, stats);
     }
 
     /// Logs the first digest mismatch between this server and the leader.

@@ -18,11 +18,13 @@ pub(super) struct SessionQueue {
     requests: VecDeque<QueuedRequest>,
     /// The reads that this turn has answered after a write. `None` before the first write.
     reads_after_write: Option<u32>,
+    is_active: bool,
 }
 
 impl SessionQueue {
-    pub(super) fn unanswered_count(&self) -> usize {
-        self.requests.len()
+    /// Notes a request or a reply. Returns whether it is the first one in this turn.
+    pub(super) const fn activate(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_active, true)
     }
 }
 
@@ -104,6 +106,7 @@ impl SessionQueues {
         queue: &mut SessionQueue,
         stats: &ServerStats,
     ) {
+        queue.is_active = false;
         if let Some(reads) = queue.reads_after_write.take() {
             stats
                 .session_queues

@@ -9,6 +9,7 @@
 //! writes the waiting replies together. When no request is outstanding, it releases the buffers, so
 //! an idle session needs little memory.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -29,13 +30,12 @@ use tokio::time::{sleep, timeout};
 use tokio_util::io::poll_read_buf;
 use tracing::{debug, error};
 use zk_proto::{
-    ChunkedBuffer, ConnectRequest, DecodeError, FrameError, OpCode, Reader, Record, Request,
-    RequestHeader, Writer, Xid, split_frame,
+    ChunkedBuffer, ConnectRequest, Create, DecodeError, ErrorCode, FrameError, MultiOp, OpCode,
+    Reader, Record, ReplyHeader, Request, RequestHeader, Xid, split_frame,
 };
 use zk_server_core::IncomingRequest;
 
 use super::first_message::{self, FirstMessage};
-use crate::audit::{self, AuditedRequest};
 use crate::clients::ClientLink;
 use crate::clients::blocking_worker::{LONG_MESSAGE_BYTES, encode_long_replies, has_long_reply};
 use crate::clients::link::{LinkCommand, ToClient};
@@ -67,6 +67,12 @@ const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// pings here.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
+thread_local! {
+    /// The empty buffer of the last connection that has written all its output. An idle connection
+    /// keeps no buffer, and the next reply needs no allocation.
+    static SPARE_OUTPUT: Cell<Option<ChunkedBuffer>> = const { Cell::new(None) };
+}
+
 /// Serves a connection until it ends, then removes it from the registry.
 pub(crate) async fn serve(
     stream: TcpStream,
@@ -89,6 +95,7 @@ pub(crate) async fn serve(
         Ok(Err(ended)) => _ = ended.log(link.peer, &server),
         Err(_) => log_task_panic(&link, &server),
     }
+    link.release_all(&server.memory);
     server.registry.remove(&link);
 }
 
@@ -107,6 +114,8 @@ pub(super) enum DisconnectReason {
     ByClient,
     /// The client does not read its replies.
     SlowReader,
+    /// The client holds too much memory, which is already logged.
+    Evicted,
     /// The handshake did not arrive in time.
     HandshakeDeadline,
     /// The first frame is not a handshake.
@@ -147,6 +156,7 @@ impl DisconnectReason {
             ),
             Self::Closed
             | Self::SlowReader
+            | Self::Evicted
             | Self::HandshakeDeadline
             | Self::BadHandshake(_)
             | Self::BadFrame(_)
@@ -194,7 +204,7 @@ impl DisconnectReason {
                 let kind = &warnings.no_header;
                 warn_limited!(kind, %peer, %error, "not a request; closing the connection");
             }
-            Self::Stopped => {}
+            Self::Evicted | Self::Stopped => {}
         }
         false
     }
@@ -208,6 +218,8 @@ enum NextAction {
     Decode(Bytes),
     /// Encode replies. At least one of them is long.
     Encode(Vec<ToClient>),
+    /// Report to the loop that the output up to a mark is written.
+    ReportWritten,
     /// Let other tasks run, because this task has written a lot.
     Yield,
 }
@@ -220,8 +232,6 @@ struct UnansweredRequest {
     xid: Xid,
     op: OpCode,
     latency_class: LatencyClass,
-    /// The request's fields for the audit log, if the log is enabled.
-    audited: Option<Box<AuditedRequest>>,
 }
 
 struct ConnectionTask {
@@ -235,7 +245,10 @@ struct ConnectionTask {
     /// The requests without a reply, in the order of their arrival. The handshake counts as a
     /// request.
     requests: VecDeque<UnansweredRequest>,
+    /// Their size in memory.
     request_bytes: usize,
+    /// The memory of `input` and of the requests, as last charged to the budget.
+    charged_bytes: usize,
     /// Bytes of the identities that the client has added with addauth. A follower sends them to
     /// the leader with each write, so they count as part of each request.
     identity_bytes: usize,
@@ -245,8 +258,8 @@ struct ConnectionTask {
     is_accepted: bool,
     /// Whether the client has sent a request to close its session.
     is_closing_session: bool,
-    /// The client's identities for the audit log, if the log is enabled.
-    audit: Option<Box<audit::ClientAuditor>>,
+    /// Whether a [`ToClient::Mark`] is in `output`.
+    has_mark: bool,
 }
 
 impl ConnectionTask {
@@ -264,13 +277,13 @@ impl ConnectionTask {
             output: ChunkedBuffer::default(),
             requests: VecDeque::new(),
             request_bytes: 0,
+            charged_bytes: 0,
             identity_bytes: 0,
             reply_bytes: 0,
             is_known_to_core: false,
             is_accepted: false,
             is_closing_session: false,
-            audit: (server.config.is_audited)
-                .then(|| Box::new(audit::ClientAuditor::new(link.peer.ip()))),
+            has_mark: false,
         }
     }
 
@@ -278,13 +291,6 @@ impl ConnectionTask {
         let ended = AssertUnwindSafe(self.run(request, bytes))
             .catch_unwind()
             .await;
-        if let Some(client) = &self.audit {
-            let unanswered = self
-                .requests
-                .iter()
-                .filter_map(|request| request.audited.as_ref());
-            unanswered.for_each(|audited| client.on_disconnected(self.link.session().0, audited));
-        }
         let stats = &self.server.stats;
         stats
             .outstanding
@@ -335,11 +341,19 @@ impl ConnectionTask {
 
     async fn serve_session(&mut self) -> DisconnectReason {
         loop {
-            let next = poll_fn(|context| self.poll_session(context)).await;
+            let next = poll_fn(|context| {
+                let next = self.poll_session(context);
+                self.charge_input();
+                next
+            });
+            let next = next.await;
             let done = match next {
                 Ok(NextAction::Yield) => {
                     yield_now().await;
                     Ok(())
+                }
+                Ok(NextAction::ReportWritten) => {
+                    self.send_to_loop(ToCore::Written(self.link.id)).await
                 }
                 Ok(NextAction::SendRequests(requests)) => self.send_requests(requests).await,
                 // Long work is boxed, so that an idle session keeps no memory for it.
@@ -359,6 +373,16 @@ impl ConnectionTask {
         }
     }
 
+    fn charge_input(&mut self) {
+        let bytes = self.input.capacity() + self.request_bytes;
+        let before = std::mem::replace(&mut self.charged_bytes, bytes);
+        if bytes > before {
+            self.link.charge(bytes - before, &self.server.memory);
+        } else if bytes < before {
+            self.link.release(before - bytes, &self.server.memory);
+        }
+    }
+
     async fn decode_long_request(&mut self, frame: Bytes) -> Result<(), DisconnectReason> {
         let frame_bytes = frame.len();
         let decode = move || decode_request(&frame);
@@ -375,7 +399,6 @@ impl ConnectionTask {
         requests: Vec<IncomingRequest>,
     ) -> Result<(), DisconnectReason> {
         self.link.set_outstanding(self.requests.len());
-        self.link.mark_message_pending();
         let message = ToCore::Requests {
             conn: self.link.id,
             requests,
@@ -408,12 +431,13 @@ impl ConnectionTask {
             if written >= WRITE_BYTES_PER_YIELD {
                 return Poll::Ready(Ok(NextAction::Yield));
             }
+            let takes_replies = self.output.is_empty();
             let (replies, command) = self.take_replies(context);
             if command == LinkCommand::Abort {
                 return Poll::Ready(Err(if self.server.stop.is_cancelled() {
                     DisconnectReason::Stopped
                 } else {
-                    DisconnectReason::SlowReader
+                    DisconnectReason::Evicted
                 }));
             }
             if has_long_reply(&replies) {
@@ -426,14 +450,19 @@ impl ConnectionTask {
                 && let Poll::Ready(bytes) = self.poll_write(context)
             {
                 written += bytes?;
-                continue;
+                // Replies that were posted after the last look wake the task again.
+                if !takes_replies || !self.output.is_empty() {
+                    continue;
+                }
             }
             if command == LinkCommand::Close {
                 // These are the last replies. All other requests stay without a reply.
                 let rest = self.link.take_last_replies();
-                self.audit_replies(&rest);
                 self.encode_replies(rest);
                 return Poll::Ready(Err(DisconnectReason::Closed));
+            }
+            if self.output.is_empty() && std::mem::take(&mut self.has_mark) {
+                return Poll::Ready(Ok(NextAction::ReportWritten));
             }
             if !self.may_read() {
                 return Poll::Pending;
@@ -443,9 +472,6 @@ impl ConnectionTask {
                     self.release_buffers();
                 }
                 ready!(self.stream.poll_read_ready(context))?;
-            }
-            if self.link.register_wait_for_loop() {
-                return Poll::Pending;
             }
             let requests = self.take_requests()?;
             if !requests.is_empty() {
@@ -470,31 +496,21 @@ impl ConnectionTask {
             return (Vec::new(), self.link.pending_command(context));
         }
         let (replies, command) = self.link.take_replies(context);
-        self.audit_replies(&replies);
         self.reply_bytes += replies.iter().map(ToClient::size_bytes).sum::<usize>();
         (replies, command)
     }
 
-    /// Writes the results of requests to the audit log.
-    fn audit_replies(&mut self, replies: &[ToClient]) {
-        let Some(client) = &mut self.audit else {
-            return;
-        };
-        let session = self.link.session().0;
-        let answers = replies
-            .iter()
-            .filter(|item| !matches!(item, ToClient::Event(_)));
-        for (answer, request) in answers.zip(&mut self.requests) {
-            if let (ToClient::Reply(header, response), Some(audited)) =
-                (answer, request.audited.take())
-            {
-                client.on_reply(session, *audited, header.err, response);
-            }
-        }
-    }
-
     fn encode_replies(&mut self, replies: Vec<ToClient>) {
-        let now_ms = self.now_ms();
+        let now_ms = if self.requests.is_empty() {
+            0
+        } else {
+            self.now_ms()
+        };
+        if self.output.is_empty()
+            && let Some(spare) = SPARE_OUTPUT.take()
+        {
+            self.output = spare;
+        }
         let server_stats = &self.server.stats;
         let mut reads = server_stats.read_latency.batch();
         let mut updates = server_stats.update_latency.batch();
@@ -504,17 +520,25 @@ impl ConnectionTask {
         let copied = sizes.filter(|&size_bytes| size_bytes < COPIED_REPLY_BYTES_MAX);
         self.output
             .reserve(copied.sum::<usize>().min(WRITE_BYTES_PER_YIELD));
-        let count = replies.len();
+        let mut count = replies.len();
         {
             let mut stats = self.link.stats();
-            stats.sent += count as u64;
             for reply in replies {
                 let start = self.output.len();
                 let size_bytes = reply.size_bytes();
                 let zxid = match reply {
-                    ToClient::Event(frame) => {
-                        self.output.put_shared(&frame);
-                        event_bytes += frame.len() - 4;
+                    ToClient::Mark => {
+                        (self.has_mark, count) = (true, count - 1);
+                        continue;
+                    }
+                    ToClient::Event(notification) => {
+                        let (xid, zxid, err) =
+                            (Xid::NOTIFICATION, notification.zxid, ErrorCode::OK);
+                        self.output.write_frame(|out| {
+                            ReplyHeader { xid, zxid, err }.encode(out);
+                            notification.event.encode(out);
+                        });
+                        event_bytes += self.output.len() - start - 4;
                         continue;
                     }
                     ToClient::Accept(response) => {
@@ -564,6 +588,7 @@ impl ConnectionTask {
                 size_min = size_min.min(size);
                 size_max = size_max.max(size);
             }
+            stats.sent += count as u64;
         }
         reads.finish();
         updates.finish();
@@ -586,7 +611,8 @@ impl ConnectionTask {
             return Poll::Ready(Err(DisconnectReason::ByClient));
         }
         if self.output.is_empty() {
-            self.link.on_written(std::mem::take(&mut self.reply_bytes));
+            (self.link).release(std::mem::take(&mut self.reply_bytes), &self.server.memory);
+            SPARE_OUTPUT.set(Some(std::mem::take(&mut self.output)));
         }
         Poll::Ready(Ok(written))
     }
@@ -643,7 +669,7 @@ impl ConnectionTask {
     fn may_read(&self) -> bool {
         let limits = &self.server.config.limits;
         let is_full = self.request_bytes >= limits.outstanding_bytes_per_connection_max.get()
-            || self.link.unwritten_bytes() >= limits.reply_bytes_per_connection_max.get() / 4;
+            || self.request_bytes >= READ_BUFFER_BYTES && self.server.memory.is_half_used();
         let has_none = self.requests.is_empty();
         self.is_accepted && !is_full && (has_none || !self.server.should_throttle())
     }
@@ -685,13 +711,9 @@ impl ConnectionTask {
             self.identity_bytes = bytes.min(identities_max);
         }
         let latency_class = LatencyClass::of(header.op);
-        let bytes = frame_bytes + self.identity_bytes;
+        let items = request.as_ref().map_or(1, item_count);
+        let bytes = frame_bytes + items * size_of::<IncomingRequest>() + self.identity_bytes;
         self.push_unanswered(header.op, header.xid, latency_class, bytes, received_ms);
-        if self.audit.is_some()
-            && let (Ok(request), Some(last)) = (request, self.requests.back_mut())
-        {
-            last.audited = AuditedRequest::of(request);
-        }
     }
 
     fn push_unanswered(
@@ -710,7 +732,6 @@ impl ConnectionTask {
             xid,
             op,
             latency_class,
-            audited: None,
         });
         self.server.stats.outstanding.fetch_add(1, Relaxed);
     }
@@ -731,7 +752,6 @@ impl ConnectionTask {
         if self.input.capacity() > 0 {
             self.input = BytesMut::new();
         }
-        self.output = ChunkedBuffer::default();
         if self.requests.capacity() > 0 {
             self.requests = VecDeque::new();
         }
@@ -760,7 +780,13 @@ impl ConnectionTask {
             _ = timeout(wait_max, stop.cancelled()).await;
             sleep(LINGER_TIMEOUT).await;
         };
+        let link = Arc::clone(&self.link);
+        let evicted = poll_fn(|context| match link.pending_command(context) {
+            LinkCommand::Abort => Poll::Ready(()),
+            LinkCommand::Serve | LinkCommand::Close => Poll::Pending,
+        });
         tokio::select! {
+            () = evicted => {}
             finished = self.flush_and_shut_down() => if let Err(error) = finished {
                 debug!(%peer, %error, "connection lost while closing");
             },
@@ -803,6 +829,26 @@ fn decode_request(frame: &Bytes) -> Result<IncomingRequest, DecodeError> {
     let header = RequestHeader::decode(&mut reader)?;
     let request = Request::decode(header.op, &mut reader, usize::MAX);
     Ok(IncomingRequest { header, request })
+}
+
+/// The number of operations, paths and ACL entries in a request. Each takes more memory than it
+/// takes bytes in the frame.
+fn item_count(request: &Request) -> usize {
+    let op_items = |op: &MultiOp| match op {
+        MultiOp::Create(create) => 1 + create.acl.len(),
+        _ => 1,
+    };
+    1 + match request {
+        Request::Create(Create { acl, .. }) | Request::SetAcl { acl, .. } => acl.len(),
+        Request::Multi(ops) => ops.iter().map(op_items).sum(),
+        Request::MultiRead(ops) => ops.len(),
+        Request::SetWatches(watches) => {
+            let persistent = watches.persistent.iter().flat_map(|(a, b)| [a, b]);
+            let lists = [&watches.data, &watches.exist, &watches.child];
+            lists.into_iter().chain(persistent).map(Vec::len).sum()
+        }
+        _ => 0,
+    }
 }
 
 /// Whether a reply counts for `response_bytes`. In Apache's server, only replies of the complete

@@ -46,6 +46,8 @@ pub(crate) struct ServerStats {
     pub(crate) connections_dropped: AtomicU64,
     pub(crate) sessionless_expired: AtomicU64,
     pub(crate) connection_panics: AtomicU64,
+    /// Clients that were disconnected at the memory budget.
+    pub(crate) clients_evicted: AtomicU64,
     /// Number of clients that receive an event, by event type.
     pub(crate) watch_triggers: WatchTriggerStats,
     /// Bytes of each read and each write, by the first name in its path.

@@ -11,13 +11,13 @@ mod permission_cache;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 use core::net::{IpAddr, Ipv4Addr};
 
 use zk_proto::{Acl, Auth, Id, Perms};
 
+use crate::scheduler::cost::{BYTES_PER_STEP, ITEM_STEPS};
 use crate::tree::SharedAcl;
 use crate::{AuthConfig, CoreConfig, Limit};
 use permission_cache::PermissionCache;
@@ -70,9 +70,9 @@ impl Identities {
         }
     }
 
-    /// All of it, for another server.
-    pub(crate) fn to_ids(&self) -> Vec<Id> {
-        self.ids.clone()
+    /// All identities. The first one of this server's own clients is the address.
+    pub(crate) fn ids(&self) -> &[Id] {
+        &self.ids
     }
 
     fn add(&mut self, id: Id) {
@@ -88,18 +88,25 @@ impl Identities {
         self.ids.iter().map(id_bytes).sum()
     }
 
-    /// The identities as whoAmI returns them: without what would prove them.
-    pub(crate) fn user_names(&self) -> Vec<Id> {
-        let user = |id: &Id| match id.scheme.as_str() {
-            "digest" => id.id.split(':').next().unwrap_or_default().to_string(),
-            "ip" => id.id.clone(),
-            _ => String::new(),
-        };
-        self.ids
-            .iter()
-            .map(|id| Id::new(id.scheme.clone(), user(id)))
-            .collect()
+    /// The steps for sending the identities to the leader, which a learner does for each write.
+    pub(crate) fn forwarding_steps(&self) -> usize {
+        self.ids.len() * ITEM_STEPS + self.total_bytes() / BYTES_PER_STEP
     }
+
+    /// The identities as whoAmI returns them.
+    pub(crate) fn user_names(&self) -> Vec<Id> {
+        self.ids.iter().map(user_name).collect()
+    }
+}
+
+/// An identity without what would prove it.
+pub(crate) fn user_name(id: &Id) -> Id {
+    let name = match id.scheme.as_str() {
+        "digest" => id.id.split(':').next().unwrap_or_default(),
+        "ip" => &id.id,
+        _ => "",
+    };
+    Id::new(id.scheme.clone(), name)
 }
 
 /// Why a proof or an ACL is refused.
@@ -117,7 +124,7 @@ pub(crate) struct AccessPolicy {
     skip_acl: bool,
     identities_max: usize,
     /// Entries of long ACLs that were compared with identities so far.
-    acl_entries_compared: Cell<u64>,
+    acl_entries_compared: Cell<usize>,
     identity_bytes_max: usize,
     acl_bytes_max: usize,
 }
@@ -135,7 +142,7 @@ impl AccessPolicy {
     }
 
     /// How much work the long ACLs were so far: the number of their entries that were compared.
-    pub(crate) const fn acl_entries_compared(&self) -> u64 {
+    pub(crate) const fn acl_entries_compared(&self) -> usize {
         self.acl_entries_compared.get()
     }
 
@@ -181,7 +188,7 @@ impl AccessPolicy {
             return perms;
         }
         self.acl_entries_compared
-            .set(self.acl_entries_compared.get() + acl.len() as u64);
+            .set(self.acl_entries_compared.get() + acl.len());
         let digests = who.ids.iter().filter(|id| id.scheme == "digest");
         let mut digests: Vec<_> = digests.map(|id| id.id.as_str()).collect();
         digests.sort_unstable();

@@ -55,7 +55,7 @@ impl PrepProcessor {
     /// If no session is closing.
     pub(crate) fn resume_close_session(&mut self, tree: &Tree) -> Option<PreparedTxn> {
         let mut closing = self.closing_session.take().expect("a session is closing");
-        let steps_max = self.config.txn_chunk_steps;
+        let steps_max = self.config.chunk_steps;
         let next = self
             .outstanding
             .next_ephemerals(tree, &mut closing.ephemerals, steps_max);

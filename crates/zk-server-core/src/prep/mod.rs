@@ -26,7 +26,8 @@ use zk_proto::{
 };
 
 use crate::auth::{AccessPolicy, AuthError, Identities};
-use crate::scheduler::txn_cost::encoded_bytes;
+use crate::scheduler::chunk_steps;
+use crate::scheduler::cost::{ITEM_STEPS, encoded_bytes};
 use crate::tree::{CONFIG_PATH, ContentDigest, QUOTA_TEXT_BYTES_MAX, QuotaNode, SharedAcl, Tree};
 use crate::{
     ChangeCounts, CoreConfig, CoreCounters, Effect, Limit, Limits, QuotaExceeded, QuotaResource,
@@ -63,7 +64,7 @@ struct PrepConfig {
     digest: bool,
     close_session_paths: bool,
     limits: Limits,
-    txn_chunk_steps: usize,
+    chunk_steps: usize,
 }
 
 /// A transaction to be logged.
@@ -107,7 +108,7 @@ impl PrepProcessor {
                 digest: config.digest,
                 close_session_paths: config.close_session_paths,
                 limits: config.limits,
-                txn_chunk_steps: config.txn_chunk_steps,
+                chunk_steps: chunk_steps(config.turn_steps),
             },
         }
     }
@@ -124,8 +125,9 @@ impl PrepProcessor {
     /// Removes the outstanding changes up to this transaction, because it is applied to the tree.
     /// Returns whether all are removed. After a long transaction, this takes several calls.
     pub(crate) fn on_applied(&mut self, zxid: Zxid) -> bool {
-        let steps_max = self.config.txn_chunk_steps;
-        self.outstanding.on_applied(zxid, steps_max) && self.quotas.on_applied(zxid, steps_max)
+        let steps_max = self.config.chunk_steps;
+        self.outstanding.on_applied(zxid, steps_max)
+            && self.quotas.on_applied(zxid, steps_max.div_ceil(ITEM_STEPS))
     }
 
     /// Makes the transaction of a client's write.
@@ -306,7 +308,7 @@ impl PrepProcessor {
     }
 
     fn is_too_long(&self, txn: &Txn) -> bool {
-        TXN_OVERHEAD_BYTES + encoded_bytes(txn) > self.config.limits.txn_bytes_max
+        TXN_OVERHEAD_BYTES + encoded_bytes(|out| txn.encode(out)) > self.config.limits.txn_bytes_max
     }
 
     fn assign_zxid(

@@ -6,7 +6,7 @@ use zk_proto::{ErrorCode, MultiOp, OpCode, Txn};
 
 use super::{PrepProcessor, TXN_OVERHEAD_BYTES, WriteContext, with_op_code_from_flags};
 use crate::Limit;
-use crate::scheduler::txn_cost::{BYTES_PER_STEP, encoded_bytes};
+use crate::scheduler::cost::{BYTES_PER_STEP, encoded_bytes, multi_op_steps};
 
 /// Bytes of the number of parts.
 const PART_COUNT_BYTES: usize = 4;
@@ -46,12 +46,13 @@ impl PrepProcessor {
         multi: &mut PartialMulti,
     ) -> Option<Result<(OpCode, Txn), ErrorCode>> {
         let zxid = self.last_zxid.next();
-        let mut steps = 0;
-        while steps < self.config.txn_chunk_steps {
+        let (mut steps, start) = (0, context.policy.acl_entries_compared());
+        while steps + context.policy.acl_entries_compared() - start < self.config.chunk_steps {
             let Some(op) = multi.ops.next() else {
                 let parts = core::mem::take(&mut multi.parts);
                 return Some(Ok((OpCode::MULTI, Txn::Multi(parts))));
             };
+            steps += multi_op_steps(&op);
             let result = if multi.has_failed {
                 Err(ErrorCode::RUNTIME_INCONSISTENCY)
             } else {
@@ -62,13 +63,14 @@ impl PrepProcessor {
                 self.roll_back();
             }
             let part = result.unwrap_or_else(|code| (OpCode::ERROR, Txn::Error(code)));
-            let bytes = PART_OVERHEAD_BYTES + encoded_bytes(&part.1);
+            let bytes = PART_OVERHEAD_BYTES + encoded_bytes(|out| part.1.encode(out));
             multi.record_bytes += bytes;
             if multi.record_bytes > self.config.limits.txn_bytes_max {
                 return Some(Err(context.reject_over_limit(Limit::TxnBytes)));
             }
             multi.parts.push(part);
-            steps += 1 + bytes / BYTES_PER_STEP;
+            // An `auth` in the ACL can make the part much longer than the operation.
+            steps += bytes / BYTES_PER_STEP;
         }
         None
     }

@@ -17,7 +17,7 @@ use smol_str::SmolStr;
 use zk_proto::{SessionId, StatPersisted, Zxid};
 
 use crate::ChangeCounts;
-use crate::scheduler::txn_cost::path_steps;
+use crate::scheduler::cost::{change_steps, lookup_steps};
 use crate::tree::{self, ContentDigest, PathBuilder, SharedAcl, Tree};
 use crate::util::hash::PathHasher;
 
@@ -261,7 +261,7 @@ impl OutstandingChanges {
             let Some(step) = self.queue.pop_front_if(|step| step.zxid <= zxid) else {
                 return true;
             };
-            steps += path_steps(&step.path);
+            steps += lookup_steps(&step.path);
             if let Ok(entry) =
                 (self.changes).find_entry(step.hash, |newest| step.has_same_path(newest))
                 && entry.get().change.zxid == step.zxid
@@ -340,7 +340,7 @@ impl OutstandingChanges {
         while steps < steps_max
             && let Some((path, node)) = self.next_ephemeral_candidate(tree, owned)
         {
-            steps += path_steps(&path);
+            steps += change_steps(&path);
             let node = node.filter(|node| node.stat.ephemeral_owner == owned.session.0);
             found.extend(node.map(|node| (path, node)));
         }

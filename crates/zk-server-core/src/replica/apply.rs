@@ -3,10 +3,11 @@
 use zk_proto::{ErrorCode, MultiResult, OpCode, Response, Txn, TxnHeader};
 
 use super::Replica;
-use crate::CloseReason;
+use super::serve::split_result;
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::session::request_kind::RequestKind;
 use crate::tree::{ApplyResult, FuzzyDigestCheck, TxnOutcome};
+use crate::{CloseReason, Effect};
 
 /// An applied transaction.
 #[derive(Debug)]
@@ -18,12 +19,13 @@ pub(crate) struct AppliedTxn {
 }
 
 impl Replica {
-    /// Completes an applied transaction: sends events to the watchers of its changes, and answers
-    /// the client that requested it.
+    /// Completes an applied transaction: answers the client that requested it, and charges it
+    /// `steps`.
     pub(super) fn finish_txn(
         &mut self,
         committed: UnappliedTxn,
         applied: ApplyResult,
+        steps: usize,
     ) -> AppliedTxn {
         let UnappliedTxn {
             header,
@@ -35,8 +37,8 @@ impl Replica {
         self.history.push(header, record);
         let ApplyResult {
             outcome,
-            changes,
             had_children,
+            ..
         } = applied;
         let mut has_expected_result = is_expected_outcome(txn, &outcome) && !had_children;
         if let &Some(expected) = digest {
@@ -44,13 +46,12 @@ impl Replica {
             has_expected_result &= found == expected;
             self.history.sample_digest(zxid, found);
         }
-        self.notify_changes(zxid, &changes);
         match txn {
             &Txn::CreateSession { timeout_ms } => {
                 self.open_session(header.session, timeout_ms);
             }
             Txn::CloseSession { .. } => self.end_session(header),
-            _ => self.answer_write(header, txn, outcome),
+            _ => self.answer_write(header, txn, outcome, steps),
         }
         AppliedTxn {
             committed,
@@ -112,7 +113,7 @@ impl Replica {
     }
 
     /// Answers the request that became the transaction, if its client is connected to this server.
-    fn answer_write(&mut self, header: &TxnHeader, txn: &Txn, outcome: TxnOutcome) {
+    fn answer_write(&mut self, header: &TxnHeader, txn: &Txn, outcome: TxnOutcome, steps: usize) {
         let Some(session) = self.sessions.slot_of(header.session) else {
             return;
         };
@@ -120,28 +121,38 @@ impl Replica {
         let Some(answered) = session.take_answered(header.cxid, header.zxid) else {
             return;
         };
-        let Some(slot) = session.conn else {
+        let (slot, now) = (session.conn, self.scheduler.now);
+        (self.scheduler.long_writes).on_answered(session.id, session.answered_count(), now);
+        let mut result = to_response(header.op, txn, outcome);
+        if answered.is_ephemeral_in_local_session {
+            result = fix_local_session_error(result);
+        }
+        if let Some(mut audited) = answered.audited {
+            audited.set_result(&result);
+            self.effects.push(Effect::Audit(audited));
+        }
+        let Some(slot) = slot else {
             return;
         };
+        self.conns.get_mut(slot).queue.charge(steps);
         if self.conns.get(slot).id == answered.conn {
-            let mut result = to_response(header.op, txn, outcome);
-            if answered.is_ephemeral_in_local_session {
-                result = fix_local_session_error(result);
-            }
             if is_session_moved(&result) {
                 self.close_connection(slot, CloseReason::SessionMoved);
                 return;
             }
-            self.reply(answered.conn, header.cxid, header.zxid, result);
+            let (header, response) = split_result(header.cxid, header.zxid, result);
+            self.send_answer(slot, header, response);
         }
-        self.run_queued_actions(slot);
+        self.scheduler.wake(&mut self.conns, slot, 0);
     }
 
     fn end_session(&mut self, header: &TxnHeader) {
         let Some(session) = self.sessions.slot_of(header.session) else {
             return;
         };
-        let asked = (self.sessions.get_mut(session)).take_answered(header.cxid, header.zxid);
+        let mut asked = (self.sessions.get_mut(session)).take_answered(header.cxid, header.zxid);
+        let audited = asked.as_mut().and_then(|asked| asked.audited.take());
+        self.effects.extend(audited.map(Effect::Audit));
         if let Some(slot) = self.sessions.get(session).conn {
             let conn = self.conns.get(slot).id;
             // A write can have the same xid as an expiry, or as the closeSession of another
@@ -149,7 +160,8 @@ impl Replica {
             let is_asked_for = asked
                 .is_some_and(|asked| asked.kind == RequestKind::CloseSession && asked.conn == conn);
             let reason = if is_asked_for {
-                self.reply(conn, header.cxid, header.zxid, Ok(Response::Empty));
+                let (header, empty) = split_result(header.cxid, header.zxid, Ok(Response::Empty));
+                self.send_answer(slot, header, empty);
                 CloseReason::SessionClosed
             } else {
                 CloseReason::SessionExpired

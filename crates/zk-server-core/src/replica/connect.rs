@@ -1,6 +1,5 @@
 //! Handshakes: clients begin and resume sessions (`ZooKeeperServer.processConnectRequest`, 3.9.5).
 
-use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +7,7 @@ use zk_proto::{ConnectRequest, ConnectResponse, DisconnectTimeout, SessionId, Zx
 
 use super::Replica;
 use crate::auth::Identities;
+use crate::scheduler::queue::ConnectionQueue;
 use crate::session::connections::ClientConnection;
 use crate::session::{ConnSlot, SessionSlot};
 use crate::{CloseReason, ConnId, Effect};
@@ -64,9 +64,7 @@ impl Replica {
             has_sent_request: false,
             identities,
             has_read_only_byte: request.read_only.is_some(),
-            queue: VecDeque::new(),
-            queue_weight: 0,
-            paused_request: None,
+            queue: ConnectionQueue::default(),
             is_closing: false,
         };
         if request.session_id == SessionId(0) {
@@ -179,7 +177,8 @@ impl Replica {
     }
 
     pub(super) fn remove_session(&mut self, slot: SessionSlot) {
-        let session = self.sessions.remove(slot);
+        let mut session = self.sessions.remove(slot);
+        session.clear_submitted(&mut self.effects);
         self.local_tracker.remove(session.id);
     }
 

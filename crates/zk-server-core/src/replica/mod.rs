@@ -18,43 +18,45 @@
 //! The replica does not know which server prepares transactions, or when a transaction is
 //! committed.
 
+mod admission;
 mod apply;
 mod connect;
+mod events;
 mod local_sessions;
-mod long_requests;
+mod long_read;
 mod long_txn;
-pub(crate) mod reader;
+mod reader;
 mod requests;
+mod serve;
 mod watch_requests;
 mod watch_table;
 
-use alloc::collections::VecDeque;
-use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use zk_proto::{
-    ErrorCode, EventType, KeeperState, ReplyHeader, Response, SessionId, WatcherEvent, Xid, Zxid,
-};
+use zk_proto::{EventType, SessionId, Zxid};
 
 use crate::auth::AccessPolicy;
 use crate::history::AppliedHistory;
 use crate::history::snapshot_schedule::SnapshotSchedule;
-use crate::replica::watch_table::{EventRecipients, WatchTable};
-use crate::scheduler::postponed_inputs::PostponedInputs;
+use crate::replica::watch_table::WatchTable;
+use crate::scheduler::Scheduler;
+use crate::scheduler::memory::HeldBytesTotal;
+use crate::scheduler::rates::RateLimiter;
 use crate::session::ConnSlot;
 use crate::session::connections::ConnectionTable;
 use crate::session::ids::SessionIdGenerator;
-use crate::session::table::SessionTable;
+use crate::session::table::{OpenSession, SessionTable};
 use crate::session::tracker::SessionTracker;
 use crate::tree::{FuzzyRange, RecoveredState, Tree};
-use crate::{CloseReason, ConnId, CoreConfig, CoreCounters, Effect, InputTime, SnapshotView};
+use crate::{ClientLoad, CloseReason, CoreConfig, CoreCounters, Effect, InputTime, SnapshotView};
 
 pub(crate) use apply::AppliedTxn;
 pub(crate) use connect::RequestedSession;
-pub(crate) use long_requests::PausedRequest;
+pub(crate) use events::PendingOutput;
+use events::{TxnEvents, new_notification};
 use long_txn::PartlyAppliedTxn;
+pub(crate) use serve::PausedRequest;
 
 #[derive(Debug)]
 pub(crate) struct Replica {
@@ -77,33 +79,15 @@ pub(crate) struct Replica {
     snapshot_schedule: SnapshotSchedule,
     /// Set while the tree may already contain changes of transactions that are still to be applied.
     fuzzy_range: Option<FuzzyRange>,
-    pub(crate) paused: PausedWork,
-    input_cost: InputCost,
-    /// The connections that receive an event. Kept between events to reuse the memory.
-    recipients: EventRecipients,
-}
-
-/// The work that a later tick continues.
-#[derive(Debug, Default)]
-pub(crate) struct PausedWork {
-    /// The long transaction that is partly applied, if there is one.
+    /// The transaction that is partly applied, if there is one.
     long_txn: Option<PartlyAppliedTxn>,
-    /// Set after many transactions were applied at once. Clients may then read before the next ones
-    /// are applied.
-    is_between_txns: bool,
-    /// Inputs that wait until a long transaction is prepared or applied.
-    pub(crate) inputs: PostponedInputs,
-    /// Connections with a partly served request, in the order of their next chunks.
-    conns: VecDeque<ConnId>,
-}
-
-/// The work that the current input has caused so far.
-#[derive(Debug, Default)]
-struct InputCost {
-    /// Steps of the transactions that were applied.
-    txn_steps: usize,
-    /// Steps of the reads that were finished without a pause.
-    read_steps: u64,
+    events: TxnEvents,
+    pub(crate) scheduler: Scheduler,
+    pub(crate) rates: RateLimiter,
+    /// The [steps](crate::scheduler::cost) of all work so far, except for ACLs.
+    pub(crate) steps: usize,
+    /// The memory of unsent events, answers and unfinished replies.
+    held_bytes: HeldBytesTotal,
 }
 
 impl Replica {
@@ -139,9 +123,12 @@ impl Replica {
             effects: Vec::new(),
             is_read_only: false,
             is_shutting_down: false,
-            paused: PausedWork::default(),
-            input_cost: InputCost::default(),
-            recipients: EventRecipients::default(),
+            long_txn: None,
+            events: TxnEvents::default(),
+            scheduler: Scheduler::new(config.turn_steps, now.monotonic),
+            rates: RateLimiter::new(config.rates),
+            steps: 0,
+            held_bytes: HeldBytesTotal::default(),
             tree,
             config,
         }
@@ -199,27 +186,20 @@ impl Replica {
         }
     }
 
-    pub(crate) fn reply(
-        &mut self,
-        conn: ConnId,
-        xid: Xid,
-        zxid: Zxid,
-        result: Result<Response, ErrorCode>,
-    ) {
-        let (err, response) = match result {
-            Ok(response) => (ErrorCode::OK, response),
-            Err(code) => (code, Response::Empty),
-        };
-        let header = ReplyHeader { xid, zxid, err };
-        self.effects.push(Effect::Reply {
-            conn,
-            header,
-            response,
-        });
+    /// The steps of all work so far.
+    pub(crate) const fn steps_done(&self) -> usize {
+        self.steps + self.policy.acl_entries_compared()
+    }
+
+    /// The session of an accepted connection.
+    fn session_of(&self, slot: ConnSlot) -> &OpenSession {
+        let session = self.conns.get(slot).session_slot;
+        (self.sessions).get(session.expect("only accepted connections send requests"))
     }
 
     /// Closes a connection. Requests that still arrive on it are ignored.
     pub(crate) fn close_connection(&mut self, slot: ConnSlot, reason: CloseReason) {
+        self.flush_outputs(slot);
         if reason == CloseReason::NotServing {
             self.cancel_disconnect_timeout(slot);
         }
@@ -234,20 +214,18 @@ impl Replica {
     pub(crate) fn cancel_disconnect_timeout(&mut self, slot: ConnSlot) {
         let conn = self.conns.get_mut(slot);
         if conn.disconnect_timeout.take().is_some() && conn.session_slot.is_some() {
-            let event = WatcherEvent {
-                event: EventType::None,
-                state: KeeperState::Disconnected,
-                path: String::new(),
-            };
-            self.effects.push(Effect::Notify {
-                conns: vec![conn.id],
-                zxid: Zxid(-1),
-                event,
-            });
+            self.send_event(slot, new_notification(Zxid(-1), EventType::None, ""));
         }
     }
 
+    /// Drops the reads and events of a connection that has ended.
+    pub(crate) fn drop_unserved_work(&mut self, slot: ConnSlot) {
+        let queue = core::mem::take(&mut self.conns.get_mut(slot).queue);
+        self.events.pending_outputs -= queue.outputs.len();
+    }
+
     pub(crate) fn remove_connection(&mut self, slot: ConnSlot) {
+        self.drop_unserved_work(slot);
         self.watches.remove_all(slot);
         let conn = self.conns.remove(slot);
         if let Some(session) = conn.session_slot {
@@ -261,6 +239,20 @@ impl Replica {
 
 /// Information about the server.
 impl Replica {
+    pub(crate) fn held_bytes(&self) -> usize {
+        let outputs = self.events.pending_outputs * size_of::<PendingOutput>();
+        self.held_bytes.get() + outputs + self.watches.total_bytes()
+    }
+
+    pub(crate) fn client_load(&self, slot: ConnSlot) -> ClientLoad {
+        let queue = &self.conns.get(slot).queue;
+        let reply = queue.paused_request.as_ref().map_or(0, |it| it.bytes.get());
+        ClientLoad {
+            steps: queue.steps as u64,
+            held_bytes: reply + queue.output_bytes + self.watches.bytes(slot),
+        }
+    }
+
     pub(crate) fn watches_from(
         &self,
         cursor: u32,

@@ -1,17 +1,11 @@
 //! The answers to reads. They depend only on the tree and on the client's identities.
 
-use alloc::vec::Vec;
-
-use smol_str::SmolStr;
-use zk_proto::{ErrorCode, Perms, Request, Response, SessionId, Stat};
+use zk_proto::{ErrorCode, Perms, Request, Response, SessionId};
 
 use crate::auth::{AccessPolicy, Identities};
+use crate::replica::long_read::LongRead;
 use crate::replica::watch_table::WatchListKind;
-use crate::scheduler::long_read::LongRead;
-use crate::tree::{NodeRef, Tree};
-
-/// Bytes of the names of children that are read at once. Longer lists are read in chunks.
-const NAME_BYTES_AT_ONCE_MAX: usize = 64 << 10;
+use crate::tree::{NodeRef, SharedAcl, Tree};
 
 /// The answer to a read.
 pub(crate) enum ReadAnswer {
@@ -19,12 +13,6 @@ pub(crate) enum ReadAnswer {
     Complete(Response),
     /// The rest of a long read, which is done in steps.
     Chunked(LongRead),
-}
-
-impl From<Response> for ReadAnswer {
-    fn from(response: Response) -> Self {
-        Self::Complete(response)
-    }
 }
 
 /// The tree, and the client that reads it.
@@ -36,8 +24,6 @@ pub(crate) struct TreeReader<'a> {
     pub(crate) session: SessionId,
     /// The maximum length of a list in a reply, in bytes.
     pub(crate) list_bytes_max: usize,
-    /// The number of children that are listed at once.
-    pub(crate) children_at_once_max: usize,
 }
 
 impl<'a> TreeReader<'a> {
@@ -53,23 +39,16 @@ impl<'a> TreeReader<'a> {
                 Response::Data(node.data_bytes(), node.stat())
             }
             Request::GetAcl { path } => self.get_acl(path)?,
-            Request::GetChildren { path, .. } => {
+            Request::GetChildren { path, .. } | Request::GetChildren2 { path, .. } => {
                 let node = self.readable_node(path)?;
-                match self.short_child_list(node) {
-                    Some(names) => Response::Children(names),
-                    None => return Ok(self.long_child_list(node, None)),
-                }
-            }
-            Request::GetChildren2 { path, .. } => {
-                let node = self.readable_node(path)?;
-                match self.short_child_list(node) {
-                    Some(names) => Response::ChildrenAndStat(names, node.stat()),
-                    None => return Ok(self.long_child_list(node, Some(node.stat()))),
-                }
+                let stat = matches!(request, Request::GetChildren2 { .. }).then(|| node.stat());
+                let read = LongRead::for_children(node, stat, self.list_bytes_max);
+                return Ok(ReadAnswer::Chunked(read));
             }
             Request::GetEphemerals { prefix } => {
-                let ephemerals = LongRead::for_ephemerals(prefix.clone(), self.list_bytes_max);
-                return Ok(ReadAnswer::Chunked(ephemerals));
+                let read =
+                    LongRead::for_ephemerals(self.tree, self.session, prefix, self.list_bytes_max);
+                return Ok(ReadAnswer::Chunked(read));
             }
             Request::GetAllChildrenNumber { path } => {
                 self.readable_node(path)?;
@@ -81,34 +60,16 @@ impl<'a> TreeReader<'a> {
             Request::Ping => Response::Empty,
             other => unreachable!("{} is no read", other.op()),
         };
-        Ok(response.into())
+        Ok(ReadAnswer::Complete(response))
     }
 
-    /// The names of the children. `None` if they are many or long, so that a [`LongRead`] has to
-    /// read them.
-    pub(crate) fn short_child_list(self, node: NodeRef<'_>) -> Option<Vec<SmolStr>> {
-        if node.num_children() > self.children_at_once_max {
-            return None;
-        }
-        let mut bytes = 0;
-        let short = |name: &str| {
-            bytes += name.len();
-            (bytes <= NAME_BYTES_AT_ONCE_MAX).then(|| SmolStr::new(name))
-        };
-        node.children().map(short).collect()
+    pub(crate) fn may_read(self, acl: &SharedAcl) -> bool {
+        self.policy.authorize(self.identities, acl, Perms::READ)
     }
 
-    fn long_child_list(self, node: NodeRef<'_>, stat: Option<Stat>) -> ReadAnswer {
-        ReadAnswer::Chunked(LongRead::for_children(node, stat, self.list_bytes_max))
-    }
-
-    fn has_permission(self, node: NodeRef<'_>, perms: Perms) -> bool {
-        self.policy.authorize(self.identities, node.acl(), perms)
-    }
-
-    pub(crate) fn readable_node(self, path: &str) -> Result<NodeRef<'a>, ErrorCode> {
+    fn readable_node(self, path: &str) -> Result<NodeRef<'a>, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?;
-        if self.has_permission(node, Perms::READ) {
+        if self.may_read(node.acl()) {
             Ok(node)
         } else {
             Err(ErrorCode::NO_AUTH)
@@ -124,7 +85,7 @@ impl<'a> TreeReader<'a> {
 
     fn get_acl(self, path: &str) -> Result<Response, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?;
-        if !self.has_permission(node, Perms::READ | Perms::ADMIN) {
+        if !(self.policy).authorize(self.identities, node.acl(), Perms::READ | Perms::ADMIN) {
             return Err(ErrorCode::NO_AUTH);
         }
         let acl = self.policy.masked_acl(self.identities, node.acl());

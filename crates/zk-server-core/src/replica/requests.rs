@@ -1,20 +1,22 @@
 //! Handles the requests of clients. Writes go to the server that makes transactions. All other
 //! requests take their turn behind the session's writes.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 
 use zk_proto::{Auth, ErrorCode, OpCode, Request, Response, SessionId, Xid, Zxid};
 
 use super::Replica;
-use super::long_requests::RemainingWork;
+use super::long_read::LongRead;
+use super::serve::{RemainingWork, split_result};
 use crate::auth::AuthError;
 use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
-use crate::scheduler::long_read::LongRead;
+use crate::scheduler::cost::{CHANGE_STEPS, ITEM_STEPS, list_steps, request_steps};
+use crate::scheduler::queue::{DeferredRequest, ReplyZxid, RequestAction};
 use crate::session::ConnSlot;
-use crate::session::connections::{QueuedAction, QueuedRequest, ReplyZxid};
 use crate::session::request_kind::RequestKind;
 use crate::session::table::SubmittedRequest;
-use crate::{CloseReason, Effect, IncomingRequest, Limit};
+use crate::{AuditedWrite, CloseReason, Effect, IncomingRequest, Limit};
 
 impl Replica {
     /// Whether the server still accepts requests from the connection.
@@ -32,7 +34,7 @@ impl Replica {
         is_submitted: impl FnOnce(&Request) -> bool,
     ) -> Option<Request> {
         let IncomingRequest { header, request } = incoming;
-        let answer = |zxid, result, close| QueuedAction::Reply {
+        let answer = |zxid, result, close| RequestAction::Reply {
             zxid,
             result,
             close_reason: close,
@@ -48,7 +50,7 @@ impl Replica {
                 answer(ReplyZxid::Zero, result, Some(CloseReason::AuthRequired))
             }
             Ok(Request::CloseSession) if self.is_local_session(session) => {
-                QueuedAction::CloseLocalSession
+                RequestAction::CloseLocalSession
             }
             Ok(request) if is_submitted(&request) => return Some(request),
             Ok(Request::Auth(auth)) => self.authenticate(slot, auth),
@@ -59,7 +61,7 @@ impl Replica {
                 let close = Some(CloseReason::Unsupported(op));
                 answer(ReplyZxid::MinusOne, Err(ErrorCode::UNIMPLEMENTED), close)
             }
-            Ok(request) => QueuedAction::Serve(request),
+            Ok(request) => RequestAction::Serve(request),
             Err(_) => answer(
                 ReplyZxid::LastApplied,
                 Err(ErrorCode::MARSHALLING_ERROR),
@@ -77,7 +79,7 @@ impl Replica {
 
     /// Refuses a request. The error takes the request's place in the session's order.
     pub(crate) fn refuse_request(&mut self, slot: ConnSlot, xid: Xid, code: ErrorCode) {
-        let action = QueuedAction::Reply {
+        let action = RequestAction::Reply {
             zxid: ReplyZxid::LastApplied,
             result: Err(code),
             close_reason: None,
@@ -85,35 +87,34 @@ impl Replica {
         self.enqueue_action(slot, xid, action);
     }
 
-    fn enqueue_action(&mut self, slot: ConnSlot, xid: Xid, action: QueuedAction) {
+    fn enqueue_action(&mut self, slot: ConnSlot, xid: Xid, action: RequestAction) {
         let conn = self.conns.get_mut(slot);
-        conn.is_closing = matches!(
+        conn.is_closing |= matches!(
             action,
-            QueuedAction::Reply {
+            RequestAction::Reply {
                 close_reason: Some(_),
                 ..
-            } | QueuedAction::CloseLocalSession
+            } | RequestAction::CloseLocalSession
         );
-        let session = self.sessions.get(
-            conn.session_slot
-                .expect("only accepted connections send requests"),
-        );
-        let is_first = conn.queue.is_empty() && conn.paused_request.is_none();
-        if is_first && session.submitted_count() == session.answered_count() {
+        let (is_first, id) = (conn.queue.behind_writes.is_empty(), conn.session);
+        let session = self.session_of(slot);
+        if is_first && !session.has_unanswered() {
             return self.run_action(slot, xid, action);
         }
-        let waiting = QueuedRequest {
-            after_answers: session.submitted_count(),
+        let after_answers = session.submitted_count();
+        let (mut steps, mut later_steps) = (ITEM_STEPS, 0);
+        if let RequestAction::Serve(request) = &action {
+            steps = request_steps(request);
+            later_steps = list_steps(request, &self.tree, id);
+        }
+        self.steps += steps;
+        let queue = &mut self.conns.get_mut(slot).queue;
+        queue.pipelined_steps += steps + later_steps;
+        queue.behind_writes.push_back(DeferredRequest {
+            after_answers,
             xid,
-            weight: match &action {
-                QueuedAction::Serve(request) => self.estimate_read_weight(slot, request),
-                QueuedAction::CloseLocalSession | QueuedAction::Reply { .. } => 0,
-            },
             action,
-        };
-        let conn = self.conns.get_mut(slot);
-        conn.queue_weight += waiting.weight;
-        conn.queue.push_back(waiting);
+        });
     }
 
     /// Notes that a request waits for its transaction, whose zxid will be above `after_zxid`.
@@ -122,22 +123,24 @@ impl Replica {
         slot: ConnSlot,
         xid: Xid,
         after_zxid: Zxid,
-        kind: RequestKind,
+        request: &Request,
     ) {
+        let kind = RequestKind::of(request);
         let is_local = self.is_local_session(self.conns.get(slot).session);
         let conn = self.conns.get_mut(slot);
         conn.is_closing |= kind == RequestKind::CloseSession;
-        let session = (self.sessions).get_mut(
-            conn.session_slot
-                .expect("only accepted connections send requests"),
-        );
-        session.submit(SubmittedRequest {
+        let audit = || AuditedWrite::new(conn.session, &conn.identities, request).map(Box::new);
+        let submitted = SubmittedRequest {
             xid,
             conn: conn.id,
             after_zxid,
             is_ephemeral_in_local_session: kind == RequestKind::CreateEphemeral && is_local,
             kind,
-        });
+            audited: self.config.is_audited.then(audit).flatten(),
+        };
+        let session = conn.session_slot;
+        let session = session.expect("only accepted connections send requests");
+        self.sessions.get_mut(session).submit(submitted);
     }
 
     /// Answers a client's sync after the leader has confirmed it. This server has then applied
@@ -155,15 +158,16 @@ impl Replica {
             return;
         };
         if self.conns.get(slot).id == answered.conn {
-            let zxid = self.tree.last_zxid();
-            self.reply(answered.conn, xid, zxid, Ok(Response::Path(path)));
+            let (header, path) = split_result(xid, self.tree.last_zxid(), Ok(Response::Path(path)));
+            self.send_answer(slot, header, path);
         }
-        self.run_queued_actions(slot);
+        self.scheduler.wake(&mut self.conns, slot, 0);
     }
 
     /// Authenticates a client. The identity is valid for the client's next request, even if the
     /// answer still has to wait.
-    fn authenticate(&mut self, slot: ConnSlot, auth: Auth) -> QueuedAction {
+    fn authenticate(&mut self, slot: ConnSlot, auth: Auth) -> RequestAction {
+        self.steps += CHANGE_STEPS + auth.auth.len() / ITEM_STEPS;
         let conn = self.conns.get_mut(slot);
         let (result, close) = match self.policy.authenticate(&mut conn.identities, &auth) {
             Ok(()) => (Ok(Response::Empty), None),
@@ -178,61 +182,44 @@ impl Replica {
                 (Err(ErrorCode::AUTH_FAILED), Some(reason))
             }
         };
-        QueuedAction::Reply {
+        RequestAction::Reply {
             zxid: ReplyZxid::Zero,
             result,
             close_reason: close,
         }
     }
 
-    /// Serves the waiting requests whose turn has come, until one of them takes long.
-    pub(super) fn run_queued_actions(&mut self, slot: ConnSlot) {
-        while let Some(conn) = self.conns.try_get(slot)
-            && conn.paused_request.is_none()
-            && let Some(session) = conn.session_slot
-        {
-            let answered = self.sessions.get(session).answered_count();
-            let conn = self.conns.get_mut(slot);
-            let Some(next) = conn
-                .queue
-                .pop_front_if(|next| next.after_answers <= answered)
-            else {
-                return;
-            };
-            conn.queue_weight -= next.weight;
-            self.run_action(slot, next.xid, next.action);
-        }
-    }
-
-    fn run_action(&mut self, slot: ConnSlot, xid: Xid, action: QueuedAction) {
-        let conn = self.conns.get(slot).id;
+    pub(super) fn run_action(&mut self, slot: ConnSlot, xid: Xid, action: RequestAction) {
+        let visible_zxid = self.visible_zxid();
         match action {
-            QueuedAction::Serve(request) => {
+            RequestAction::Serve(request) => {
+                self.steps += request_steps(&request);
                 let result = match self.serve_request(slot, request) {
                     Ok(RequestProgress::Chunked(work)) => {
-                        return self.begin_long_request(slot, xid, work);
+                        return self.serve_chunk(slot, xid, visible_zxid, work);
                     }
                     Ok(RequestProgress::Complete(response)) => Ok(response),
                     Err(code) => Err(code),
                 };
-                self.reply(conn, xid, self.tree.last_zxid(), result);
+                self.reply(slot, xid, visible_zxid, result);
             }
-            QueuedAction::CloseLocalSession => {
-                self.reply(conn, xid, self.tree.last_zxid(), Ok(Response::Empty));
+            RequestAction::CloseLocalSession => {
+                self.reply(slot, xid, visible_zxid, Ok(Response::Empty));
                 let session = self.conns.get(slot).session;
                 self.drop_session(session, CloseReason::SessionClosed);
             }
-            QueuedAction::Reply {
+            RequestAction::Reply {
                 zxid,
                 result,
                 close_reason,
             } => {
                 let zxid = match zxid {
-                    ReplyZxid::LastApplied => self.tree.last_zxid(),
+                    ReplyZxid::LastApplied => visible_zxid,
                     ReplyZxid::Zero => Zxid::ZERO,
                     ReplyZxid::MinusOne => Zxid(-1),
                 };
-                self.reply(conn, xid, zxid, result);
+                self.steps += ITEM_STEPS;
+                self.reply(slot, xid, zxid, result);
                 if let Some(reason) = close_reason {
                     self.close_connection(slot, reason);
                 }
@@ -267,7 +254,8 @@ impl Replica {
                 if ops.len() > self.config.limits.multi_read_ops_max {
                     return Err(self.reject_over_limit(slot, Limit::MultiReadOps));
                 }
-                let read = LongRead::for_multi_read(ops, self.config.limits.multi_read_bytes_max);
+                let bytes_max = self.config.limits.multi_read_bytes_max;
+                let read = LongRead::for_multi_read(&self.tree, &ops, bytes_max);
                 return Ok(RequestProgress::Chunked(RemainingWork::Read(read)));
             }
             request => return self.read(slot, &request),
@@ -284,7 +272,6 @@ impl Replica {
             identities: &conn.identities,
             session: conn.session,
             list_bytes_max: self.config.limits.list_bytes_max,
-            children_at_once_max: self.config.children_at_once_max,
         }
     }
 

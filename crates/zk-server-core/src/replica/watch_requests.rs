@@ -1,26 +1,25 @@
-//! Sets, restores, checks and removes the watches of clients, and sends their events.
+//! Sets, restores, checks and removes the watches of clients.
 
 use alloc::string::String;
 use alloc::vec;
 
-use zk_proto::path::parent_of;
 use zk_proto::{
-    AddWatch, AddWatchMode, ErrorCode, EventType, KeeperState, Perms, Response, SetWatches,
-    WatcherEvent, WatcherType, Zxid,
+    AddWatch, AddWatchMode, ErrorCode, EventType, Perms, Response, SetWatches, WatcherType, Zxid,
 };
 
 use super::Replica;
-use crate::replica::watch_table::{EventRecipients, WatchListKind, WatchModes};
+use super::events::new_notification;
+use crate::Limit;
+use crate::replica::watch_table::{WatchListKind, WatchModes, watch_bytes};
+use crate::scheduler::cost::{CHANGE_STEPS, lookup_steps};
 use crate::session::ConnSlot;
-use crate::tree::{ZnodeChange, ZnodeChangeKind};
-use crate::{Limit, Limits};
 
 /// The zxid in events that a client missed and receives after setWatches.
 const MISSED_EVENT_ZXID: Zxid = Zxid(-1);
 
 /// The kinds of watches in a setWatches.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum RestoredWatchKind {
+enum RestoredWatchKind {
     Data,
     Exists,
     Children,
@@ -30,9 +29,9 @@ pub(super) enum RestoredWatchKind {
 
 /// The remaining paths of a setWatches.
 #[derive(Debug)]
-pub(crate) struct WatchesToRestore {
+pub(super) struct WatchesToRestore {
     /// The newest transaction that the client has seen.
-    pub(super) relative_zxid: Zxid,
+    relative_zxid: Zxid,
     lists: [(RestoredWatchKind, vec::IntoIter<String>); 5],
 }
 
@@ -60,26 +59,23 @@ impl WatchesToRestore {
     }
 
     /// Takes the next path with the kind of its watch.
-    pub(super) fn next(&mut self) -> Option<(RestoredWatchKind, String)> {
+    fn next(&mut self) -> Option<(RestoredWatchKind, String)> {
         let mut lists = self.lists.iter_mut();
         lists.find_map(|(watch_kind, paths)| Some((*watch_kind, paths.next()?)))
     }
 
-    /// The number of watches that the request can set, and the bytes of their paths.
-    fn count_and_bytes(&self) -> (usize, usize) {
-        let mut room = (0, 0);
-        for (watch_kind, paths) in &self.lists {
-            let lists = match watch_kind {
-                RestoredWatchKind::Persistent => 2,
-                RestoredWatchKind::Data
-                | RestoredWatchKind::Exists
-                | RestoredWatchKind::Children
-                | RestoredWatchKind::Recursive => 1,
-            };
-            room.0 += lists * paths.len();
-            room.1 += lists * paths.as_slice().iter().map(String::len).sum::<usize>();
-        }
-        room
+    /// The memory of the watches that the request can set.
+    fn bytes(&self) -> usize {
+        let list_bytes = |(watch_kind, paths): &(RestoredWatchKind, vec::IntoIter<String>)| {
+            let lists = 1 + usize::from(matches!(watch_kind, RestoredWatchKind::Persistent));
+            lists
+                * paths
+                    .as_slice()
+                    .iter()
+                    .map(|path| watch_bytes(path))
+                    .sum::<usize>()
+        };
+        self.lists.iter().map(list_bytes).sum()
     }
 }
 
@@ -92,7 +88,7 @@ impl Replica {
         watch_list: WatchListKind,
     ) -> Result<(), ErrorCode> {
         self.check_watch_path(slot, path)?;
-        if let Err(limit) = self.check_watch_limits(slot, 1, path.len())
+        if let Err(limit) = self.check_watch_limits(slot, watch_bytes(path))
             && !self
                 .watches
                 .contains(slot, path, watch_list, WatchModes::ANY)
@@ -106,6 +102,7 @@ impl Replica {
 
     /// Refuses to watch a path that is too long for a znode.
     fn check_watch_path(&mut self, slot: ConnSlot, path: &str) -> Result<(), ErrorCode> {
+        self.steps += CHANGE_STEPS;
         if self.config.limits.allows_path(path) {
             Ok(())
         } else {
@@ -113,16 +110,9 @@ impl Replica {
         }
     }
 
-    /// Checks whether the session can have this many more watches, on paths with this many bytes.
-    fn check_watch_limits(
-        &self,
-        slot: ConnSlot,
-        watches: usize,
-        bytes: usize,
-    ) -> Result<(), Limit> {
-        let overhead = (self.watches.count(slot) + watches) * Limits::WATCH_OVERHEAD_BYTES;
-        let total = overhead + self.watches.path_bytes(slot) + bytes;
-        if total > self.config.limits.watch_bytes_per_session_max {
+    /// Checks whether the session can have further watches of this size.
+    fn check_watch_limits(&self, slot: ConnSlot, bytes: usize) -> Result<(), Limit> {
+        if self.watches.bytes(slot) + bytes > self.config.limits.watch_bytes_per_session_max {
             return Err(Limit::WatchBytesPerSession);
         }
         Ok(())
@@ -137,7 +127,7 @@ impl Replica {
     ) -> Result<Response, ErrorCode> {
         let mode = AddWatchMode::from_raw(add.mode).map_err(|_| ErrorCode::MARSHALLING_ERROR)?;
         self.check_watch_path(slot, &add.path)?;
-        if let Err(limit) = self.check_watch_limits(slot, 2, 2 * add.path.len()) {
+        if let Err(limit) = self.check_watch_limits(slot, 2 * watch_bytes(&add.path)) {
             return Err(self.reject_over_limit(slot, limit));
         }
         match mode {
@@ -173,11 +163,17 @@ impl Replica {
         if !paths.all(|path| self.config.limits.allows_path(path)) {
             return Err(self.reject_over_limit(slot, Limit::Path));
         }
-        let (watches, bytes) = restoring.count_and_bytes();
-        match self.check_watch_limits(slot, watches, bytes) {
+        match self.check_watch_limits(slot, restoring.bytes()) {
             Ok(()) => Ok(restoring),
             Err(limit) => Err(self.reject_over_limit(slot, limit)),
         }
+    }
+
+    /// Restores the next watch. Returns `false` if none is left.
+    pub(super) fn restore_next_watch(&mut self, slot: ConnSlot, of: &mut WatchesToRestore) -> bool {
+        let next = of.next();
+        next.map(|(kind, path)| self.restore_watch(slot, &path, kind, of.relative_zxid))
+            .is_some()
     }
 
     /// Restores a watch. If the client has missed an event that would have ended the watch, sends
@@ -185,13 +181,14 @@ impl Replica {
     ///
     /// The watch of a znode that the client may not read is always restored. Otherwise the end of
     /// the watch would reveal that the znode changed.
-    pub(super) fn restore_watch(
+    fn restore_watch(
         &mut self,
         slot: ConnSlot,
         path: &str,
         watch_kind: RestoredWatchKind,
         since: Zxid,
     ) {
+        self.steps += CHANGE_STEPS + lookup_steps(path);
         let watch_list = match watch_kind {
             RestoredWatchKind::Data | RestoredWatchKind::Exists => WatchListKind::Data,
             RestoredWatchKind::Children => WatchListKind::Children,
@@ -199,7 +196,7 @@ impl Replica {
             RestoredWatchKind::Recursive => return self.add_recursive_watch(slot, path),
         };
         match self.missed_event(slot, path, watch_kind, since) {
-            Some(event) => self.push_event(event, path, MISSED_EVENT_ZXID, &[slot]),
+            Some(event) => self.send_event(slot, new_notification(MISSED_EVENT_ZXID, event, path)),
             None => self
                 .watches
                 .add(slot, path, watch_list, WatchModes::STANDARD),
@@ -266,92 +263,6 @@ impl Replica {
             removed |= self.watches.remove(slot, path, watch_list, modes);
         }
         ok_or_no_watcher(removed)
-    }
-
-    /// Sends events about the changes of a transaction to all watchers that may read the znodes.
-    pub(super) fn notify_changes(&mut self, zxid: Zxid, changes: &[ZnodeChange]) {
-        let summary = self.watches.summary();
-        if summary.data_watches == 0 && summary.child_watches == 0 {
-            return;
-        }
-        for ZnodeChange {
-            kind,
-            path,
-            acl,
-            parent_acl,
-        } in changes
-        {
-            let mut recipients = core::mem::take(&mut self.recipients);
-            let may_read =
-                |slot| (self.policy).authorize(&self.conns.get(slot).identities, acl, Perms::READ);
-            self.watches.begin_event();
-            self.watches.trigger_data(path, may_read, &mut recipients);
-            let event = match kind {
-                ZnodeChangeKind::Created => EventType::NodeCreated,
-                ZnodeChangeKind::DataChanged => EventType::NodeDataChanged,
-                ZnodeChangeKind::Deleted => {
-                    self.watches
-                        .trigger_children(path, may_read, &mut recipients);
-                    EventType::NodeDeleted
-                }
-            };
-            self.notify_recipients(event, path, zxid, &mut recipients);
-            if *kind != ZnodeChangeKind::DataChanged {
-                let parent = parent_of(path);
-                let may_read = |slot| {
-                    (self.policy).authorize(
-                        &self.conns.get(slot).identities,
-                        parent_acl,
-                        Perms::READ,
-                    )
-                };
-                self.watches.begin_event();
-                self.watches
-                    .trigger_children(parent, may_read, &mut recipients);
-                self.notify_recipients(
-                    EventType::NodeChildrenChanged,
-                    parent,
-                    zxid,
-                    &mut recipients,
-                );
-            }
-            self.recipients = recipients;
-        }
-    }
-
-    fn notify_recipients(
-        &mut self,
-        event: EventType,
-        path: &str,
-        zxid: Zxid,
-        recipients: &mut EventRecipients,
-    ) {
-        self.push_event(event, path, zxid, &recipients.slots);
-        self.counters.events_withheld += recipients.withheld_count as u64;
-        recipients.slots.clear();
-        recipients.withheld_count = 0;
-    }
-
-    fn push_event(&mut self, event: EventType, path: &str, zxid: Zxid, recipients: &[ConnSlot]) {
-        if recipients.is_empty() {
-            return;
-        }
-        let counter = match event {
-            EventType::None => unreachable!("only changes of znodes are counted here"),
-            EventType::NodeCreated => 0,
-            EventType::NodeDeleted => 1,
-            EventType::NodeDataChanged => 2,
-            EventType::NodeChildrenChanged => 3,
-        };
-        if let Some(count) = self.counters.events.get_mut(counter) {
-            *count += recipients.len() as u64;
-        }
-        let event = WatcherEvent {
-            event,
-            state: KeeperState::SyncConnected,
-            path: path.into(),
-        };
-        self.send_event(recipients, zxid, event);
     }
 }
 

@@ -11,10 +11,6 @@
 //! | persistent | addWatch | when removed | the path's data and children |
 //! | recursive | addWatch | when removed | data of the path and of all below it |
 //!
-//! A client that may not read a znode receives no events about it, and its standard watch stays.
-//! Clients can check which watches they have, so the end of a watch would reveal that the znode
-//! changed.
-//!
 //! Each path is stored once. Paths and watchers have numbers, so a watch is two small integers.
 //! Each watcher knows its index in every list that contains it. So adding, removing and firing a
 //! watch cost the same for any number of other watchers.
@@ -32,13 +28,13 @@ use core::hash::BuildHasher;
 
 use bitflags::bitflags;
 use hashbrown::HashTable;
+use zk_proto::EventType;
 use zk_proto::path::parent_of;
 
-use crate::WatchSummary;
-use crate::scheduler::txn_cost::path_steps;
 use crate::session::ConnSlot;
 use crate::util::hash::HashKey;
 use crate::util::slab::Slab;
+use crate::{Limits, WatchSummary};
 
 /// Number of hash tables of paths. Each one grows separately, so that growing is never one long
 /// step.
@@ -49,10 +45,26 @@ const PATHS_PER_PAGE: usize = 256;
 const WATCHES_FREED_AT_ONCE: usize = 128;
 
 /// The list of a path in which a watcher is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WatchListKind {
     Data,
     Children,
+}
+
+/// The watchers that an event matches in one list. The id stays valid for a connection as long as
+/// it is in the list.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WatchListId {
+    path_id: u32,
+    kind: WatchListKind,
+    /// Whether the event is below the path, so that only recursive watches match.
+    is_ancestor: bool,
+}
+
+impl WatchListId {
+    fn matches(self, modes: WatchModes) -> bool {
+        !self.is_ancestor || modes.intersects(WatchModes::RECURSIVE)
+    }
 }
 
 bitflags! {
@@ -80,6 +92,8 @@ struct WatchedPath {
     path: Box<str>,
     data: Vec<WatchEntry>,
     children: Vec<WatchEntry>,
+    /// The number of recursive watches in `data`.
+    recursive_count: u32,
 }
 
 impl WatchedPath {
@@ -105,18 +119,11 @@ struct ConnectionWatches {
     children: BTreeMap<u32, u32>,
     /// The connection's slot. `None` after the connection is closed.
     slot: Option<ConnSlot>,
-    /// The number of the last event that concerned this watcher, including events withheld because
-    /// of the ACL.
-    last_event: u64,
-    /// Bytes of the watched paths. A path counts once for each list.
-    path_bytes: usize,
+    /// See [`WatchTable::bytes`].
+    bytes: usize,
 }
 
 impl ConnectionWatches {
-    fn len(&self) -> usize {
-        self.data.len() + self.children.len()
-    }
-
     fn indexes_mut(&mut self, watch_list: WatchListKind) -> &mut BTreeMap<u32, u32> {
         match watch_list {
             WatchListKind::Data => &mut self.data,
@@ -162,8 +169,9 @@ impl WatchedPaths {
             .expect(INCONSISTENT_TABLE_MESSAGE)
     }
 
-    fn insert(&mut self, watched: WatchedPath) -> u32 {
-        let number = self.free_ids.pop().unwrap_or_else(|| {
+    fn insert(&mut self, watched: WatchedPath, reuses_ids: bool) -> u32 {
+        let free = self.free_ids.pop_if(|_| reuses_ids);
+        let number = free.unwrap_or_else(|| {
             let number = self.next_id;
             self.next_id = number.checked_add(1).expect(TOO_MANY_WATCHES_MESSAGE);
             if (number as usize).is_multiple_of(PATHS_PER_PAGE) {
@@ -174,16 +182,6 @@ impl WatchedPaths {
         *self.entry(number) = Some(watched);
         number
     }
-}
-
-/// The connections that receive an event.
-#[derive(Debug, Default)]
-pub(crate) struct EventRecipients {
-    /// The slots of the connections.
-    pub(crate) slots: Vec<ConnSlot>,
-    /// Number of watching connections that do not receive the event because they may not read the
-    /// znode.
-    pub(crate) withheld_count: usize,
 }
 
 /// All watches of a server.
@@ -198,7 +196,9 @@ pub(crate) struct WatchTable {
     by_slot: Vec<Option<u32>>,
     /// Watchers of closed connections that still have entries in lists.
     closed_watchers: VecDeque<u32>,
-    event_number: u64,
+    /// Unset while events wait for the watchers of their lists, which must keep their meaning.
+    pub(super) reuses_path_ids: bool,
+    total_bytes: usize,
     recursive_count: usize,
     summary: WatchSummary,
 }
@@ -216,7 +216,8 @@ impl WatchTable {
             watchers: Slab::new(),
             by_slot: Vec::new(),
             closed_watchers: VecDeque::new(),
-            event_number: 0,
+            reuses_path_ids: true,
+            total_bytes: 0,
             recursive_count: 0,
             summary: WatchSummary::default(),
         }
@@ -228,17 +229,16 @@ impl WatchTable {
         self.summary
     }
 
-    /// Number of watches of the connection.
-    pub(crate) fn count(&self, slot: ConnSlot) -> usize {
+    /// The memory of the connection's watches. A path counts once for its data and once for its
+    /// children.
+    pub(crate) fn bytes(&self, slot: ConnSlot) -> usize {
         let watcher = self.watcher_index(slot);
-        watcher.map_or(0, |watcher| self.watchers.get(watcher).len())
+        watcher.map_or(0, |watcher| self.watchers.get(watcher).bytes)
     }
 
-    /// Bytes of the paths that the connection watches. A path counts once for its data and once for
-    /// its children.
-    pub(crate) fn path_bytes(&self, slot: ConnSlot) -> usize {
-        let watcher = self.watcher_index(slot);
-        watcher.map_or(0, |watcher| self.watchers.get(watcher).path_bytes)
+    /// The sum of the [`bytes`](Self::bytes) of all connections.
+    pub(crate) const fn total_bytes(&self) -> usize {
+        self.total_bytes
     }
 
     /// Adds one mode to the connection's watch of a path. `mode` must be a single mode.
@@ -251,10 +251,11 @@ impl WatchTable {
     ) {
         // A request can add more watches than a chunk frees. Without this, a client could fill
         // the memory with watches, one connection after the other.
-        self.free_closed_watches(path_steps(path));
+        self.free_closed_watches(1 + path.len() / Limits::WATCH_OVERHEAD_BYTES);
         let number = self.intern_path(path);
         let watcher = self.watcher_index_or_insert(slot);
-        let list = self.paths.get_mut(number).list_mut(watch_list);
+        let watched = self.paths.get_mut(number);
+        let list = watched.list_mut(watch_list);
         let conn_watches = self.watchers.get_mut(watcher);
         let was_idle = conn_watches.data.is_empty();
         let index = *conn_watches
@@ -271,12 +272,11 @@ impl WatchTable {
             .get_mut(index as usize)
             .expect(INCONSISTENT_TABLE_MESSAGE);
         let is_new = entry.modes.is_empty();
-        if mode == WatchModes::RECURSIVE && !entry.modes.intersects(mode) {
-            self.recursive_count += 1;
-        }
+        let is_new_recursive = mode == WatchModes::RECURSIVE && !entry.modes.intersects(mode);
         entry.modes |= mode;
         if is_new {
-            conn_watches.path_bytes += path.len();
+            conn_watches.bytes += watch_bytes(path);
+            self.total_bytes += watch_bytes(path);
         }
         match watch_list {
             WatchListKind::Data if is_new => {
@@ -287,6 +287,8 @@ impl WatchTable {
             WatchListKind::Children if is_new => self.summary.child_watches += 1,
             WatchListKind::Data | WatchListKind::Children => {}
         }
+        watched.recursive_count += u32::from(is_new_recursive);
+        self.recursive_count += usize::from(is_new_recursive);
     }
 
     /// Whether the connection watches the path in any of the modes.
@@ -335,6 +337,7 @@ impl WatchTable {
         };
         let conn_watches = self.watchers.get_mut(watcher);
         conn_watches.slot = None;
+        self.total_bytes -= conn_watches.bytes;
         self.summary.data_watches -= conn_watches.data.len();
         self.summary.child_watches -= conn_watches.children.len();
         self.summary.connections -= usize::from(!conn_watches.data.is_empty());
@@ -372,31 +375,6 @@ impl WatchTable {
         }
     }
 
-    /// Begins an event. Each connection receives it at most once, even if several of its watches
-    /// match.
-    pub(crate) fn begin_event(&mut self) {
-        self.event_number += 1;
-    }
-
-    /// Adds to `recipients` the connections that watch the data of `path`, and ends their standard
-    /// watches.
-    pub(crate) fn trigger_data(
-        &mut self,
-        path: &str,
-        may_read: impl Fn(ConnSlot) -> bool,
-        recipients: &mut EventRecipients,
-    ) {
-        if self.summary.data_watches == 0 {
-            return;
-        }
-        self.trigger(path, WatchListKind::Data, &may_read, recipients);
-        if self.recursive_count > 0 && path != "/" {
-            for number in self.watched_ancestors(path).collect::<Vec<_>>() {
-                self.trigger_recursive(number, &may_read, recipients);
-            }
-        }
-    }
-
     /// Whether a change of the znode at `path` may concern a watcher. The result can be `true`
     /// although no connection receives an event, but `false` is certain.
     pub(crate) fn may_trigger(&self, path: &str) -> bool {
@@ -422,83 +400,65 @@ impl WatchTable {
         all.filter_map(|(ancestor, hash)| self.find_hashed(ancestor, hash))
     }
 
-    /// Adds to `recipients` the connections that watch the children of `path`, and ends their
-    /// standard watches. The deletion of the znode also counts as a change of its children.
-    pub(crate) fn trigger_children(
-        &mut self,
-        path: &str,
-        may_read: impl Fn(ConnSlot) -> bool,
-        recipients: &mut EventRecipients,
-    ) {
-        if self.summary.child_watches > 0 {
-            self.trigger(path, WatchListKind::Children, &may_read, recipients);
-        }
-    }
-
-    fn trigger(
-        &mut self,
-        path: &str,
-        watch_list: WatchListKind,
-        may_read: &impl Fn(ConnSlot) -> bool,
-        recipients: &mut EventRecipients,
-    ) {
-        let Some(number) = self.find_path_number(path) else {
-            return;
+    /// The lists that an event matches, each with its number of matching watches. The deletion of a
+    /// znode also counts as a change of its children.
+    pub(crate) fn matching_lists(&self, event: EventType, path: &str) -> Vec<(WatchListId, usize)> {
+        let mut lists = Vec::new();
+        let mut add = |path_id, kind, is_ancestor| {
+            let watched = self.paths.get(path_id);
+            let watches = match is_ancestor {
+                true => watched.recursive_count as usize,
+                false => watched.list(kind).len(),
+            };
+            let id = WatchListId {
+                path_id,
+                kind,
+                is_ancestor,
+            };
+            lists.extend((watches > 0).then_some((id, watches)));
         };
-        // Backwards, because a removal moves the last entry into the gap.
-        let mut index = self.list(number, watch_list).len();
-        while index > 0 {
-            index -= 1;
-            let watcher = self
-                .list(number, watch_list)
-                .get(index)
-                .expect("place is below the length, which shrinks by one at most")
-                .watcher;
-            if self.add_recipient(watcher, may_read, recipients) {
-                self.remove_modes(watcher, number, watch_list, WatchModes::STANDARD);
+        let is_of_data = event != EventType::NodeChildrenChanged;
+        if let Some(number) = self.find_path_number(path) {
+            if is_of_data {
+                add(number, WatchListKind::Data, false);
+            }
+            if !is_of_data || event == EventType::NodeDeleted {
+                add(number, WatchListKind::Children, false);
             }
         }
-        self.remove_if_unwatched(number);
+        if is_of_data && self.recursive_count > 0 && path != "/" {
+            (self.watched_ancestors(path))
+                .for_each(|number| add(number, WatchListKind::Data, true));
+        }
+        lists
     }
 
-    fn trigger_recursive(
-        &mut self,
-        number: u32,
-        may_read: &impl Fn(ConnSlot) -> bool,
-        recipients: &mut EventRecipients,
-    ) {
-        for index in 0..self.list(number, WatchListKind::Data).len() {
-            let entry = self
-                .list(number, WatchListKind::Data)
-                .get(index)
-                .expect(INCONSISTENT_TABLE_MESSAGE);
-            if entry.modes.intersects(WatchModes::RECURSIVE) {
-                self.add_recipient(entry.watcher, may_read, recipients);
-            }
-        }
+    /// The open connections in a list.
+    pub(crate) fn watchers_of(&self, id: WatchListId) -> Vec<ConnSlot> {
+        let watched = self.paths.find(id.path_id);
+        let entries = watched.into_iter().flat_map(|it| it.list(id.kind));
+        (entries.filter(|entry| id.matches(entry.modes)))
+            .filter_map(|entry| self.watchers.get(entry.watcher).slot)
+            .collect()
     }
 
-    /// Adds a watcher to `recipients`, once for each event. Returns whether its standard watch
-    /// ends. The watch stays if the client may not read the znode.
-    fn add_recipient(
+    /// Returns `None` if the connection is no longer in the list, and otherwise the result of
+    /// `may_read`. If that is `true`, the connection's standard watch ends.
+    pub(crate) fn trigger(
         &mut self,
-        watcher: u32,
-        may_read: &impl Fn(ConnSlot) -> bool,
-        recipients: &mut EventRecipients,
-    ) -> bool {
-        let conn_watches = self.watchers.get_mut(watcher);
-        let Some(slot) = conn_watches.slot else {
-            return true;
-        };
-        let is_first = core::mem::replace(&mut conn_watches.last_event, self.event_number)
-            != self.event_number;
-        let may_read = may_read(slot);
-        if is_first && may_read {
-            recipients.slots.push(slot);
-        } else if is_first {
-            recipients.withheld_count += 1;
+        slot: ConnSlot,
+        id: WatchListId,
+        may_read: impl FnOnce() -> bool,
+    ) -> Option<bool> {
+        let modes = self.modes(slot, id.path_id, id.kind);
+        let modes = modes.filter(|&modes| id.matches(modes))?;
+        let may_read = may_read();
+        if may_read && !id.is_ancestor && modes.intersects(WatchModes::STANDARD) {
+            let watcher = self.watcher_index(slot)?;
+            self.remove_modes(watcher, id.path_id, id.kind, WatchModes::STANDARD);
+            self.remove_if_unwatched(id.path_id);
         }
-        may_read
+        Some(may_read)
     }
 
     /// The paths with data watches from a number on, each with its number and the slots of the
@@ -560,18 +520,19 @@ impl WatchTable {
             .get(&number)
             .expect(INCONSISTENT_TABLE_MESSAGE) as usize;
         let watched = self.paths.get_mut(number);
-        let path_bytes = watched.path.len();
+        let bytes = watch_bytes(&watched.path);
+        let before = watched.list(watch_list).get(index).map(|entry| entry.modes);
+        if before.is_some_and(|before| (before & modes).intersects(WatchModes::RECURSIVE)) {
+            self.recursive_count -= 1;
+            watched.recursive_count -= 1;
+        }
         let list = watched.list_mut(watch_list);
         let entry = list.get_mut(index).expect(INCONSISTENT_TABLE_MESSAGE);
-        if modes.intersects(WatchModes::RECURSIVE) && entry.modes.intersects(WatchModes::RECURSIVE)
-        {
-            self.recursive_count -= 1;
-        }
         entry.modes -= modes;
         if !entry.modes.is_empty() {
             return;
         }
-        conn_watches.path_bytes -= path_bytes;
+        conn_watches.bytes -= bytes;
         list.swap_remove(index);
         let is_unwatched = list.is_empty();
         let moved = list.get(index).map(|entry| entry.watcher);
@@ -579,6 +540,7 @@ impl WatchTable {
         // The summary does not count the watches of closed connections, but it still counts their
         // paths.
         let counts = usize::from(conn_watches.slot.is_some());
+        self.total_bytes -= counts * bytes;
         match watch_list {
             WatchListKind::Data => {
                 self.summary.data_watches -= counts;
@@ -618,11 +580,13 @@ impl WatchTable {
         if let Some(number) = self.find_path_number(path) {
             return number;
         }
-        let number = self.paths.insert(WatchedPath {
+        let watched = WatchedPath {
             path: path.into(),
             data: Vec::new(),
             children: Vec::new(),
-        });
+            recursive_count: 0,
+        };
+        let number = self.paths.insert(watched, self.reuses_path_ids);
         let (key, watched) = (&self.key, &self.paths);
         let hash = key.hash_one(path);
         let shard = self
@@ -653,6 +617,11 @@ impl WatchTable {
     }
 }
 
+/// The memory of one watch.
+pub(super) const fn watch_bytes(path: &str) -> usize {
+    Limits::WATCH_OVERHEAD_BYTES + path.len()
+}
+
 const MISSING_SHARD_MESSAGE: &str = "shard_of returns a number below SHARDS";
 
 /// Chooses a table by the middle bits of the hash. Inside a table, hashbrown uses the low bits and
@@ -676,20 +645,25 @@ mod tests {
     const CONN_A: ConnSlot = ConnSlot(1);
     const CONN_B: ConnSlot = ConnSlot(2);
 
+    fn trigger_all(watches: &mut WatchTable, event: EventType, path: &str) -> Vec<ConnSlot> {
+        let mut receivers = BTreeSet::new();
+        for (list, count) in watches.matching_lists(event, path) {
+            let slots = watches.watchers_of(list);
+            assert!(slots.len() <= count);
+            for slot in slots {
+                assert_eq!(watches.trigger(slot, list, || true), Some(true));
+                receivers.insert(slot);
+            }
+        }
+        receivers.into_iter().collect()
+    }
+
     fn trigger_data(watches: &mut WatchTable, path: &str) -> Vec<ConnSlot> {
-        let mut recipients = EventRecipients::default();
-        watches.begin_event();
-        watches.trigger_data(path, |_| true, &mut recipients);
-        recipients.slots.sort_unstable();
-        recipients.slots
+        trigger_all(watches, EventType::NodeDataChanged, path)
     }
 
     fn trigger_children(watches: &mut WatchTable, path: &str) -> Vec<ConnSlot> {
-        let mut recipients = EventRecipients::default();
-        watches.begin_event();
-        watches.trigger_children(path, |_| true, &mut recipients);
-        recipients.slots.sort_unstable();
-        recipients.slots
+        trigger_all(watches, EventType::NodeChildrenChanged, path)
     }
 
     #[test]
@@ -719,7 +693,7 @@ mod tests {
         watches.add(CONN_A, "/", WatchListKind::Data, WatchModes::RECURSIVE);
         watches.add(CONN_B, "/0", WatchListKind::Data, WatchModes::STANDARD);
         watches.remove_all(CONN_A);
-        assert_eq!(watches.count(CONN_A), 0);
+        assert_eq!(watches.bytes(CONN_A), 0);
         assert!(!watches.closed_watchers.is_empty());
         let summary = watches.summary();
         assert_eq!((summary.connections, summary.data_watches), (1, 1));
@@ -728,7 +702,7 @@ mod tests {
         assert_eq!(listed.collect::<Vec<_>>(), [(0, "/0", vec![CONN_B])]);
         // Another connection can reuse the slot at once.
         watches.add(CONN_A, "/1", WatchListKind::Data, WatchModes::STANDARD);
-        assert_eq!(watches.count(CONN_A), 1);
+        assert_eq!(watches.bytes(CONN_A), watch_bytes("/1"));
         assert!(!watches.contains(CONN_A, "/0", WatchListKind::Data, WatchModes::ANY));
         assert_eq!(trigger_data(&mut watches, "/0"), [CONN_B]);
         assert_eq!(trigger_data(&mut watches, "/1"), [CONN_A]);
@@ -776,48 +750,6 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_receives_each_event_once() {
-        let mut watches = WatchTable::new(HashKey::new(1));
-        watches.add(CONN_A, "/a", WatchListKind::Data, WatchModes::RECURSIVE);
-        watches.add(CONN_A, "/a/b", WatchListKind::Data, WatchModes::STANDARD);
-        watches.add(
-            CONN_A,
-            "/a/b",
-            WatchListKind::Children,
-            WatchModes::STANDARD,
-        );
-        watches.add(
-            CONN_B,
-            "/a/b",
-            WatchListKind::Children,
-            WatchModes::STANDARD,
-        );
-        let mut recipients = EventRecipients::default();
-        watches.begin_event();
-        watches.trigger_data("/a/b", |_| true, &mut recipients);
-        watches.trigger_children("/a/b", |_| true, &mut recipients);
-        assert_eq!(recipients.slots, vec![CONN_A, CONN_B]);
-        assert_eq!(recipients.withheld_count, 0);
-        assert_eq!(watches.summary().child_watches, 0);
-    }
-
-    #[test]
-    fn the_watch_of_a_client_that_may_not_read_the_znode_stays() {
-        let mut watches = WatchTable::new(HashKey::new(1));
-        for slot in [CONN_A, CONN_B] {
-            watches.add(slot, "/a", WatchListKind::Data, WatchModes::STANDARD);
-            watches.add(slot, "/a", WatchListKind::Children, WatchModes::STANDARD);
-        }
-        let mut recipients = EventRecipients::default();
-        watches.begin_event();
-        watches.trigger_data("/a", |slot| slot == CONN_A, &mut recipients);
-        watches.trigger_children("/a", |slot| slot == CONN_A, &mut recipients);
-        assert_eq!(recipients.slots, vec![CONN_A]);
-        assert_eq!(recipients.withheld_count, 1);
-        assert_eq!((watches.count(CONN_A), watches.count(CONN_B)), (0, 2));
-    }
-
-    #[test]
     fn the_bytes_of_watched_paths_are_counted() {
         let mut watches = WatchTable::new(HashKey::new(1));
         watches.add(CONN_A, "/abc", WatchListKind::Data, WatchModes::STANDARD);
@@ -829,13 +761,13 @@ mod tests {
             WatchModes::PERSISTENT,
         );
         watches.add(CONN_A, "/d", WatchListKind::Data, WatchModes::STANDARD);
-        assert_eq!(watches.path_bytes(CONN_A), 10);
-        assert_eq!(watches.path_bytes(CONN_B), 0);
+        assert_eq!(watches.bytes(CONN_A), 10 + 3 * Limits::WATCH_OVERHEAD_BYTES);
+        assert_eq!(watches.bytes(CONN_B), 0);
         watches.remove(CONN_A, "/abc", WatchListKind::Data, WatchModes::STANDARD);
-        assert_eq!(watches.path_bytes(CONN_A), 10);
+        assert_eq!(watches.bytes(CONN_A), 10 + 3 * Limits::WATCH_OVERHEAD_BYTES);
         watches.remove(CONN_A, "/abc", WatchListKind::Data, WatchModes::PERSISTENT);
         assert_eq!(trigger_data(&mut watches, "/d"), [CONN_A]);
-        assert_eq!(watches.path_bytes(CONN_A), 4);
+        assert_eq!(watches.total_bytes(), watch_bytes("/abc"));
     }
 
     #[test]
@@ -886,7 +818,7 @@ mod tests {
             watches.remove_all(slot);
         }
         assert_eq!(watches.summary(), WatchSummary::default());
-        assert_eq!(watches.count(CONN_B), 0);
+        assert_eq!(watches.total_bytes(), 0);
         assert!(watches.path_ids.iter().all(HashTable::is_empty));
         let watched = (0..watches.paths.next_id).filter_map(|number| watches.paths.find(number));
         assert_eq!(watched.count(), 0);

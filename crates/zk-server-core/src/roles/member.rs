@@ -632,7 +632,7 @@ impl QuorumPeer {
         }
         self.state.committed_zxid = self.committed_zxid(replica);
         replica.close_local_sessions();
-        replica.sessions.clear_submitted();
+        replica.sessions.clear_submitted(&mut replica.effects);
         let appointed = match reason {
             LeaveReason::Reconfigured { leader } => leader,
             _ => None,

@@ -1,7 +1,5 @@
 //! A standalone server. A transaction is committed as soon as it is on this server's disk.
 
-use core::time::Duration;
-
 use zk_proto::Zxid;
 
 use crate::InputTime;
@@ -36,26 +34,13 @@ impl StandaloneRole {
         if self.sequencer.has_long_txn() {
             return;
         }
-        if let Some(until) = self.sequencer.next_chunk_end(replica, self.flushed_zxid) {
-            self.sequencer.commit(replica, until, now);
-            replica.snapshot_if_due();
-        }
+        (self.sequencer).commit(replica, self.flushed_zxid, now, |_, _| {});
+        replica.snapshot_if_due();
     }
 
     pub(crate) fn on_tick(&mut self, replica: &mut Replica, now: InputTime) {
         self.sequencer.on_tick(replica, now);
         self.apply_chunk(replica, now);
-    }
-
-    /// When [`on_tick`](Self::on_tick) is due: at once if a transaction on the disk is not applied
-    /// yet.
-    pub(crate) fn next_deadline(&self, is_shutting_down: bool) -> Option<Duration> {
-        let oldest = self.sequencer.unapplied_txns().next();
-        if oldest.is_some_and(|(zxid, _)| zxid <= self.flushed_zxid) {
-            Some(Duration::ZERO)
-        } else {
-            self.sequencer.next_deadline(is_shutting_down)
-        }
     }
 
     /// Sends new transactions to the disk.

@@ -1,5 +1,184 @@
-//! Splits long work into chunks, so that the core serves other clients in between.
+//! Decides whose work the core does next (`docs/adr/0012-one-scheduler.md`).
+//!
+//! ```text
+//! Input::Tick ── transactions: prepare, apply, find watchers     up to `turn_steps`
+//!             └─ connections, the least served first             up to `turn_steps`
+//!                  └─ one connection: events, reads, writes      up to a quarter of that
+//! ```
+//!
+//! All work is measured in [steps](cost). Each connection has a *virtual time*, which grows by the
+//! steps that its client causes. The connection with the lowest virtual time is next. An idle
+//! connection saves no credit: when it has work again, it starts at the virtual time of the
+//! connection that was served last. This is start-time fair queueing (Goyal, Vin, Cheng, 1996).
+//!
+//! This module does not know what the work is.
 
-pub(crate) mod long_read;
-pub(crate) mod postponed_inputs;
-pub(crate) mod txn_cost;
+pub(crate) mod cost;
+pub(crate) mod long_writes;
+pub(crate) mod memory;
+pub(crate) mod queue;
+pub(crate) mod rates;
+
+use alloc::collections::{BTreeSet, BinaryHeap, VecDeque};
+use core::cmp::Reverse;
+use core::time::Duration;
+
+use crate::session::ConnSlot;
+use crate::session::connections::ConnectionTable;
+use crate::{ConnId, Input};
+use long_writes::LongWriteThrottle;
+
+/// The default of [`CoreConfig::turn_steps`](crate::CoreConfig), about 0.4 ms.
+pub(crate) const TURN_STEPS: usize = 8_192;
+
+/// The most steps that the core does for a connection out of turn, about 10 ms. That is necessary
+/// before it applies a write that has passed reads, and before it closes the connection.
+pub(crate) const FORCED_STEPS_MAX: usize = 200_000;
+
+/// Why a connection cannot continue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WaitReason {
+    /// It waits for an input of its own: requests, an answer, or the report of written bytes.
+    OwnInput,
+    /// It waits for a long transaction, or until the server accepts writes again.
+    Txns,
+    /// Its client has exceeded a rate, and may continue at this time.
+    Rate(Duration),
+}
+
+#[derive(Debug)]
+pub(crate) struct Scheduler {
+    /// The time of the current input.
+    pub(crate) now: Duration,
+    pub(crate) turn_steps: usize,
+    /// The connections that have work, by virtual time. Entries of closed connections stay.
+    ready: BinaryHeap<Reverse<(usize, ConnId, ConnSlot)>>,
+    /// The virtual time at which the last turn of a connection began.
+    virtual_time: usize,
+    waiting_for_txns: BTreeSet<ConnId>,
+    waiting_for_rate: BTreeSet<(Duration, ConnId)>,
+    pub(crate) long_writes: LongWriteThrottle,
+    /// Whether the caller has sent [`Input::HoldWrites`].
+    pub(crate) holds_writes: bool,
+    /// Inputs that may prepare or apply transactions, and wait for the earlier ones.
+    pub(crate) postponed_inputs: VecDeque<Input>,
+    /// Whether the role has stopped before it applied all committed transactions.
+    pub(crate) is_role_paused: bool,
+    /// The count of steps at which transactions have used up their part of the turn.
+    pub(crate) txn_steps_end: usize,
+}
+
+impl Scheduler {
+    pub(crate) fn new(turn_steps: usize, now: Duration) -> Self {
+        Self {
+            now,
+            turn_steps,
+            ready: BinaryHeap::new(),
+            virtual_time: 0,
+            waiting_for_txns: BTreeSet::new(),
+            waiting_for_rate: BTreeSet::new(),
+            long_writes: LongWriteThrottle::default(),
+            holds_writes: false,
+            postponed_inputs: VecDeque::new(),
+            is_role_paused: false,
+            txn_steps_end: turn_steps,
+        }
+    }
+
+    /// The steps after which a connection or a long transaction pauses.
+    pub(crate) const fn chunk_steps(&self) -> usize {
+        chunk_steps(self.turn_steps)
+    }
+
+    /// After this many bytes of replies and events, a connection waits until they are written.
+    pub(crate) const fn unwritten_bytes_max(&self) -> usize {
+        self.chunk_steps() * cost::BYTES_PER_STEP
+    }
+
+    /// Begins a turn. `steps_done` is the count of all steps so far.
+    pub(crate) fn begin_turn(&mut self, conns: &mut ConnectionTable, steps_done: usize) {
+        // Transactions pay back an overdraft while connections have work. Otherwise they could
+        // cause events faster than the connections send them.
+        let start = if self.ready.is_empty() {
+            steps_done
+        } else {
+            steps_done.min(self.txn_steps_end)
+        };
+        self.txn_steps_end = start + self.turn_steps;
+        while let Some(&(due, conn)) = self.waiting_for_rate.first()
+            && due <= self.now
+        {
+            self.waiting_for_rate.pop_first();
+            self.wake_by_id(conns, conn);
+        }
+        if self.long_writes.remove_finished(self.now) {
+            self.wake_txn_waiters(conns);
+        }
+    }
+
+    /// Lets a connection compete for a turn. `delay` puts it behind connections that wake later.
+    pub(crate) fn wake(&mut self, conns: &mut ConnectionTable, slot: ConnSlot, delay: usize) {
+        let conn = conns.get_mut(slot);
+        let queue = &mut conn.queue;
+        if !queue.is_ready && !queue.awaits_written && queue.has_work() {
+            queue.is_ready = true;
+            queue.virtual_time = queue.virtual_time.max(self.virtual_time + delay);
+            (self.ready).push(Reverse((queue.virtual_time, conn.id, slot)));
+        }
+    }
+
+    fn wake_by_id(&mut self, conns: &mut ConnectionTable, conn: ConnId) {
+        if let Some(slot) = conns.slot_of(conn) {
+            self.wake(conns, slot, 0);
+        }
+    }
+
+    pub(crate) fn wake_txn_waiters(&mut self, conns: &mut ConnectionTable) {
+        for conn in core::mem::take(&mut self.waiting_for_txns) {
+            self.wake_by_id(conns, conn);
+        }
+    }
+
+    /// Takes the connection whose turn is next.
+    pub(crate) fn pop_ready(&mut self, conns: &mut ConnectionTable) -> Option<ConnSlot> {
+        loop {
+            let Reverse((virtual_time, id, slot)) = self.ready.pop()?;
+            if conns.try_get(slot).is_some_and(|conn| conn.id == id) {
+                conns.get_mut(slot).queue.is_ready = false;
+                self.virtual_time = virtual_time;
+                return Some(slot);
+            }
+        }
+    }
+
+    /// Notes that a connection cannot continue.
+    pub(crate) fn suspend(&mut self, conn: ConnId, reason: WaitReason) {
+        match reason {
+            WaitReason::OwnInput => {}
+            WaitReason::Txns => _ = self.waiting_for_txns.insert(conn),
+            WaitReason::Rate(due) => _ = self.waiting_for_rate.insert((due, conn)),
+        }
+    }
+
+    /// The number of connections and inputs that only wait for a turn.
+    pub(crate) fn ready_count(&self) -> usize {
+        self.ready.len() + self.postponed_inputs.len()
+    }
+
+    /// When the next turn is due.
+    pub(crate) fn next_deadline(&self) -> Option<Duration> {
+        if self.ready_count() > 0 || self.is_role_paused {
+            return Some(Duration::ZERO);
+        }
+        let rate = self.waiting_for_rate.first().map(|&(due, _)| due);
+        let writes = self.long_writes.next_deadline();
+        let writes = writes.filter(|_| !self.waiting_for_txns.is_empty());
+        let due = rate.into_iter().chain(writes).min();
+        due.map(|due| if due <= self.now { Duration::ZERO } else { due })
+    }
+}
+
+/// See [`Scheduler::chunk_steps`].
+pub(crate) const fn chunk_steps(turn_steps: usize) -> usize {
+    turn_steps.div_ceil(4)
+}

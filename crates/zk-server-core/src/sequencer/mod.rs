@@ -26,7 +26,7 @@ use crate::auth::Identities;
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::prep::{PrepProcessor, PreparedTxn, WriteContext};
 use crate::replica::{AppliedTxn, Replica};
-use crate::scheduler::txn_cost::{STEPS_BEFORE_PAUSE, is_long_txn, txn_steps};
+use crate::scheduler::cost::{CHANGE_STEPS, ephemeral_steps};
 use crate::sequencer::reaper::ContainerReaper;
 use crate::sequencer::requester::Requester;
 use crate::session::remote_local::RemoteLocalSessions;
@@ -77,6 +77,8 @@ enum LongTxnStage {
     PreparingMulti(MultiContext),
     /// The sequencer prepares the closeSession of a session with many ephemerals.
     ClosingSession,
+    /// The sequencer has paused between many sessions that end.
+    BetweenSessions,
     /// The transaction is applied, and the sequencer removes its outstanding changes.
     RemovingChanges(Zxid),
 }
@@ -362,7 +364,7 @@ impl TxnSequencer {
                 let is_done = self.prep.on_applied(zxid);
                 self.long_txn = self.long_txn.take().filter(|_| !is_done);
             }
-            None => {}
+            Some(LongTxnStage::BetweenSessions) | None => self.long_txn = None,
         }
         self.prepare_pending_closes(replica);
     }
@@ -419,6 +421,11 @@ impl TxnSequencer {
     /// Ends a session. `xid` is that of the client's closeSession request, or zero if the session
     /// expired.
     fn close_session(&mut self, replica: &Replica, session: SessionId, xid: Xid, now: InputTime) {
+        self.begin_close(session, xid, now);
+        self.prepare_pending_closes(replica);
+    }
+
+    fn begin_close(&mut self, session: SessionId, xid: Xid, now: InputTime) {
         self.tracker.set_closing(session);
         self.disconnect_tracker.remove(session);
         if let Some(remote) = &mut self.remote_sessions {
@@ -429,12 +436,12 @@ impl TxnSequencer {
             xid,
             time_ms: now.wall_ms,
         });
-        self.prepare_pending_closes(replica);
     }
 
-    /// Makes the closeSession transactions of the sessions that have to end, up to the first long
-    /// one.
+    /// Makes the closeSession transactions of the sessions that have to end, for one chunk of
+    /// steps.
     fn prepare_pending_closes(&mut self, replica: &Replica) {
+        let mut steps = 0;
         while !self.has_long_txn()
             && let Some(ending) = self.pending_closes.pop_front()
         {
@@ -446,6 +453,10 @@ impl TxnSequencer {
             match (self.prep).prepare_close_session(&replica.tree, session, xid, time_ms) {
                 Some(prepared) => self.enqueue_txn(prepared),
                 None => self.long_txn = Some(LongTxnStage::ClosingSession),
+            }
+            steps += CHANGE_STEPS + ephemeral_steps(&replica.tree, session);
+            if steps >= replica.scheduler.chunk_steps() && !self.pending_closes.is_empty() {
+                self.long_txn.get_or_insert(LongTxnStage::BetweenSessions);
             }
         }
     }
@@ -464,8 +475,9 @@ impl TxnSequencer {
         }
         for session in expired {
             replica.counters.sessions_expired += 1;
-            self.close_session(replica, session, Xid(0), now);
+            self.begin_close(session, Xid(0), now);
         }
+        self.prepare_pending_closes(replica);
         if self.has_long_txn() {
             return;
         }
@@ -522,29 +534,20 @@ impl TxnSequencer {
         });
     }
 
-    /// The last transaction that can be applied now. This is `zxid`, the first long transaction, or
-    /// the one after which the replica [pauses](Replica::pause_if_over_budget). `None` if all are
-    /// applied.
-    pub(crate) fn next_chunk_end(&self, replica: &Replica, zxid: Zxid) -> Option<Zxid> {
-        let committed = self.unapplied.iter();
-        let mut committed = committed.take_while(|pending| pending.header.zxid <= zxid);
-        let (mut last, mut steps) = (None, 0);
-        let is_last = |pending: &&UnappliedTxn| {
-            last = Some(pending.header.zxid);
-            steps += txn_steps(pending);
-            steps >= STEPS_BEFORE_PAUSE || is_long_txn(pending, replica.config.txn_chunk_steps)
-        };
-        committed.find(is_last);
-        last
-    }
-
-    /// Applies the committed transactions up to `zxid`, which must be the end of a
-    /// [chunk](Self::next_chunk_end). If the last one is long, the replica continues with it later.
+    /// Applies the committed transactions up to `zxid`, and passes each record to `on_commit`.
+    /// Stops early if the replica [pauses](Replica::pause_if_over_budget), and after a long
+    /// transaction, which later chunks complete.
     ///
     /// # Panics
     /// If a transaction has another result than the prepared one, if `zxid` was never made, or
     /// while a long transaction is prepared.
-    pub(crate) fn commit(&mut self, replica: &mut Replica, zxid: Zxid, now: InputTime) {
+    pub(crate) fn commit(
+        &mut self,
+        replica: &mut Replica,
+        zxid: Zxid,
+        now: InputTime,
+        mut on_commit: impl FnMut(Zxid, &Bytes),
+    ) {
         assert!(
             !self.has_long_txn(),
             "a long transaction is still being prepared"
@@ -555,8 +558,12 @@ impl TxnSequencer {
             self.last_zxid()
         );
         while let Some(pending) = (self.unapplied).pop_front_if(|next| next.header.zxid <= zxid) {
+            on_commit(pending.header.zxid, &pending.record);
             if let Some(completed) = replica.apply(pending) {
                 self.on_applied(&completed, now);
+            }
+            if replica.pause_if_over_budget() || self.has_long_txn() {
+                return;
             }
         }
     }

@@ -2,14 +2,14 @@
 //! makes transactions.
 
 mod admin;
-mod long_txn;
 mod status;
+mod turn;
 
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
-use zk_proto::{ConnectRequest, Request, SessionId, Xid, Zxid};
+use zk_proto::{ConnectRequest, Request, Xid, Zxid};
 
 use crate::auth::Identities;
 use crate::election::ElectionConfig;
@@ -101,37 +101,41 @@ impl Core {
     /// broken contract are two connections with the same number, a flush of a transaction that was
     /// never appended, and a packet for a standalone server.
     pub fn handle(&mut self, now: InputTime, input: Input) {
-        self.replica.watches.free_closed_chunk();
-        if !self.has_long_txn() {
-            self.dispatch_input(now, input);
-            return;
-        }
+        let replica = &mut self.replica;
+        replica.scheduler.now = now.monotonic;
+        replica.watches.free_closed_chunk();
         match input {
-            Input::Tick => self.resume_long_txn(now),
-            input => self.read_or_postpone(now, input),
-        }
-        while !self.has_long_txn() {
-            let Some(input) = self.replica.paused.inputs.pop() else {
-                // All waiting inputs are handled, so no session expires whose client sent something
-                // in time.
-                self.dispatch_input(now, Input::Tick);
-                return;
-            };
-            self.dispatch_input(now, input);
+            Input::Requests { conn, requests } => self.on_requests(now, conn, requests),
+            Input::Written(conn) => {
+                if let Some(slot) = replica.conns.slot_of(conn) {
+                    replica.conns.get_mut(slot).queue.awaits_written = false;
+                    replica.scheduler.wake(&mut replica.conns, slot, 0);
+                }
+            }
+            Input::HoldWrites(holds) => {
+                replica.scheduler.holds_writes = holds;
+                replica.scheduler.wake_txn_waiters(&mut replica.conns);
+            }
+            Input::Tick => self.run_turn(now),
+            input => self.dispatch_or_postpone(now, input),
         }
     }
 
-    /// Handles an input while no long transaction is in progress.
+    /// Handles an input that may prepare or apply transactions.
     fn dispatch_input(&mut self, now: InputTime, input: Input) {
-        self.replica.reset_input_cost();
         match input {
             Input::Connect {
                 conn,
                 peer,
                 request,
             } => self.on_connect(now, conn, peer, &request),
-            Input::Requests { conn, requests } => self.on_requests(now, conn, requests),
+            Input::Requests { .. } | Input::Written(_) | Input::HoldWrites(_) => {
+                unreachable!("these inputs never wait")
+            }
             Input::Disconnected { conn, by_client } => {
+                if let Some(slot) = self.replica.conns.slot_of(conn) {
+                    self.finish_connection(now, slot);
+                }
                 if let Some(slot) = self.replica.conns.slot_of(conn) {
                     if by_client {
                         self.start_disconnect_timeout(now, slot);
@@ -151,7 +155,6 @@ impl Core {
             }
             Input::SnapshotWritten { bytes, .. } => self.replica.on_snapshot_written(bytes),
             Input::Tick => {
-                self.replica.resume_next_request();
                 self.replica.expire_local_sessions(now);
                 match &mut self.mode {
                     CoreMode::Standalone(role) => role.on_tick(&mut self.replica, now),
@@ -180,17 +183,21 @@ impl Core {
         self.replica.effects.drain(..)
     }
 
-    /// When [`Input::Tick`] is due on the monotonic clock. Zero means at once: the core has served
-    /// only a part of a request. Each tick serves another part, so the caller should serve other
-    /// clients between two ticks.
+    /// When [`Input::Tick`] is due on the monotonic clock. Zero means at once: work waits for its
+    /// turn. Each tick does a limited amount, so the caller should pass other inputs between two.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Duration> {
-        if self.replica.has_paused_requests() || self.has_long_txn() {
+        let turn = self.replica.scheduler.next_deadline();
+        if turn == Some(Duration::ZERO) || self.has_long_txn() {
             return Some(Duration::ZERO);
         }
+        self.role_deadline().into_iter().chain(turn).min()
+    }
+
+    fn role_deadline(&self) -> Option<Duration> {
         let is_shutting_down = self.replica.is_shutting_down;
         let role = match &self.mode {
-            CoreMode::Standalone(role) => role.next_deadline(is_shutting_down),
+            CoreMode::Standalone(role) => role.sequencer.next_deadline(is_shutting_down),
             CoreMode::Member(member) => member.next_deadline(is_shutting_down),
         };
         let local = self.replica.next_local_expiry();
@@ -208,43 +215,18 @@ impl Core {
         self.replica.begin_snapshot()
     }
 
+    /// Frees the watches, events and requests of a connection that the caller has closed. Unlike
+    /// [`Input::Disconnected`], this never waits for a long transaction.
+    pub fn drop_connection(&mut self, conn: ConnId) {
+        if let Some(slot) = self.replica.conns.slot_of(conn) {
+            self.replica.remove_connection(slot);
+        }
+    }
+
     /// A view of the current state.
     #[must_use]
     pub fn snapshot_view(&self) -> SnapshotView {
         self.replica.snapshot_view()
-    }
-
-    /// Whether the core has served only a part of a request of this connection. The caller should
-    /// delay the connection's next requests, so that they do not accumulate here.
-    #[must_use]
-    pub fn has_paused_request(&self, conn: ConnId) -> bool {
-        let conns = &self.replica.conns;
-        let slot = conns.slot_of(conn);
-        slot.is_some_and(|slot| conns.get(slot).paused_request.is_some())
-            || self.replica.paused.inputs.has_requests_of(conn)
-    }
-
-    /// Whether a partly served read or setWatches waits for an [`Input::Tick`]. Its connection may
-    /// be closed by now.
-    #[must_use]
-    pub fn has_paused_read(&self) -> bool {
-        self.replica.has_paused_requests()
-    }
-
-    /// Whether a long read of this connection, or many lists, wait for earlier writes. The caller
-    /// should delay the connection's next requests until it has a reply. Before the core applies a
-    /// later write of the connection, it has to serve those reads without a pause.
-    #[must_use]
-    pub fn has_heavy_reads(&self, conn: ConnId) -> bool {
-        self.replica.has_heavy_reads(conn)
-    }
-
-    /// The length of the identities of a connection's client, in bytes. A learner sends them to the
-    /// leader with each write. Returns 0 for an unknown connection.
-    #[must_use]
-    pub fn identity_bytes(&self, conn: ConnId) -> usize {
-        let conns = &self.replica.conns;
-        (conns.slot_of(conn)).map_or(0, |slot| conns.get(slot).identities.total_bytes())
     }
 
     /// The part that processes client requests, and the replica.
@@ -359,6 +341,11 @@ impl Core {
         };
         let of = self.replica.conns.get_mut(slot);
         of.has_sent_request = true;
+        if of.queue.requests.is_empty() {
+            of.queue.requests = requests.into();
+        } else {
+            of.queue.requests.extend(requests);
+        }
         let (session, granted, granted_ms) =
             (of.session, of.session_timeout, of.session_timeout_ms());
         let (mut processor, replica) = self.request_processor();
@@ -369,25 +356,13 @@ impl Core {
         } else if let RequestProcessor::Learner(learner, _) = processor {
             learner.touch_session(session, granted_ms);
         }
-        let only_reads = self.has_long_txn();
-        let mut requests = requests.into_iter();
-        while let Some(incoming) = requests.next() {
-            if !self.accepts_requests(slot, session) {
-                return;
-            }
-            self.on_request(now, slot, incoming);
-            if !only_reads && self.has_long_txn() && requests.len() > 0 {
-                let requests = requests.collect();
-                let rest = Input::Requests { conn, requests };
-                self.replica.paused.inputs.push_front(rest);
-                return;
-            }
-        }
+        replica.scheduler.wake(&mut replica.conns, slot, 0);
     }
 
     /// Whether the server accepts further requests on the connection. It does not if the session is
     /// about to end.
-    fn accepts_requests(&mut self, slot: ConnSlot, session: SessionId) -> bool {
+    fn accepts_requests(&mut self, slot: ConnSlot) -> bool {
+        let session = self.replica.conns.get(slot).session;
         let (mut processor, replica) = self.request_processor();
         if matches!(processor, RequestProcessor::None) || !replica.accepts_requests(slot) {
             return false;
@@ -419,14 +394,14 @@ impl Core {
                 sequencer.submit_write(replica, from, Ok(request.into()), now);
             }
             RequestProcessor::Leader(leader, member) => {
-                if let Request::Sync { path } = request {
-                    replica.record_submitted(slot, xid, member.appended_zxid, RequestKind::Sync);
+                if let Request::Sync { path } = &request {
+                    replica.record_submitted(slot, xid, member.appended_zxid, &request);
                     let session = replica.conns.get(slot).session;
                     leader.on_client_sync(
                         &mut RoleContext::new(member, replica, now),
                         session,
                         xid,
-                        path,
+                        path.clone(),
                     );
                 } else {
                     let sequencer = leader.sequencer_mut().expect("clients are served");
@@ -467,7 +442,7 @@ fn register_write(
             now,
         );
     }
-    replica.record_submitted(slot, xid, sequencer.last_zxid(), kind);
+    replica.record_submitted(slot, xid, sequencer.last_zxid(), request);
     Requester::of_connection(replica, slot, xid)
 }
 

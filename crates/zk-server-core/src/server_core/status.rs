@@ -12,7 +12,8 @@ use crate::session::table::OpenSession;
 use crate::session::tracker::SessionTracker;
 use crate::tree::Tree;
 use crate::{
-    ChangeCounts, ConnId, CoreCounters, DigestSample, LearnerStatus, SessionInfo, WatchSummary,
+    ChangeCounts, ClientLoad, ConnId, CoreCounters, DigestSample, LearnerStatus, SessionInfo,
+    WatchSummary,
 };
 
 /// Information about the server.
@@ -35,8 +36,8 @@ impl Core {
 
     /// The zxid of the last applied transaction.
     #[must_use]
-    pub const fn last_zxid(&self) -> Zxid {
-        self.replica.tree.last_zxid()
+    pub fn last_zxid(&self) -> Zxid {
+        self.replica.visible_zxid()
     }
 
     /// The newest transaction that this server knows as committed. The caller passes it to storage
@@ -49,12 +50,12 @@ impl Core {
         }
     }
 
-    /// The number of transactions that are not applied yet, plus the inputs that wait for one of
-    /// them.
+    /// The number of transactions that are not applied yet, plus the inputs and connections that
+    /// wait for their turn.
     #[must_use]
     pub fn outstanding_count(&self) -> usize {
         let waiting =
-            usize::from(self.replica.is_applying_long_txn()) + self.replica.paused.inputs.len();
+            usize::from(self.replica.is_applying_long_txn()) + self.replica.scheduler.ready_count();
         waiting
             + match &self.mode {
                 CoreMode::Standalone(role) => role.sequencer.outstanding_txns(),
@@ -69,7 +70,7 @@ impl Core {
     pub fn pending_before_shutdown(&self) -> usize {
         match &self.mode {
             CoreMode::Member(member) if !member.is_leading() => {
-                self.replica.sessions.unanswered_count() + self.replica.paused.inputs.len()
+                self.replica.sessions.unanswered_count() + self.replica.scheduler.ready_count()
             }
             CoreMode::Standalone(_) | CoreMode::Member(_) => self.outstanding_count(),
         }
@@ -248,6 +249,24 @@ impl Core {
             expires: self.session_expiry(conn.session),
             conn: Some(conn.id),
         })
+    }
+
+    /// The load that a connection causes. `None` if the core does not know the connection.
+    #[must_use]
+    pub fn client_load(&self, conn: ConnId) -> Option<ClientLoad> {
+        Some(self.replica.client_load(self.replica.conns.slot_of(conn)?))
+    }
+
+    /// The memory of all watches, unsent events and unfinished replies, in bytes.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        self.replica.held_bytes()
+    }
+
+    /// The work of the core since its start. A step takes about 0.05 µs.
+    #[must_use]
+    pub const fn steps_done(&self) -> usize {
+        self.replica.steps_done()
     }
 
     /// How many watches there are.

@@ -1,18 +1,17 @@
 //! The connections of clients that have a session, or wait for one.
 
-use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use hashbrown::HashMap;
-use zk_proto::{DisconnectTimeout, ErrorCode, Request, Response, SessionId, Xid};
+use zk_proto::{DisconnectTimeout, SessionId};
 
+use crate::ConnId;
 use crate::auth::Identities;
-use crate::replica::PausedRequest;
+use crate::scheduler::queue::ConnectionQueue;
 use crate::session::{ConnSlot, SessionSlot};
 use crate::util::slab::Slab;
-use crate::{CloseReason, ConnId};
 
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
@@ -31,13 +30,7 @@ pub(crate) struct ClientConnection {
     pub(crate) identities: Identities,
     /// Whether the client uses the handshake with the byte for read-only servers.
     pub(crate) has_read_only_byte: bool,
-    /// Requests that wait for the session's writes or for the partly served request, in the order
-    /// received.
-    pub(crate) queue: VecDeque<QueuedRequest>,
-    /// The sum of the weights in `queue`.
-    pub(crate) queue_weight: usize,
-    /// The partly served request, if there is one.
-    pub(crate) paused_request: Option<Box<PausedRequest>>,
+    pub(crate) queue: ConnectionQueue,
     /// Whether the server closes the connection after answering the waiting requests. It accepts no
     /// more requests.
     pub(crate) is_closing: bool,
@@ -60,45 +53,6 @@ impl ClientConnection {
         let disconnect = self.disconnect_timeout.filter(|_| is_in_use);
         disconnect.map(|disconnect| disconnect.timeout_ms)
     }
-}
-
-/// A request that waits for its turn.
-#[derive(Debug)]
-pub(crate) struct QueuedRequest {
-    /// The request has its turn when the session has
-    /// [answered](crate::session::table::OpenSession::answered_count) this number of submitted
-    /// requests.
-    pub(crate) after_answers: u64,
-    pub(crate) xid: Xid,
-    /// Zero, unless the request is a read that can take long.
-    pub(crate) weight: usize,
-    pub(crate) action: QueuedAction,
-}
-
-/// The action to take when a request has its turn.
-#[derive(Debug)]
-pub(crate) enum QueuedAction {
-    /// Serve a request that is not a write.
-    Serve(Request),
-    /// End the session, which is a local one.
-    CloseLocalSession,
-    /// Send an answer that is already known.
-    Reply {
-        zxid: ReplyZxid,
-        result: Result<Response, ErrorCode>,
-        close_reason: Option<CloseReason>,
-    },
-}
-
-/// The zxid in an answer's header.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum ReplyZxid {
-    /// The zxid of the last applied transaction.
-    LastApplied,
-    /// Zero, for auth and sasl.
-    Zero,
-    /// −1, for unsupported operations (`UnimplementedRequestProcessor`).
-    MinusOne,
 }
 
 /// All connections, in slots that stay valid until they are removed.
@@ -181,6 +135,10 @@ impl ConnectionTable {
 
     pub(crate) fn try_get(&self, slot: ConnSlot) -> Option<&ClientConnection> {
         self.slots.try_get(slot.0)
+    }
+
+    pub(crate) fn try_get_mut(&mut self, slot: ConnSlot) -> Option<&mut ClientConnection> {
+        self.slots.try_get_mut(slot.0)
     }
 
     pub(crate) fn get(&self, slot: ConnSlot) -> &ClientConnection {

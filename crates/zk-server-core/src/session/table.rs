@@ -7,16 +7,17 @@
 //! This table does not decide when a global session expires. The [tracker](crate::session::tracker)
 //! of the leader or of a standalone server does.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use hashbrown::HashMap;
 use zk_proto::{SessionId, SnapshotSession, Xid, Zxid};
 
-use crate::ConnId;
 use crate::session::request_kind::RequestKind;
 use crate::session::{ConnSlot, SessionSlot};
 use crate::util::slab::Slab;
+use crate::{AuditedWrite, ConnId, Effect};
 
 /// An open session.
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub(crate) struct OpenSession {
 }
 
 /// A request that waits for its transaction or for the leader's answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SubmittedRequest {
     pub(crate) xid: Xid,
     /// The connection that receives the answer.
@@ -47,6 +48,7 @@ pub(crate) struct SubmittedRequest {
     /// error code.
     pub(crate) is_ephemeral_in_local_session: bool,
     pub(crate) kind: RequestKind,
+    pub(crate) audited: Option<Box<AuditedWrite>>,
 }
 
 impl OpenSession {
@@ -64,6 +66,17 @@ impl OpenSession {
     /// Number of submitted requests that have been answered.
     pub(crate) fn answered_count(&self) -> u64 {
         self.answered_count
+    }
+
+    pub(crate) fn has_unanswered(&self) -> bool {
+        !self.submitted.is_empty()
+    }
+
+    /// Forgets the unanswered requests, and reports their results as unknown.
+    pub(crate) fn clear_submitted(&mut self, effects: &mut Vec<Effect>) {
+        let submitted = core::mem::take(&mut self.submitted).into_iter();
+        effects.extend(submitted.filter_map(|it| it.audited).map(Effect::Audit));
+        self.answered_count = 0;
     }
 
     /// Removes and returns the request that the transaction answers, if there is one.
@@ -201,11 +214,10 @@ impl SessionTable {
     }
 
     /// Forgets all unanswered requests, because the server that would have answered them is gone.
-    pub(crate) fn clear_submitted(&mut self) {
-        for &slot in self.by_id.values() {
-            let session = self.slots.get_mut(slot.0);
-            session.submitted = VecDeque::new();
-            session.answered_count = 0;
+    pub(crate) fn clear_submitted(&mut self, effects: &mut Vec<Effect>) {
+        let slots: Vec<_> = self.slots.iter_from(0).map(|(slot, _)| slot).collect();
+        for slot in slots {
+            self.slots.get_mut(slot).clear_submitted(effects);
         }
     }
 
@@ -227,6 +239,7 @@ mod tests {
 
     fn submitted_request(xid: i32, after: i64) -> SubmittedRequest {
         SubmittedRequest {
+            audited: None,
             xid: Xid(xid),
             conn: CONN,
             after_zxid: Zxid(after),

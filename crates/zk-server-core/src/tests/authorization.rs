@@ -168,7 +168,7 @@ fn check_events(fixture: &mut AclFixture, case: &str, may_read: bool) {
     let asker = fixture.requester.clone();
     let events = |world: &mut StandaloneWorld| {
         let to_asker = |effect: &Effect| match effect {
-            Effect::Notify { conns, .. } => conns.contains(&asker.conn),
+            Effect::Notify { conn, .. } => *conn == asker.conn,
             _ => false,
         };
         world.take_effects().into_iter().filter(to_asker).count()

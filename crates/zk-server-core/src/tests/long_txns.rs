@@ -3,7 +3,6 @@
 
 use alloc::vec;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use zk_proto::{ErrorCode, OpCode, ReplyHeader, Request, Response, Txn, Xid, Zxid};
 
@@ -19,7 +18,6 @@ fn world_with_nodes() -> (StandaloneWorld, StandaloneClient, StandaloneClient) {
     let (mut world, writer, reader) = StandaloneWorld::with_two_clients();
     world.create_all(&writer, &["/p", "/p/a", "/other"]);
     world.take_effects();
-    world.pauses_long_txns = true;
     (world, writer, reader)
 }
 
@@ -49,28 +47,17 @@ fn take_replies(
     replies.collect()
 }
 
-fn finish_long_txn(world: &mut StandaloneWorld) {
-    while world.server.has_long_txn() {
-        world.handle_input(Input::Tick);
-    }
-}
-
 #[test]
 fn clients_read_while_a_long_transaction_is_prepared() {
     let (mut world, writer, reader) = world_with_nodes();
     let before = world.server.last_zxid();
+    world.is_stepping = true;
     world.send(&writer, multi_request());
     let mut chunks = 0;
     while world.server.has_long_txn() {
-        for request in [
-            get_data_request("/p/a", false),
-            get_children_request("/p", false),
-        ] {
-            let xid = world.send(&reader, request);
-            let read = take_replies(&mut world, &reader);
-            assert_eq!(read, [(xid, before, ErrorCode::OK)]);
-        }
-        world.handle_input(Input::Tick);
+        let xid = world.send(&reader, get_data_request("/p/a", false));
+        let read = take_replies(&mut world, &reader);
+        assert_eq!(read, [(xid, before, ErrorCode::OK)]);
         chunks += 1;
     }
     assert!(chunks >= 4, "{chunks}");
@@ -81,27 +68,27 @@ fn a_long_transaction_is_seen_as_a_whole_or_not_at_all() {
     let (mut world, writer, _) = world_with_nodes();
     let mut readers: Vec<_> = (0..20).map(|_| world.connect()).collect();
     world.send(&writer, multi_request());
-    finish_long_txn(&mut world);
+    world.finish_work();
     let before = world.server.last_zxid();
     world.take_effects();
+    world.is_stepping = true;
     world.flush();
-    let mut waited = 0;
     let mut asked = Vec::new();
     while world.server.has_long_txn() {
-        // The core also pauses after the last chunk.
-        let view = world.server.view_between_txns();
-        assert!(view.is_none_or(|view| view.zxid > before));
+        assert!(
+            world
+                .server
+                .view_between_txns()
+                .is_none_or(|view| view.zxid > before)
+        );
         let reader = readers.pop().unwrap();
         world.send(&reader, get_data_request("/other", false));
-        let is_paused = world.server.has_paused_request(reader.conn);
-        assert!(!is_paused, "this read does not wait");
         world.send(&reader, get_children_request("/p", false));
-        waited += usize::from(world.server.has_paused_request(reader.conn));
         world.send(&reader, exists_request("/p/c", false));
         asked.push(reader);
-        world.handle_input(Input::Tick);
     }
-    assert!(waited >= 4, "{waited} of {}", asked.len());
+    world.finish_work();
+    assert!(asked.len() >= 3, "{}", asked.len());
     let done = world.take_effects();
     for reader in asked {
         let answers = done.iter().filter_map(|effect| match effect {
@@ -134,13 +121,14 @@ fn a_long_transaction_is_seen_as_a_whole_or_not_at_all() {
 #[test]
 fn writes_wait_for_a_long_transaction_in_the_order_in_which_they_came() {
     let (mut world, writer, other) = world_with_nodes();
+    world.is_stepping = true;
     world.send(&writer, multi_request());
     let set = world.send(&other, set_data_request("/p/c", "new"));
     let read = world.send(&other, get_data_request("/p/c", false));
-    assert_eq!(world.server.outstanding_count(), 3);
-    finish_long_txn(&mut world);
+    assert!(world.server.has_long_txn());
+    world.finish_work();
     world.flush();
-    finish_long_txn(&mut world);
+    world.finish_work();
     let xids = take_replies(&mut world, &other).into_iter();
     let xids: Vec<_> = xids.map(|(xid, _, err)| (xid, err)).collect();
     assert_eq!(xids, [(set, ErrorCode::OK), (read, ErrorCode::OK)]);
@@ -160,12 +148,8 @@ fn requests_after_a_long_transaction_of_the_same_client_keep_their_order() {
     let requests = (1..).map(Xid).zip(requests);
     let requests = requests.map(|(xid, request)| incoming_request(xid, request));
     world.send_batch(&writer, requests.collect());
-    world.pauses_long_txns = false;
-    world.handle_input(Input::Tick);
     world.flush();
-    while world.server.next_deadline() == Some(Duration::ZERO) {
-        world.handle_input(Input::Tick);
-    }
+    world.flush();
     let answers = take_replies(&mut world, &writer).into_iter();
     let answers: Vec<_> = answers.map(|(xid, ..)| xid.0).collect();
     assert_eq!(answers, [1, 2, 3, 4, 5]);
@@ -174,14 +158,15 @@ fn requests_after_a_long_transaction_of_the_same_client_keep_their_order() {
 #[test]
 fn a_client_that_disconnects_during_a_long_transaction_leaves_nothing_behind() {
     let (mut world, writer, reader) = world_with_nodes();
+    world.is_stepping = true;
     world.send(&writer, multi_request());
     world.send(&reader, set_data_request("/other", "new"));
     for client in [&reader, &writer] {
         world.disconnect(client.conn);
     }
-    finish_long_txn(&mut world);
+    world.finish_work();
     world.flush();
-    finish_long_txn(&mut world);
+    world.finish_work();
     assert_eq!(world.server.outstanding_count(), 0);
     assert!(world.server.is_idle());
     assert!(world.has_node("/p/c"));
@@ -198,13 +183,12 @@ fn create_ephemerals(world: &mut StandaloneWorld, owner: &StandaloneClient) {
 #[test]
 fn all_ephemerals_of_a_session_disappear_at_the_same_moment() {
     let (mut world, owner, _) = world_with_nodes();
-    world.pauses_long_txns = false;
     create_ephemerals(&mut world, &owner);
     let mut readers: Vec<_> = (0..40).map(|_| world.connect()).collect();
     let before = world.server.last_zxid();
-    world.pauses_long_txns = true;
+    world.is_stepping = true;
     world.send(&owner, Request::CloseSession);
-    finish_long_txn(&mut world);
+    world.finish_work();
     world.flush();
     world.take_effects();
     let mut asked = Vec::new();
@@ -214,9 +198,8 @@ fn all_ephemerals_of_a_session_disappear_at_the_same_moment() {
             world.send(&reader, get_data_request(path, false));
             asked.push(reader.conn);
         }
-        world.handle_input(Input::Tick);
     }
-    assert!(asked.len() > EPHEMERALS.len() * EPHEMERALS.len());
+    world.finish_work();
     let done = world.take_effects();
     let replies = done.iter().filter_map(|effect| match effect {
         Effect::Reply { conn, header, .. } if asked.contains(conn) => Some(header),
@@ -231,7 +214,6 @@ fn all_ephemerals_of_a_session_disappear_at_the_same_moment() {
 #[test]
 fn sessions_that_expire_together_end_one_after_the_other() {
     let (mut world, first, second) = world_with_nodes();
-    world.pauses_long_txns = false;
     create_ephemerals(&mut world, &first);
     for path in ["/5", "/6"] {
         world.call_ok(&second, create_ephemeral_request(path));
@@ -260,7 +242,6 @@ fn nothing_is_applied_while_the_end_of_a_session_is_prepared() {
     let tick = CoreConfig::default().tick;
     for quarters in 0..100 {
         let (mut world, owner, writer) = world_with_nodes();
-        world.pauses_long_txns = false;
         create_ephemerals(&mut world, &owner);
         world.send(&writer, multi_request());
         world.send(&writer, create_request("/p/later"));
@@ -268,12 +249,12 @@ fn nothing_is_applied_while_the_end_of_a_session_is_prepared() {
             world.now.monotonic += tick / 4;
             world.handle_input(Input::Tick);
         }
-        world.pauses_long_txns = true;
+        world.is_stepping = true;
         world.flush();
         assert!(world.server.has_long_txn());
         world.now.monotonic += tick / 2;
-        finish_long_txn(&mut world);
-        world.pauses_long_txns = false;
+        world.finish_work();
+        world.is_stepping = false;
         world.advance_time(60_000);
         world.flush();
         world.advance_time(60_000);

@@ -10,6 +10,7 @@ mod order;
 mod quotas;
 mod reads;
 mod reaper;
+mod scheduler;
 mod sessions;
 mod snapshots;
 mod standalone;

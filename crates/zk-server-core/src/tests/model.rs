@@ -18,7 +18,7 @@ use proptest::prelude::*;
 use zk_model::{NodeChangeKind, TreeModel, TxnContext};
 use zk_proto::{CreateMode, ErrorCode, EventType, Request, Response, SessionId, Zxid};
 
-use super::standalone::{StandaloneClient, StandaloneWorld};
+use super::standalone::{StandaloneClient, StandaloneWorld, decode_response};
 use super::{
     check_op, create_ephemeral_request, create_mode_op, create_mode_request, delete_op,
     exists_request, get_children_request, get_data_request, set_data_op,
@@ -198,7 +198,12 @@ impl ScenarioRun {
                     assert!(last_xid < xid && last_zxid <= zxid, "order of {effect:?}");
                     self.last_replies.insert(*conn, (xid, zxid));
                     let result = if header.err.is_ok() {
-                        let mut response = response.clone();
+                        let mut response = match &self.expected[&(*conn, xid)] {
+                            ExpectedReply::Read { request, .. } => {
+                                decode_response(request.op(), response)
+                            }
+                            ExpectedReply::Write(..) => response.clone(),
+                        };
                         zk_model::normalize_response(&mut response);
                         Ok(response)
                     } else {
@@ -207,20 +212,12 @@ impl ScenarioRun {
                     self.check_reply(*conn, xid, zxid, &result);
                     self.check_no_event_is_late(*conn, zxid);
                 }
-                Effect::Notify { conns, zxid, event } => {
-                    assert!(!conns.is_empty());
-                    for conn in conns {
-                        self.check_event(*conn, *zxid, &event.path, event.event);
-                    }
+                Effect::Notify { conn, notification } => {
+                    let event = &notification.event;
+                    self.check_event(*conn, notification.zxid, &event.path, event.event);
                 }
                 Effect::Close { conn, .. } => self.watches.retain(|(armed, _), _| armed != conn),
-                Effect::Accept { .. }
-                | Effect::Append { .. }
-                | Effect::Snapshot(_)
-                | Effect::QuotaExceeded(_)
-                | Effect::LimitReached { .. }
-                | Effect::Quorum(_)
-                | Effect::Halt(_) => {}
+                _ => {}
             }
             self.effects.push(effect);
         }

@@ -3,7 +3,6 @@
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use zk_proto::{
     Acl, CreateMode, ErrorCode, Id, MultiResult, OpCode, Perms, Request, Response, Xid,
@@ -153,7 +152,7 @@ fn a_multi_read_is_refused_when_its_operations_or_results_are_too_many() {
 #[test]
 fn a_long_list_shows_one_state_and_later_events_follow_it() {
     const CHILDREN: usize = 3_000;
-    let (mut world, client, other) = StandaloneWorld::with_two_clients();
+    let (mut world, client) = StandaloneWorld::with_client();
     world.call_ok(&client, create_request("/p"));
     let names: Vec<_> = (0..CHILDREN).map(|child| format!("{child}")).collect();
     let ops = names.iter().map(|name| create_op(&format!("/p/{name}")));
@@ -164,18 +163,20 @@ fn a_long_list_shows_one_state_and_later_events_follow_it() {
         get_children_request("/p", true),
         get_children2_request("/p", true),
     ] {
-        let op = request.op();
+        let (op, other) = (request.op(), world.connect());
+        world.is_stepping = true;
         world.send(&client, request);
         let early = world.take_effects();
         assert!(early.is_empty(), "the list takes several chunks");
         // Another client writes while the list is read.
         world.send(&other, create_request("/p/later"));
         world.send(&other, delete_request("/p/later"));
-        world.flush();
-        world.take_effects();
-        while world.server.next_deadline() == Some(Duration::ZERO) {
-            world.advance_time(1);
+        while world.effects.len() < 2 {
+            world.flush();
         }
+        world.take_effects();
+        world.is_stepping = false;
+        world.finish_work();
         let effects = world.take_effects().into_iter();
         let mut effects = effects.filter(|effect| !matches!(effect, Effect::Snapshot(_)));
         let Some(Effect::Reply { response, .. }) = effects.next() else {

@@ -12,7 +12,9 @@ use zk_proto::{
 };
 
 use crate::tree::{LogReplay, RecoveredState, TreeOptions};
-use crate::{ConnId, Core, CoreConfig, Effect, IncomingRequest, Input, InputTime};
+use crate::{
+    ConnId, Core, CoreConfig, Effect, IncomingRequest, Input, InputTime, WatchNotification,
+};
 
 pub(super) struct StandaloneWorld {
     pub(super) server: Core,
@@ -22,9 +24,8 @@ pub(super) struct StandaloneWorld {
     pub(super) log: Vec<TxnRecord>,
     /// All other effects, in order.
     pub(super) effects: Vec<Effect>,
-    /// Whether long transactions continue only with ticks from the test. Otherwise they finish at
-    /// once.
-    pub(super) pauses_long_txns: bool,
+    /// Whether each input is followed by at most one turn. Otherwise all work finishes at once.
+    pub(super) is_stepping: bool,
     last_conn_id: u64,
     xid: i32,
 }
@@ -69,9 +70,13 @@ impl StandaloneWorld {
     /// Starts a server with a recovered state. Every multi is a long transaction.
     pub(super) fn from_recovered(config: CoreConfig, recovered: RecoveredState) -> Self {
         let config = CoreConfig {
-            txn_chunk_steps: 1,
+            turn_steps: 1,
             ..config
         };
+        Self::start(config, recovered)
+    }
+
+    pub(super) fn start(config: CoreConfig, recovered: RecoveredState) -> Self {
         let now = InputTime {
             monotonic: Duration::from_secs(1_000),
             wall_ms: 1_700_000_000_000,
@@ -82,22 +87,35 @@ impl StandaloneWorld {
             now,
             log: Vec::new(),
             effects: Vec::new(),
-            pauses_long_txns: false,
+            is_stepping: false,
             last_conn_id: 0,
             xid: 0,
         }
     }
 
     pub(super) fn handle_input(&mut self, input: Input) {
+        let is_tick = matches!(input, Input::Tick);
         self.handle_once(input);
-        while !self.pauses_long_txns && self.server.has_long_txn() {
+        if !self.is_stepping {
+            self.finish_work();
+        } else if !is_tick {
+            self.handle_once(Input::Tick);
+        }
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        self.server.next_deadline() == Some(Duration::ZERO)
+    }
+
+    pub(super) fn finish_work(&mut self) {
+        while self.has_work() {
             self.handle_once(Input::Tick);
         }
     }
 
     fn handle_once(&mut self, input: Input) {
         self.server.handle(self.now, input);
-        for effect in self.server.drain_effects() {
+        for effect in self.server.drain_effects().collect::<Vec<_>>() {
             if let Effect::Append { zxid, record } = effect {
                 assert!(record.len() <= self.config.limits.txn_bytes_max);
                 let mut reader = Reader::new(&record);
@@ -108,7 +126,9 @@ impl StandaloneWorld {
                     assert_eq!(zxid, last.header.zxid.next(), "the log has no gap");
                 }
                 self.log.push(record);
-            } else {
+            } else if let Effect::AwaitWritten(conn) = effect {
+                self.server.handle(self.now, Input::Written(conn));
+            } else if !matches!(effect, Effect::WatchesTriggered { .. }) {
                 self.effects.push(effect);
             }
         }
@@ -238,9 +258,7 @@ impl StandaloneWorld {
         let op = request.op();
         let xid = self.send(client, request);
         self.flush();
-        while self.server.next_deadline() == Some(Duration::ZERO) {
-            self.handle_input(Input::Tick);
-        }
+        self.finish_work();
         let reply = self.effects.iter().find_map(|effect| match effect {
             Effect::Reply {
                 conn,
@@ -375,9 +393,12 @@ pub(super) fn format_effect(effect: &Effect) -> String {
             let (xid, zxid) = (header.xid.0, header.zxid.0);
             format!("reply {} x{xid} z{zxid} {}", conn.0, header.err.name())
         }
-        Effect::Notify { conns, zxid, event } => {
-            let conns: Vec<u64> = conns.iter().map(|conn| conn.0).collect();
-            format!("{:?} {} z{} to {conns:?}", event.event, event.path, zxid.0)
+        Effect::Notify { conn, notification } => {
+            let WatchNotification { zxid, event } = &**notification;
+            format!(
+                "{:?} {} z{} to [{}]",
+                event.event, event.path, zxid.0, conn.0
+            )
         }
         Effect::Close { conn, reason } => format!("close {} {reason:?}", conn.0),
         Effect::Append { zxid, .. } => format!("append z{}", zxid.0),
@@ -389,6 +410,6 @@ pub(super) fn format_effect(effect: &Effect) -> String {
             format!("quota of {path}: {usage} {what:?}, limit {limit}{refused}")
         }
         Effect::LimitReached { session, limit } => format!("{session} reached {limit}"),
-        Effect::Quorum(_) | Effect::Halt(_) => unreachable!("the server is alone"),
+        effect => format!("{effect:?}"),
     }
 }

@@ -3,7 +3,6 @@
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use zk_proto::{
     Acl, AddWatch, AddWatchMode, CreateMode, ErrorCode, MultiOp, OpCode, Perms, Request, Response,
@@ -96,8 +95,9 @@ fn a_client_that_watches_data_and_children_receives_one_event_for_a_deletion() {
     world.call_ok(&writer, get_children_request("/a", true));
     world.call_ok(&writer, get_children_request("/", true));
     let events = [
-        "NodeDeleted /a z4 to [1, 2]",
+        "NodeDeleted /a z4 to [2]",
         "NodeChildrenChanged / z4 to [2]",
+        "NodeDeleted /a z4 to [1]",
     ];
     world.assert_events(&writer, delete_request("/a"), &events);
     assert_eq!(world.server.watch_summary(), WatchSummary::default());
@@ -143,7 +143,7 @@ fn persistent_watches_stay_and_coexist_with_one_shot_ones() {
 }
 
 #[test]
-fn one_event_for_many_connections_is_one_effect() {
+fn each_kind_of_watch_receives_the_event() {
     let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
     let third = world.connect();
     world.call_ok(&writer, create_request("/a"));
@@ -151,15 +151,15 @@ fn one_event_for_many_connections_is_one_effect() {
     world.call_ok(&third, persistent_watch_request("/a"));
     world.call_ok(&writer, recursive_watch_request("/"));
     let lines = world.events_of_write(&writer, set_data_request("/a", "x"));
-    assert_eq!(lines.len(), 1);
-    for conn in ["1", "2", "3"] {
-        assert!(lines[0].contains(conn), "{lines:?}");
+    assert_eq!(lines.len(), 3);
+    for conn in ["[1]", "[2]", "[3]"] {
+        assert!(lines.iter().any(|line| line.ends_with(conn)), "{lines:?}");
     }
 }
 
 #[test]
 fn the_events_of_a_multi_come_in_order_before_its_reply() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
+    let (mut world, watcher, _) = StandaloneWorld::with_two_clients();
     world.call_ok(&watcher, recursive_watch_request("/"));
     world.take_effects();
     let ops = vec![
@@ -168,12 +168,12 @@ fn the_events_of_a_multi_come_in_order_before_its_reply() {
         check_op("/a", 1),
         delete_op("/a"),
     ];
-    world.call_ok(&writer, Request::Multi(ops));
+    world.call_ok(&watcher, Request::Multi(ops));
     world.assert_effects(&[
         "NodeCreated /a z3 to [1]",
         "NodeDataChanged /a z3 to [1]",
         "NodeDeleted /a z3 to [1]",
-        "reply 2 x2 z3 OK",
+        "reply 1 x2 z3 OK",
     ]);
 }
 
@@ -191,10 +191,12 @@ fn the_deletion_of_a_sessions_ephemerals_causes_events() {
     world.call_ok(&writer, create_ephemeral_request("/e"));
     world.call_ok(&watcher, exists_request("/e", true));
     world.call_ok(&watcher, get_children_request("/", true));
+    world.call_ok(&writer, exists_request("/e", true));
     let events = [
+        "NodeDeleted /e z4 to [2]",
+        "close 2 SessionClosed",
         "NodeDeleted /e z4 to [1]",
         "NodeChildrenChanged / z4 to [1]",
-        "close 2 SessionClosed",
     ];
     world.assert_events(&writer, Request::CloseSession, &events);
 }
@@ -498,20 +500,15 @@ fn many_watches_are_set_in_chunks_and_replies_keep_their_order() {
         world.send(&client, get_data_request("/a", false)),
     ];
     world.take_effects();
+    world.is_stepping = true;
     world.flush();
-    let is_unfinished =
-        |world: &StandaloneWorld| world.server.next_deadline() == Some(Duration::ZERO);
-    assert!(is_unfinished(&world));
-    // Two chunks are done. At about 1 µs per watch, each may take 0.2 ms.
-    let watches = world.server.watch_summary().data_watches;
-    assert!(watches <= 400, "{watches}");
     let asked_meanwhile = world.send(&client, get_data_request("/", false));
-    world
-        .call(&other, create_request("/4999"))
-        .expect("others are served");
-    while is_unfinished(&world) {
-        world.advance_time(1);
+    world.send(&other, create_request("/4999"));
+    while !world.has_node("/4999") {
+        world.flush();
     }
+    assert!(world.server.watch_summary().data_watches < 400);
+    world.finish_work();
     let effects = world.take_effects();
     let replies = effects.iter().filter_map(|effect| match effect {
         Effect::Reply { conn, header, .. } if *conn == client.conn => Some(header),
@@ -533,16 +530,10 @@ fn reads_behind_a_long_read_do_not_see_a_later_write_of_their_session() {
     (world.call(&client, Request::Multi(children.collect()))).unwrap();
     world.take_effects();
     let first = world.send(&client, create_request("/a"));
-    assert!(!world.server.has_heavy_reads(client.conn));
     let list = world.send(&client, get_children_request("/p", false));
-    assert!(world.server.has_heavy_reads(client.conn));
     let read = world.send(&client, exists_request("/b", true));
     let last = world.send(&client, create_request("/b"));
     world.flush();
-    while world.server.has_paused_request(client.conn) {
-        world.advance_time(1);
-    }
-    assert!(!world.server.has_heavy_reads(client.conn));
     let mut lines = world.take_effect_lines();
     let event = lines.remove(3);
     assert!(event.contains("/b"), "{event} in {lines:?}");
@@ -560,27 +551,15 @@ fn reads_behind_a_long_read_do_not_see_a_later_write_of_their_session() {
 fn reads_that_become_long_before_a_write_end_their_connection() {
     let (mut world, client, _) = StandaloneWorld::with_two_clients();
     world.take_effects();
-    let children = (0..3_000).map(|child| create_op(&alloc::format!("/{child}")));
+    let children = (0..1_000).map(|child| create_op(&alloc::format!("/{child}")));
     world.send(&client, Request::Multi(children.collect()));
     let lists = vec![get_children_op("/", false); 100];
     world.send(&client, Request::MultiRead(lists));
-    assert!(!world.server.has_heavy_reads(client.conn));
     world.send(&client, create_request("/last"));
     world.flush();
     let lines = world.take_effect_lines();
     assert_eq!(lines[1..], ["close 1 ReadsDelayWrite"]);
     assert!(world.has_node("/last"));
-}
-
-#[test]
-fn many_short_lists_behind_a_write_count_as_a_long_read() {
-    let (mut world, client, _) = StandaloneWorld::with_two_clients();
-    world.send(&client, create_request("/a"));
-    for _ in 0..32 {
-        assert!(!world.server.has_heavy_reads(client.conn));
-        world.send(&client, get_children_request("/", false));
-    }
-    assert!(world.server.has_heavy_reads(client.conn));
 }
 
 /// A client that loses its connection restores its watches from the zxid of its last reply. It
@@ -593,12 +572,8 @@ fn no_event_up_to_the_zxid_of_a_long_reply_follows_that_reply() {
         ..SetWatches::default()
     });
     let multi_read = Request::MultiRead(vec![get_children_op("/p", false)]);
-    for (request, is_event_first) in [
-        (set_watches, false),
-        (get_children_request("/p", false), false),
-        (multi_read, true),
-        (get_ephemerals_request("/"), true),
-    ] {
+    let list = get_children_request("/p", false);
+    for request in [set_watches, list, multi_read, get_ephemerals_request("/")] {
         let op = request.op();
         let (mut world, client, other) = StandaloneWorld::with_two_clients();
         world.call_ok(&client, create_request("/p"));
@@ -608,24 +583,21 @@ fn no_event_up_to_the_zxid_of_a_long_reply_follows_that_reply() {
         world.call_ok(&client, Request::Multi(ops));
         world.call_ok(&client, get_data_request("/p", true));
         world.take_effects();
+        world.advance_time(1_000);
+        world.is_stepping = true;
         world.send(&client, request);
         world.send(&other, set_data_request("/p", "new"));
-        world.flush();
-        while world.server.has_paused_request(client.conn) {
-            world.advance_time(1);
+        while world.has_work() {
+            world.flush();
         }
         let effects = world.take_effects().into_iter();
         let received = effects.filter_map(|effect| match effect {
             Effect::Reply { conn, header, .. } if conn == client.conn => Some((header.zxid, false)),
-            Effect::Notify { zxid, .. } => Some((zxid, true)),
+            Effect::Notify { notification, .. } => Some((notification.zxid, true)),
             _ => None,
         });
         let written = world.server.last_zxid();
-        let expected = if is_event_first {
-            [(written, true), (written, false)]
-        } else {
-            [(Zxid(written.0 - 1), false), (written, true)]
-        };
+        let expected = [(Zxid(written.0 - 1), false), (written, true)];
         assert_eq!(received.collect::<Vec<_>>(), expected, "{op}");
     }
 }

@@ -15,7 +15,7 @@ use zk_proto::{
     TxnHeader, Zxid,
 };
 
-use crate::scheduler::txn_cost::{multi_op_steps, path_steps};
+use crate::scheduler::cost::{change_steps, txn_part_steps};
 
 use super::acl::{AclId, SharedAcl};
 use super::{CONFIG_PATH, PathBuilder, ROOT_ID, Tree, split_path};
@@ -88,7 +88,8 @@ pub(crate) struct ApplyProgress {
     /// Builds the paths of the ephemerals of a closing session.
     paths: PathBuilder,
     outcomes: Vec<TxnOutcome>,
-    changes: Vec<ZnodeChange>,
+    /// The changes that the caller has not taken yet.
+    pub(crate) changes: Vec<ZnodeChange>,
     had_children: bool,
 }
 
@@ -184,12 +185,12 @@ impl Tree {
                 applied
                     .outcomes
                     .push(self.process_op(header, part, collector));
-                Some(multi_op_steps(part))
+                Some(txn_part_steps(part))
             }
             Txn::CloseSession { paths } => match paths.as_deref().unwrap_or_default().get(next) {
                 Some(path) => {
                     let _missing_in_a_replay = self.delete(path, header.zxid, collector);
-                    Some(path_steps(path))
+                    Some(change_steps(path))
                 }
                 None => self.delete_next_ephemeral(
                     header.session,
@@ -525,7 +526,7 @@ impl Tree {
         let path = paths.path_of(self.node(id));
         self.raise_pzxid(self.nodes.get(id).parent, zxid);
         self.delete_subtree(&path, id, collector);
-        Some(path_steps(&path))
+        Some(change_steps(&path))
     }
 
     fn raise_pzxid(&mut self, id: u32, zxid: Zxid) {

@@ -48,8 +48,8 @@ pub use fuzzy::FuzzyRange;
 pub use load::{LogReplay, RecoveredState, RecoveryError, TreeLoader};
 pub(crate) use quota::{QUOTA_PATH, QUOTA_TEXT_BYTES_MAX, QuotaNode};
 pub use quota::{Quota, QuotaValues};
+pub(crate) use read::{ChildCursor, NodeNames, PathBuilder, ReaperCursor};
 pub use read::{ChildNames, NodeRef};
-pub(crate) use read::{PathBuilder, ReaperCursor};
 pub use view::{NodeWalk, TreeView};
 
 /// The znode that shows the membership of the ensemble to clients.

@@ -1,5 +1,6 @@
 //! Read access to the tree.
 
+use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -98,7 +99,12 @@ impl Tree {
             })
     }
 
-    pub(super) fn ephemeral_ids(&self, session: SessionId) -> impl Iterator<Item = u32> {
+    pub(crate) fn ephemeral_count_of(&self, session: SessionId) -> usize {
+        (self.ephemerals.get(&session)).map_or(0, |owned| owned.ids.len())
+    }
+
+    /// The numbers of the session's ephemeral znodes, for [`NodeNames::path`].
+    pub(crate) fn ephemeral_ids(&self, session: SessionId) -> impl Iterator<Item = u32> {
         let owned = self.ephemerals.get(&session);
         owned.into_iter().flat_map(|owned| &owned.ids).copied()
     }
@@ -153,23 +159,12 @@ impl Tree {
         })
     }
 
+    pub(crate) const fn names(&self) -> NodeNames<'_> {
+        NodeNames(Cow::Borrowed(self.nodes.pages()))
+    }
+
     pub(super) fn path(&self, id: u32) -> String {
-        if id == ROOT_ID {
-            return "/".into();
-        }
-        let mut names = Vec::new();
-        let mut at = id;
-        while at != ROOT_ID {
-            let record = self.nodes.get(at);
-            names.push(record.name());
-            at = record.parent;
-        }
-        let mut path = String::with_capacity(names.iter().map(|name| name.len() + 1).sum());
-        for name in names.iter().rev() {
-            path.push('/');
-            path.push_str(name);
-        }
-        path
+        self.names().path(id)
     }
 
     pub(super) fn stat(&self, id: u32) -> Stat {
@@ -251,14 +246,15 @@ impl<'a> NodeRef<'a> {
         .map(NodeRecord::name)
     }
 
-    /// The current names of the children, to be read in chunks. Later changes of the tree have no
-    /// effect on them.
+    /// The current names of the children, to be read in chunks.
     #[must_use]
     pub fn child_names(&self) -> ChildNames {
-        ChildNames {
-            nodes: self.tree.nodes.pages().clone(),
-            next: self.record.first_child,
-        }
+        ChildNames(self.tree.names().to_view(), self.child_cursor())
+    }
+
+    /// The position before the first child, for [`NodeNames::next_child`].
+    pub(crate) const fn child_cursor(&self) -> ChildCursor {
+        ChildCursor(self.record.first_child)
     }
 
     /// Number of children.
@@ -321,12 +317,9 @@ impl PathBuilder {
     }
 }
 
-/// The names of a znode's children at one moment. While this value exists, the tree copies each
-/// page of znodes before it changes it.
-pub struct ChildNames {
-    nodes: NodePages,
-    next: u32,
-}
+/// The names of a znode's children at one moment. Later changes of the tree have no effect on them.
+#[derive(Debug)]
+pub struct ChildNames(NodeNames<'static>, ChildCursor);
 
 impl ChildNames {
     /// The next name, in the order of [`NodeRef::children`].
@@ -335,20 +328,57 @@ impl ChildNames {
         reason = "the name borrows from this value"
     )]
     pub fn next(&mut self) -> Option<&str> {
-        if self.next == NO_SLOT {
-            return None;
-        }
-        let child = self.nodes.get(self.next);
-        self.next = child.next_sibling;
-        Some(child.name())
+        self.0.next_child(&mut self.1)
     }
 }
 
-impl fmt::Debug for ChildNames {
+/// A position in a list of children. It is valid for the state of the tree at which it was taken.
+#[derive(Debug)]
+pub(crate) struct ChildCursor(u32);
+
+impl ChildCursor {
+    pub(crate) const END: Self = Self(NO_SLOT);
+}
+
+/// The names of all znodes, in the tree itself or in a view of it.
+pub(crate) struct NodeNames<'a>(Cow<'a, NodePages>);
+
+impl NodeNames<'_> {
+    /// A view that later changes do not affect. While it exists, the tree copies each page of
+    /// znodes before it changes it.
+    pub(crate) fn to_view(&self) -> NodeNames<'static> {
+        NodeNames(Cow::Owned(NodePages::clone(&self.0)))
+    }
+
+    pub(crate) fn next_child(&self, cursor: &mut ChildCursor) -> Option<&str> {
+        let child = (cursor.0 != NO_SLOT).then(|| self.0.get(cursor.0))?;
+        cursor.0 = child.next_sibling;
+        Some(child.name())
+    }
+
+    pub(crate) fn path(&self, id: u32) -> String {
+        if id == ROOT_ID {
+            return "/".into();
+        }
+        let mut names = Vec::new();
+        let mut at = id;
+        while at != ROOT_ID {
+            let record = self.0.get(at);
+            names.push(record.name());
+            at = record.parent;
+        }
+        let mut path = String::with_capacity(names.iter().map(|name| name.len() + 1).sum());
+        for name in names.iter().rev() {
+            path.push('/');
+            path.push_str(name);
+        }
+        path
+    }
+}
+
+impl fmt::Debug for NodeNames<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ChildNames")
-            .field("next", &self.next)
-            .finish_non_exhaustive()
+        f.debug_struct("NodeNames").finish_non_exhaustive()
     }
 }
 

@@ -23,6 +23,10 @@ impl<T> Slab<T> {
         self.0.get(slot as usize)
     }
 
+    pub(crate) fn try_get_mut(&mut self, slot: u32) -> Option<&mut T> {
+        self.0.get_mut(slot as usize)
+    }
+
     /// The values from a slot on, each with its slot. Earlier slots cost no time.
     pub(crate) fn iter_from(&self, slot: u32) -> impl Iterator<Item = (u32, &T)> {
         let end = u32::try_from(self.0.capacity()).unwrap_or(u32::MAX);
@@ -40,7 +44,7 @@ impl<T> Slab<T> {
 
     /// The value in a slot, to be changed. Panics like [`get`](Self::get).
     pub(crate) fn get_mut(&mut self, slot: u32) -> &mut T {
-        self.0.get_mut(slot as usize).expect(EMPTY_SLOT_MESSAGE)
+        self.try_get_mut(slot).expect(EMPTY_SLOT_MESSAGE)
     }
 
     /// Removes and returns the value in a slot. Panics like [`get`](Self::get).

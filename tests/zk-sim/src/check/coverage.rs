@@ -19,6 +19,10 @@ pub enum CoveragePoint {
     ReadDuringLongTxn,
     /// A server applied a transaction while a read was only partly served.
     TxnDuringLongRead,
+    /// A server applied a transaction while it restored the watches of a client.
+    TxnDuringSetWatches,
+    /// A server waited until a client's replies were written.
+    OutputAwaited,
     WatchFired,
     WatchCaughtUp,
     /// A sync missed a write that was acknowledged before it. Like Apache's, this sync did not wait

@@ -35,6 +35,7 @@ use zk_model::TreeModel;
 use zk_proto::{Request, SessionId, Xid, Zxid};
 use zk_server_core::LocalSessions;
 
+use crate::net::ConnNumber;
 use crate::plan::WorldPlan;
 use crate::schedule::{ServerIndex, SimTime};
 pub use coverage::{Coverage, CoveragePoint};
@@ -85,6 +86,9 @@ pub(crate) struct InvariantChecker {
     /// For sessions with a disconnect timeout: the time until which the client relies on the
     /// session.
     assumed_alive_until: BTreeMap<SessionId, SimTime>,
+    /// For empty replies, such as that of a setWatches, whose zxid is older than their server's
+    /// last transaction: that transaction.
+    pub(crate) paused_until: BTreeMap<(ConnNumber, Xid), Zxid>,
     /// The xid of each session's newest write in the ledger.
     newest_xid: BTreeMap<SessionId, Xid>,
     /// The newest write that was acknowledged to any client.
@@ -127,6 +131,7 @@ impl InvariantChecker {
             moved_local_sessions: BTreeSet::new(),
             moved_sessions: BTreeSet::new(),
             assumed_alive_until: BTreeMap::new(),
+            paused_until: BTreeMap::new(),
             newest_xid: BTreeMap::new(),
             newest_acked_zxid: Zxid::ZERO,
             logged_txns: BTreeMap::new(),

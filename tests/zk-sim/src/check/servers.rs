@@ -548,7 +548,7 @@ impl InvariantChecker {
         };
         let shown = effects.iter().filter_map(|effect| match effect {
             Effect::Reply { header, .. } => Some(header.zxid),
-            Effect::Notify { zxid, .. } => Some(*zxid),
+            Effect::Notify { notification, .. } => Some(notification.zxid),
             // The client of a local session has had its session before the session became global.
             Effect::Accept { response, .. }
                 if self.local_sessions.contains(&response.session_id) =>

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use zk_model::{CONFIG_NODE, NodeChangeKind, TreeModel, is_at_or_below, parent_of};
+use zk_model::{CONFIG_NODE, NodeChangeKind, NodeState, TreeModel, is_at_or_below, parent_of};
 use zk_proto::{
     ErrorCode, EventType, Perms, Request, Response, SetWatches, WatcherEvent, WatcherType, Zxid,
 };
@@ -29,9 +29,17 @@ pub(crate) struct WatchChecker {
     due_events: VecDeque<(Zxid, EventType, String)>,
     /// Events that a setWatches caused. Its reply decides whether they are right.
     set_watches_events: Vec<(EventType, String)>,
+    /// The first and the last state of the tree at which a paused setWatches may have restored a
+    /// watch. The events in between are not exactly known.
+    restoring: Option<(Zxid, Zxid)>,
 }
 
 impl WatchChecker {
+    /// Announces the reply of a setWatches during which the server applied transactions.
+    pub(crate) const fn on_set_watches_paused(&mut self, start: Zxid, end: Zxid) {
+        self.restoring = Some((start, end));
+    }
+
     /// Checks an event.
     pub(crate) fn on_event(
         &mut self,
@@ -44,6 +52,10 @@ impl WatchChecker {
                 .push((event.event, event.path.clone()));
             return Ok(());
         }
+        if self.restoring.is_some_and(|(_, end)| zxid <= end) {
+            return self.on_event_while_restoring(model, zxid, event);
+        }
+        self.finish_restoring(model, zxid)?;
         self.advance_to(model, zxid);
         let first = self.due_events.front().map(|&(zxid, ..)| zxid);
         let is_selected = |due: &(Zxid, EventType, String)| {
@@ -69,6 +81,9 @@ impl WatchChecker {
         request: &Request,
         result: &Result<Response, ErrorCode>,
     ) -> Result<(), String> {
+        if !matches!(request, Request::SetWatches(_)) {
+            self.finish_restoring(model, zxid)?;
+        }
         self.advance_to(model, zxid);
         if let Some((due, event, path)) = self.due_events.front() {
             return Err(format!(
@@ -172,6 +187,54 @@ impl WatchChecker {
         }
     }
 
+    /// Checks that a watch, if it was already restored, would have caused the event.
+    fn on_event_while_restoring(
+        &mut self,
+        model: &TreeModel,
+        zxid: Zxid,
+        event: &WatcherEvent,
+    ) -> Result<(), String> {
+        let (watches, path) = (&mut self.watches, &event.path);
+        let is_watched = watches.persistent.contains(path)
+            | match event.event {
+                EventType::NodeChildrenChanged => watches.children.remove(path),
+                kind => {
+                    watches.data.remove(path)
+                        | (kind == EventType::NodeDeleted && watches.children.remove(path))
+                        | (watches.recursive.iter()).any(|top| is_at_or_below(path, top))
+                }
+            };
+        let is_changed = (model.changes.iter().rev())
+            .filter(|change| change.zxid == zxid)
+            .any(|change| change.path == *path || parent_of(&change.path) == path);
+        (is_watched && is_changed)
+            .then_some(())
+            .ok_or_else(|| format!("{event:?} at {zxid} has no watch or no change"))
+    }
+
+    /// Checks that no standard watch has missed a change while a setWatches paused. All events up
+    /// to `zxid` have arrived.
+    fn finish_restoring(&mut self, model: &TreeModel, zxid: Zxid) -> Result<(), String> {
+        let Some((start, end)) = self.restoring.take() else {
+            return Ok(());
+        };
+        let end = end.min(zxid);
+        self.next_change_index = model.changes.partition_point(|change| change.zxid <= end);
+        let always_readable = |path| {
+            let state = model.node_at(path, end);
+            state.filter(|state| state.aversion == 0 && state.permits(Perms::READ))
+        };
+        let data = (self.watches.data.iter())
+            .filter(|path| always_readable(path).is_some_and(|state| state.mzxid > start));
+        let children = self.watches.children.iter().filter(|path| {
+            always_readable(path).is_some_and(|state| state.czxid <= start && state.pzxid > start)
+        });
+        match data.chain(children).next() {
+            Some(path) => Err(format!("the watch of {path} missed a change after {start}")),
+            None => Ok(()),
+        }
+    }
+
     fn check_set_watches(
         &mut self,
         model: &TreeModel,
@@ -179,67 +242,59 @@ impl WatchChecker {
         restored: &SetWatches,
     ) -> Result<(), String> {
         let since = restored.relative_zxid;
-        let mut events = Vec::new();
-        let watches = &mut self.watches;
-        let mut add = |event, path: &String| events.push((event, path.clone()));
-        for path in &restored.data {
-            match model.node_at(path, zxid) {
-                None => add(EventType::NodeDeleted, path),
+        let end = self.restoring.map_or(zxid, |(_, end)| end);
+        let later = (zxid.max(Zxid::of_epoch(end.epoch())).0 + 1..=end.0).map(Zxid);
+        let states: Vec<Zxid> = [zxid].into_iter().chain(later).collect();
+        let mut seen = std::mem::take(&mut self.set_watches_events);
+        // Backwards, because a later deletion may end only the later one of two watches on a path.
+        for (change, paths) in [
+            (EventType::NodeChildrenChanged, &restored.child),
+            (EventType::NodeCreated, &restored.exist),
+            (EventType::NodeDataChanged, &restored.data),
+        ] {
+            for path in paths {
+                let at = |&at| missed_event(model.node_at(path, at), change, since);
+                let mut possible: Vec<_> = states.iter().map(at).collect();
                 // Servers write the first membership without a transaction. Its mzxid is the
                 // beginning of an epoch, which can be newer than all that the client has seen.
-                Some(state)
-                    if path == CONFIG_NODE
-                        && state.mzxid == Zxid::ZERO
-                        && self
-                            .set_watches_events
-                            .iter()
-                            .any(|(_, changed)| changed == path) =>
-                {
-                    add(EventType::NodeDataChanged, path);
+                let state = model.node_at(path, zxid);
+                if path == CONFIG_NODE && state.is_some_and(|state| state.mzxid == Zxid::ZERO) {
+                    possible.push(Some(EventType::NodeDataChanged).filter(|&it| it == change));
                 }
-                Some(state) if state.mzxid > since && state.permits(Perms::READ) => {
-                    add(EventType::NodeDataChanged, path);
-                }
-                Some(_) => {
-                    watches.data.insert(path.clone());
-                }
-            }
-        }
-        for path in &restored.exist {
-            match model.node_at(path, zxid) {
-                Some(state) if state.permits(Perms::READ) => add(EventType::NodeCreated, path),
-                Some(_) | None => {
-                    watches.data.insert(path.clone());
-                }
-            }
-        }
-        for path in &restored.child {
-            match model.node_at(path, zxid) {
-                None => add(EventType::NodeDeleted, path),
-                Some(state) if state.pzxid > since && state.permits(Perms::READ) => {
-                    add(EventType::NodeChildrenChanged, path);
-                }
-                Some(_) => {
-                    watches.children.insert(path.clone());
+                let is_it = |(event, of): &(_, _)| of == path && possible.contains(&Some(*event));
+                if let Some(index) = seen.iter().rposition(is_it) {
+                    seen.remove(index);
+                } else if !possible.contains(&None) {
+                    return Err(format!(
+                        "setWatches since {since} missed {possible:?} of {path}"
+                    ));
+                } else if change == EventType::NodeChildrenChanged {
+                    self.watches.children.insert(path.clone());
+                } else {
+                    self.watches.data.insert(path.clone());
                 }
             }
         }
         if let Some((persistent, recursive)) = &restored.persistent {
-            watches.persistent.extend(persistent.iter().cloned());
-            watches.recursive.extend(recursive.iter().cloned());
+            self.watches.persistent.extend(persistent.iter().cloned());
+            self.watches.recursive.extend(recursive.iter().cloned());
         }
-        let mut caught_up = std::mem::take(&mut self.set_watches_events);
-        let key = |(event, path): &(EventType, String)| (event.to_raw(), path.clone());
-        caught_up.sort_by_key(key);
-        events.sort_by_key(key);
-        if caught_up == events {
-            Ok(())
-        } else {
-            Err(format!(
-                "setWatches since {since} at {zxid} caused {caught_up:?}, expected {events:?}"
-            ))
-        }
+        (seen.is_empty().then_some(()))
+            .ok_or_else(|| format!("setWatches since {since} at {zxid} caused {seen:?}"))
     }
+}
+
+/// The event that setWatches sends instead of restoring a watch, which waits for `change`.
+fn missed_event(state: Option<&NodeState>, change: EventType, since: Zxid) -> Option<EventType> {
+    let Some(state) = state else {
+        return (change != EventType::NodeCreated).then_some(EventType::NodeDeleted);
+    };
+    let is_missed = match change {
+        EventType::NodeDataChanged => state.mzxid > since,
+        EventType::NodeChildrenChanged => state.pzxid > since,
+        _ => true,
+    };
+    (is_missed && state.permits(Perms::READ)).then_some(change)
 }
 
 impl WatchedPaths {

@@ -576,6 +576,14 @@ impl SimClient {
             let what = format!("write {:?} has {zxid}, as an earlier reply had", sent.xid);
             return self.fail_check(ctx, "C5", &what);
         }
+        if let ClientState::Connected { conn } = self.state
+            && let Some(end) = ctx.checker.paused_until.remove(&(conn, sent.xid))
+            && matches!(sent.request, Request::SetWatches(_))
+        {
+            ctx.checker
+                .record_coverage(CoveragePoint::TxnDuringSetWatches);
+            self.watch_checker.on_set_watches_paused(zxid, end);
+        }
         let verdict =
             (self.watch_checker).on_reply(&ctx.checker.model, zxid, &sent.request, &result);
         if let Err(what) = verdict {

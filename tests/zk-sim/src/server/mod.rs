@@ -269,14 +269,7 @@ impl SimServer {
     }
 
     fn core_config(&self, plan: &WorldPlan) -> CoreConfig {
-        let mut defaults = CoreConfig::default();
-        if let Some(steps) = plan.children_chunk_steps {
-            defaults.children_at_once_max = 0;
-            defaults.children_chunk_steps = steps;
-        }
-        if let Some(bytes) = plan.txn_bytes_max {
-            defaults.limits.txn_bytes_max = bytes;
-        }
+        let defaults = CoreConfig::default();
         CoreConfig {
             server_id: u8::try_from(self.id.0).expect("few servers"),
             seed: plan.seed ^ u64::from(self.incarnation) << 8 ^ u64::from(self.index),
@@ -289,7 +282,8 @@ impl SimServer {
             digest: plan.digest,
             close_session_paths: plan.close_session_paths,
             snapshot_txns: plan.snapshot_txns,
-            txn_chunk_steps: plan.turn_steps,
+            turn_steps: plan.turn_steps,
+            long_write_steps: plan.turn_steps.max(100),
             reconfig_enabled: plan.has_reconfigs,
             auth: AuthConfig {
                 super_digest: Some(SUPER_DIGEST.into()),
@@ -452,20 +446,12 @@ impl SimServer {
             None => Some(input),
         };
         if let Some(input) = input {
-            let asked_by = match &input {
-                Input::Requests { conn, .. } if process.core.has_long_txn() => Some(*conn),
-                _ => None,
-            };
-            let paused_at = (process.core.has_paused_read()).then(|| process.core.last_zxid());
-            process.core.handle(self.clock.now(ctx.now), input);
-            let has_applied = paused_at.is_some_and(|zxid| zxid < process.core.last_zxid());
-            if has_applied && process.core.has_paused_read() {
-                ctx.checker
-                    .record_coverage(CoveragePoint::TxnDuringLongRead);
-            }
-            if asked_by.is_some_and(|conn| !process.core.has_paused_request(conn)) {
-                ctx.checker
-                    .record_coverage(CoveragePoint::ReadDuringLongTxn);
+            // Usually the turn follows at once. Otherwise further requests compete in it.
+            let has_turn = matches!(input, Input::Requests { .. }) && ctx.random.chance(800);
+            let now = self.clock.now(ctx.now);
+            process.core.handle(now, input);
+            if has_turn {
+                process.core.handle(now, Input::Tick);
             }
         }
         self.finish_input_handling(ctx);

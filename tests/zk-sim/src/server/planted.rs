@@ -122,13 +122,16 @@ impl SimProcess {
                 effects.sort_by_key(|effect| matches!(effect, Effect::Notify { .. }));
             }
             PlantedBug::EventTwice => {
-                for effect in effects {
-                    if let Effect::Notify { conns, event, .. } = effect
-                        && event.event == EventType::NodeChildrenChanged
+                let repeated = effects.iter().filter_map(|effect| match effect {
+                    Effect::Notify { conn, notification }
+                        if notification.event.event == EventType::NodeChildrenChanged =>
                     {
-                        conns.extend_from_within(..);
+                        let (conn, notification) = (*conn, notification.clone());
+                        Some(Effect::Notify { conn, notification })
                     }
-                }
+                    _ => None,
+                });
+                effects.extend(repeated.collect::<Vec<_>>());
             }
             PlantedBug::RepliesSwapped => swap_replies(effects),
             PlantedBug::ZxidOfLater => {

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{EnsembleConfig, Notification, ServerState};
 use zk_proto::{
-    ConnectRequest, ErrorCode, Reader, Record as _, ReplyHeader, Request, RequestHeader, ServerId,
-    TxnHeader, Xid, split_frame, write_frame,
+    ConnectRequest, ErrorCode, Reader, Record as _, ReplyHeader, Request, RequestHeader, Response,
+    ServerId, TxnHeader, Xid, split_frame, write_frame,
 };
 use zk_server::simulation::SnapshotViewSource;
 use zk_server_core::election::links::ElectionLinks;
 use zk_server_core::membership::KnownMemberships;
 use zk_server_core::{
     ConnId, Core, Effect, EpochUpdate, HaltReason, IncomingRequest, Input, LeaveReason,
-    QuorumEffect, QuorumInput, QuorumLink, QuorumWarning,
+    QuorumEffect, QuorumInput, QuorumLink, QuorumWarning, WatchNotification,
 };
 
 use super::disk::{DiskOutcome, DiskRequest, SimStorage};
@@ -27,7 +27,7 @@ use crate::trace::TruncatedDebug;
 
 /// The longest frame of a client.
 const FRAME_BYTES_MAX: usize = 1 << 20;
-/// The duration of one chunk of a long transaction or a long read.
+/// The duration of a slow turn of the core.
 const WORK_CHUNK_DURATION: std::time::Duration = std::time::Duration::from_millis(1);
 /// The flushed mark is synced after the log has been idle for this time.
 const FLUSHED_MARK_SYNC_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
@@ -217,6 +217,17 @@ impl SimServer {
                     let shown = TruncatedDebug(&response, 60);
                     format!("  replies to {} {xid:?} {zxid} {err} {shown}", conn.0)
                 });
+                let last_zxid = process.core.last_zxid();
+                if header.zxid < last_zxid && response == Response::Empty {
+                    let request = (conn_of_client(conn), header.xid);
+                    ctx.checker.paused_until.insert(request, last_zxid);
+                } else if header.zxid < last_zxid && matches!(response, Response::Encoded(_)) {
+                    ctx.checker
+                        .record_coverage(CoveragePoint::TxnDuringLongRead);
+                } else if process.core.has_long_txn() {
+                    ctx.checker
+                        .record_coverage(CoveragePoint::ReadDuringLongTxn);
+                }
                 process.queue_frame(conn_of_client(conn), |out| {
                     header.encode(out);
                     if header.err.is_ok() {
@@ -224,24 +235,25 @@ impl SimServer {
                     }
                 });
             }
-            Effect::Notify { conns, zxid, event } => {
-                let header = ReplyHeader {
-                    xid: Xid::NOTIFICATION,
-                    zxid,
-                    err: ErrorCode::OK,
-                };
-                for conn in conns {
-                    ctx.trace_server(no, || {
-                        format!(
-                            "  notifies {} {zxid} {:?} {}",
-                            conn.0, event.event, event.path
-                        )
-                    });
-                    process.queue_frame(conn_of_client(conn), |out| {
-                        header.encode(out);
-                        event.encode(out);
-                    });
-                }
+            Effect::Notify { conn, notification } => {
+                let WatchNotification { zxid, event } = &*notification;
+                let (xid, zxid, err) = (Xid::NOTIFICATION, *zxid, ErrorCode::OK);
+                ctx.trace_server(no, || {
+                    format!(
+                        "  notifies {} {zxid} {:?} {}",
+                        conn.0, event.event, event.path
+                    )
+                });
+                process.queue_frame(conn_of_client(conn), |out| {
+                    ReplyHeader { xid, zxid, err }.encode(out);
+                    event.encode(out);
+                });
+            }
+            Effect::AwaitWritten(conn) => {
+                ctx.checker.record_coverage(CoveragePoint::OutputAwaited);
+                let written = SimEvent::OutputWritten(no, self.incarnation, conn_of_client(conn));
+                let delay = ctx.random.exponential_delay(WORK_CHUNK_DURATION);
+                ctx.schedule_after(delay, written);
             }
             Effect::Close { conn, reason } => {
                 ctx.trace_server(no, || format!("  closes {}: {reason:?}", conn.0));
@@ -260,7 +272,11 @@ impl SimServer {
                 ctx.trace_server(no, || format!("  snapshot {}", view.zxid));
                 process.disk.enqueue(DiskRequest::Snapshot(view));
             }
-            Effect::QuotaExceeded(_) | Effect::LimitReached { .. } => {}
+            Effect::QuotaExceeded(_)
+            | Effect::LimitReached { .. }
+            | Effect::WatchesTriggered { .. }
+            | Effect::Audit(_)
+            | Effect::RateExceeded { .. } => {}
             Effect::Quorum(effect) => self.apply_quorum_effect(ctx, effect),
             Effect::Halt(reason) => {
                 let what = format!("server {} halts: {reason}", self.id);
@@ -716,10 +732,10 @@ impl SimServer {
         let Some(process) = &mut self.process else {
             return;
         };
-        // The server handles other inputs between two chunks. Slow lists can overload it, so
+        // The server handles other inputs between two chunks. Slow turns can overload it, so
         // they end with the faults.
-        let reads_slowly = process.core.has_paused_read() && !ctx.is_healed;
-        let soonest = if process.core.has_long_txn() || reads_slowly {
+        let is_slow = !ctx.is_healed && (process.core.has_long_txn() || ctx.random.chance(300));
+        let soonest = if is_slow {
             ctx.now + WORK_CHUNK_DURATION
         } else {
             ctx.now
@@ -782,6 +798,7 @@ pub(super) fn describe_input(input: &Input) -> String {
         Input::Disconnected { conn, .. } => format!("disconnected {}", conn.0),
         Input::Flushed { zxid } => format!("flushed {zxid}"),
         Input::SnapshotWritten { zxid, .. } => format!("snapshot written {zxid}"),
+        Input::Written(_) | Input::HoldWrites(_) => format!("{input:?}"),
         Input::Tick => "tick".into(),
         Input::BeginShutdown => "retire".into(),
         Input::Quorum(QuorumInput::Reloaded(recovered)) => {

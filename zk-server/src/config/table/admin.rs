@@ -85,7 +85,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          loopback. Restrict the ACL of `/` first: by default, every client can change that ACL.",
     ),
     key("audit.enable", Property, Bool).field(
-        |c| Switch(&mut c.is_audited),
+        |c| Switch(&mut c.core.is_audited),
         "Whether the log has a line for each change that a client requests, under the target \
          `audit`.",
     ),

@@ -1,7 +1,9 @@
 //! Keys for the limits on the resources that clients can use.
 
 use crate::config::Config;
-use crate::config::field::ConfigField::{Limit, Millis, OptionalCount, PositiveCount, Size};
+use crate::config::field::ConfigField::{
+    Limit, Millis, OptionalCount, PositiveCount, Size, Switch,
+};
 use crate::config::format::ValueFormat::{Bool, Float};
 use crate::config::format::{ANY_INT, NON_NEGATIVE, POSITIVE, SettingValue, between};
 use crate::config::key::KeySource::{Extension, File, Flag, Property};
@@ -41,7 +43,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("limits.memoryBytes", Extension, between(1 << 20, i64::MAX)).setter(
         None,
         |c, v| c.limits.memory_bytes_max = v.positive(),
-        "Most bytes that the server holds for all clients together. Not set, it is a quarter of \
+        "Most bytes that the server holds for all clients together. At the limit, it disconnects \
+         the client that holds most. Not set, it is a quarter of \
          the container's memory limit. Without such a limit, it is a quarter of the machine's \
          memory, and at most 512 MiB.",
     ),
@@ -61,10 +64,37 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Most bytes of requests without a reply on one connection. At the limit, the server stops \
          reading from this connection. It always accepts at least one request.",
     ),
-    key("limits.replyBytesPerConnection", Extension, POSITIVE).field(
-        |c| Size(&mut c.limits.reply_bytes_per_connection_max),
-        "Most bytes of replies and events that a client has not read yet. Above the limit, the \
-         server closes the connection. It always sends at least one reply.",
+    key(
+        "limits.requestsPerSecondPerAddress",
+        Extension,
+        NON_NEGATIVE,
+    )
+    .field(
+        |c| OptionalCount(&mut c.core.rates.per_address.requests),
+        "Most requests per second from one IP address to this server. Further requests wait. \
+         Pings do not count. 0 means no limit.",
+    ),
+    key("limits.bytesPerSecondPerAddress", Extension, NON_NEGATIVE).field(
+        |c| OptionalCount(&mut c.core.rates.per_address.bytes),
+        "Most bytes per second in the requests, replies and events of one IP address. Above the \
+         limit, its requests wait. 0 means no limit.",
+    ),
+    key(
+        "limits.requestsPerSecondPerIdentity",
+        Extension,
+        NON_NEGATIVE,
+    )
+    .field(
+        |c| OptionalCount(&mut c.core.rates.per_identity.requests),
+        "Like `limits.requestsPerSecondPerAddress`, for each identity that clients prove.",
+    ),
+    key("limits.bytesPerSecondPerIdentity", Extension, NON_NEGATIVE).field(
+        |c| OptionalCount(&mut c.core.rates.per_identity.bytes),
+        "Like `limits.bytesPerSecondPerAddress`, for each identity that clients prove.",
+    ),
+    key("limits.onlyLogRates", Extension, Bool).field(
+        |c| Switch(&mut c.core.rates.only_logs),
+        "Whether the server only logs the clients above these four limits, and delays none.",
     ),
     key("limits.identityBytes", Extension, POSITIVE).field(
         |c| Limit(&mut c.core.limits.identity_bytes_max),
@@ -83,7 +113,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("limits.watchBytesPerSession", Extension, NON_NEGATIVE).field(
         |c| Limit(&mut c.core.limits.watch_bytes_per_session_max),
-        "Most bytes in the watches of one session. A watch counts as its path plus 64 bytes. The \
+        "Most bytes in the watches of one session. A watch counts as its path plus 128 bytes. The \
          server refuses a request that would exceed this with QUOTAEXCEEDED. 0 means no limit.",
     ),
     key("multiRead.maxOps", Property, ANY_INT).field(
@@ -100,8 +130,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("limits.listBytes", Extension, NON_NEGATIVE).field(
         |c| Limit(&mut c.core.limits.list_bytes_max),
         "Most bytes in one list of children or ephemeral znodes. The server refuses a longer one \
-         with BADARGUMENTS, but always accepts up to 1,000 children with 64 KiB of names. 0 means \
-         no limit.",
+         with BADARGUMENTS. 0 means no limit.",
     ),
     key("limits.bytesPerPeer", Extension, POSITIVE).field(
         |c| Size(&mut c.limits.bytes_per_peer_max),

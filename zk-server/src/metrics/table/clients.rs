@@ -18,6 +18,8 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Some(it.server.memory.limit_bytes().into())
     })
     .help("the limit for `client_memory_bytes`: `limits.memoryBytes` or its default"),
+    counter("client_memory_disconnects", |it| &it.clients_evicted)
+        .help("clients that were disconnected because they held most at that limit"),
     gauge("global_sessions", |it| {
         it.value_if_serving(|core| core.global_sessions)
     })

@@ -27,6 +27,7 @@ use crate::quorum::Membership;
 use crate::replica::Replica;
 use crate::roles::context::RoleContext;
 use crate::roles::member_state::{MemberState, RoleResult};
+use crate::scheduler::cost::{CHANGE_STEPS, request_steps};
 use crate::sequencer::requester::{Requester, WriteOrigin};
 use crate::sequencer::{EncodedTxn, TxnSequencer, WriteRequest};
 use crate::session::tracker::SessionOwner;
@@ -210,29 +211,22 @@ impl Leader {
         Ok(())
     }
 
-    /// Commits the transactions up to `committable`, or up to the first long one.
+    /// Commits the transactions up to `committable`, or until the replica pauses.
     fn commit_up_to(&mut self, ctx: &mut RoleContext<'_>, committable: Zxid) {
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("only a leader in Broadcast commits");
         };
-        let chunk = broadcast.sequencer.next_chunk_end(ctx.replica, committable);
-        let committable = chunk.unwrap_or(committable);
         let (mut commits, mut informs) = (BytesMut::new(), BytesMut::new());
         let has_observers = (self.learners.values())
             .any(|learner| learner.is_observer && learner.receives_broadcast());
-        for (zxid, record) in broadcast.sequencer.unapplied_txns() {
-            if zxid > committable {
-                break;
-            }
+        let on_commit = |zxid, record: &Bytes| {
+            broadcast.committed = zxid;
             FromLeader::Commit { zxid }.encode(&mut commits);
             if has_observers {
                 put_inform(&mut informs, zxid, record);
             }
-        }
-        broadcast
-            .sequencer
-            .commit(ctx.replica, committable, ctx.now);
-        broadcast.committed = committable;
+        };
+        (broadcast.sequencer).commit(ctx.replica, committable, ctx.now, on_commit);
         self.send_committed(ctx.replica, &commits.freeze(), &informs.freeze());
     }
 
@@ -251,7 +245,7 @@ impl Leader {
         let leader = broadcast.designated_leader(ctx.member, &config);
         let record = broadcast.sequencer.unapplied_txns().next();
         let record = record.map(|(_, record)| record.clone()).unwrap_or_default();
-        broadcast.sequencer.commit(ctx.replica, zxid, ctx.now);
+        (broadcast.sequencer).commit(ctx.replica, zxid, ctx.now, |_, _| {});
         broadcast.committed = zxid;
         ctx.on_membership_event(MembershipEvent::ReconfigCommitted(config));
         let commit = FromLeader::CommitAndActivate { zxid, leader };
@@ -546,6 +540,7 @@ impl Leader {
             return;
         }
         let mut content = Reader::new(&content);
+        let identity_steps = identities.forwarding_steps();
         let write = match op {
             OpCode::CREATE_SESSION => match content.i32() {
                 Ok(timeout_ms) => Ok(WriteRequest::CreateSession { timeout_ms }),
@@ -558,6 +553,11 @@ impl Leader {
                 Err(_) => Err(ErrorCode::MARSHALLING_ERROR),
             },
         };
+        let steps = match &write {
+            Ok(WriteRequest::Request(request)) => request_steps(request),
+            _ => CHANGE_STEPS,
+        };
+        ctx.replica.steps += identity_steps + steps.min(ctx.replica.scheduler.turn_steps);
         let from = Requester {
             session,
             xid,

@@ -209,8 +209,8 @@ impl Leader {
     }
 
     /// Handles packets of a learner. Commits only after the last packet, so that many
-    /// acknowledgements cause one batch of commits. If a packet begins a long transaction, the
-    /// later packets wait until that transaction is prepared.
+    /// acknowledgements cause one batch of commits. After a long transaction or many short
+    /// ones, the later packets wait for the next turn.
     pub(crate) fn on_packets(
         &mut self,
         ctx: &mut RoleContext<'_>,
@@ -220,10 +220,15 @@ impl Leader {
         let mut packets = packets.into_iter();
         while let Some(packet) = packets.next() {
             self.on_packet(ctx, link, packet)?;
-            if self.sequencer().is_some_and(TxnSequencer::has_long_txn) {
+            if ctx.replica.pause_if_over_budget()
+                || self.sequencer().is_some_and(TxnSequencer::has_long_txn)
+            {
                 let packets = packets.collect();
                 let rest = QuorumInput::FromLearner { link, packets };
-                ctx.replica.paused.inputs.push_front(Input::Quorum(rest));
+                ctx.replica
+                    .scheduler
+                    .postponed_inputs
+                    .push_front(Input::Quorum(rest));
                 return Ok(());
             }
         }

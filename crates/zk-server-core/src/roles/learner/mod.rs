@@ -279,7 +279,10 @@ impl Learner {
             if ctx.replica.pause_if_over_budget() {
                 let packets = packets.collect();
                 let rest = QuorumInput::FromLeader { link, packets };
-                ctx.replica.paused.inputs.push_front(Input::Quorum(rest));
+                ctx.replica
+                    .scheduler
+                    .postponed_inputs
+                    .push_front(Input::Quorum(rest));
                 return Ok(());
             }
         }

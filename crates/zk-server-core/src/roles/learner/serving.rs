@@ -383,7 +383,7 @@ impl ServingPhase {
         }
         let last_deferred = self.proposals.last_deferred();
         let last_received = last_deferred.unwrap_or(ctx.member.appended_zxid);
-        replica.record_submitted(slot, xid, last_received, kind);
+        replica.record_submitted(slot, xid, last_received, &request);
         let conn = replica.conns.get(slot);
         let content = self.uplink.buffer.encode(|out| request.encode(out));
         let packet = FromLearner::Request {
@@ -391,7 +391,7 @@ impl ServingPhase {
             xid,
             op: request.op(),
             content,
-            who: conn.identities.to_ids(),
+            who: conn.identities.ids().to_vec(),
         };
         if let Request::Sync { path } = request {
             let sync = PendingSync::Client { session, xid, path };

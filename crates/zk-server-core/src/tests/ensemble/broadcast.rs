@@ -60,6 +60,8 @@ fn a_write_is_answered_when_a_quorum_has_it_on_disk() {
 #[test]
 fn writes_that_are_acknowledged_together_are_committed_together() {
     let mut ensemble = CoreEnsemble::with_leader(3, 0);
+    ensemble.core_config.turn_steps = CoreConfig::default().turn_steps;
+    ensemble.restart_all();
     let follower = ensemble.followers()[0];
     let (leader, mut client) = ensemble.connect_to_leader();
     ensemble.faults.slow_disks = true;

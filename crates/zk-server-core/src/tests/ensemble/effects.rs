@@ -29,11 +29,12 @@ impl CoreEnsemble {
                 header,
                 response,
             } => server.replies.push((conn, header, response)),
-            Effect::Notify { conns, event, .. } => {
-                if event.state == KeeperState::Disconnected {
-                    server.cancelled_disconnect_timeouts.extend(conns);
-                }
+            Effect::Notify { conn, notification }
+                if notification.event.state == KeeperState::Disconnected =>
+            {
+                server.cancelled_disconnect_timeouts.extend([conn]);
             }
+            Effect::AwaitWritten(conn) => self.handle_input(id, Input::Written(conn)),
             Effect::Close { conn, .. } => {
                 server.closed_conns.insert(conn);
             }
@@ -44,7 +45,7 @@ impl CoreEnsemble {
                 self.stopped.insert(id, conflict);
             }
             Effect::Halt(reason) => panic!("{id}: {reason:?}"),
-            Effect::Snapshot(_) | Effect::QuotaExceeded(_) | Effect::LimitReached { .. } => {}
+            _ => {}
         }
     }
 

@@ -134,7 +134,7 @@ impl CoreEnsemble {
                 tick: TICK,
                 session_timeout_min: TICK * 2,
                 session_timeout_max: TICK * 200,
-                txn_chunk_steps: 1,
+                turn_steps: 4,
                 ..CoreConfig::default()
             },
             settings: MemberSettings {
@@ -283,7 +283,7 @@ impl CoreEnsemble {
         let server = self.servers.get_mut(&id);
         if let Some(core) = server.and_then(|server| server.core.as_mut()) {
             core.handle(now, input);
-            while core.has_long_txn() {
+            while core.next_deadline() == Some(Duration::ZERO) {
                 core.handle(now, Input::Tick);
             }
             self.perform_effects(id);

@@ -1,0 +1,99 @@
+//! Decides whether the next request of a connection may begin.
+
+use zk_proto::Request;
+
+use super::Replica;
+use crate::IncomingRequest;
+use crate::scheduler::cost::{encoded_bytes, request_steps};
+use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
+use crate::session::ConnSlot;
+
+impl Replica {
+    /// Checks the rates of the connection's client. A ping never waits for them, because the client
+    /// would give up its connection. Neither does the end of a session.
+    pub(crate) fn check_rates(&mut self, slot: ConnSlot) -> Result<(), WaitReason> {
+        if !self.rates.has_limits()
+            || matches!(
+                self.next_request(slot),
+                Request::Ping | Request::CloseSession
+            )
+        {
+            return Ok(());
+        }
+        let ids = self.conns.get(slot).identities.ids();
+        let due = self.rates.check(ids, self.scheduler.now, &mut self.effects);
+        due.map_or(Ok(()), |due| Err(WaitReason::Rate(due)))
+    }
+
+    /// Admits the connection's next request, which is a write or a sync, and counts its steps.
+    ///
+    /// # Errors
+    /// The reason why the request has to wait.
+    pub(crate) fn admit_write(
+        &mut self,
+        slot: ConnSlot,
+        has_long_txn: bool,
+    ) -> Result<(), WaitReason> {
+        let conn = self.conns.get(slot);
+        let (session, queue, who) = (conn.session, &conn.queue, &conn.identities);
+        // The core will have to serve the reads that this write passes out of turn.
+        if !queue.behind_writes.is_empty()
+            && queue.pipelined_steps + queue.forced_steps > FORCED_STEPS_MAX / 4
+        {
+            return Err(WaitReason::OwnInput);
+        }
+        let steps = request_steps(self.next_request(slot)) + who.forwarding_steps();
+        let open = self.session_of(slot);
+        let (is_pipelined, answer_number) = (open.has_unanswered(), open.submitted_count() + 1);
+        let scheduler = &mut self.scheduler;
+        let is_long = steps > self.config.long_write_steps;
+        if !is_long {
+            scheduler.long_writes.on_short_write(session);
+        }
+        let is_throttled =
+            is_long && scheduler.long_writes.steps() / 8 >= self.config.long_write_steps;
+        if has_long_txn || scheduler.holds_writes || is_throttled {
+            return Err(WaitReason::Txns);
+        }
+        if is_long {
+            scheduler
+                .long_writes
+                .add(session, answer_number, steps, scheduler.now);
+        }
+        // Later turns count the other chunks of a long multi, but its client pays for them now.
+        let steps_now = steps.min(scheduler.turn_steps);
+        self.steps += steps_now;
+        let queue = &mut self.conns.get_mut(slot).queue;
+        queue.charge(steps - steps_now);
+        if !is_pipelined {
+            (queue.pipelined_steps, queue.forced_steps) = (0, 0);
+        }
+        queue.pipelined_steps += steps;
+        Ok(())
+    }
+
+    fn next_request(&self, slot: ConnSlot) -> &Request {
+        let next = self.conns.get(slot).queue.requests.front();
+        let request = next.and_then(|next| next.request.as_ref().ok());
+        request.expect("the caller has seen a request")
+    }
+
+    /// Takes the connection's next request, and counts it for the rates.
+    pub(crate) fn take_request(&mut self, slot: ConnSlot) -> IncomingRequest {
+        let conn = self.conns.get_mut(slot);
+        let incoming = conn.queue.requests.pop_front();
+        let incoming = incoming.expect("the caller has seen a request");
+        if conn.queue.requests.is_empty() {
+            // An idle connection keeps no memory.
+            conn.queue.requests = Default::default();
+        }
+        if self.rates.has_limits()
+            && let Ok(request) = &incoming.request
+            && *request != Request::Ping
+        {
+            let bytes = encoded_bytes(|out| request.encode(out));
+            (self.rates).charge(conn.identities.ids(), 1, bytes, self.scheduler.now);
+        }
+        incoming
+    }
+}

@@ -1,0 +1,125 @@
+//! The cost of work, in *steps*. A step takes about 0.05 µs. The comparison of one entry of a long
+//! ACL is one step too, which [`AccessPolicy`](crate::auth::AccessPolicy) counts itself.
+
+use zk_proto::{MultiOp, ReadOp, Request, SessionId, Txn, Writer};
+
+use crate::history::unapplied_txn::UnappliedTxn;
+use crate::tree::{NodeRef, Tree};
+
+/// Bytes that one step copies or checksums.
+pub(crate) const BYTES_PER_STEP: usize = 128;
+/// Steps for an item that is rarely in the processor's caches: a znode, a name, a watcher, an event
+/// or a new entry of an ACL.
+pub(crate) const ITEM_STEPS: usize = 8;
+/// Steps for preparing or applying one change, or for setting one watch.
+pub(crate) const CHANGE_STEPS: usize = 32;
+/// Steps for each turn of a connection, which usually causes a write to its socket.
+pub(crate) const SOCKET_STEPS: usize = 256;
+
+/// The steps for finding a znode. Every second byte of a path can begin another level.
+pub(crate) const fn lookup_steps(path: &str) -> usize {
+    ITEM_STEPS + path.len() / 4
+}
+
+/// The steps for preparing or applying a change of a znode.
+pub(crate) const fn change_steps(path: &str) -> usize {
+    CHANGE_STEPS + path.len()
+}
+
+fn write_steps(path: &str, data: Option<&[u8]>, acl_entries: usize) -> usize {
+    change_steps(path) + data.map_or(0, <[u8]>::len) / BYTES_PER_STEP + acl_entries * ITEM_STEPS
+}
+
+/// The steps for preparing an operation of a multi.
+pub(crate) fn multi_op_steps(op: &MultiOp) -> usize {
+    match op {
+        MultiOp::Create(create) => {
+            write_steps(&create.path, create.data.as_deref(), create.acl.len())
+        }
+        MultiOp::SetData { path, data, .. } => write_steps(path, data.as_deref(), 0),
+        MultiOp::Delete { path, .. } | MultiOp::Check { path, .. } => change_steps(path),
+    }
+}
+
+/// The steps that a request takes, whatever the tree contains.
+pub(crate) fn request_steps(request: &Request) -> usize {
+    match request {
+        Request::Create(create) => {
+            write_steps(&create.path, create.data.as_deref(), create.acl.len())
+        }
+        Request::SetData { path, data, .. } => write_steps(path, data.as_deref(), 0),
+        Request::SetAcl { path, acl, .. } => write_steps(path, None, acl.len()),
+        Request::Delete { path, .. } => change_steps(path),
+        Request::Multi(ops) => CHANGE_STEPS + ops.iter().map(multi_op_steps).sum::<usize>(),
+        Request::MultiRead(ops) => {
+            ITEM_STEPS + ops.iter().map(|op| lookup_steps(op.path())).sum::<usize>()
+        }
+        // These are checked byte by byte.
+        Request::Reconfig(_) | Request::SetWatches(_) => {
+            CHANGE_STEPS + encoded_bytes(|out| request.encode(out)) / ITEM_STEPS
+        }
+        request => request.path().map_or(ITEM_STEPS, lookup_steps),
+    }
+}
+
+/// The further steps that a read would take on the current tree.
+pub(crate) fn list_steps(request: &Request, tree: &Tree, session: SessionId) -> usize {
+    let names = |path| tree.get(path).as_ref().map_or(0, NodeRef::num_children) * ITEM_STEPS;
+    match request {
+        Request::GetChildren { path, .. } | Request::GetChildren2 { path, .. } => names(path),
+        Request::MultiRead(ops) => (ops.iter())
+            .filter(|op| matches!(op, ReadOp::GetChildren { .. }))
+            .map(|op| names(op.path()))
+            .sum(),
+        Request::GetEphemerals { .. } => ephemeral_steps(tree, session),
+        Request::SetWatches(_) => encoded_bytes(|out| request.encode(out)) * ITEM_STEPS,
+        _ => 0,
+    }
+}
+
+/// The steps for changing or listing all ephemerals of a session.
+pub(crate) fn ephemeral_steps(tree: &Tree, session: SessionId) -> usize {
+    tree.ephemeral_count_of(session) * CHANGE_STEPS + tree.ephemeral_path_bytes(session)
+}
+
+/// The steps for applying a transaction that is no multi, or a part of a multi.
+pub(crate) fn txn_part_steps(part: &Txn) -> usize {
+    match part {
+        Txn::Create(create) => write_steps(&create.path, create.data.as_deref(), create.acl.len()),
+        Txn::CreateContainer {
+            path, data, acl, ..
+        }
+        | Txn::CreateTtl {
+            path, data, acl, ..
+        } => write_steps(path, data.as_deref(), acl.len()),
+        Txn::SetData { path, data, .. } => write_steps(path, data.as_deref(), 0),
+        Txn::SetAcl { path, acl, .. } => write_steps(path, None, acl.len()),
+        Txn::Delete { path } => change_steps(path),
+        _ => CHANGE_STEPS,
+    }
+}
+
+/// The steps for applying a transaction, without its events.
+pub(crate) fn txn_steps(committed: &UnappliedTxn, tree: &Tree) -> usize {
+    match &committed.txn {
+        Txn::Multi(parts) => parts.iter().map(|(_, part)| txn_part_steps(part)).sum(),
+        Txn::CloseSession { .. } => CHANGE_STEPS + ephemeral_steps(tree, committed.header.session),
+        txn => txn_part_steps(txn),
+    }
+}
+
+/// A [`Writer`] that stores nothing.
+pub(crate) struct ByteCounter(usize);
+
+impl Writer for ByteCounter {
+    fn put(&mut self, bytes: &[u8]) {
+        self.0 += bytes.len();
+    }
+}
+
+/// The length of an encoding.
+pub(crate) fn encoded_bytes(encode: impl FnOnce(&mut ByteCounter)) -> usize {
+    let mut counter = ByteCounter(0);
+    encode(&mut counter);
+    counter.0
+}

@@ -1,0 +1,179 @@
+//! One turn of the [scheduler](crate::scheduler): first transactions, then connections.
+//!
+//! ```text
+//! long multi ─> prepared in chunks ─> logged, committed ─> applied in chunks ─> answered
+//!               ▲ other writes wait                          ▲ other writes wait, and reads of
+//!                                                              the znodes that it changes
+//! ```
+//!
+//! Inputs that may prepare or apply a transaction wait too, so the changes of two transactions
+//! never mix.
+
+use zk_proto::Request;
+
+use super::{Core, CoreMode};
+use crate::scheduler::WaitReason;
+use crate::scheduler::cost::{BYTES_PER_STEP, SOCKET_STEPS};
+use crate::session::ConnSlot;
+use crate::{Input, InputTime};
+
+impl Core {
+    /// Whether the core has prepared or applied only a part of a long transaction.
+    #[must_use]
+    pub fn has_long_txn(&self) -> bool {
+        self.replica.is_applying_long_txn()
+            || match &self.mode {
+                CoreMode::Standalone(role) => role.sequencer.has_long_txn(),
+                CoreMode::Member(member) => member.has_long_txn(),
+            }
+    }
+
+    /// Whether inputs wait for earlier transactions. The caller should not read packets from other
+    /// servers then, because they would only fill the memory.
+    #[must_use]
+    pub fn has_postponed_inputs(&self) -> bool {
+        !self.replica.scheduler.postponed_inputs.is_empty()
+    }
+
+    pub(super) fn dispatch_or_postpone(&mut self, now: InputTime, input: Input) {
+        if self.has_postponed_inputs() || self.has_long_txn() || self.replica.is_txn_budget_spent()
+        {
+            self.replica.scheduler.postponed_inputs.push_back(input);
+        } else {
+            self.dispatch_input(now, input);
+        }
+    }
+
+    pub(super) fn run_turn(&mut self, now: InputTime) {
+        let steps_done = self.replica.steps_done();
+        (self.replica.scheduler).begin_turn(&mut self.replica.conns, steps_done);
+        self.advance_txns(now);
+        let start = self.replica.steps_done();
+        while self.replica.steps_done() - start < self.replica.scheduler.turn_steps
+            && let Some(slot) = self.replica.scheduler.pop_ready(&mut self.replica.conns)
+        {
+            self.serve_connection(now, slot);
+        }
+        self.replica.scheduler.txn_steps_end += self.replica.steps_done() - start;
+        self.propose_prepared(now);
+    }
+
+    fn advance_txns(&mut self, now: InputTime) {
+        let mut is_tick_due = self.role_deadline().is_some_and(|at| at <= now.monotonic);
+        while !self.replica.is_txn_budget_spent() {
+            if self.has_long_txn() {
+                self.resume_long_txn(now);
+                continue;
+            }
+            let scheduler = &mut self.replica.scheduler;
+            // The tick comes last, so no session expires whose client sent something in time.
+            let input = match scheduler.postponed_inputs.pop_front() {
+                Some(input) => input,
+                None if is_tick_due || scheduler.is_role_paused => {
+                    (is_tick_due, scheduler.is_role_paused) = (false, false);
+                    Input::Tick
+                }
+                None => return,
+            };
+            self.dispatch_input(now, input);
+        }
+    }
+
+    /// Prepares or applies the next chunk.
+    fn resume_long_txn(&mut self, now: InputTime) {
+        let replica = &mut self.replica;
+        if !replica.is_applying_long_txn() {
+            replica.steps += replica.scheduler.chunk_steps();
+            match &mut self.mode {
+                CoreMode::Standalone(role) => role.sequencer.resume_long_txn(replica),
+                CoreMode::Member(member) => member.resume_long_txn(replica),
+            }
+        } else if let Some(completed) = replica.resume_long_txn() {
+            match &mut self.mode {
+                CoreMode::Standalone(role) => role.sequencer.on_applied(&completed, now),
+                CoreMode::Member(member) => member.on_applied(replica, &completed, now),
+            }
+        }
+        self.propose_prepared(now);
+        if !self.has_long_txn() {
+            self.replica.scheduler.is_role_paused = true;
+            (self.replica.scheduler).wake_txn_waiters(&mut self.replica.conns);
+        }
+    }
+
+    /// Gives a connection its turn, and charges its client.
+    pub(super) fn serve_connection(&mut self, now: InputTime, slot: ConnSlot) {
+        let start = self.replica.steps_done();
+        let result = self.work_on_connection(now, slot);
+        let replica = &mut self.replica;
+        let Some(conn) = replica.conns.try_get_mut(slot) else {
+            return;
+        };
+        let bytes = core::mem::take(&mut conn.queue.uncharged_bytes);
+        if replica.rates.has_limits() {
+            (replica.rates).charge(conn.identities.ids(), 0, bytes, now.monotonic);
+        }
+        replica.steps += SOCKET_STEPS + bytes / BYTES_PER_STEP;
+        let steps = replica.steps_done() - start;
+        let conn = replica.conns.get_mut(slot);
+        conn.queue.charge(steps);
+        match result {
+            Ok(()) => replica.scheduler.wake(&mut replica.conns, slot, 0),
+            Err(reason) => replica.scheduler.suspend(conn.id, reason),
+        }
+    }
+
+    /// Does one chunk of a connection's work, unless it has to wait before that.
+    fn work_on_connection(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
+        let end = self.replica.steps_done() + self.replica.scheduler.chunk_steps();
+        if !self.accepts_requests(slot) {
+            self.replica.conns.get_mut(slot).queue.requests.clear();
+        }
+        while self.replica.steps_done() < end {
+            let conn = self.replica.conns.try_get(slot);
+            if conn.is_none_or(|conn| conn.queue.awaits_written) {
+                return Err(WaitReason::OwnInput);
+            }
+            if !self.replica.continue_connection(slot)? {
+                self.begin_next_request(now, slot)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn begin_next_request(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
+        let conn = self.replica.conns.get(slot);
+        let next = conn.queue.requests.front().filter(|_| !conn.is_closing);
+        if let Ok(request) = &next.ok_or(WaitReason::OwnInput)?.request {
+            let is_write = super::is_write_or_sync(request);
+            if !is_write && !self.replica.can_serve(request) {
+                return Err(WaitReason::Txns);
+            }
+            self.replica.check_rates(slot)?;
+            if is_write {
+                self.replica.admit_write(slot, self.has_long_txn())?;
+            }
+        }
+        let incoming = self.replica.take_request(slot);
+        self.on_request(now, slot, incoming);
+        Ok(())
+    }
+
+    /// Gives a connection that has ended a last turn. Of the remaining requests, the core serves
+    /// only a closeSession: no limit on connections covers a client that has left.
+    pub(super) fn finish_connection(&mut self, now: InputTime, slot: ConnSlot) {
+        if self.replica.conns.get(slot).queue.requests.is_empty() {
+            return;
+        }
+        self.serve_connection(now, slot);
+        let Some(conn) = self.replica.conns.try_get_mut(slot) else {
+            return;
+        };
+        let mut requests = core::mem::take(&mut conn.queue.requests).into_iter();
+        let close = requests.find(|incoming| matches!(incoming.request, Ok(Request::CloseSession)));
+        if let Some(close) = close.filter(|_| self.accepts_requests(slot)) {
+            self.replica.drop_unserved_work(slot);
+            self.on_request(now, slot, close);
+        }
+    }
+}

@@ -1,0 +1,482 @@
+//! No client makes the others wait long, or makes the server hold much. These tests use the default
+//! size of a turn, and count steps and bytes.
+
+use alloc::collections::BTreeSet;
+use alloc::string::String;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+use core::num::NonZeroU32;
+use core::time::Duration;
+
+use proptest::prelude::*;
+use zk_proto::{
+    AddWatchMode, CreateMode, MultiOp, MultiResult, OpCode, Perms, Request, Response, SetWatches,
+    Xid, Zxid,
+};
+
+use super::standalone::{StandaloneClient, StandaloneWorld, decode_response, incoming_request};
+use super::*;
+use crate::tree::{LogReplay, TreeOptions};
+use crate::{ConnId, CoreConfig, Effect, Input};
+
+/// The steps of 20 ms.
+const PAUSE_STEPS_MAX: usize = 400_000;
+
+/// A server whose every turn is measured. A bystander reads in each one.
+struct MeasuredWorld {
+    world: StandaloneWorld,
+    bystander: StandaloneClient,
+    /// The count of steps when the bystander sent its unanswered read.
+    asked_at: Option<usize>,
+    /// The clients that read nothing.
+    lazy: BTreeSet<ConnId>,
+    held_bytes_max: usize,
+    event_count: usize,
+    replies: Vec<(ConnId, Response)>,
+    appended: Option<Zxid>,
+}
+
+impl MeasuredWorld {
+    fn new() -> Self {
+        Self::with_config(CoreConfig::default())
+    }
+
+    fn with_config(config: CoreConfig) -> Self {
+        let empty = LogReplay::empty(TreeOptions::default()).finish();
+        let mut world = StandaloneWorld::start(config, empty);
+        let bystander = world.connect();
+        world.create_all(&bystander, &["/p", "/quiet"]);
+        Self {
+            world,
+            bystander,
+            asked_at: None,
+            lazy: BTreeSet::new(),
+            held_bytes_max: 0,
+            event_count: 0,
+            replies: Vec::new(),
+            appended: None,
+        }
+    }
+
+    fn connect(&mut self) -> StandaloneClient {
+        // The world's own log lacks the measured transactions.
+        self.world.log.clear();
+        self.world.connect()
+    }
+
+    fn connect_watchers(&mut self, count: usize) -> Vec<StandaloneClient> {
+        let watchers: Vec<_> = (0..count).map(|_| self.connect()).collect();
+        for watcher in &watchers {
+            let watch = add_watch_request("/p", AddWatchMode::PersistentRecursive);
+            self.world.call_ok(watcher, watch);
+        }
+        watchers
+    }
+
+    fn send(&mut self, client: &StandaloneClient, requests: impl IntoIterator<Item = Request>) {
+        let incoming = |request| incoming_request(Xid(1), request);
+        let (conn, requests) = (client.conn, requests.into_iter().map(incoming).collect());
+        (self.world.server).handle(self.world.now, Input::Requests { conn, requests });
+    }
+
+    /// Runs one turn, and checks how long the bystander has waited.
+    fn turn(&mut self) {
+        if self.asked_at.is_none() {
+            self.asked_at = Some(self.world.server.steps_done());
+            self.send(&self.bystander.clone(), [get_data_request("/quiet", false)]);
+        }
+        let (core, now) = (&mut self.world.server, self.world.now);
+        core.handle(now, Input::Tick);
+        let waited = core.steps_done() - self.asked_at.unwrap();
+        assert!(waited < PAUSE_STEPS_MAX, "{waited} steps");
+        self.held_bytes_max = self.held_bytes_max.max(core.held_bytes());
+        for effect in core.drain_effects().collect::<Vec<_>>() {
+            match effect {
+                Effect::Reply { conn, .. } if conn == self.bystander.conn => self.asked_at = None,
+                Effect::Reply { conn, response, .. } => self.replies.push((conn, response)),
+                Effect::Notify { .. } => self.event_count += 1,
+                Effect::AwaitWritten(conn) if !self.lazy.contains(&conn) => {
+                    core.handle(now, Input::Written(conn));
+                }
+                Effect::Append { zxid, .. } => self.appended = Some(zxid),
+                _ => {}
+            }
+        }
+    }
+
+    /// Runs turns until the server waits for its disk, a timer or a client.
+    fn run_turns(&mut self) {
+        self.turn();
+        while self.world.has_work() {
+            self.turn();
+        }
+    }
+
+    fn flush(&mut self) -> bool {
+        let flushed = self.appended.take().map(|zxid| Input::Flushed { zxid });
+        (flushed.map(|input| self.world.server.handle(self.world.now, input))).is_some()
+    }
+
+    fn run(&mut self) {
+        self.run_turns();
+        while self.flush() {
+            self.run_turns();
+        }
+    }
+
+    fn call(&mut self, client: &StandaloneClient, request: Request) {
+        self.send(client, [request]);
+        self.run();
+    }
+
+    fn create_children(&mut self, client: &StandaloneClient, count: usize, mode: CreateMode) {
+        let ops: Vec<_> = (0..count)
+            .map(|it| create_mode_op(&child(it), mode))
+            .collect();
+        for ops in ops.chunks(10_000) {
+            self.call(client, Request::Multi(ops.to_vec()));
+        }
+    }
+
+    /// Gives the first children different ACLs, of which only the last entry matches a client.
+    fn set_long_acls(&mut self, client: &StandaloneClient, count: usize) {
+        for node in 0..count {
+            let entry = |it| acl_entry(Perms::READ, "digest", &format!("{node}.{it}:x"));
+            let anyone = acl_entry(Perms::ALL, "world", "anyone");
+            let acl = (0..999).map(entry).chain([anyone]).collect();
+            self.call(client, set_acl_request(&child(node), acl));
+        }
+    }
+
+    fn outstanding_txns(&mut self) -> i64 {
+        self.run_turns();
+        (self.appended).map_or(0, |zxid| zxid.0 - self.world.server.last_zxid().0)
+    }
+}
+
+fn child(number: usize) -> String {
+    format!("/p/{number}")
+}
+
+fn writes(count: usize, nodes: usize) -> Request {
+    Request::Multi(
+        (0..count)
+            .map(|it| set_data_op(&child(it % nodes), -1))
+            .collect(),
+    )
+}
+
+fn checks(count: usize) -> Request {
+    Request::Multi(vec![check_op("/", -1); count])
+}
+
+#[test]
+fn events_with_long_acls_delay_neither_reads_nor_writes() {
+    let mut measured = MeasuredWorld::new();
+    let (writer, other) = (measured.connect(), measured.connect());
+    measured.create_children(&writer, 100, CreateMode::Persistent);
+    measured.set_long_acls(&writer, 100);
+    measured.connect_watchers(50);
+    measured.send(&writer, [writes(300, 100)]);
+    measured.run_turns();
+    measured.flush();
+    while measured.event_count == 0 {
+        measured.turn();
+    }
+    let start = measured.world.server.steps_done();
+    measured.send(&other, [create_request("/new")]);
+    while !measured.world.has_node("/new") {
+        measured.turn();
+        measured.flush();
+    }
+    assert!(measured.world.server.steps_done() - start < PAUSE_STEPS_MAX);
+    measured.run();
+    assert_eq!(measured.event_count, 50 * 300);
+}
+
+#[test]
+fn the_watchers_of_a_large_transaction_share_its_events() {
+    let mut measured = MeasuredWorld::new();
+    let writer = measured.connect();
+    measured.create_children(&writer, 60_000, CreateMode::Ephemeral);
+    let watchers = measured.connect_watchers(50);
+    // Five watchers are enough to show that all events arrive.
+    measured.lazy = watchers.iter().skip(5).map(|it| it.conn).collect();
+    measured.call(&writer, writes(40_000, 100));
+    measured.call(&writer, Request::CloseSession);
+    assert!((5 * 100_000..5 * 100_000 + 45 * 10_000).contains(&measured.event_count));
+    assert!(
+        measured.held_bytes_max < 10 << 20,
+        "{}",
+        measured.held_bytes_max
+    );
+    for watcher in watchers {
+        measured.world.server.drop_connection(watcher.conn);
+    }
+    assert_eq!(measured.world.server.held_bytes(), 0);
+}
+
+#[test]
+fn a_multi_read_shows_one_state_of_the_tree() {
+    let mut measured = MeasuredWorld::new();
+    let creator = measured.connect();
+    measured.create_children(&creator, 20_000, CreateMode::Persistent);
+    let (writer, reader) = (measured.connect(), measured.connect());
+    let [first, last] = [child(0), child(19_999)];
+    let ops = [
+        get_data_op(&first, false),
+        get_children_op("/p", false),
+        get_data_op(&last, false),
+    ];
+    measured.replies.clear();
+    measured.send(&reader, [Request::MultiRead(ops.into())]);
+    measured.turn();
+    measured.send(
+        &writer,
+        [Request::Multi(vec![delete_op(&first), delete_op(&last)])],
+    );
+    while measured.replies.len() < 2 {
+        measured.turn();
+        measured.flush();
+    }
+    let (conn, response) = measured.replies.pop().unwrap();
+    assert_eq!(conn, reader.conn, "the write has passed the read");
+    let Response::Multi(results) = decode_response(OpCode::MULTI_READ, &response) else {
+        panic!("{response:?}");
+    };
+    use MultiResult::{GetChildren, GetData};
+    assert!(
+        matches!(&results[..], [GetData(..), GetChildren(all), GetData(..)] if all.len() == 20_000)
+    );
+}
+
+#[test]
+fn a_client_that_reads_nothing_is_no_longer_served() {
+    let mut measured = MeasuredWorld::new();
+    let lazy = measured.connect();
+    measured.call(&lazy, set_data_request("/p", &"x".repeat(100_000)));
+    measured.replies.clear();
+    measured.lazy.insert(lazy.conn);
+    measured.send(&lazy, vec![get_data_request("/p", false); 100]);
+    measured.run();
+    assert!(measured.replies.len() <= 3);
+    measured.lazy.clear();
+    measured
+        .world
+        .server
+        .handle(measured.world.now, Input::Written(lazy.conn));
+    measured.run();
+    assert_eq!(measured.replies.len(), 100);
+}
+
+#[test]
+fn clients_get_equal_shares_of_steps_whatever_they_request() {
+    let mut measured = MeasuredWorld::new();
+    let creator = measured.connect();
+    measured.create_children(&creator, 5_000, CreateMode::Persistent);
+    let (lister, reader) = (measured.connect(), measured.connect());
+    measured.send(&lister, vec![get_children_request("/p", false); 1_000]);
+    measured.send(&reader, vec![exists_request("/p", false); 100_000]);
+    (0..100).for_each(|_| measured.turn());
+    let steps = |client: &StandaloneClient| {
+        measured
+            .world
+            .server
+            .client_load(client.conn)
+            .unwrap()
+            .steps
+    };
+    let (lists, reads) = (steps(&lister), steps(&reader));
+    assert!(
+        lists > 300_000 && lists.abs_diff(reads) < lists / 10,
+        "{lists} {reads}"
+    );
+}
+
+#[test]
+fn a_short_write_waits_for_only_one_long_write() {
+    let mut measured = MeasuredWorld::new();
+    let (greedy, normal) = (measured.connect(), measured.connect());
+    measured.send(&greedy, vec![checks(5_000); 3]);
+    assert_eq!(measured.outstanding_txns(), 1);
+    measured.send(&normal, [checks(1), checks(5_000)]);
+    assert_eq!(measured.outstanding_txns(), 2);
+    // The long write has delayed the short one, so the next long write pauses.
+    measured.world.now.monotonic += Duration::from_millis(20);
+    measured.flush();
+    assert_eq!(measured.outstanding_txns(), 0);
+    let due = measured.world.server.next_deadline().unwrap();
+    assert_eq!(due, measured.world.now.monotonic + Duration::from_millis(5));
+    measured.world.now.monotonic = due;
+    assert_eq!(measured.outstanding_txns(), 1);
+    // Readers cause no pause.
+    measured.world.now.monotonic += Duration::from_millis(20);
+    measured.flush();
+    assert_eq!(measured.outstanding_txns(), 1);
+    // A disk that hangs blocks long writes only for a while.
+    measured.world.now.monotonic += Duration::from_millis(50);
+    assert_eq!(measured.outstanding_txns(), 2);
+}
+
+#[test]
+fn a_write_passes_short_reads_of_its_client_but_no_long_one() {
+    let mut measured = MeasuredWorld::new();
+    let client = measured.connect();
+    measured.create_children(&client, 10_000, CreateMode::Persistent);
+    let (short, long) = (
+        exists_request("/p", false),
+        get_children_request("/p", false),
+    );
+    measured.send(&client, [checks(1), short, checks(1), long, checks(1)]);
+    assert_eq!(measured.outstanding_txns(), 2);
+    measured.flush();
+    assert_eq!(measured.outstanding_txns(), 1);
+}
+
+#[test]
+fn held_writes_wait_while_reads_continue() {
+    let mut measured = MeasuredWorld::new();
+    let client = measured.connect();
+    for (holds, txns) in [(true, 0), (false, 2)] {
+        measured
+            .world
+            .server
+            .handle(measured.world.now, Input::HoldWrites(holds));
+        measured.send(&client, [checks(1)]);
+        assert_eq!(measured.outstanding_txns(), txns);
+        assert_eq!(measured.asked_at, None);
+    }
+}
+
+#[test]
+fn only_the_close_session_of_a_client_that_has_left_waits_for_a_later_turn() {
+    let mut measured = MeasuredWorld::new();
+    let client = measured.connect();
+    measured.send(
+        &client,
+        [checks(5_000), checks(5_000), Request::CloseSession],
+    );
+    let (conn, by_client) = (client.conn, true);
+    (measured.world.server).handle(measured.world.now, Input::Disconnected { conn, by_client });
+    assert_eq!(measured.outstanding_txns(), 2);
+    measured.run();
+    assert_eq!(measured.world.server.sessions().count(), 1);
+}
+
+#[test]
+fn the_audit_log_names_the_changes_of_a_client_that_has_left() {
+    let mut world = StandaloneWorld::with_config_change(|config| config.is_audited = true);
+    let client = world.connect();
+    let sequential = create_mode_op("/s", CreateMode::PersistentSequential);
+    let ops = [
+        create_op("/a"),
+        check_op("/a", 0),
+        sequential,
+        delete_op("/a"),
+    ];
+    world.send(&client, Request::Multi(ops.into()));
+    world.disconnect(client.conn);
+    world.flush();
+    let [Effect::Audit(write)] = &world.take_effects()[..] else {
+        panic!("the write is reported once");
+    };
+    let paths: Vec<_> = write.changes.iter().map(|change| &change.path).collect();
+    assert_eq!(paths, ["/a", "/s0000000001", "/a"]);
+    assert_eq!(write.is_applied, Some(true));
+}
+
+/// Two clients send 50 reads each. Returns the replies and the reports after one second.
+fn run_with_rates(change: impl FnOnce(&mut crate::RateLimits)) -> (usize, usize) {
+    let mut world = StandaloneWorld::with_config_change(|config| change(&mut config.rates));
+    let clients = [world.connect(), world.connect()];
+    for client in &clients {
+        world.call_ok(client, add_auth_request("bob:secret"));
+    }
+    world.advance_time(1_000);
+    world.take_effects();
+    for client in clients.iter().cycle().take(100) {
+        world.send(client, get_data_request("/", false));
+    }
+    world.advance_time(1_000);
+    let lines = world.take_effect_lines();
+    assert!(lines.iter().all(|line| !line.contains("bob:")), "{lines:?}");
+    let count = |start| lines.iter().filter(|line| line.starts_with(start)).count();
+    (count("reply"), count("RateExceeded"))
+}
+
+#[test]
+fn the_connections_of_an_address_or_an_identity_share_its_rate() {
+    let ten = NonZeroU32::new(10);
+    assert_eq!(run_with_rates(|_| {}), (100, 0));
+    assert_eq!(run_with_rates(|it| it.per_address.requests = ten), (21, 1));
+    assert_eq!(run_with_rates(|it| it.per_identity.requests = ten), (21, 1));
+    let (replies, reports) = run_with_rates(|it| it.per_address.bytes = NonZeroU32::new(1_000));
+    assert!((10..25).contains(&replies) && reports == 1, "{replies}");
+    let only_logged = run_with_rates(|it| (it.per_address.requests, it.only_logs) = (ten, true));
+    assert_eq!(only_logged, (100, 1));
+}
+
+/// An expensive request of one of ten kinds. The last ones change what the others cost.
+fn expensive_request(kind: u8, size: usize) -> Request {
+    let paths = || (0..size).map(child).collect();
+    let deep = "/d".repeat(size % 1_000 + 1);
+    match kind {
+        0 => get_children_request("/p", true),
+        1 => Request::MultiRead(vec![get_children_op("/p", false); size % 20]),
+        2 => Request::MultiRead(
+            (0..size % 1_000)
+                .map(|it| get_data_op(&child(it), false))
+                .collect(),
+        ),
+        3 => Request::SetWatches(SetWatches {
+            data: paths(),
+            persistent: Some((paths(), Vec::new())),
+            ..SetWatches::default()
+        }),
+        4 => writes(size, 20),
+        5 => Request::Multi(vec![
+            MultiOp::Check {
+                path: deep,
+                version: -1
+            };
+            size % 400
+        ]),
+        6 => get_ephemerals_request("/"),
+        7 => add_watch_request("/p", AddWatchMode::PersistentRecursive),
+        8 => Request::Multi(vec![
+            create_mode_op("/p/e", CreateMode::EphemeralSequential);
+            size
+        ]),
+        _ => Request::CloseSession,
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
+
+    /// [`MeasuredWorld::turn`] checks the pauses. In half of the runs, no client reads.
+    #[test]
+    fn any_mix_of_expensive_requests_causes_short_pauses_and_little_memory(
+        requests in prop::collection::vec((0..6_usize, 0..10_u8, 0..5_000_usize, 0..4), 10..40),
+        are_lazy: bool,
+    ) {
+        let mut measured = MeasuredWorld::new();
+        let clients: Vec<_> = (0..6).map(|_| measured.connect()).collect();
+        measured.create_children(&clients[0], 3_000, CreateMode::Persistent);
+        measured.set_long_acls(&clients[0], 20);
+        measured.lazy = clients.iter().filter(|_| are_lazy).map(|it| it.conn).collect();
+        for (client, kind, size, turns) in requests {
+            measured.send(&clients[client], [expensive_request(kind, size)]);
+            for _ in 0..turns * 20 {
+                measured.turn();
+                measured.flush();
+            }
+        }
+        measured.run();
+        prop_assert!(measured.held_bytes_max < 32 << 20, "{}", measured.held_bytes_max);
+        for client in clients {
+            measured.world.server.drop_connection(client.conn);
+        }
+        prop_assert_eq!(measured.world.server.held_bytes(), 0);
+    }
+}
