@@ -80,7 +80,7 @@ pub enum ServerError {
         source: TruncateError,
     },
     /// The leader's snapshot could not be stored.
-    #[error("cannot store the leader's snapshot: {0}")]
+    #[error("cannot store the leader's snapshot: {0}; if space is short, see `zk set-aside list`")]
     Install(#[source] InstallError),
     /// The server must stop, because other servers contradict its history.
     #[error("cannot take part in the ensemble: {0}")]
