@@ -9,7 +9,7 @@ use serde_json::Value;
 use zk_proto::CreateMode;
 use zk_storage::{RealFileSystem, SetAsideKind, SetAsideStore};
 use zk_tests::ServerKind::Ours;
-use zk_tests::{Ensemble, EnsembleSettings, Page, create, read_synced_tree};
+use zk_tests::{Ensemble, EnsembleSettings, GuidePage, create, read_synced_tree};
 
 use super::reconfig::{incremental_reconfig, read_membership, send_reconfig, voters};
 use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_value};
@@ -87,7 +87,7 @@ fn members_are_restored_one_after_the_other_and_keep_their_old_files() {
     let installed_at = zk_server::backup::clock_epoch();
     let mut ensemble = start_with_backup(settings);
     let mut page =
-        Page::read("docs/operators/restoring-over-http.md").replace("PASSWORD", "golden");
+        GuidePage::read("docs/operators/restoring-over-http.md").replace("PASSWORD", "golden");
     page.follow("Restore an ensemble", &mut ensemble);
     let epoch = assert_restored(&mut ensemble, &[1, 2, 3], 1);
     assert!(

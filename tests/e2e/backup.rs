@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use zk_proto::{CreateMode, Zxid};
 use zk_testkit::raw::sync;
 use zk_tests::{
-    Ensemble, EnsembleSettings, Page, RawClient, ServerKind, TreeDump, assert_same_tree,
+    Ensemble, EnsembleSettings, GuidePage, RawClient, ServerKind, TreeDump, assert_same_tree,
     become_super_user, create, read_tree,
 };
 
@@ -17,13 +17,14 @@ fn ensemble_settings() -> EnsembleSettings {
         .set("syncLimit", "50")
 }
 
-fn read_page(ensemble: &mut Ensemble) -> Page {
-    let mut page = Page::read("docs/operators/backup-and-restore.md").replace("PASSWORD", "golden");
+fn read_page(ensemble: &mut Ensemble) -> GuidePage {
+    let mut page =
+        GuidePage::read("docs/operators/backup-and-restore.md").replace("PASSWORD", "golden");
     page.follow("Before you begin", ensemble);
     page
 }
 
-fn start_with_data(settings: &EnsembleSettings) -> (Ensemble, Page) {
+fn start_with_data(settings: &EnsembleSettings) -> (Ensemble, GuidePage) {
     let mut ensemble = Ensemble::start(settings);
     let mut page = read_page(&mut ensemble);
     page.run(
@@ -48,7 +49,7 @@ fn acquire_lock(client: &mut RawClient) -> Zxid {
     client.last_zxid_seen()
 }
 
-fn restore_and_compare(page: &mut Page, ensemble: &mut Ensemble, expected: &TreeDump) {
+fn restore_and_compare(page: &mut GuidePage, ensemble: &mut Ensemble, expected: &TreeDump) {
     page.follow("Restore", ensemble);
     ensemble.wait_until_all_serve(WAIT_MAX);
     for sid in ensemble.sids() {

@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use zk_tests::ServerKind::{self, Ours};
-use zk_tests::{Ensemble, EnsembleSettings, Page, PeerType, program_path, read_synced_tree};
+use zk_tests::{Ensemble, EnsembleSettings, GuidePage, PeerType, program_path, read_synced_tree};
 
 use super::reconfig::{ReconfigWriters, read_membership, voters};
 use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_value};
@@ -15,8 +15,8 @@ use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_
 const MEMBER_SETTINGS: &str =
     "initLimit=50\nsyncLimit=10\nstandaloneEnabled=false\nreconfigEnabled=true\n";
 
-fn read_page() -> Page {
-    Page::read("docs/operators/changing-servers.md").replace("PASSWORD", "golden")
+fn read_page() -> GuidePage {
+    GuidePage::read("docs/operators/changing-servers.md").replace("PASSWORD", "golden")
 }
 
 /// Starts three members of this kind. The fourth server is stopped and is no member.

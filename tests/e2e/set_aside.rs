@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use zk_proto::CreateMode;
 use zk_testkit::raw::exists;
-use zk_tests::{Ensemble, EnsembleSettings, Page, ServerKind, create};
+use zk_tests::{Ensemble, EnsembleSettings, GuidePage, ServerKind, create};
 
 use crate::common::{WAIT_MAX, connect, create_persistent, wait_for_value};
 
@@ -50,7 +50,7 @@ fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
         .iter()
         .find_map(|path| path.to_str()?.strip_suffix(".committed"));
     let (_, number) = copy.unwrap().rsplit_once('.').unwrap();
-    let mut page = Page::read("docs/operators/set-aside-copies.md")
+    let mut page = GuidePage::read("docs/operators/set-aside-copies.md")
         .replace("zk3:2181", &ensemble.address(3).to_string())
         .replace("zookeeper 1", &format!("zookeeper {number}"))
         .replace("set-aside.1.", &format!("set-aside.{number}."));
@@ -130,7 +130,7 @@ fn a_member_whose_log_is_cut_saves_its_memory_and_is_repaired() {
     ensemble.wait_until_all_serve(WAIT_MAX);
     assert!(has_znode(&ensemble, 3, "/app"));
     let mut page =
-        Page::read("docs/operators/set-aside-copies.md").replace("1.committed", "*.rescued");
+        GuidePage::read("docs/operators/set-aside-copies.md").replace("1.committed", "*.rescued");
     let commands = page.commands("Get lost writes back");
     let printed: String = commands
         .iter()

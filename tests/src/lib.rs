@@ -37,7 +37,7 @@ pub use ensemble::{
 pub use golden::{GoldenAcl, GoldenNode, GoldenStat, golden_folder, golden_nodes};
 pub use java::{compile_java, java_command};
 pub use load::{LoadSettings, WriteLedger, WriteLoad, prepare_load};
-pub use page::Page;
+pub use page::GuidePage;
 pub use process::{ServerKind, ServerProcess, ServerSettings, reserve_address};
 pub use session_names::SessionNames;
 pub use tools::{APACHE_CLASS_PATH, program_path, python_interpreter};

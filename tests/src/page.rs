@@ -21,13 +21,13 @@ const MEMBER_FOLDERS: [&str; 2] = ["/var/lib/zookeeper", "/etc/zookeeper/conf"];
 
 /// A Markdown page with commands in blocks of the language `sh`.
 #[derive(Debug)]
-pub struct Page {
+pub struct GuidePage {
     text: String,
     /// The shell code that runs before each command.
     prelude: String,
 }
 
-impl Page {
+impl GuidePage {
     /// Reads a page. The path starts at the root of the repository.
     ///
     /// # Panics

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 
-use crate::check::markers::{Marker, set_aside_copies};
+use crate::check::markers::{MarkerZnode, set_aside_copies};
 use crate::check::{CoveragePoint, Violation};
 use crate::file_damage::{FileDamage, data_files, file_kind, used_bits, zxid_in_name};
 use crate::incidents::StepResult;
@@ -20,7 +20,12 @@ use crate::server::VolumeState;
 use crate::world::World;
 
 const MEMBERS: usize = 3;
-const WRITES: [Marker; 4] = [Marker("/a"), Marker("/b"), Marker("/c"), Marker("/d")];
+const WRITES: [MarkerZnode; 4] = [
+    MarkerZnode("/a"),
+    MarkerZnode("/b"),
+    MarkerZnode("/c"),
+    MarkerZnode("/d"),
+];
 const FILE_KINDS: [&str; 6] = [
     "log",
     "snapshot",
@@ -60,7 +65,7 @@ pub enum TargetedOutcome {
 pub fn run_targeted_faults(stride: usize) -> Result<Vec<TargetedCase>, Violation> {
     let mut original = World::scripted(WorldPlan::small(0, 1));
     original.start_all();
-    original.write_marker(Marker::FIRST)?;
+    original.write_marker(MarkerZnode::FIRST)?;
     let lagging_disk = original.server_mut(0).disk.fork();
     for write in WRITES {
         original.write_marker(write)?;

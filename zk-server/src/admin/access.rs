@@ -21,9 +21,9 @@ use crate::context::ServerContext;
 
 /// The HTTP status and the error text of a command that the server has not run.
 #[derive(Debug)]
-pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
+pub(super) struct AdminError(pub(super) StatusCode, pub(super) String);
 
-impl Refusal {
+impl AdminError {
     pub(super) fn new(status: StatusCode, text: impl Into<String>) -> Self {
         Self(status, text.into())
     }
@@ -41,7 +41,7 @@ impl Refusal {
 
 /// The address and the credentials of a request.
 #[derive(Clone)]
-pub(super) struct Caller {
+pub(super) struct AdminCaller {
     pub(super) peer: IpAddr,
     auth: Auth,
     trusts_root_acl: bool,
@@ -51,14 +51,14 @@ pub(super) struct Caller {
 pub(super) async fn authorize(
     server: &ServerContext,
     request: &Parts,
-    check: fn(&Caller, &Core) -> Result<(), Refusal>,
-) -> Result<Caller, Refusal> {
-    let caller = Caller::of(server, request).ok_or_else(Refusal::unauthenticated)?;
+    check: fn(&AdminCaller, &Core) -> Result<(), AdminError>,
+) -> Result<AdminCaller, AdminError> {
+    let caller = AdminCaller::of(server, request).ok_or_else(AdminError::unauthenticated)?;
     let checked = server.query_core(move |core| check(&caller, core).map(|()| caller));
-    checked.await.ok_or_else(Refusal::stopping)?
+    checked.await.ok_or_else(AdminError::stopping)?
 }
 
-impl Caller {
+impl AdminCaller {
     fn of(server: &ServerContext, request: &Parts) -> Option<Self> {
         let ConnectInfo(peer) = request.extensions.get::<ConnectInfo<SocketAddr>>()?;
         let peer = peer.ip().to_canonical();
@@ -81,22 +81,22 @@ impl Caller {
 
     /// Checks that the caller may replace all data. Open ACLs admit only a local caller, because a
     /// member that has lost its data has open ACLs too.
-    pub(super) fn check_restore_access(&self, core: &Core) -> Result<(), Refusal> {
+    pub(super) fn check_restore_access(&self, core: &Core) -> Result<(), AdminError> {
         let is_local = self.peer.is_loopback() && self.trusts_root_acl;
         if !is_local && core.admin_access(self.peer, &self.auth) == AdminAccess::OpenTree {
             let text = "/ is open to every client, so its ACL does not identify administrators: \
                         use the super user, or give the permission ADMIN on / only to them";
-            return Err(Refusal::new(StatusCode::FORBIDDEN, text));
+            return Err(AdminError::new(StatusCode::FORBIDDEN, text));
         }
         self.check_access(core)
     }
 
     /// Checks the credentials against the current ACLs.
-    pub(super) fn check_access(&self, core: &Core) -> Result<(), Refusal> {
+    pub(super) fn check_access(&self, core: &Core) -> Result<(), AdminError> {
         let text = match core.admin_access(self.peer, &self.auth) {
             AdminAccess::WholeTree | AdminAccess::OpenTree => return Ok(()),
             AdminAccess::ProtectedRoot if self.trusts_root_acl => return Ok(()),
-            AdminAccess::Unauthenticated => return Err(Refusal::unauthenticated()),
+            AdminAccess::Unauthenticated => return Err(AdminError::unauthenticated()),
             AdminAccess::Denied => "this command needs an identity with all permissions on /",
             AdminAccess::OpenRoot => {
                 "ACLs protect some znodes from this identity, and / is open to every client: use \
@@ -107,7 +107,7 @@ impl Caller {
                  admin.trustRootAcl=true"
             }
         };
-        Err(Refusal::new(StatusCode::FORBIDDEN, text))
+        Err(AdminError::new(StatusCode::FORBIDDEN, text))
     }
 }
 
@@ -130,10 +130,10 @@ impl RateLimiter {
     }
 
     /// Starts a run at `now` on the server's clock. The run ends when the permit is dropped.
-    pub(super) fn try_acquire(&self, now: Duration) -> Result<OwnedSemaphorePermit, Refusal> {
+    pub(super) fn try_acquire(&self, now: Duration) -> Result<OwnedSemaphorePermit, AdminError> {
         let status = StatusCode::TOO_MANY_REQUESTS;
         let Ok(permit) = Arc::clone(&self.permit).try_acquire_owned() else {
-            return Err(Refusal::new(
+            return Err(AdminError::new(
                 status,
                 "this command is still running: try again later",
             ));
@@ -147,7 +147,7 @@ impl RateLimiter {
             let text = format!(
                 "admin.rateLimiterIntervalInMS limits this command: try again in {wait_ms} ms"
             );
-            return Err(Refusal::new(status, text));
+            return Err(AdminError::new(status, text));
         }
         *next_start = now + self.interval;
         Ok(permit)

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use tracing::debug;
 use zk_server_core::Core;
 
-use super::access::{RateLimiter, Refusal};
+use super::access::{AdminError, RateLimiter};
 use super::ensemble::{LeaderResponse, ObserversResponse, VotingViewResponse, ZabStateResponse};
 use super::responses::{
     ConnectionWithSession, ConnectionsResponse, DumpResponse, HashResponse, LastSnapshot,
@@ -315,7 +315,7 @@ fn error_response(command: &str, error: &str) -> Response {
     json_response(json::render(&answer))
 }
 
-fn refusal_response(command: &str, Refusal(status, text): Refusal) -> Response {
+fn refusal_response(command: &str, AdminError(status, text): AdminError) -> Response {
     (status, error_response(command, &text)).into_response()
 }
 

@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 use zk_storage::RealFileSystem;
 
-use super::access::{Caller, RateLimiter, Refusal, authorize};
+use super::access::{AdminCaller, AdminError, RateLimiter, authorize};
 use super::commands::success_response;
 use super::upload::UploadFile;
 use crate::backup::Backup;
@@ -46,16 +46,16 @@ impl RestoreCommand {
         &self,
         server: &Arc<ServerContext>,
         request: Request,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, AdminError> {
         let (head, body) = request.into_parts();
         if head.method != Method::POST {
             let text = "send the snapshot with POST";
-            return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, text));
+            return Err(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, text));
         }
-        let caller = authorize(server, &head, Caller::check_restore_access).await?;
+        let caller = authorize(server, &head, AdminCaller::check_restore_access).await?;
         if !server.config.admin.is_restore_enabled {
             let text = "this command is disabled: set admin.restore.enabled=true";
-            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+            return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
         let permit = (self.limiter.try_acquire(server.clock.elapsed())).inspect_err(|_| {
             server.stats.restores_rate_limited.fetch_add(1, Relaxed);
@@ -65,7 +65,7 @@ impl RestoreCommand {
         let restored = self
             .restore(server, caller, Request::from_parts(head, body), permit)
             .await;
-        restored.inspect_err(|Refusal(_, error)| {
+        restored.inspect_err(|AdminError(_, error)| {
             server.stats.restore_errors.fetch_add(1, Relaxed);
             warn!(%peer, error, "cannot restore an uploaded snapshot");
         })
@@ -74,10 +74,10 @@ impl RestoreCommand {
     async fn restore(
         &self,
         server: &Arc<ServerContext>,
-        caller: Caller,
+        caller: AdminCaller,
         request: Request,
         permit: OwnedSemaphorePermit,
-    ) -> Result<Response, Refusal> {
+    ) -> Result<Response, AdminError> {
         let allows_inconsistent = request.uri().query() == Some(ALLOW_INCONSISTENT_QUERY);
         let (shared, body, peer) = (Arc::clone(server), request.into_body(), caller.peer);
         // The thread owns the permit, because it continues after the client has disconnected.
@@ -89,7 +89,7 @@ impl RestoreCommand {
         };
         let (backup, _permit) = spawn_blocking(receive)
             .await
-            .map_err(|_| Refusal::stopping())?;
+            .map_err(|_| AdminError::stopping())?;
         let backup = backup?;
         let (zxid, checksum) = (backup.zxid(), backup.checksum());
         let history = server.query_core(move |core| {
@@ -97,7 +97,7 @@ impl RestoreCommand {
             caller.check_restore_access(core)?;
             RestoredHistory::after(core, zxid, checksum).map_err(bad_request)
         });
-        let history = history.await.ok_or_else(Refusal::stopping)??;
+        let history = history.await.ok_or_else(AdminError::stopping)??;
         let RestoredHistory { id, epoch } = history;
         warn!(%peer, %zxid, history = %id, epoch, "restarting to restore an uploaded snapshot");
         self.submit(backup, history).await?;
@@ -106,7 +106,7 @@ impl RestoreCommand {
     }
 
     /// Waits until the backup is on disk and the server has started on it.
-    async fn submit(&self, backup: Backup, history: RestoredHistory) -> Result<(), Refusal> {
+    async fn submit(&self, backup: Backup, history: RestoredHistory) -> Result<(), AdminError> {
         let (reply, written) = oneshot::channel();
         let request = RestoreRequest {
             backup,
@@ -115,13 +115,13 @@ impl RestoreCommand {
         };
         self.requests
             .try_send(request)
-            .map_err(|_| Refusal::stopping())?;
+            .map_err(|_| AdminError::stopping())?;
         written
             .await
-            .map_err(|_| Refusal::stopping())?
+            .map_err(|_| AdminError::stopping())?
             .map_err(|error| {
                 let text = format!("{error}; the server's log shows which data it has now");
-                Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+                AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
             })
     }
 }
@@ -131,7 +131,7 @@ fn receive_backup(
     config: &Config,
     body: Body,
     allows_inconsistent: bool,
-) -> Result<Backup, Refusal> {
+) -> Result<Backup, AdminError> {
     let (dir, idle_timeout) = (&config.data_dir, config.admin.idle_timeout);
     let upload = UploadFile::receive(body, dir, UploadFile::bytes_max(dir)?, idle_timeout)?;
     let backup = Backup::read_file(&RealFileSystem, &upload.path).map_err(bad_request)?;
@@ -145,6 +145,6 @@ fn receive_backup(
     Ok(backup)
 }
 
-fn bad_request(error: impl Display) -> Refusal {
-    Refusal::new(StatusCode::BAD_REQUEST, error.to_string())
+fn bad_request(error: impl Display) -> AdminError {
+    AdminError::new(StatusCode::BAD_REQUEST, error.to_string())
 }

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 use zk_proto::Zxid;
 use zk_server_core::Core;
 
-use super::access::{Caller, RateLimiter, Refusal, authorize};
+use super::access::{AdminCaller, AdminError, RateLimiter, authorize};
 use super::commands::success_response;
 use crate::context::ServerContext;
 use crate::recovery::SnapshotViewSource;
@@ -45,14 +45,14 @@ pub(super) async fn run(
     server: &Arc<ServerContext>,
     limiter: &RateLimiter,
     request: &Parts,
-) -> Result<Response, Refusal> {
-    let caller = authorize(server, request, Caller::check_access).await?;
+) -> Result<Response, AdminError> {
+    let caller = authorize(server, request, AdminCaller::check_access).await?;
     if !server.config.admin.is_snapshot_enabled {
         let text = "this command is disabled: set admin.snapshot.enabled=true";
-        return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
     }
     let Query(query) = Query::<BTreeMap<String, String>>::try_from_uri(&request.uri)
-        .map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.body_text()))?;
+        .map_err(|error| AdminError::new(StatusCode::BAD_REQUEST, error.body_text()))?;
     let permit = limiter
         .try_acquire(server.clock.elapsed())
         .inspect_err(|_| {
@@ -65,13 +65,16 @@ pub(super) async fn run(
 }
 
 /// Writes a snapshot into `dataDir`, and answers when it is durable.
-async fn write_to_disk(server: &ServerContext, caller: &Caller) -> Result<Response, Refusal> {
+async fn write_to_disk(
+    server: &ServerContext,
+    caller: &AdminCaller,
+) -> Result<Response, AdminError> {
     let begin = |core: &mut Core| core.begin_snapshot().then(|| core.last_zxid());
     let begun = when_core_is_ready(server, caller, begin).await?;
     let mut newest = server.newest_snapshot.subscribe();
     let written = newest.wait_for(|newest| newest.is_some_and(|(zxid, _)| zxid >= begun));
     let written = written.await.ok().and_then(|newest| *newest);
-    let (zxid, bytes) = written.ok_or_else(Refusal::stopping)?;
+    let (zxid, bytes) = written.ok_or_else(AdminError::stopping)?;
     Ok((
         snapshot_headers(zxid, bytes),
         success_response("snapshot", &()),
@@ -81,15 +84,15 @@ async fn write_to_disk(server: &ServerContext, caller: &Caller) -> Result<Respon
 
 async fn stream_to_client(
     server: &Arc<ServerContext>,
-    caller: &Caller,
+    caller: &AdminCaller,
     permit: OwnedSemaphorePermit,
-) -> Result<Response, Refusal> {
+) -> Result<Response, AdminError> {
     let view = when_core_is_ready(server, caller, |core| core.view_between_txns()).await?;
     let (zxid, peer) = (view.zxid, caller.peer);
     let source = SnapshotViewSource(view);
     // The threads own the permit, because they continue after the client has disconnected.
     let measured = spawn_blocking(move || (source.file_bytes(), source, permit));
-    let (bytes, source, permit) = measured.await.map_err(|_| Refusal::stopping())?;
+    let (bytes, source, permit) = measured.await.map_err(|_| AdminError::stopping())?;
     let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS_MAX);
     let server = Arc::clone(server);
     spawn_blocking(move || {
@@ -120,19 +123,19 @@ async fn stream_to_client(
 /// the checked ACLs are those of the snapshot. The time limit of the request ends the attempts.
 async fn when_core_is_ready<T: Send + 'static>(
     server: &ServerContext,
-    caller: &Caller,
+    caller: &AdminCaller,
     action: fn(&mut Core) -> Option<T>,
-) -> Result<T, Refusal> {
+) -> Result<T, AdminError> {
     loop {
         let caller = caller.clone();
         let attempt = server.update_core(move |core| {
             if !core.serves_committed_state() {
                 let text = "this server does not serve clients under a leader: use another member";
-                return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+                return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
             }
             caller.check_access(core).map(|()| action(core))
         });
-        if let Some(result) = attempt.await.ok_or_else(Refusal::stopping)?? {
+        if let Some(result) = attempt.await.ok_or_else(AdminError::stopping)?? {
             return Ok(result);
         }
         sleep(BUSY_RETRY_DELAY).await;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 use zk_storage::{FileSystem as _, OpenMode, RealFileSystem, atomic};
 
-use super::access::Refusal;
+use super::access::AdminError;
 use super::snapshot::BYTES_PER_SECOND_MIN;
 use crate::metrics::unused_memory_bytes;
 
@@ -30,7 +30,7 @@ pub(super) struct UploadFile {
 
 impl UploadFile {
     /// The length of the largest upload that this machine can take now. This function blocks.
-    pub(super) fn bytes_max(dir: &Path) -> Result<u64, Refusal> {
+    pub(super) fn bytes_max(dir: &Path) -> Result<u64, AdminError> {
         let disk = rustix::fs::statvfs(dir).map_err(disk_refusal)?;
         let disk_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
         Ok(disk_bytes.min(unused_memory_bytes().unwrap_or(u64::MAX)) / RESOURCE_DIVISOR)
@@ -43,7 +43,7 @@ impl UploadFile {
         dir: &Path,
         bytes_max: u64,
         idle_timeout: Duration,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, AdminError> {
         check_length(body.size_hint().lower(), bytes_max)?;
         let upload = Self {
             path: dir.join(FILE_NAME),
@@ -61,11 +61,11 @@ impl UploadFile {
                 Ok(Some(Ok(chunk))) => chunk,
                 Ok(Some(Err(error))) => {
                     let text = format!("the upload is incomplete: {error}");
-                    return Err(Refusal::new(StatusCode::BAD_REQUEST, text));
+                    return Err(AdminError::new(StatusCode::BAD_REQUEST, text));
                 }
                 Err(_) => {
                     let text = "the upload is too slow: copy the file to the server first";
-                    return Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, text));
+                    return Err(AdminError::new(StatusCode::REQUEST_TIMEOUT, text));
                 }
             };
             check_length(offset + chunk.len() as u64, bytes_max)?;
@@ -90,7 +90,7 @@ impl Drop for UploadFile {
     }
 }
 
-fn check_length(bytes: u64, bytes_max: u64) -> Result<(), Refusal> {
+fn check_length(bytes: u64, bytes_max: u64) -> Result<(), AdminError> {
     if bytes <= bytes_max {
         return Ok(());
     }
@@ -98,12 +98,12 @@ fn check_length(bytes: u64, bytes_max: u64) -> Result<(), Refusal> {
         "the upload exceeds {bytes_max} bytes, the limit for the free memory and disk space: stop \
          the server and use zk restore"
     );
-    Err(Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text))
+    Err(AdminError::new(StatusCode::PAYLOAD_TOO_LARGE, text))
 }
 
-fn disk_refusal(error: impl Display) -> Refusal {
+fn disk_refusal(error: impl Display) -> AdminError {
     let text = format!("cannot write {FILE_NAME} in dataDir: {error}");
-    Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, text)
+    AdminError::new(StatusCode::INTERNAL_SERVER_ERROR, text)
 }
 
 #[cfg(test)]

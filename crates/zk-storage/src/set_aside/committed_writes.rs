@@ -34,13 +34,13 @@ const SYSTEM_PREFIX: &str = "/zookeeper/";
 #[derive(Debug, Default)]
 pub(crate) struct CommittedWrites {
     times_ms: BTreeMap<Zxid, i64>,
-    traces_by_path: BTreeMap<String, Vec<(Zxid, Trace)>>,
+    traces_by_path: BTreeMap<String, Vec<(Zxid, StatEvidence)>>,
     /// For a parent in the snapshot: a transaction, and how many younger children can still follow.
     later_creations: BTreeMap<String, (Zxid, i32)>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Trace {
+enum StatEvidence {
     CreatedOrDeleted,
     DataSet { version: i32 },
     ChildCreated { cversion: i32 },
@@ -101,17 +101,17 @@ impl CommittedWrites {
         let traces = self.traces_by_path.get(path)?;
         for &(zxid, trace) in traces.iter().filter(|(zxid, _)| stat.czxid < *zxid) {
             let is_lost = match trace {
-                Trace::CreatedOrDeleted => true,
-                Trace::DataSet { version } => {
+                StatEvidence::CreatedOrDeleted => true,
+                StatEvidence::DataSet { version } => {
                     stat.mzxid < zxid || stat.mzxid > zxid && stat.version.wrapping_sub(version) < 1
                 }
                 // Old logs have no cversion, and a cversion stops at its maximum.
-                Trace::ChildCreated { cversion }
+                StatEvidence::ChildCreated { cversion }
                     if cversion < 0 || !(0..i32::MAX).contains(&stat.cversion) =>
                 {
                     false
                 }
-                Trace::ChildCreated { cversion } => {
+                StatEvidence::ChildCreated { cversion } => {
                     let later = (zxid, stat.cversion - cversion);
                     self.later_creations.entry(path.to_owned()).or_insert(later);
                     stat.cversion < cversion
@@ -192,14 +192,14 @@ impl CommittedWrites {
         let zxid = pzxid.max(base.zxid);
         if zxid <= committed {
             let traces = self.traces_by_path.entry(String::new()).or_default();
-            traces.push((zxid, Trace::ChildCreated { cversion }));
+            traces.push((zxid, StatEvidence::ChildCreated { cversion }));
         }
         Ok(())
     }
 }
 
 /// Passes each trace of a transaction to `visit`. The root has the empty path, as in a snapshot.
-fn visit_traces(txn: &Txn, visit: &mut dyn FnMut(&str, Trace)) {
+fn visit_traces(txn: &Txn, visit: &mut dyn FnMut(&str, StatEvidence)) {
     match txn {
         Txn::Create(CreateTxn {
             path,
@@ -216,17 +216,17 @@ fn visit_traces(txn: &Txn, visit: &mut dyn FnMut(&str, Trace)) {
             parent_cversion,
             ..
         } => {
-            visit(path, Trace::CreatedOrDeleted);
+            visit(path, StatEvidence::CreatedOrDeleted);
             if let Some((parent, _)) = path.rsplit_once('/') {
                 let cversion = *parent_cversion;
-                visit(parent, Trace::ChildCreated { cversion });
+                visit(parent, StatEvidence::ChildCreated { cversion });
             }
         }
-        Txn::Delete { path } => visit(path, Trace::CreatedOrDeleted),
+        Txn::Delete { path } => visit(path, StatEvidence::CreatedOrDeleted),
         Txn::SetData { path, version, .. } => {
             visit(
                 path.trim_end_matches('/'),
-                Trace::DataSet { version: *version },
+                StatEvidence::DataSet { version: *version },
             );
         }
         Txn::Multi(parts) if !parts.iter().any(|(_, part)| matches!(part, Txn::Error(_))) => {

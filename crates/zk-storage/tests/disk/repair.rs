@@ -26,13 +26,13 @@ const TAG: HistoryTag = HistoryTag {
 };
 
 #[derive(Debug)]
-struct Member {
+struct RecoveredMember {
     history: Vec<i64>,
     report: RecoveryReport,
     worker: StorageWorker<RecordingHost>,
 }
 
-impl Member {
+impl RecoveredMember {
     fn epochs(&self) -> &Epochs {
         self.worker.epochs().unwrap()
     }
@@ -41,7 +41,7 @@ impl Member {
 fn start_without_leader(
     disk: &MemoryFileSystem,
     config: &StorageConfig,
-) -> Result<Member, Box<dyn std::error::Error>> {
+) -> Result<RecoveredMember, Box<dyn std::error::Error>> {
     let mut state = TestState::default();
     let storage = Storage::open(Arc::new(disk.clone()), config.clone())?;
     let mut recovered = storage.recover_or_set_aside(&mut state)?;
@@ -51,7 +51,7 @@ fn start_without_leader(
             .snapshots
             .write(&TestState::sample(), Zxid::ZERO, None, &|| true)?;
     }
-    Ok(Member {
+    Ok(RecoveredMember {
         history: state.history(),
         report: recovered.report,
         worker: StorageWorker::new(RecordingHost::default(), recovered.log, Some(epochs)),
@@ -62,7 +62,7 @@ fn start_without_leader(
 fn start(
     disk: &MemoryFileSystem,
     config: &StorageConfig,
-) -> Result<Member, Box<dyn std::error::Error>> {
+) -> Result<RecoveredMember, Box<dyn std::error::Error>> {
     let mut member = start_without_leader(disk, config)?;
     member
         .worker
@@ -119,7 +119,7 @@ fn data_contents(disk: &MemoryFileSystem) -> Vec<Vec<u8>> {
 }
 
 #[track_caller]
-fn assert_repaired(member: &Member, case: &str) {
+fn assert_repaired(member: &RecoveredMember, case: &str) {
     assert_eq!(
         (member.report.last_zxid, member.epochs().current()),
         (Zxid::ZERO, 0),

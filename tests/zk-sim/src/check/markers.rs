@@ -17,9 +17,9 @@ use crate::server::SimServer;
 
 /// The path of a marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Marker(pub(crate) &'static str);
+pub(crate) struct MarkerZnode(pub(crate) &'static str);
 
-impl Marker {
+impl MarkerZnode {
     pub(crate) const FIRST: Self = Self("/first-marker");
     pub(crate) const SECOND: Self = Self("/second-marker");
     pub(crate) const OTHER_ENSEMBLE: Self = Self("/other-ensemble");

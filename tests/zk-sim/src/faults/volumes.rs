@@ -9,7 +9,7 @@ use zk_storage::memory::{FaultRates, MemoryFileSystem};
 
 use super::{FaultEnd, FaultKind};
 use crate::check::CoveragePoint;
-use crate::check::markers::Marker;
+use crate::check::markers::MarkerZnode;
 use crate::file_damage::{DATA_DIR, VERSION_DIR};
 use crate::plan::WorldPlan;
 use crate::random::Random;
@@ -119,7 +119,7 @@ impl World {
             return;
         };
         let wrong_volume = server.mount(ctx, own_volume.clone());
-        if !Marker::OTHER_ENSEMBLE.is_restorable(&wrong_volume, Path::new(DATA_DIR)) {
+        if !MarkerZnode::OTHER_ENSEMBLE.is_restorable(&wrong_volume, Path::new(DATA_DIR)) {
             server.fail_volume_check(ctx, "has replaced the data of another ensemble");
         }
         server.volume = VolumeState::Intact;
@@ -141,7 +141,7 @@ impl World {
             }
         }
         other.start_all();
-        let written = other.write_marker(Marker::OTHER_ENSEMBLE);
+        let written = other.write_marker(MarkerZnode::OTHER_ENSEMBLE);
         written.expect("an ensemble without faults works");
         other.server_mut(0).disk.fork()
     }

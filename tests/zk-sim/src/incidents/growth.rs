@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use zk_storage::memory::MemoryFileSystem;
 
 use super::StepResult;
-use crate::check::markers::Marker;
+use crate::check::markers::MarkerZnode;
 use crate::check::{CoveragePoint, InvariantChecker};
 use crate::world::World;
 
@@ -21,7 +21,7 @@ impl World {
         let first = BTreeSet::from([0]);
         self.ctx.checker.is_first_server_standalone = true;
         self.start_servers(&first);
-        self.write_marker(Marker::FIRST)?;
+        self.write_marker(MarkerZnode::FIRST)?;
 
         let mut early = self.all_except(&first);
         let early_per_mille = self.ctx.random.pick(&[0, 500, 1_000, 1_000]);
@@ -37,7 +37,7 @@ impl World {
             self.run_for_ticks(1)?;
         }
         self.start_all();
-        self.write_marker(Marker::SECOND)?;
+        self.write_marker(MarkerZnode::SECOND)?;
         self.crash_all();
         self.start_all();
         self.ctx

@@ -8,7 +8,7 @@ use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{MARK_SYNC_IDLE_DELAY, SetAsideKind};
 
 use super::steps::{StepResult, WriteLocation};
-use crate::check::markers::Marker;
+use crate::check::markers::MarkerZnode;
 use crate::check::{CoveragePoint, InvariantChecker};
 use crate::faults::{FaultKind, REPAIR_FAULT_TIME};
 use crate::random::Random;
@@ -25,7 +25,7 @@ impl World {
         behind.retain(|no| copies.is_none() && !affected.contains(no));
         self.crash_servers(&behind);
         self.run_clients()?;
-        self.write_marker(Marker::FIRST)?;
+        self.write_marker(MarkerZnode::FIRST)?;
         for index in affected.iter().map(|&no| usize::from(no)) {
             self.take_data_at_random(index, copies.as_ref().and_then(|it| it.get(index)));
         }
@@ -84,7 +84,7 @@ impl World {
         if survivors.is_empty() {
             return Ok(());
         }
-        self.write_marker(Marker::FIRST)?;
+        self.write_marker(MarkerZnode::FIRST)?;
         let empty = self
             .servers
             .iter()
@@ -99,12 +99,12 @@ impl World {
             self.run_for_ticks(1)?;
             self.start_all();
             self.run_until_settled_or_stopped()?;
-            return self.locate_writes(Marker::FIRST).map(drop);
+            return self.locate_writes(MarkerZnode::FIRST).map(drop);
         }
-        self.write_last_marker(Marker::SECOND, true)?;
+        self.write_last_marker(MarkerZnode::SECOND, true)?;
         self.reunite_servers()?;
-        self.require_location(Marker::FIRST, WriteLocation::StoppedServer)?;
-        self.require_location(Marker::SECOND, WriteLocation::Served)
+        self.require_location(MarkerZnode::FIRST, WriteLocation::StoppedServer)?;
+        self.require_location(MarkerZnode::SECOND, WriteLocation::Served)
     }
 
     /// Most servers get old copies of their volumes, and continue from there. The others return
@@ -116,19 +116,19 @@ impl World {
         }
         let (copies, checker) = (self.copy_volumes(), self.ctx.checker.clone());
         let is_busy = self.ctx.random.chance(500);
-        let mut was_idle = self.write_last_marker(Marker::FIRST, is_busy)?;
+        let mut was_idle = self.write_last_marker(MarkerZnode::FIRST, is_busy)?;
         let first_epoch = self.ctx.checker.newest_zxid().epoch();
         self.replace_volumes_except(&survivors, copies, checker);
-        was_idle &= self.write_last_marker(Marker::SECOND, is_busy)?;
+        was_idle &= self.write_last_marker(MarkerZnode::SECOND, is_busy)?;
         // Other writes can hide a loss from the learner, and so can equal epochs (ADR 19).
         let is_loss_evident = was_idle
             && self.has_long_epochs()
             && first_epoch != self.ctx.checker.newest_zxid().epoch();
         let has_kept_leader = self.reunite_servers()?;
         if has_kept_leader {
-            self.require_location(Marker::SECOND, WriteLocation::Served)?;
+            self.require_location(MarkerZnode::SECOND, WriteLocation::Served)?;
         }
-        for marker in [Marker::FIRST, Marker::SECOND] {
+        for marker in [MarkerZnode::FIRST, MarkerZnode::SECOND] {
             let point = match self.locate_writes(marker)? {
                 WriteLocation::Served => CoveragePoint::MajorityRestoredCopies,
                 WriteLocation::StoppedServer => CoveragePoint::StoppedWithHigherEpoch,
@@ -177,7 +177,7 @@ impl World {
 
     /// Continues a history for up to two more epochs, and ends it with a marker. Returns whether
     /// the servers were idle at the end, so that their disks record the last commit.
-    fn write_last_marker(&mut self, marker: Marker, is_busy: bool) -> StepResult<bool> {
+    fn write_last_marker(&mut self, marker: MarkerZnode, is_busy: bool) -> StepResult<bool> {
         let running = self.all_except(&self.servers_kept_down);
         self.run_until_settled()?;
         for _ in 0..self.ctx.random.pick(&[0, 0, 1, 2]) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use zk_proto::{ServerId, Zxid};
 use zk_storage::SetAsideKind;
 
-use crate::check::markers::Marker;
+use crate::check::markers::MarkerZnode;
 use crate::check::{InvariantChecker, Violation};
 use crate::client::SimClient;
 use crate::file_damage::DATA_DIR;
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Lets a client create a marker, and waits until all running servers have it on disk.
-    pub(crate) fn write_marker(&mut self, marker: Marker) -> StepResult {
+    pub(crate) fn write_marker(&mut self, marker: MarkerZnode) -> StepResult {
         self.run_until("a client creates a marker", |world| {
             let exists = world.ctx.checker.model.latest_node(marker.0).is_some();
             for client in world.clients.iter_mut().filter(|_| !exists) {
@@ -212,7 +212,7 @@ impl World {
 
     /// Checks that the writes up to a marker are served, or that a server has stopped and a disk
     /// has them, or that a server lists a set-aside copy with them.
-    pub(super) fn locate_writes(&mut self, marker: Marker) -> StepResult<WriteLocation> {
+    pub(super) fn locate_writes(&mut self, marker: MarkerZnode) -> StepResult<WriteLocation> {
         let disks = || self.servers.iter().map(|server| &server.disk);
         let has_stopped = self.servers.iter().any(|it| it.stop_reason.is_some());
         let location = if self.serving_servers().any(|it| marker.is_in_tree_of(it)) {
@@ -230,7 +230,7 @@ impl World {
 
     pub(super) fn require_location(
         &mut self,
-        marker: Marker,
+        marker: MarkerZnode,
         expected: WriteLocation,
     ) -> StepResult {
         let seen = self.locate_writes(marker)?;
