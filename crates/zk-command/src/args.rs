@@ -816,6 +816,11 @@ pub(crate) fn parse_hex(text: &str) -> Result<i64, String> {
     i64::from_str_radix(digits, 16).map_err(|error| format!("{error}; expected hexadecimal digits"))
 }
 
+/// Checks a path for commands that read files, where no server checks it.
+pub(crate) fn parse_znode_path(text: &str) -> Result<String, zk_proto::PathError> {
+    zk_proto::Path::parse(text).map(|path| path.as_str().to_owned())
+}
+
 /// Long options that zkCli writes with one dash.
 const SINGLE_DASH_OPTIONS: &[&str] = &[
     "-server",

@@ -8,6 +8,7 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::tree_summary::{SubtreeSize, depth_of, read_tree_summary};
+use crate::args::parse_znode_path;
 use crate::error::{CliError, Result};
 use crate::output::{Printer, TextOrJson};
 
@@ -26,7 +27,7 @@ pub(crate) struct SnapshotTopArgs {
     /// The file, such as version-2/snapshot.0
     file: PathBuf,
     /// The znode at which to start
-    #[arg(default_value = "/")]
+    #[arg(default_value = "/", value_parser = parse_znode_path)]
     path: String,
 }
 

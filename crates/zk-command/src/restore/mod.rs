@@ -14,7 +14,7 @@ use zk_proto::Zxid;
 use zk_server::backup::{Backup, BackupError, ReplayEnd};
 use zk_storage::{RealFileSystem, StoredHistory};
 
-use crate::args::{ExistingNodePolicy, GlobalOptions, parse_hex};
+use crate::args::{ExistingNodePolicy, GlobalOptions, parse_hex, parse_znode_path};
 use crate::backup::{PendingFile, check_consistency, print_summary, with_spinner};
 use crate::error::{Result, usage_error};
 use ticket::RestoreTicket;
@@ -59,7 +59,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, group = "target", value_name = "FILE")]
     output: Option<PathBuf>,
     /// Create this znode and its descendants in the running ensemble of --server
-    #[arg(long, group = "target", value_name = "PATH")]
+    #[arg(long, group = "target", value_parser = parse_znode_path, value_name = "PATH")]
     subtree: Option<String>,
     /// What to do with znodes of --subtree that exist
     #[arg(long, default_value = "fail", conflicts_with_all = ["config", "data_dir", "output"])]

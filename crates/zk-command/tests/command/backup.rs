@@ -247,6 +247,9 @@ async fn a_subtree_returns_with_its_kinds_acls_and_sequence_numbers() {
     test.zk("restore b --subtree /none")
         .await
         .assert_exit(1, "has no znode");
+    test.zk("restore b --subtree /q/")
+        .await
+        .assert_exit(2, "ends with /");
     for line in ["deleteall /q", "delete /other", "restore b --subtree /q"] {
         test.zk(line).await.text();
     }
