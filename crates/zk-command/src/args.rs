@@ -178,6 +178,8 @@ pub(crate) enum CliCommand {
     Member(MemberVerb),
     /// Show the role of each server in --server, and how far it is behind
     Ensemble,
+    /// Show the clients that cause the most load on the servers in --server
+    Load,
     /// Measure the speed of a server
     Bench(BenchArgs),
 }

@@ -29,7 +29,7 @@ const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
 /// The highest time limit for a server. A working server answers at once, and the user wants to
 /// know soon which server does not.
-const QUERY_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const QUERY_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// Queries every server of `--server` and prints a row for each.
 pub(crate) async fn print_status(options: &GlobalOptions) -> Result {
@@ -168,7 +168,10 @@ async fn query_server(server: String, address: (String, u16), wait_max: Duration
     parse_status(server, &srvr, &mntr)
 }
 
-async fn send_four_letter_word(address: &(String, u16), word: &[u8; 4]) -> io::Result<String> {
+pub(crate) async fn send_four_letter_word(
+    address: &(String, u16),
+    word: &[u8; 4],
+) -> io::Result<String> {
     let mut socket = TcpStream::connect((address.0.as_str(), address.1)).await?;
     socket.write_all(word).await?;
     let mut text = String::new();

@@ -12,6 +12,7 @@ mod client_config;
 mod ensemble;
 mod error;
 mod inspect;
+mod load;
 mod member;
 mod output;
 mod probe;
@@ -97,6 +98,9 @@ fn run(cli: Cli) -> Result<u8> {
         Some(CliCommand::Purge(args)) => purge::run(&args, Printer::new(options.json)).map(|()| 0),
         Some(CliCommand::Member(verb)) => {
             block_on(run_until_ctrl_c(member::run(&options, &verb))).map(|()| 0)
+        }
+        Some(CliCommand::Load) => {
+            block_on(run_until_ctrl_c(load::print_load(&options))).map(|()| 0)
         }
         Some(CliCommand::Ensemble) => {
             block_on(run_until_ctrl_c(ensemble::print_status(&options))).map(|()| 0)

@@ -103,11 +103,19 @@ fn parse_number_after(text: &str, label: &str) -> Option<u64> {
 struct SessionDetails {
     /// `None` if the connected member does not list its connections.
     connection: Option<ConnectionDetails>,
+    /// `None` unless the member lists the session among its busiest ones.
+    load: Option<SessionLoad>,
     ephemerals: PathList,
     /// The watched contenders. A client that waits for a lock or an election watches the contender
     /// before its own.
     awaited: PathList,
     watches: PathList,
+}
+
+#[derive(Debug, Clone, Copy, Serialize)]
+struct SessionLoad {
+    work_us_per_second: u64,
+    memory_bytes: u64,
 }
 
 /// The number of paths, and the first ones.
@@ -224,11 +232,13 @@ async fn collect_sessions(
             connections,
             WATCHES_COMMAND.fetch(members, member, zk.browser).await,
             ephemerals,
+            // Apache's servers do not have this word.
+            (members.query_member(member, "load", zk.browser).await).unwrap_or_default(),
         )
     }));
     let mut sessions = BTreeMap::<String, SessionDetails>::new();
     let mut notes = Vec::new();
-    for (server, connections, watches, ephemerals) in answers.await {
+    for (server, connections, watches, ephemerals, loads) in answers.await {
         let mut or_note = |answer: Result<String, String>| {
             answer.unwrap_or_else(|note| {
                 notes.push(note);
@@ -239,6 +249,9 @@ async fn collect_sessions(
             if let Some((id, connection)) = parse_connection(line, &server) {
                 sessions.entry(id).or_default().connection = Some(connection);
             }
+        }
+        for (id, load) in loads.lines().filter_map(parse_load) {
+            sessions.entry(id.to_owned()).or_default().load = Some(load);
         }
         for (id, path) in paths_by_session(&or_note(watches)) {
             let session = sessions.entry(id.to_owned()).or_default();
@@ -280,6 +293,17 @@ fn parse_connection(line: &str, server: &str) -> Option<(String, ConnectionDetai
     Some(((*fields.get("sid")?).to_owned(), connection))
 }
 
+/// Parses a line of `load`, which has the address, the session, the work and the memory.
+fn parse_load(line: &str) -> Option<(&str, SessionLoad)> {
+    let mut fields = line.split('\t');
+    let id = fields.nth(1)?;
+    let load = SessionLoad {
+        work_us_per_second: fields.next()?.parse().ok()?,
+        memory_bytes: fields.next()?.parse().ok()?,
+    };
+    Some((id, load))
+}
+
 /// Parses `wchc`, or the ephemeral znodes in `dump`. Both have a line with a session, followed by a
 /// line for each path.
 fn paths_by_session(text: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -301,8 +325,8 @@ pub(crate) struct SessionFilter {
     text: String,
 }
 
-/// Lists the sessions. Those with the most ephemeral znodes come first, then those with the most
-/// watches.
+/// Lists the sessions. Those that cause at least 1 ms of work per second come first. Then come those
+/// with the most ephemeral znodes, and then those with the most watches.
 pub(crate) async fn list_sessions(
     State(console): State<Arc<ConsoleState>>,
     zk: UserHandle,
@@ -319,7 +343,12 @@ pub(crate) async fn list_sessions(
     };
     let mut found: Vec<_> = sessions.into_iter().filter(is_found).collect();
     let watch_count = |session: &SessionDetails| session.awaited.count + session.watches.count;
-    found.sort_by_key(|(_, session)| Reverse((session.ephemerals.count, watch_count(session))));
+    found.sort_by_key(|(_, session)| {
+        let work_ms = session
+            .load
+            .map_or(0, |load| load.work_us_per_second / 1000);
+        Reverse((work_ms, session.ephemerals.count, watch_count(session)))
+    });
     let (mut matching, mut shown, mut filter) = (found.len(), Vec::new(), PathFilter::new(&zk));
     for (id, mut session) in found.into_iter().take(ENTRIES_SHOWN_MAX) {
         if !filter.filter_session(&mut session).await {
@@ -329,6 +358,7 @@ pub(crate) async fn list_sessions(
         shown.push(json!({
             "id": id,
             "connection": session.connection,
+            "load": session.load,
             "holds": session.ephemerals.count,
             "watches": watch_count(&session),
         }));

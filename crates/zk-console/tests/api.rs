@@ -380,6 +380,7 @@ async fn recipes_are_found_with_their_state() {
 
     let sessions = browser.get("clients?text=").await;
     assert_eq!(sessions["sessions"][0]["id"], session, "{sessions}");
+    assert!(sessions["sessions"][0]["load"]["memory_bytes"].is_u64());
     let held = browser
         .get(&format!("client?id={}", session.as_str().unwrap()))
         .await;

@@ -25,8 +25,8 @@ pub struct SessionInfo {
 /// The load that one connection causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ClientLoad {
-    /// The work of the core since the connection began. A step takes about 0.05 µs.
-    pub steps: u64,
+    /// The work of the core for the client in the last 5 to 10 seconds, estimated from its steps.
+    pub work_us_per_second: u64,
     /// The memory of its watches, unsent events and unfinished reply. Connections can share events.
     pub held_bytes: usize,
 }

@@ -5,6 +5,7 @@
 pub(crate) mod dump;
 pub(crate) mod environment;
 pub(crate) mod lists;
+mod load;
 pub(crate) mod monitor;
 pub(crate) mod report;
 pub(crate) mod values;
@@ -35,6 +36,7 @@ pub(crate) enum FourLetterWord {
     Gtmk,
     Hash,
     Isro,
+    Load,
     Mntr,
     Ruok,
     Srst,
@@ -47,7 +49,7 @@ pub(crate) enum FourLetterWord {
 }
 
 impl FourLetterWord {
-    const ALL: [Self; 18] = [
+    const ALL: [Self; 19] = [
         Self::Conf,
         Self::Cons,
         Self::Crst,
@@ -57,6 +59,7 @@ impl FourLetterWord {
         Self::Gtmk,
         Self::Hash,
         Self::Isro,
+        Self::Load,
         Self::Mntr,
         Self::Ruok,
         Self::Srst,
@@ -86,6 +89,7 @@ impl FourLetterWord {
             Self::Gtmk => "gtmk",
             Self::Hash => "hash",
             Self::Isro => "isro",
+            Self::Load => "load",
             Self::Mntr => "mntr",
             Self::Ruok => "ruok",
             Self::Srst => "srst",
@@ -205,7 +209,10 @@ async fn try_answer(
         }
         FourLetterWord::Hash => query_if_serving(server, report::render_digests).await?,
         FourLetterWord::Wchs => query_if_serving(server, report::watch_summary).await?,
-        FourLetterWord::Cons | FourLetterWord::Stat | FourLetterWord::Mntr => {
+        FourLetterWord::Cons
+        | FourLetterWord::Stat
+        | FourLetterWord::Load
+        | FourLetterWord::Mntr => {
             let list = render_list(word, Arc::clone(server));
             server.short_lists.run(client, list).await?
         }
@@ -223,6 +230,7 @@ async fn render_list(
     let state = CoreStats::query(&server).await?;
     let mut list = ListWriter::new(&server);
     match word {
+        FourLetterWord::Load => return load::render(&server).await,
         FourLetterWord::Mntr => return monitor::render_mntr(&server).await,
         FourLetterWord::Cons => report::write_connections(&mut list, false),
         FourLetterWord::Stat => {

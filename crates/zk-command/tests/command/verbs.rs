@@ -32,6 +32,23 @@ async fn ensemble_prints_working_and_unreachable_servers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn load_prints_the_busiest_client_first() {
+    use zk_testkit::raw::{AsyncRawClient, exists};
+    let server = TestServer::start().await.unwrap();
+    let _idle = AsyncRawClient::connect(server.address()).await.unwrap();
+    let mut busy = AsyncRawClient::connect(server.address()).await.unwrap();
+    busy.call_ok(exists("/", true)).await.unwrap();
+    let run = run_zk(&server, "--json load").await;
+    let first = &run.json()[0]["clients"][0];
+    assert_eq!(
+        first["client"],
+        busy.socket().local_addr().unwrap().to_string()
+    );
+    assert!(first["memory_bytes"].as_u64() >= Some(100), "{first}");
+    assert_eq!(run_zk(&server, "load").await.out.lines().count(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ensemble_waits_only_seconds_for_a_server_that_hangs() {
     let server = TestServer::start().await.unwrap();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

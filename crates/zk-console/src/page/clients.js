@@ -28,10 +28,10 @@ export function show(main, [id], signal) {
 }
 
 function list({ sessions, matching, total, notes }, search) {
-  const columns = ['Session', 'Client', 'Connected to', 'Holds', 'Watches', 'Latency', 'Timeout'];
+  const columns = ['Session', 'Client', 'Connected to', 'Holds', 'Watches', 'Work', 'Memory', 'Latency', 'Timeout'];
   return [
     h('h1', {}, title),
-    h('p', { class: 'lead' }, total === 0 ? 'No client is connected.' : `${plural(total, 'session')}, those with the most znodes first`),
+    h('p', { class: 'lead' }, total === 0 ? 'No client is connected.' : `${plural(total, 'session')}, the busiest first`),
     notes.map((note) => h('p', { class: 'hint', 'data-key': note }, note)),
     h('input', { type: 'search', 'data-key': 'search', oninput: search, placeholder: 'Find an address or a session',
       'aria-label': 'Find an address or a session' }),
@@ -42,13 +42,15 @@ function list({ sessions, matching, total, notes }, search) {
   ];
 }
 
-function row({ id, connection, holds, watches }) {
+function row({ id, connection, load, holds, watches }) {
   const cells = [
     h('a', { href: `#/clients/${id}` }, id),
     connection?.address ?? 'not shown',
     connection?.server ?? '–',
     plural(holds, 'znode'),
     plural(watches, 'path'),
+    load ? `${short(load.work_us_per_second / 1000)} ms/s` : '–',
+    load ? `${short(load.memory_bytes / 1024)} KiB` : '–',
     connection ? `${short(connection.latency_ms)} ms` : '–',
     connection ? `${short(connection.timeout_ms / 1000)} s` : '–',
   ];

@@ -1,5 +1,7 @@
 //! Decides whether the next request of a connection may begin.
 
+use alloc::collections::VecDeque;
+
 use zk_proto::Request;
 
 use super::Replica;
@@ -64,7 +66,7 @@ impl Replica {
         let steps_now = steps.min(scheduler.turn_steps);
         self.steps += steps_now;
         let queue = &mut self.conns.get_mut(slot).queue;
-        queue.charge(steps - steps_now);
+        queue.charge(steps - steps_now, self.scheduler.now);
         if !is_pipelined {
             (queue.pipelined_steps, queue.forced_steps) = (0, 0);
         }
@@ -85,7 +87,7 @@ impl Replica {
         let incoming = incoming.expect("the caller has seen a request");
         if conn.queue.requests.is_empty() {
             // An idle connection keeps no memory.
-            conn.queue.requests = Default::default();
+            conn.queue.requests = VecDeque::new();
         }
         if self.rates.has_limits()
             && let Ok(request) = &incoming.request

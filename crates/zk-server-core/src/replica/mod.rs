@@ -248,7 +248,7 @@ impl Replica {
         let queue = &self.conns.get(slot).queue;
         let reply = queue.paused_request.as_ref().map_or(0, |it| it.bytes.get());
         ClientLoad {
-            steps: queue.steps as u64,
+            work_us_per_second: queue.work_us_per_second(self.scheduler.now),
             held_bytes: reply + queue.output_bytes + self.watches.bytes(slot),
         }
     }

@@ -104,7 +104,7 @@ impl Replica {
             let steps = self.steps_done() - start;
             if let Some(conn) = self.conns.try_get_mut(slot) {
                 conn.queue.forced_steps += steps;
-                conn.queue.charge(steps);
+                conn.queue.charge(steps, self.scheduler.now);
             }
         }
     }

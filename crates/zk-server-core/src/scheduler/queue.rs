@@ -2,11 +2,16 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BinaryHeap, VecDeque};
+use core::time::Duration;
 
 use zk_proto::{ErrorCode, Request, Response, Xid};
 
 use crate::replica::{PausedRequest, PendingOutput};
 use crate::{CloseReason, IncomingRequest};
+
+/// These two only convert steps into the load that operators see.
+const LOAD_PERIOD_SECONDS: u64 = 5;
+const STEPS_PER_MICROSECOND: u64 = 20;
 
 /// The work of a connection. Its turn takes the first four fields in this order.
 #[derive(Debug, Default)]
@@ -26,8 +31,9 @@ pub(crate) struct ConnectionQueue {
     pub(super) is_ready: bool,
     /// Whether the connection waits for [`Input::Written`](crate::Input::Written).
     pub(crate) awaits_written: bool,
-    /// The steps that the client has caused.
-    pub(crate) steps: usize,
+    /// The number of a period, and the steps that the client has caused in it and in the one
+    /// before.
+    recent_steps: (u64, [usize; 2]),
     /// The estimated steps of the requests since the session last had none unanswered.
     pub(crate) pipelined_steps: usize,
     /// The steps that the core has done out of turn in this time.
@@ -51,9 +57,26 @@ impl ConnectionQueue {
     }
 
     /// Charges the client for work that it has caused.
-    pub(crate) const fn charge(&mut self, steps: usize) {
+    pub(crate) const fn charge(&mut self, steps: usize, now: Duration) {
         self.virtual_time += steps;
-        self.steps += steps;
+        let (period, [current, previous]) = self.recent_steps_at(now);
+        self.recent_steps = (period, [current + steps, previous]);
+    }
+
+    /// See [`ClientLoad::work_us_per_second`](crate::ClientLoad).
+    pub(crate) const fn work_us_per_second(&self, now: Duration) -> u64 {
+        let (period, [current, previous]) = self.recent_steps_at(now);
+        let seconds = now.as_secs() - period * LOAD_PERIOD_SECONDS + LOAD_PERIOD_SECONDS;
+        ((current + previous) as u64).div_ceil(STEPS_PER_MICROSECOND * seconds)
+    }
+
+    const fn recent_steps_at(&self, now: Duration) -> (u64, [usize; 2]) {
+        let (period, (last, steps)) = (now.as_secs() / LOAD_PERIOD_SECONDS, self.recent_steps);
+        match period.saturating_sub(last) {
+            0 => (period, steps),
+            1 => (period, [0, steps[0]]),
+            _ => (period, [0, 0]),
+        }
     }
 }
 

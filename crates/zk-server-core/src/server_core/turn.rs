@@ -116,7 +116,7 @@ impl Core {
         replica.steps += SOCKET_STEPS + bytes / BYTES_PER_STEP;
         let steps = replica.steps_done() - start;
         let conn = replica.conns.get_mut(slot);
-        conn.queue.charge(steps);
+        conn.queue.charge(steps, now.monotonic);
         match result {
             Ok(()) => replica.scheduler.wake(&mut replica.conns, slot, 0),
             Err(reason) => replica.scheduler.suspend(conn.id, reason),

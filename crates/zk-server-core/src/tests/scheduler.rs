@@ -284,11 +284,11 @@ fn clients_get_equal_shares_of_steps_whatever_they_request() {
             .server
             .client_load(client.conn)
             .unwrap()
-            .steps
+            .work_us_per_second
     };
     let (lists, reads) = (steps(&lister), steps(&reader));
     assert!(
-        lists > 300_000 && lists.abs_diff(reads) < lists / 10,
+        lists > 3_000 && lists.abs_diff(reads) < lists / 10,
         "{lists} {reads}"
     );
 }

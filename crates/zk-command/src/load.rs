@@ -1,0 +1,96 @@
+//! `zk load`: shows the clients that cause the most load, from the four-letter word `load`.
+
+use std::cmp::Reverse;
+use std::io::{self, Write};
+
+use futures::future::join_all;
+use serde::Serialize;
+use tokio::time::timeout;
+
+use crate::args::GlobalOptions;
+use crate::ensemble::{QUERY_TIMEOUT_MAX, send_four_letter_word};
+use crate::error::{CliError, Result, print_notice};
+use crate::output::{Printable, Printer};
+
+#[derive(Debug, Serialize)]
+struct LoadReport {
+    clients: Vec<ClientRow>,
+}
+
+#[derive(Debug, Serialize)]
+struct ClientRow {
+    server: String,
+    client: String,
+    session: String,
+    work_us_per_second: u64,
+    memory_bytes: u64,
+}
+
+/// Queries every server of `--server`, and prints the busiest clients first.
+pub(crate) async fn print_load(options: &GlobalOptions) -> Result {
+    let servers = options.servers()?;
+    let wait_max = options.timeout.min(QUERY_TIMEOUT_MAX);
+    let asked = servers.hosts().iter().map(async |host| {
+        let address = (host.host.clone(), host.port);
+        let answer = match timeout(wait_max, send_four_letter_word(&address, b"load")).await {
+            Ok(answer) => answer.unwrap_or_else(|error| error.to_string()),
+            Err(_) => format!("no answer within {wait_max:?}"),
+        };
+        (host.to_string(), answer)
+    });
+    let (mut clients, mut has_answer) = (Vec::new(), false);
+    for (server, answer) in join_all(asked).await {
+        if answer.starts_with("client\t") {
+            has_answer = true;
+            clients.extend(answer.lines().filter_map(|line| parse_row(&server, line)));
+        } else {
+            let hint = "only zk-server has the word load, if 4lw.commands.whitelist allows it";
+            print_notice(
+                options.json,
+                format_args!("{server}: {:?}; {hint}", answer.trim()),
+            );
+        }
+    }
+    if !has_answer {
+        return Err(CliError::NoServingServer);
+    }
+    clients.sort_by_key(|row| Reverse((row.work_us_per_second, row.memory_bytes)));
+    Printer::new(options.json).print(&LoadReport { clients })
+}
+
+fn parse_row(server: &str, line: &str) -> Option<ClientRow> {
+    let mut fields = line.split('\t');
+    Some(ClientRow {
+        server: server.to_owned(),
+        client: fields.next()?.to_owned(),
+        session: fields.next()?.to_owned(),
+        work_us_per_second: fields.next()?.parse().ok()?,
+        memory_bytes: fields.next()?.parse().ok()?,
+    })
+}
+
+impl Printable for LoadReport {
+    fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        let header = ["work µs/s", "memory bytes", "session", "client", "server"];
+        let rows = self.clients.iter().map(|row| {
+            let [work, memory] =
+                [row.work_us_per_second, row.memory_bytes].map(|it| it.to_string());
+            [
+                work,
+                memory,
+                row.session.clone(),
+                row.client.clone(),
+                row.server.clone(),
+            ]
+        });
+        for [work, memory, session, client, server] in
+            [header.map(Into::into)].into_iter().chain(rows)
+        {
+            writeln!(
+                out,
+                "{work:>9}  {memory:>12}  {session:18}  {client:21}  {server}"
+            )?;
+        }
+        Ok(())
+    }
+}
