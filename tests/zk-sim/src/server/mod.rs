@@ -269,7 +269,10 @@ impl SimServer {
     }
 
     fn core_config(&self, plan: &WorldPlan) -> CoreConfig {
-        let defaults = CoreConfig::default();
+        let mut defaults = CoreConfig::default();
+        if let Some(bytes) = plan.txn_bytes_max {
+            defaults.limits.txn_bytes_max = bytes;
+        }
         CoreConfig {
             server_id: u8::try_from(self.id.0).expect("few servers"),
             seed: plan.seed ^ u64::from(self.incarnation) << 8 ^ u64::from(self.index),
