@@ -13,6 +13,8 @@ use zk_tests::{ATTACKS, Attack, Attacker, Ensemble, EnsembleSettings, ServerKind
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How much the memory of a server may grow under one attack.
 const MEMORY_GROWTH_BYTES_MAX: u64 = 64 << 20;
+/// The work of 20 ms, in the steps of the server's scheduler.
+const TURN_STEPS_MAX: i64 = 400_000;
 
 #[test]
 fn a_standalone_server_withstands_every_attack() {
@@ -63,5 +65,7 @@ fn assert_withstands(mut ensemble: Ensemble, sid: u8, attack: &Attack) {
     println!("the server grew by {growth} bytes");
     assert!(growth < MEMORY_GROWTH_BYTES_MAX);
     assert_eq!(server.send_word("ruok").unwrap(), "imok");
+    let steps = ensemble.mntr_stats(sid).number("scheduler_turn_steps_max");
+    assert!(steps < TURN_STEPS_MAX, "a turn took {steps} steps");
     assert_eq!(ensemble.stop(sid), Some(0));
 }

@@ -147,7 +147,7 @@ async fn mntr_has_all_series_of_apache() {
     ] {
         assert!(more.remove(&*format!("{name}_bytes")));
     }
-    assert!(more.remove("client_memory_disconnects"));
+    assert!(more.remove("client_memory_disconnects") && more.remove("scheduler_turn_steps_max"));
     for name in ["committed_copies", "damaged_copies", "bytes"] {
         assert!(more.remove(&*format!("set_aside_{name}")));
     }

@@ -30,6 +30,8 @@ pub(super) struct StatsRecorder {
     /// The connections with requests or replies in this turn.
     active_conns: Vec<ConnId>,
     client_messages: u64,
+    /// The core's count at the end of the last turn.
+    steps_done: usize,
 }
 
 impl StatsRecorder {
@@ -49,6 +51,7 @@ impl StatsRecorder {
             queue_by_conn: HashMap::new(),
             active_conns: Vec::new(),
             client_messages: 0,
+            steps_done: 0,
         }
     }
 
@@ -191,6 +194,8 @@ impl StatsRecorder {
             }
         }
         self.queues.record_turn_stats(stats);
+        let steps = core.steps_done() - std::mem::replace(&mut self.steps_done, core.steps_done());
+        (stats.steps.turn_steps_max).fetch_max(steps as u64, Relaxed);
         if self.client_messages > 0 {
             (stats.prep.queue_size).add(std::mem::take(&mut self.client_messages));
         }

@@ -9,6 +9,8 @@ use super::Distribution;
 #[derive(Debug, Default)]
 pub(crate) struct StepStats {
     pub(crate) turn_time: Distribution,
+    /// The most that one turn has added to the [count](zk_server_core::Core::steps_done) of work.
+    pub(crate) turn_steps_max: AtomicU64,
     pub(crate) prepare_time: Distribution,
     pub(crate) close_session_time: Distribution,
     pub(crate) propose_time: Distribution,

@@ -173,8 +173,12 @@ mod tests {
             .map(|metric| (metric.name, describe_type(metric)))
             .collect();
         assert_eq!(ours.len(), metrics().count(), "each name comes once");
-        // Apache's server has no set-aside copies and no memory budget.
-        let is_own = |name: &str| name.starts_with("set_aside_") || name.starts_with("client_mem");
+        // Apache's server has no set-aside copies, memory budget or scheduler.
+        let is_own = |name: &str| {
+            ["set_aside_", "client_mem", "scheduler_"]
+                .iter()
+                .any(|it| name.starts_with(it))
+        };
         let shared = ours.keys().filter(|name| !is_own(name));
         for name in shared.chain(of_apache.keys()) {
             assert_eq!(ours.get(name), of_apache.get(name), "{name}");

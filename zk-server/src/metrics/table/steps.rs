@@ -1,9 +1,13 @@
 //! The steps of the main loop, and requests that wait behind a write of their session.
 
-use super::{counter, percentiles, summary};
+use super::{counter, gauge, percentiles, summary};
 use crate::metrics::Metric;
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
+    gauge("scheduler_turn_steps_max", |it| {
+        Some((&it.stats.steps.turn_steps_max).into())
+    })
+    .help("the most work in one turn since the start, in units of about 0.05 µs"),
     summary("commit_process_time", |it| &it.steps.turn_time)
         .help("duration of a whole turn, in ms"),
     summary("prep_process_time", |it| &it.steps.prepare_time)
