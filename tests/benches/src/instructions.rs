@@ -119,10 +119,13 @@ fn count_write_with_snapshots(server: &Path, znodes: usize) -> Result<u64> {
     create_znodes(&mut client, "/filled", znodes, &[b'v'; 100])?;
     let folder = one.ensemble.data_dir(1).join("version-2");
     let mut write_until_snapshots = |count| {
-        let (before, mut writes) = (count_snapshots(&folder)?, 0);
-        while count_snapshots(&folder)? < before + count {
-            for round in 0..ZNODES / IN_FLIGHT {
-                writes += write(&mut client, round)?;
+        let mut writes = 0;
+        for _ in 0..count {
+            let before = newest_snapshot_zxid(&folder)?;
+            while newest_snapshot_zxid(&folder)? == before {
+                for round in 0..ZNODES / IN_FLIGHT {
+                    writes += write(&mut client, round)?;
+                }
             }
         }
         Ok(writes)
@@ -132,14 +135,14 @@ fn count_write_with_snapshots(server: &Path, znodes: usize) -> Result<u64> {
     one.count(&name, || write_until_snapshots(SNAPSHOTS))
 }
 
-fn count_snapshots(folder: &Path) -> Result<usize> {
-    let is_snapshot = |name: OsString| {
+fn newest_snapshot_zxid(folder: &Path) -> Result<Option<u64>> {
+    let parse_zxid = |name: OsString| {
         let zxid = name.to_str()?.strip_prefix("snapshot.")?;
         u64::from_str_radix(zxid, 16).ok()
     };
     let entries = fs::read_dir(folder)?.collect::<Result<Vec<_>, _>>()?;
     let names = entries.iter().map(fs::DirEntry::file_name);
-    Ok(names.filter_map(is_snapshot).count())
+    Ok(names.filter_map(parse_zxid).max())
 }
 
 /// Prints the counts, and fails if one is too high.
