@@ -4,7 +4,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 /// Why bytes cannot be decoded as a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -73,44 +73,43 @@ pub enum DecodeError {
 #[derive(Debug, Clone)]
 pub struct Reader<'a> {
     frame: &'a Bytes,
-    position: usize,
+    /// The end of the frame that is not read yet.
+    unread: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
     /// Starts at the first byte of `frame`.
     #[must_use]
     pub fn new(frame: &'a Bytes) -> Self {
-        Self { frame, position: 0 }
+        Self {
+            frame,
+            unread: frame,
+        }
     }
 
     /// Number of bytes that are left.
     #[must_use]
     pub fn remaining(&self) -> usize {
-        self.frame.len() - self.position
+        self.unread.len()
     }
 
     /// Offset of the next byte in the frame.
     #[must_use]
     pub fn position(&self) -> usize {
-        self.position
+        self.frame.len() - self.unread.len()
     }
 
     /// Returns all bytes that are left, without consuming them.
     #[must_use]
     pub fn rest(&self) -> Bytes {
-        self.frame.slice(self.position..)
+        self.frame.slice(self.position()..)
     }
 
     fn take(&mut self, what: &'static str, needed: usize) -> Result<&'a [u8], DecodeError> {
-        let bytes = self
-            .frame
-            .get(self.position..self.position.saturating_add(needed))
-            .ok_or(DecodeError::Truncated {
-                what,
-                needed,
-                left: self.remaining(),
-            })?;
-        self.position += needed;
+        let left = self.remaining();
+        let parts = self.unread.split_at_checked(needed);
+        let (bytes, unread) = parts.ok_or(DecodeError::Truncated { what, needed, left })?;
+        self.unread = unread;
         Ok(bytes)
     }
 
@@ -170,7 +169,7 @@ impl<'a> Reader<'a> {
         let Some(length) = self.read_length("buffer")? else {
             return Ok(None);
         };
-        let start = self.position;
+        let start = self.position();
         self.take("buffer", length)?;
         Ok(Some(self.frame.slice(start..start + length)))
     }
@@ -235,7 +234,9 @@ impl<'a> Reader<'a> {
         element_bytes_min: usize,
         mut element: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
-        let count = self.read_length("vector")?.unwrap_or(0);
+        let Some(count) = self.read_length("vector")? else {
+            return Ok(Vec::new());
+        };
         let needed = count.saturating_mul(element_bytes_min);
         if needed > self.remaining() {
             return Err(DecodeError::Truncated {
@@ -384,12 +385,37 @@ pub trait Writer {
 }
 
 impl Writer for BytesMut {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
-        self.put_slice(bytes);
+        self.extend_from_slice(bytes);
     }
 }
 
+/// Fills the slice from its beginning, and panics if the slice is too short.
+impl Writer for &mut [u8] {
+    #[inline]
+    fn put(&mut self, bytes: &[u8]) {
+        let (filled, rest) = core::mem::take(self).split_at_mut(bytes.len());
+        filled.copy_from_slice(bytes);
+        *self = rest;
+    }
+}
+
+/// Appends fields that have `BYTES` bytes in all. The buffer checks its capacity only once.
+#[inline]
+pub(crate) fn put_fixed<const BYTES: usize>(
+    out: &mut impl Writer,
+    put_fields: impl FnOnce(&mut &mut [u8]),
+) {
+    let mut bytes = [0; BYTES];
+    let mut rest = &mut bytes[..];
+    put_fields(&mut rest);
+    assert!(rest.is_empty(), "the fields are too short");
+    out.put(&bytes);
+}
+
 impl Writer for Vec<u8> {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         self.extend_from_slice(bytes);
     }

@@ -72,18 +72,20 @@ impl<'a> Path<'a> {
         if relative.ends_with('/') {
             return Err(PathError::TrailingSlash(owned()));
         }
+        // Most paths are printable ASCII, and have no part that is empty or begins with a dot.
+        // Without an early exit, the compiler checks many bytes at once.
+        let is_plain = |(before, byte)| {
+            matches!(byte, b' '..=b'~') & ((before != b'/') | !matches!(byte, b'.' | b'/'))
+        };
+        if (text.bytes().zip(relative.bytes())).fold(true, |all, pair| all & is_plain(pair)) {
+            return Ok(Self(text));
+        }
         for part in relative.split('/') {
             match part {
                 "" => return Err(PathError::EmptyPart(owned())),
                 "." | ".." => return Err(PathError::RelativePart(owned())),
                 _ => {}
             }
-        }
-        // Most paths are printable ASCII. Without an early exit, the compiler checks many bytes at
-        // once.
-        let is_printable = |byte| matches!(byte, b' '..=b'~');
-        if (text.bytes()).fold(true, |all, byte| all & is_printable(byte)) {
-            return Ok(Self(text));
         }
         match text
             .char_indices()

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::acl::decode_acls;
+use crate::codec::put_fixed;
 use crate::request::MultiHeader;
 use crate::{Acl, DecodeError, ErrorCode, Id, OpCode, Reader, Record, Stat, Writer, Xid, Zxid};
 
@@ -32,9 +33,11 @@ impl Record for ReplyHeader {
     }
 
     fn encode(&self, out: &mut impl Writer) {
-        out.put_int(self.xid.0);
-        out.put_long(self.zxid.0);
-        out.put_int(self.err.0);
+        put_fixed::<16>(out, |out| {
+            out.put_int(self.xid.0);
+            out.put_long(self.zxid.0);
+            out.put_int(self.err.0);
+        });
     }
 }
 

@@ -1,5 +1,6 @@
 //! The metadata of a znode, for clients and for snapshots.
 
+use crate::codec::put_fixed;
 use crate::{DecodeError, Reader, Record, SessionId, Writer, Zxid};
 
 /// The metadata of a znode, as clients receive it. It is encoded in 68 bytes.
@@ -49,17 +50,19 @@ impl Record for Stat {
     }
 
     fn encode(&self, out: &mut impl Writer) {
-        out.put_long(self.czxid.0);
-        out.put_long(self.mzxid.0);
-        out.put_long(self.ctime);
-        out.put_long(self.mtime);
-        out.put_int(self.version);
-        out.put_int(self.cversion);
-        out.put_int(self.aversion);
-        out.put_long(self.ephemeral_owner);
-        out.put_int(self.data_length);
-        out.put_int(self.num_children);
-        out.put_long(self.pzxid.0);
+        put_fixed::<68>(out, |out| {
+            out.put_long(self.czxid.0);
+            out.put_long(self.mzxid.0);
+            out.put_long(self.ctime);
+            out.put_long(self.mtime);
+            out.put_int(self.version);
+            out.put_int(self.cversion);
+            out.put_int(self.aversion);
+            out.put_long(self.ephemeral_owner);
+            out.put_int(self.data_length);
+            out.put_int(self.num_children);
+            out.put_long(self.pzxid.0);
+        });
     }
 }
 
@@ -97,15 +100,17 @@ impl Record for StatPersisted {
     }
 
     fn encode(&self, out: &mut impl Writer) {
-        out.put_long(self.czxid.0);
-        out.put_long(self.mzxid.0);
-        out.put_long(self.ctime);
-        out.put_long(self.mtime);
-        out.put_int(self.version);
-        out.put_int(self.cversion);
-        out.put_int(self.aversion);
-        out.put_long(self.ephemeral_owner);
-        out.put_long(self.pzxid.0);
+        put_fixed::<60>(out, |out| {
+            out.put_long(self.czxid.0);
+            out.put_long(self.mzxid.0);
+            out.put_long(self.ctime);
+            out.put_long(self.mtime);
+            out.put_int(self.version);
+            out.put_int(self.cversion);
+            out.put_int(self.aversion);
+            out.put_long(self.ephemeral_owner);
+            out.put_long(self.pzxid.0);
+        });
     }
 }
 

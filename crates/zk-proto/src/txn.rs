@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::acl::decode_acls;
+use crate::codec::put_fixed;
 use crate::{Acl, DecodeError, ErrorCode, OpCode, Reader, Record, SessionId, Writer, Xid, Zxid};
 
 /// The header of every transaction. Layout: long clientId, int cxid, long zxid, long time, int
@@ -36,11 +37,13 @@ impl Record for TxnHeader {
     }
 
     fn encode(&self, out: &mut impl Writer) {
-        out.put_long(self.session.0);
-        out.put_int(self.cxid.0);
-        out.put_long(self.zxid.0);
-        out.put_long(self.time_ms);
-        out.put_int(self.op.0);
+        put_fixed::<32>(out, |out| {
+            out.put_long(self.session.0);
+            out.put_int(self.cxid.0);
+            out.put_long(self.zxid.0);
+            out.put_long(self.time_ms);
+            out.put_int(self.op.0);
+        });
     }
 }
 
