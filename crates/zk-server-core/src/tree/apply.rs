@@ -360,8 +360,7 @@ impl Tree {
         let parent = self.find(parent_path).ok_or(ErrorCode::NO_NODE)?;
         let acl = self.acls.acquire(new.acl);
         self.raise_cversion(parent, new.parent_cversion, header.zxid);
-        let place = self.child_index.child_key(parent, name);
-        if let Some(existing) = self.child_index.find(self.nodes.pages(), place) {
+        if let Some(existing) = self.child(parent, name) {
             // The ACLs of a fuzzy snapshot are older than its nodes. So the snapshot may not
             // contain the ACL of this node.
             self.replace_acl(existing, acl);
@@ -378,7 +377,7 @@ impl Tree {
             ephemeral_owner: new.owner,
             pzxid: header.zxid,
         };
-        let id = self.insert(path, place, new.data, acl, stat);
+        let id = self.insert(path, parent, name, new.data, acl, stat);
         let stat = self.stat(id);
         self.on_created_in_quota(parent_path, name, id);
         self.add_quota_usage(path, 1, i64::from(stat.data_length));
@@ -408,7 +407,7 @@ impl Tree {
     }
 
     fn delete_subtree(&mut self, path: &str, id: u32, collector: &mut OptionalCollector<'_, '_>) {
-        if self.nodes.get(id).child_count > 0 {
+        if self.nodes.get(id).extras().child_count > 0 {
             self.delete_descendants(id, collector);
         }
         self.collect_change(collector, ZnodeChangeKind::Deleted, path, id);
@@ -444,9 +443,9 @@ impl Tree {
             return;
         };
         self.update_node(id, |node| {
-            node.stat.mzxid = version.max(node.stat.mzxid);
-            node.stat.mtime = time_ms;
-            node.stat.version = -1;
+            node.mzxid = version.max(node.mzxid);
+            node.mtime = time_ms;
+            node.version = -1;
             node.set_data(CONFIG_PATH, Some(config.as_bytes()));
         });
     }
@@ -474,9 +473,9 @@ impl Tree {
         let id = self.find(path).ok_or(ErrorCode::NO_NODE)?;
         let old_len = self.nodes.get(id).data_len();
         self.update_node(id, |node| {
-            node.stat.mzxid = header.zxid;
-            node.stat.mtime = header.time_ms;
-            node.stat.version = version;
+            node.mzxid = header.zxid;
+            node.mtime = header.time_ms;
+            node.version = version;
             node.set_data(path, data);
         });
         self.read_quota_text(path, id);
@@ -491,7 +490,7 @@ impl Tree {
         let id = self.find(path).ok_or(ErrorCode::NO_NODE)?;
         let acl = self.acls.acquire(acl);
         self.replace_acl(id, acl);
-        self.update_node(id, |node| node.stat.aversion = version);
+        self.update_node(id, |node| node.extras_mut().aversion = version);
         Ok(TxnOutcome::Changed(self.stat(id)))
     }
 
@@ -530,24 +529,24 @@ impl Tree {
     }
 
     fn raise_pzxid(&mut self, id: u32, zxid: Zxid) {
-        let pzxid = self.nodes.get(id).stat.pzxid;
+        let pzxid = self.nodes.get(id).extras().pzxid;
         if zxid > pzxid {
-            self.update_node(id, |node| node.stat.pzxid = zxid);
+            self.update_node(id, |node| node.extras_mut().pzxid = zxid);
         }
     }
 
     /// Raises the cversion of the parent after a creation. The transaction contains the new value,
     /// or −1 for one more than now. A lower value has no effect.
     fn raise_cversion(&mut self, parent: u32, cversion: i32, zxid: Zxid) {
-        let present = self.nodes.get(parent).stat.cversion;
+        let present = self.nodes.get(parent).extras().cversion;
         let cversion = match cversion {
             -1 => present.wrapping_add(1),
             cversion => cversion,
         };
         if cversion > present {
             self.update_node(parent, |parent| {
-                parent.stat.cversion = cversion;
-                parent.stat.pzxid = zxid;
+                parent.extras_mut().cversion = cversion;
+                parent.extras_mut().pzxid = zxid;
             });
         }
     }

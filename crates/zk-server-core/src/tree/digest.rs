@@ -11,7 +11,7 @@
 //! count, because each server updates the quota statistics itself.
 
 use crc32fast::Hasher;
-use zk_proto::StatPersisted;
+use zk_proto::{StatPersisted, Writer as _};
 
 /// The digest of one node. Both `"/"` and `""` name the root.
 #[must_use]
@@ -52,21 +52,16 @@ pub(super) fn content_crc(path: &str, data: Option<&[u8]>) -> u32 {
 /// A node's digest from its [`content_crc`].
 pub(super) fn finish_node_digest(content_crc: u32, stat: &StatPersisted) -> u32 {
     let mut bytes = [0; 60];
-    let (longs, rest) = bytes.split_at_mut(40);
-    let (ints, owner) = rest.split_at_mut(12);
-    let zxids = [stat.czxid.0, stat.mzxid.0, stat.pzxid.0];
-    let times = [stat.ctime, stat.mtime];
-    for (bytes, long) in longs
-        .chunks_exact_mut(8)
-        .zip(zxids.into_iter().chain(times))
-    {
-        bytes.copy_from_slice(&long.to_be_bytes());
-    }
-    let versions = [stat.version, stat.cversion, stat.aversion];
-    for (bytes, int) in ints.chunks_exact_mut(4).zip(versions) {
-        bytes.copy_from_slice(&int.to_be_bytes());
-    }
-    owner.copy_from_slice(&stat.ephemeral_owner.to_be_bytes());
+    let mut out = &mut bytes[..];
+    out.put_long(stat.czxid.0);
+    out.put_long(stat.mzxid.0);
+    out.put_long(stat.pzxid.0);
+    out.put_long(stat.ctime);
+    out.put_long(stat.mtime);
+    out.put_int(stat.version);
+    out.put_int(stat.cversion);
+    out.put_int(stat.aversion);
+    out.put_long(stat.ephemeral_owner);
     let mut crc = Hasher::new_with_initial(content_crc);
     crc.update(&bytes);
     crc.finalize()

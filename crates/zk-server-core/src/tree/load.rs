@@ -290,9 +290,9 @@ impl TreeLoader {
             return false;
         };
         if descendants.nodes > 0 {
-            let record = self.tree.nodes.get_mut(id);
-            record.descendant_count += descendants.nodes;
-            record.descendant_bytes += descendants.bytes;
+            let extras = self.tree.nodes.get_mut(id).extras_mut();
+            extras.descendant_count += descendants.nodes;
+            extras.descendant_bytes += descendants.bytes;
             if let Some(above) = self.ancestors.last_mut() {
                 above.descendants.nodes += descendants.nodes;
                 above.descendants.bytes += descendants.bytes;

@@ -11,7 +11,7 @@ use core::ops::Range;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-use super::node::NodePages;
+use super::node::{NodePages, NodeRecord};
 use crate::util::hash::HashKey;
 
 const SHARDS: u64 = 1024;
@@ -24,31 +24,9 @@ const PREALLOCATED_NODES_MIN: usize = 8;
 #[derive(Debug)]
 pub(super) struct ChildIndex {
     key: HashKey,
-    shards: Box<[HashTable<IndexEntry>]>,
-}
-
-/// A node in a shard. The slot keeps the hash, so a shard grows without reading any node. Each such
-/// read would be a cache miss.
-#[derive(Debug, Clone, Copy)]
-struct IndexEntry {
-    id: u32,
-    hash: u32,
-}
-
-/// The hash of a key, in two independent parts.
-#[derive(Debug, Clone, Copy)]
-struct ShardedHash {
-    shard: usize,
-    in_shard: u32,
-}
-
-/// The key of a node that exists or will be created. The hash is computed once for all operations
-/// on the key.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ChildKey<'a> {
-    pub(super) parent: u32,
-    pub(super) name: &'a str,
-    hash: ShardedHash,
+    /// The numbers of the nodes. A growing shard hashes their names again, because storing the
+    /// hashes would double the memory.
+    shards: Box<[HashTable<u32>]>,
 }
 
 impl ChildIndex {
@@ -63,30 +41,18 @@ impl ChildIndex {
         &self.key
     }
 
-    pub(super) fn child_key<'a>(&self, parent: u32, name: &'a str) -> ChildKey<'a> {
-        ChildKey {
-            parent,
-            name,
-            hash: ShardedHash::of(&self.key, parent, name.as_bytes()),
-        }
+    pub(super) fn find(&self, nodes: &NodePages, parent: u32, name: &[u8]) -> Option<u32> {
+        let hash = self.key.hash_child(parent, name);
+        let shard = (self.shards.get(shard_of(hash))).expect(MISSING_SHARD_MESSAGE);
+        let is_there = |&id: &u32| has_key(nodes.get(id), parent, name);
+        shard.find(hash, is_there).copied()
     }
 
-    pub(super) fn find(&self, nodes: &NodePages, child_key: ChildKey<'_>) -> Option<u32> {
-        let ChildKey { parent, name, hash } = child_key;
-        let is_there = |slot: &IndexEntry| slot.matches_child(nodes, hash, parent, name.as_bytes());
-        let shard = self.shards.get(hash.shard).expect(MISSING_SHARD_MESSAGE);
-        Some(shard.find(widen_hash(hash.in_shard), is_there)?.id)
-    }
-
-    /// Adds a node under an unused key.
-    pub(super) fn insert(&mut self, child_key: ChildKey<'_>, id: u32) {
-        let hash = child_key.hash.in_shard;
-        let shard = self.shard_mut(child_key.hash);
-        shard.insert_unique(
-            widen_hash(hash),
-            IndexEntry { id, hash },
-            IndexEntry::wide_hash,
-        );
+    /// Adds a node of `nodes`. Its parent must have no other child with the same name.
+    pub(super) fn insert(&mut self, nodes: &NodePages, id: u32) {
+        let hash_node = node_hasher(&self.key, nodes);
+        let hash = hash_node(&id);
+        shard_mut(&mut self.shards, hash).insert_unique(hash, id, hash_node);
     }
 
     /// Adds a range of nodes, which must already be in `nodes`. This is much faster than adding
@@ -95,38 +61,27 @@ impl ChildIndex {
     /// # Errors
     /// The number of a node whose parent has another child with the same name.
     pub(super) fn extend(&mut self, nodes: &NodePages, ids: Range<u32>) -> Result<(), u32> {
+        let hash_node = node_hasher(&self.key, nodes);
         let each = ids.len() / self.shards.len();
         if each >= PREALLOCATED_NODES_MIN {
             for shard in &mut self.shards {
-                shard.reserve(each + each / 8, IndexEntry::wide_hash);
+                shard.reserve(each + each / 8, hash_node);
             }
         }
         for start in ids.clone().step_by(NODES_PER_BATCH as usize) {
-            let with_hash = |id| {
-                let node = nodes.get(id);
-                (
-                    ShardedHash::of(&self.key, node.parent, node.name_bytes()),
-                    id,
-                )
-            };
             let batch = start..ids.end.min(start.saturating_add(NODES_PER_BATCH));
-            let mut batch: Vec<(ShardedHash, u32)> = batch.map(with_hash).collect();
+            let mut batch: Vec<(u64, u32)> = batch.map(|id| (hash_node(&id), id)).collect();
             // In this order, the processor loads each shard once for a batch, and not once for each
             // node.
-            batch.sort_unstable_by_key(|(hash, _)| hash.shard);
+            batch.sort_unstable_by_key(|&(hash, _)| shard_of(hash));
             for (hash, id) in batch {
-                let is_twin = |slot: &IndexEntry| {
+                let is_twin = |&other: &u32| {
                     let node = nodes.get(id);
-                    slot.matches_child(nodes, hash, node.parent, node.name_bytes())
+                    has_key(nodes.get(other), node.parent, node.name_bytes())
                 };
-                let slot = IndexEntry {
-                    id,
-                    hash: hash.in_shard,
-                };
-                match (self.shard_mut(hash)).entry(slot.wide_hash(), is_twin, IndexEntry::wide_hash)
-                {
+                match shard_mut(&mut self.shards, hash).entry(hash, is_twin, hash_node) {
                     Entry::Occupied(_) => return Err(id),
-                    Entry::Vacant(vacant) => vacant.insert(slot),
+                    Entry::Vacant(vacant) => vacant.insert(id),
                 };
             }
         }
@@ -142,51 +97,36 @@ impl ChildIndex {
             .sum()
     }
 
-    /// Removes the node with this key.
+    /// Removes a node, which must still be in `nodes`.
     ///
     /// # Panics
     /// If the node is not in the table.
-    pub(super) fn remove(&mut self, child_key: ChildKey<'_>, id: u32) {
-        let shard = self.shard_mut(child_key.hash);
-        let found = shard.find_entry(widen_hash(child_key.hash.in_shard), |slot| slot.id == id);
+    pub(super) fn remove(&mut self, nodes: &NodePages, id: u32) {
+        let hash = node_hasher(&self.key, nodes)(&id);
+        let found = shard_mut(&mut self.shards, hash).find_entry(hash, |&other| other == id);
         found
             .expect("every node but the root is in the table")
             .remove();
     }
+}
 
-    fn shard_mut(&mut self, hash: ShardedHash) -> &mut HashTable<IndexEntry> {
-        self.shards
-            .get_mut(hash.shard)
-            .expect(MISSING_SHARD_MESSAGE)
+fn has_key(node: &NodeRecord, parent: u32, name: &[u8]) -> bool {
+    node.parent == parent && node.name_bytes() == name
+}
+
+/// Computes the hash of a node from its number.
+fn node_hasher(key: &HashKey, nodes: &NodePages) -> impl Fn(&u32) -> u64 + Copy {
+    |&id| {
+        let node = nodes.get(id);
+        key.hash_child(node.parent, node.name_bytes())
     }
 }
 
-impl IndexEntry {
-    /// Whether the node has this parent and name. Reads the node only if the hashes are equal.
-    fn matches_child(self, nodes: &NodePages, hash: ShardedHash, parent: u32, name: &[u8]) -> bool {
-        self.hash == hash.in_shard && {
-            let node = nodes.get(self.id);
-            node.parent == parent && node.name_bytes() == name
-        }
-    }
-
-    fn wide_hash(&self) -> u64 {
-        widen_hash(self.hash)
-    }
+/// Chooses a shard with the middle bits of a hash, because the tables use the lowest and highest.
+const fn shard_of(hash: u64) -> usize {
+    ((hash >> 32) % SHARDS) as usize
 }
 
-impl ShardedHash {
-    #[expect(clippy::cast_possible_truncation, reason = "splits the bits of a hash")]
-    fn of(key: &HashKey, parent: u32, name: &[u8]) -> Self {
-        let hash = key.hash_child(parent, name);
-        Self {
-            shard: ((hash >> 32) % SHARDS) as usize,
-            in_shard: hash as u32,
-        }
-    }
-}
-
-/// Repeats a hash in both halves, because hashbrown uses the lowest and the highest bits.
-fn widen_hash(hash: u32) -> u64 {
-    u64::from(hash) << 32 | u64::from(hash)
+fn shard_mut(shards: &mut [HashTable<u32>], hash: u64) -> &mut HashTable<u32> {
+    shards.get_mut(shard_of(hash)).expect(MISSING_SHARD_MESSAGE)
 }

@@ -33,7 +33,7 @@ use zk_proto::{Acl, EphemeralOwner, Id, Perms, SessionId, StatPersisted, Zxid};
 use crate::util::hash::HashKey;
 use acl::{AclCache, AclId};
 use arena::NO_SLOT;
-use lookup::{ChildIndex, ChildKey};
+use lookup::ChildIndex;
 use node::{NAME_BYTES_MAX, NodeArena, NodeRecord};
 use quota::QuotaText;
 
@@ -57,6 +57,10 @@ pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
 
 /// The number of the root, which is always the first node of a tree.
 const ROOT_ID: u32 = 0;
+
+/// Comparing the names of this many children costs less than hashing one name. The upper levels of
+/// most trees are that narrow.
+const COMPARED_CHILDREN_MAX: u32 = 4;
 
 /// The settings of a tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -108,8 +112,7 @@ impl Tree {
             let child_key =
                 split_path(path).and_then(|(parent, name)| Some((tree.find(parent)?, name)));
             let (parent, name) = child_key.expect("parents come first");
-            let child_key = tree.child_index.child_key(parent, name);
-            tree.insert(path, child_key, Some(&[]), AclId::OPEN, stat);
+            tree.insert(path, parent, name, Some(&[]), AclId::OPEN, stat);
         }
         tree.insert_config().expect("its parent was inserted above");
         tree
@@ -119,13 +122,13 @@ impl Tree {
     /// not exist.
     fn insert_config(&mut self) -> Option<u32> {
         let (parent, name) = split_path(CONFIG_PATH)?;
-        let child_key = self.child_index.child_key(self.find(parent)?, name);
+        let parent = self.find(parent)?;
         let acl = self.acls.acquire(&[Acl::new(Perms::READ, Id::anyone())]);
         let stat = StatPersisted {
             aversion: -1,
             ..StatPersisted::default()
         };
-        Some(self.insert(CONFIG_PATH, child_key, Some(&[]), acl, stat))
+        Some(self.insert(CONFIG_PATH, parent, name, Some(&[]), acl, stat))
     }
 
     /// The key of the tree's hash tables, for other tables whose keys are chosen by clients.
@@ -163,18 +166,22 @@ impl Tree {
         if path.is_empty() || path == "/" {
             return Some(ROOT_ID);
         }
-        let names = path.strip_prefix('/')?;
-        let (mut id, mut start) = (ROOT_ID, 0);
-        for end in memchr::memchr_iter(b'/', names.as_bytes()) {
-            id = self.child(id, names.get(start..end)?)?;
-            start = end + 1;
-        }
-        self.child(id, names.get(start..)?)
+        let mut names = path
+            .strip_prefix('/')?
+            .as_bytes()
+            .split(|&byte| byte == b'/');
+        names.try_fold(ROOT_ID, |parent, name| self.child(parent, name))
     }
 
-    fn child(&self, parent: u32, name: &str) -> Option<u32> {
-        let child_key = self.child_index.child_key(parent, name);
-        self.child_index.find(self.nodes.pages(), child_key)
+    #[inline]
+    fn child(&self, parent: u32, name: impl AsRef<[u8]>) -> Option<u32> {
+        let name = name.as_ref();
+        let (nodes, extras) = (self.nodes.pages(), self.nodes.get(parent).extras());
+        if extras.child_count <= COMPARED_CHILDREN_MAX {
+            let mut children = node::siblings(nodes, extras.first_child);
+            return Some(children.find(|(_, child)| child.name_bytes() == name)?.0);
+        }
+        self.child_index.find(nodes, parent, name)
     }
 
     fn insert_root(&mut self, data: Option<&[u8]>, acl: AclId, stat: StatPersisted) {
@@ -189,14 +196,14 @@ impl Tree {
     fn insert(
         &mut self,
         path: &str,
-        child_key: ChildKey<'_>,
+        parent: u32,
+        name: &str,
         data: Option<&[u8]>,
         acl: AclId,
         stat: StatPersisted,
     ) -> u32 {
-        let ChildKey { parent, name, .. } = child_key;
         let id = self.insert_unindexed(path, parent, name, data, acl, stat);
-        self.child_index.insert(child_key, id);
+        self.child_index.insert(self.nodes.pages(), id);
         let bytes = self.nodes.get(id).data_len() as i64;
         self.update_ancestor_counts(id, 1, bytes);
         id
@@ -248,9 +255,9 @@ impl Tree {
         let mut at = id;
         while at != ROOT_ID {
             at = self.nodes.get(at).parent;
-            let record = self.nodes.get_mut(at);
-            record.descendant_count = record.descendant_count.wrapping_add_signed(nodes);
-            record.descendant_bytes = record.descendant_bytes.wrapping_add_signed(bytes);
+            let extras = self.nodes.get_mut(at).extras_mut();
+            extras.descendant_count = extras.descendant_count.wrapping_add_signed(nodes);
+            extras.descendant_bytes = extras.descendant_bytes.wrapping_add_signed(bytes);
         }
     }
 
@@ -260,13 +267,13 @@ impl Tree {
         self.update_ancestor_counts(id, -1, -bytes);
         let record = self.nodes.get(id);
         assert_eq!(
-            record.child_count, 0,
+            record.extras().child_count,
+            0,
             "a node with children cannot be removed"
         );
         self.digest = self.digest.wrapping_sub(record.digest().into());
         self.content_size -= (utf16_len(path) + record.data_len()) as u64;
-        let child_key = self.child_index.child_key(record.parent, record.name());
-        self.child_index.remove(child_key, id);
+        self.child_index.remove(self.nodes.pages(), id);
         match self.ephemeral_owner(id) {
             EphemeralOwner::Persistent => {}
             EphemeralOwner::Container => {
@@ -309,7 +316,7 @@ impl Tree {
     }
 
     fn ephemeral_owner(&self, id: u32) -> EphemeralOwner {
-        let raw = self.nodes.get(id).stat.ephemeral_owner;
+        let raw = self.nodes.get(id).extras().ephemeral_owner;
         EphemeralOwner::from_raw(raw, self.options.extended_types)
     }
 }
@@ -328,7 +335,8 @@ impl fmt::Debug for Tree {
 /// Splits a path into the parent's path and the name. `None` for the root and for text that cannot
 /// be the path of a node.
 fn split_path(path: &str) -> Option<(&str, &str)> {
-    let (parent, name) = path.rsplit_once('/')?;
+    let slash = path.bytes().rposition(|byte| byte == b'/')?;
+    let (parent, name) = (path.get(..slash)?, path.get(slash + 1..)?);
     (1..=NAME_BYTES_MAX)
         .contains(&name.len())
         .then_some((parent, name))

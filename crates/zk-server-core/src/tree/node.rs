@@ -1,7 +1,9 @@
-//! The memory of one znode: a record of 120 bytes, and one allocation for its name and data.
+//! The memory of one znode: a record of 80 bytes, and one allocation for its name and data. Parents
+//! and ephemerals have another 64 bytes.
 
-use alloc::sync::Arc;
+use alloc::boxed::Box;
 
+use triomphe::Arc;
 use zk_proto::{Stat, StatPersisted, Zxid};
 
 use super::acl::AclId;
@@ -9,87 +11,72 @@ use super::arena::{Arena, NO_SLOT, Pages};
 use super::digest::{self, ContentDigest};
 
 /// Records in a page. With its reference count, a page fits into an allocation of 4 KiB.
-pub(super) const NODES_PER_PAGE: usize = 34;
+pub(super) const NODES_PER_PAGE: usize = 51;
 pub(super) type NodePages = Pages<NodeRecord, NODES_PER_PAGE>;
 pub(super) type NodeArena = Arena<NodeRecord, NODES_PER_PAGE>;
 
 /// Longest name, in bytes.
-pub(super) const NAME_BYTES_MAX: usize = NAME_LEN_MASK as usize;
-
-const NAME_LEN_MASK: u32 = (1 << 30) - 1;
-/// Flag: the data is null. Clients can distinguish this from empty data.
-const NULL_DATA_FLAG: u32 = 1 << 31;
-/// Flag: the node counts in the digest.
-const IN_DIGEST_FLAG: u32 = 1 << 30;
+pub(super) const NAME_BYTES_MAX: usize = u32::MAX as usize;
 
 /// A znode. Its children are a linked list in order of creation, through `first_child` and
 /// `next_sibling`. `prev_sibling` of the first child is the last child.
 #[derive(Debug, Clone)]
 pub(super) struct NodeRecord {
-    /// The name, then the data.
-    name_and_data: Arc<[u8]>,
-    /// Bytes of data in all descendants.
-    pub(super) descendant_bytes: u64,
-    pub(super) stat: PackedStat,
-    /// Length of the name, and flags.
-    name_len_and_flags: u32,
-    /// The part of the digest that the stat does not change.
-    content_crc: u32,
-    pub(super) acl: AclId,
-    pub(super) child_count: u32,
-    /// Number of all descendants.
-    pub(super) descendant_count: u32,
-    pub(super) parent: u32,
-    pub(super) first_child: u32,
-    pub(super) prev_sibling: u32,
-    pub(super) next_sibling: u32,
-}
-
-const _: () = assert!(size_of::<Option<NodeRecord>>() == 120);
-
-/// A [`StatPersisted`] without the gap that the alignment of its longs would leave.
-#[derive(Debug, Clone, Copy)]
-#[repr(C, packed(4))]
-pub(super) struct PackedStat {
+    body: NodeBody,
     czxid: Zxid,
     pub(super) mzxid: Zxid,
     ctime: i64,
     pub(super) mtime: i64,
     pub(super) version: i32,
+    name_len: u32,
+    /// Clients can distinguish null data from empty data.
+    is_data_null: bool,
+    is_in_digest: bool,
+    /// The part of the digest that the stat does not change.
+    content_crc: u32,
+    pub(super) acl: AclId,
+    pub(super) parent: u32,
+    prev_sibling: u32,
+    pub(super) next_sibling: u32,
+}
+
+const _: () = assert!(size_of::<Option<NodeRecord>>() == 80);
+
+/// The name followed by the data, and the extras if the node needs them.
+#[derive(Debug, Clone)]
+enum NodeBody {
+    Plain(Arc<[u8]>),
+    WithExtras(Box<(Arc<[u8]>, NodeExtras)>),
+}
+
+/// The fields that most znodes of a large tree do not store, because they have their
+/// [initial](Self::initial) values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct NodeExtras {
+    pub(super) pzxid: Zxid,
     pub(super) cversion: i32,
     pub(super) aversion: i32,
     pub(super) ephemeral_owner: i64,
-    pub(super) pzxid: Zxid,
+    pub(super) first_child: u32,
+    pub(super) child_count: u32,
+    /// Number of all descendants.
+    pub(super) descendant_count: u32,
+    /// Bytes of data in all descendants.
+    pub(super) descendant_bytes: u64,
 }
 
-impl From<StatPersisted> for PackedStat {
-    fn from(stat: StatPersisted) -> Self {
+impl NodeExtras {
+    /// The values of a persistent znode that never had children or another ACL.
+    const fn initial(czxid: Zxid) -> Self {
         Self {
-            czxid: stat.czxid,
-            mzxid: stat.mzxid,
-            ctime: stat.ctime,
-            mtime: stat.mtime,
-            version: stat.version,
-            cversion: stat.cversion,
-            aversion: stat.aversion,
-            ephemeral_owner: stat.ephemeral_owner,
-            pzxid: stat.pzxid,
-        }
-    }
-}
-
-impl From<PackedStat> for StatPersisted {
-    fn from(stat: PackedStat) -> Self {
-        Self {
-            czxid: stat.czxid,
-            mzxid: stat.mzxid,
-            ctime: stat.ctime,
-            mtime: stat.mtime,
-            version: stat.version,
-            cversion: stat.cversion,
-            aversion: stat.aversion,
-            ephemeral_owner: stat.ephemeral_owner,
-            pzxid: stat.pzxid,
+            pzxid: czxid,
+            cversion: 0,
+            aversion: 0,
+            ephemeral_owner: 0,
+            first_child: NO_SLOT,
+            child_count: 0,
+            descendant_count: 0,
+            descendant_bytes: 0,
         }
     }
 }
@@ -104,53 +91,76 @@ impl NodeRecord {
         stat: StatPersisted,
         parent: u32,
     ) -> Self {
-        assert!(
-            name.len() <= NAME_BYTES_MAX,
-            "a name of {} bytes",
-            name.len()
-        );
-        let counted = if digest::is_in_digest(path) {
-            IN_DIGEST_FLAG
-        } else {
-            0
-        };
         let mut record = Self {
-            name_and_data: concat_name_and_data(name.as_bytes(), data),
-            descendant_bytes: 0,
-            stat: stat.into(),
-            name_len_and_flags: u32::try_from(name.len()).expect("checked above") | counted,
+            body: NodeBody::Plain(concat(name.as_bytes(), data.unwrap_or_default())),
+            czxid: stat.czxid,
+            mzxid: stat.mzxid,
+            ctime: stat.ctime,
+            mtime: stat.mtime,
+            version: stat.version,
+            name_len: u32::try_from(name.len()).expect("a name has at most NAME_BYTES_MAX"),
+            is_data_null: false,
+            is_in_digest: digest::is_in_digest(path),
             content_crc: 0,
             acl,
-            child_count: 0,
-            descendant_count: 0,
             parent,
-            first_child: NO_SLOT,
             prev_sibling: NO_SLOT,
             next_sibling: NO_SLOT,
         };
+        if record.persisted_stat() != stat {
+            let extras = record.extras_mut();
+            extras.pzxid = stat.pzxid;
+            extras.cversion = stat.cversion;
+            extras.aversion = stat.aversion;
+            extras.ephemeral_owner = stat.ephemeral_owner;
+        }
         record.on_new_data(path, data);
         record
     }
 
     /// Replaces the data.
     pub(super) fn set_data(&mut self, path: &str, data: Option<&[u8]>) {
-        self.name_and_data = concat_name_and_data(self.name_bytes(), data);
+        let (name_len, new) = (self.name_len(), data.unwrap_or_default());
+        let bytes = match &mut self.body {
+            NodeBody::Plain(bytes) => bytes,
+            NodeBody::WithExtras(body) => &mut body.0,
+        };
+        // The allocation is reused if it fits, and if no view or reply shares it.
+        match Arc::get_mut(bytes).map(|bytes| bytes.split_at_mut(name_len)) {
+            Some((_, old)) if old.len() == new.len() => old.copy_from_slice(new),
+            _ => *bytes = concat(bytes.split_at(name_len).0, new),
+        }
         self.on_new_data(path, data);
     }
 
     /// Updates the fields that depend on the data.
     fn on_new_data(&mut self, path: &str, data: Option<&[u8]>) {
-        self.name_len_and_flags = (self.name_len_and_flags & !NULL_DATA_FLAG)
-            | if data.is_none() { NULL_DATA_FLAG } else { 0 };
-        if self.name_len_and_flags & IN_DIGEST_FLAG != 0 {
+        self.is_data_null = data.is_none();
+        if self.is_in_digest {
             self.content_crc = digest::content_crc(path, data);
         }
     }
 
+    pub(super) fn extras(&self) -> NodeExtras {
+        match &self.body {
+            NodeBody::Plain(_) => NodeExtras::initial(self.czxid),
+            NodeBody::WithExtras(body) => body.1,
+        }
+    }
+
+    /// The extras, to be changed. From now on, the node stores them.
+    pub(super) fn extras_mut(&mut self) -> &mut NodeExtras {
+        if let NodeBody::Plain(bytes) = &self.body {
+            self.body = NodeBody::WithExtras(Box::new((Arc::clone(bytes), self.extras())));
+        }
+        match &mut self.body {
+            NodeBody::WithExtras(body) => &mut body.1,
+            NodeBody::Plain(_) => unreachable!("the extras were added above"),
+        }
+    }
+
     pub(super) fn name_bytes(&self) -> &[u8] {
-        self.name_and_data
-            .get(..self.name_len())
-            .expect(MISSING_NAME_MESSAGE)
+        self.shared_bytes().split_at(self.name_len()).0
     }
 
     pub(super) fn name(&self) -> &str {
@@ -158,32 +168,47 @@ impl NodeRecord {
     }
 
     pub(super) const fn name_len(&self) -> usize {
-        (self.name_len_and_flags & NAME_LEN_MASK) as usize
+        self.name_len as usize
     }
 
     pub(super) fn data(&self) -> Option<&[u8]> {
-        let data = self
-            .name_and_data
-            .get(self.name_len()..)
-            .expect(MISSING_NAME_MESSAGE);
-        (self.name_len_and_flags & NULL_DATA_FLAG == 0).then_some(data)
+        (!self.is_data_null).then(|| self.shared_bytes().split_at(self.name_len()).1)
     }
 
     pub(super) fn data_len(&self) -> usize {
-        self.name_and_data.len() - self.name_len()
+        self.shared_bytes().len() - self.name_len()
     }
 
     /// The allocation with the name and the data. The data begins at [`name_len`](Self::name_len).
-    pub(super) const fn shared_bytes(&self) -> &Arc<[u8]> {
-        &self.name_and_data
+    pub(super) fn shared_bytes(&self) -> &Arc<[u8]> {
+        match &self.body {
+            NodeBody::Plain(bytes) => bytes,
+            NodeBody::WithExtras(body) => &body.0,
+        }
     }
 
     pub(super) fn digest(&self) -> u32 {
-        self.content_digest().with_stat(&self.stat.into())
+        self.content_digest().with_stat(&self.persisted_stat())
     }
 
     pub(super) fn content_digest(&self) -> ContentDigest {
-        ContentDigest((self.name_len_and_flags & IN_DIGEST_FLAG != 0).then_some(self.content_crc))
+        ContentDigest(self.is_in_digest.then_some(self.content_crc))
+    }
+
+    /// The stat that snapshots contain.
+    pub(super) fn persisted_stat(&self) -> StatPersisted {
+        let extras = self.extras();
+        StatPersisted {
+            czxid: self.czxid,
+            mzxid: self.mzxid,
+            ctime: self.ctime,
+            mtime: self.mtime,
+            version: self.version,
+            cversion: extras.cversion,
+            aversion: extras.aversion,
+            ephemeral_owner: extras.ephemeral_owner,
+            pzxid: extras.pzxid,
+        }
     }
 
     /// The stat that clients see (`DataNode.copyStat`). The stored cversion counts creations. The
@@ -195,29 +220,27 @@ impl NodeRecord {
         reason = "lengths and counts wrap on the wire, as Java's do"
     )]
     pub(super) fn client_stat(&self, client_owner: i64) -> Stat {
-        let child_count = self.child_count as i32;
+        let extras = self.extras();
+        let child_count = extras.child_count as i32;
         Stat {
-            czxid: self.stat.czxid,
-            mzxid: self.stat.mzxid,
-            ctime: self.stat.ctime,
-            mtime: self.stat.mtime,
-            version: self.stat.version,
-            cversion: self.stat.cversion.wrapping_mul(2).wrapping_sub(child_count),
-            aversion: self.stat.aversion,
+            czxid: self.czxid,
+            mzxid: self.mzxid,
+            ctime: self.ctime,
+            mtime: self.mtime,
+            version: self.version,
+            cversion: extras.cversion.wrapping_mul(2).wrapping_sub(child_count),
+            aversion: extras.aversion,
             ephemeral_owner: client_owner,
             data_length: self.data_len() as i32,
             num_children: child_count,
-            pzxid: self.stat.pzxid,
+            pzxid: extras.pzxid,
         }
     }
 }
 
-const MISSING_NAME_MESSAGE: &str = "the bytes start with the name";
-
 /// Copies a name and data into a single allocation. Collecting into a `Vec` first would need a
 /// second allocation and a second copy.
-fn concat_name_and_data(name: &[u8], data: Option<&[u8]>) -> Arc<[u8]> {
-    let data = data.unwrap_or_default();
+fn concat(name: &[u8], data: &[u8]) -> Arc<[u8]> {
     let mut joined: Arc<[u8]> = core::iter::repeat_n(0, name.len() + data.len()).collect();
     let bytes = Arc::get_mut(&mut joined).expect("the allocation is not shared yet");
     let (name_bytes, data_bytes) = bytes.split_at_mut(name.len());
@@ -226,10 +249,19 @@ fn concat_name_and_data(name: &[u8], data: Option<&[u8]>) -> Arc<[u8]> {
     joined
 }
 
+/// The node `first` and its later siblings, with their numbers.
+pub(super) fn siblings(nodes: &NodePages, first: u32) -> impl Iterator<Item = (u32, &NodeRecord)> {
+    let mut next = first;
+    core::iter::from_fn(move || {
+        let record = (next != NO_SLOT).then(|| nodes.get(next))?;
+        Some((core::mem::replace(&mut next, record.next_sibling), record))
+    })
+}
+
 /// Adds a node after its last sibling.
 pub(super) fn insert(nodes: &mut NodeArena, record: NodeRecord) -> u32 {
     let parent = record.parent;
-    let first = nodes.get(parent).first_child;
+    let first = nodes.get(parent).extras().first_child;
     let last = if first == NO_SLOT {
         NO_SLOT
     } else {
@@ -239,7 +271,7 @@ pub(super) fn insert(nodes: &mut NodeArena, record: NodeRecord) -> u32 {
         prev_sibling: if first == NO_SLOT { id } else { last },
         ..record
     });
-    let parent = nodes.get_mut(parent);
+    let parent = nodes.get_mut(parent).extras_mut();
     parent.child_count += 1;
     if first == NO_SLOT {
         parent.first_child = id;
@@ -258,11 +290,11 @@ pub(super) fn remove(nodes: &mut NodeArena, child: u32) -> NodeRecord {
         next_sibling,
         ..
     } = nodes.get(child);
-    let record = nodes.get_mut(parent);
-    record.child_count -= 1;
-    let first = record.first_child;
+    let parent = nodes.get_mut(parent).extras_mut();
+    parent.child_count -= 1;
+    let first = parent.first_child;
     if first == child {
-        record.first_child = next_sibling;
+        parent.first_child = next_sibling;
     } else {
         nodes.get_mut(prev_sibling).next_sibling = next_sibling;
     }
@@ -276,7 +308,7 @@ pub(super) fn remove(nodes: &mut NodeArena, child: u32) -> NodeRecord {
 
 /// The node after `id` in pre-order within the subtree of `top`.
 pub(super) fn next_in_subtree(nodes: &NodePages, top: u32, id: u32) -> Option<u32> {
-    let child = nodes.get(id).first_child;
+    let child = nodes.get(id).extras().first_child;
     if child != NO_SLOT {
         return Some(child);
     }

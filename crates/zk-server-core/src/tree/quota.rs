@@ -207,8 +207,8 @@ impl Tree {
     fn recount_quota(&mut self, prefix: &str, stats: u32) {
         let top = self.find(prefix).map(|top| self.nodes.get(top));
         let (count, bytes) = top.map_or((0, 0), |top| {
-            let nodes = u64::from(top.descendant_count) + 1;
-            (nodes, top.descendant_bytes + top.data_len() as u64)
+            let nodes = u64::from(top.extras().descendant_count) + 1;
+            (nodes, top.extras().descendant_bytes + top.data_len() as u64)
         });
         let text = format!("{COUNT_KEY}={count},{BYTES_KEY}={bytes}");
         self.write_stats(stats, &text);
@@ -233,7 +233,7 @@ impl Tree {
     /// All ancestors of `path` with a limits node, and the numbers of the limits nodes' parents.
     /// The shortest path is first.
     fn ancestor_quota_nodes<'a>(&self, path: &'a str) -> impl Iterator<Item = (&'a str, u32)> {
-        let has_quotas = |&id: &u32| self.nodes.get(id).child_count > 0;
+        let has_quotas = |&id: &u32| self.nodes.get(id).extras().child_count > 0;
         let top = self
             .quota_root
             .filter(has_quotas)

@@ -2,11 +2,10 @@
 
 use alloc::borrow::Cow;
 use alloc::string::String;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use zk_proto::{EphemeralOwner, SessionId, Stat, StatPersisted, Zxid};
 
 use super::acl::SharedAcl;
@@ -17,7 +16,7 @@ use super::{ROOT_ID, Tree};
 
 /// Data up to this size is copied for a reply, and longer data is shared. Copying little data is as
 /// fast as sharing it, and does not keep the old data in memory after a change.
-const COPIED_BYTES_MAX: usize = 1024;
+const COPIED_BYTES_MAX: usize = 256;
 
 /// The position of a walk over containers and znodes with a time to live. The default is the
 /// beginning.
@@ -64,7 +63,7 @@ impl Tree {
     #[must_use]
     pub fn descendant_count(&self, path: &str) -> Option<usize> {
         let top = self.find(path)?;
-        Some(self.nodes.get(top).descendant_count as usize)
+        Some(self.nodes.get(top).extras().descendant_count as usize)
     }
 
     /// Number of ephemeral znodes.
@@ -209,7 +208,7 @@ impl<'a> NodeRef<'a> {
     /// The stat that snapshots contain.
     #[must_use]
     pub fn persisted_stat(&self) -> StatPersisted {
-        self.record.stat.into()
+        self.record.persisted_stat()
     }
 
     /// The data. `None` is null, which is not the same as empty.
@@ -225,8 +224,9 @@ impl<'a> NodeRef<'a> {
         Some(if data.len() <= COPIED_BYTES_MAX {
             Bytes::copy_from_slice(data)
         } else {
-            Bytes::from_owner(Arc::clone(self.record.shared_bytes()))
-                .slice(self.record.name_len()..)
+            let mut shared = Bytes::from_owner(self.record.shared_bytes().clone());
+            shared.advance(self.record.name_len());
+            shared
         })
     }
 
@@ -238,12 +238,8 @@ impl<'a> NodeRef<'a> {
 
     /// Names of the children in order of creation, or in the order of the loaded snapshot.
     pub fn children(&self) -> impl Iterator<Item = &'a str> + use<'a> {
-        let nodes = self.tree.nodes.pages();
-        let linked = |id: u32| (id != NO_SLOT).then(|| nodes.get(id));
-        core::iter::successors(linked(self.record.first_child), move |child| {
-            linked(child.next_sibling)
-        })
-        .map(NodeRecord::name)
+        let first = self.record.extras().first_child;
+        node::siblings(self.tree.nodes.pages(), first).map(|(_, child)| child.name())
     }
 
     /// The current names of the children, to be read in chunks.
@@ -253,14 +249,14 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The position before the first child, for [`NodeNames::next_child`].
-    pub(crate) const fn child_cursor(&self) -> ChildCursor {
-        ChildCursor(self.record.first_child)
+    pub(crate) fn child_cursor(&self) -> ChildCursor {
+        ChildCursor(self.record.extras().first_child)
     }
 
     /// Number of children.
     #[must_use]
-    pub const fn num_children(&self) -> usize {
-        self.record.child_count as usize
+    pub fn num_children(&self) -> usize {
+        self.record.extras().child_count as usize
     }
 
     /// The kind of znode.

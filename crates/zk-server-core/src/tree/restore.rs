@@ -29,7 +29,7 @@ impl RecoveredState {
         tree.delete_orphaned_ephemerals(|_| false);
         if let Some(id) = tree.find(CONFIG_PATH) {
             tree.update_node(id, |node| {
-                node.stat.mzxid = Zxid::ZERO;
+                node.mzxid = Zxid::ZERO;
                 node.set_data(CONFIG_PATH, Some(&[]));
             });
         }

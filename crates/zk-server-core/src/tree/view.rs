@@ -107,12 +107,12 @@ impl NodeWalk<'_> {
             path: &self.path,
             data: record.data(),
             acl: record.acl.to_snapshot_id(),
-            stat: record.stat.into(),
+            stat: record.persisted_stat(),
         })
     }
 
     fn advance(&mut self, mut at: u32) -> u32 {
-        let mut next = self.nodes.get(at).first_child;
+        let mut next = self.nodes.get(at).extras().first_child;
         while next == NO_SLOT {
             let record = self.nodes.get(at);
             self.path.truncate(self.path.len() - record.name_len() - 1);

@@ -23,8 +23,7 @@ impl HashKey {
         let mut hasher = self.0;
         // SipHash reads words of eight bytes, and is faster if the name begins a new word.
         hasher.write_u64(parent.into());
-        hasher.write(name);
-        hasher.finish()
+        hasher.hash(name)
     }
 
     /// The ancestors of `path` below the root, and then `path` itself, each with its
@@ -52,9 +51,9 @@ impl BuildHasher for HashKey {
     }
 }
 
-/// Computes [`hash_one`](BuildHasher::hash_one) of paths, and reuses the hashed prefix of the last
-/// long path. A write hashes its path and the parent's path several times, and a closing session
-/// hashes the paths of many siblings. Comparing a long prefix is much faster than hashing it again.
+/// Computes hashes of paths, and reuses the hashed prefix of the last long path. A write hashes its
+/// path and the parent's path several times, and a closing session hashes the paths of many
+/// siblings. Comparing a long prefix is much faster than hashing it again.
 #[derive(Debug)]
 pub(crate) struct PathHasher {
     key: HashKey,
@@ -76,7 +75,7 @@ impl PathHasher {
 
     pub(crate) fn hash(&mut self, path: &str) -> u64 {
         if path.len() <= Self::SHORT_PATH_BYTES {
-            return self.key.hash_one(path);
+            return self.key.0.hash(path.as_bytes());
         }
         let rest = path.strip_prefix(self.prefix.as_str()).unwrap_or_else(|| {
             self.prefix.clear();
@@ -86,9 +85,7 @@ impl PathHasher {
         let (ancestors, name) = rest.split_at(rest.rfind('/').unwrap_or(0));
         self.prefix.push_str(ancestors);
         self.prefix_hasher.write(ancestors.as_bytes());
-        let mut whole = self.prefix_hasher;
-        whole.write(name.as_bytes());
-        finish_str_hash(whole)
+        self.prefix_hasher.hash(name.as_bytes())
     }
 }
 
@@ -113,8 +110,8 @@ mod tests {
         let mut hasher = PathHasher::new(key.clone());
         for first in &paths {
             for second in &paths {
-                assert_eq!(hasher.hash(first), key.hash_one(first));
-                assert_eq!(hasher.hash(second), key.hash_one(second));
+                assert_eq!(hasher.hash(first), key.0.hash(first.as_bytes()));
+                assert_eq!(hasher.hash(second), key.0.hash(second.as_bytes()));
             }
         }
     }

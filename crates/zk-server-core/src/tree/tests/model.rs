@@ -354,7 +354,7 @@ impl ExpectedTree {
             assert_eq!(tree.descendant_count(path), Some(below.clone().count()));
             let bytes = below.map(|(_, node)| data_len(&node.data)).sum::<i64>();
             let record = tree.nodes.get(tree.find(path).unwrap());
-            assert_eq!(record.descendant_bytes, bytes as u64, "{path:?}");
+            assert_eq!(record.extras().descendant_bytes, bytes as u64, "{path:?}");
         }
         self.assert_totals_match(&nodes, tree);
     }

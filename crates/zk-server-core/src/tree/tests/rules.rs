@@ -650,7 +650,7 @@ fn a_tree_without_a_config_node_gets_one_with_the_membership() {
 }
 
 #[test]
-fn a_node_with_100_bytes_of_data_needs_less_than_280_bytes() {
+fn a_node_with_100_bytes_of_data_needs_less_than_225_bytes() {
     let mut loader = TreeLoader::new(OPTIONS);
     let nodes = 1_000_000_usize / 8;
     let data = [b'x'; 100];
@@ -667,11 +667,11 @@ fn a_node_with_100_bytes_of_data_needs_less_than_280_bytes() {
         loader.add_node(&node).unwrap();
     }
     let tree = loader.finish_snapshot(Zxid(1), None).unwrap().finish().tree;
-    // The name, the data and two reference counts are one allocation. Allocators round it up to 128
-    // bytes.
-    let content = (10 + data.len() + 2 * size_of::<usize>()).next_power_of_two();
+    // The name, the data and one reference count are one allocation. Allocators round it up to a
+    // multiple of 16 bytes.
+    let content = (10 + data.len() + size_of::<usize>()).next_multiple_of(16);
     let used = tree.nodes.allocated_bytes() + tree.child_index.allocated_bytes() + nodes * content;
-    assert!(used / nodes < 280, "{} bytes a node", used / nodes);
+    assert!(used / nodes < 225, "{} bytes a node", used / nodes);
 }
 
 fn empty_node(path: &str) -> SnapshotNode<'_> {
