@@ -1,8 +1,8 @@
 //! Decides when a snapshot is due.
 //!
 //! A restart reads the newest snapshot and the log after it. A snapshot is due when this log has
-//! become longer than the last snapshot. So the time of a restart and the average cost of a write
-//! do not grow out of proportion to the tree.
+//! become longer than the last snapshot, and its transactions are many compared with the znodes. So
+//! the time of a restart and the average cost of a write do not grow out of proportion to the tree.
 //!
 //! Apache's server only counts transactions (`SyncRequestProcessor.shouldSnapshot`, 3.9.5). It
 //! writes a whole large tree again after few changes. With a small tree, this server counts
@@ -13,6 +13,9 @@ use crate::util::random::SplitMix64;
 
 /// For snapshots up to this length, only the number of transactions counts.
 const SMALL_SNAPSHOT_BYTES: u64 = 1 << 20;
+/// In a larger tree, this many znodes delay a snapshot by one more transaction. A snapshot costs
+/// more for each znode than for its bytes, so the length of the log alone is a poor measure.
+const ZNODES_PER_TXN: u64 = 3;
 
 /// The size of the files that a restart would read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -87,14 +90,17 @@ impl SnapshotSchedule {
         self.recovery_size.log_bytes += bytes as u64;
     }
 
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self, znodes: usize) -> bool {
         let RecoverySize {
+            snapshot_bytes,
             log_txns,
             log_bytes,
-            ..
         } = self.recovery_size;
-        let is_outgrown =
-            log_txns > self.thresholds.txns && log_bytes >= self.thresholds.log_bytes_min;
+        let mut txns_min = self.thresholds.txns;
+        if snapshot_bytes > SMALL_SNAPSHOT_BYTES {
+            txns_min += znodes as u64 / ZNODES_PER_TXN;
+        }
+        let is_outgrown = log_txns > txns_min && log_bytes >= self.thresholds.log_bytes_min;
         let is_long = self
             .thresholds
             .log_bytes_max
@@ -145,7 +151,7 @@ mod tests {
 
     fn txns_until_due(snapshots: &mut SnapshotSchedule, bytes: usize) -> u64 {
         let mut txns = 0;
-        while !snapshots.is_due() {
+        while !snapshots.is_due(0) {
             snapshots.on_append(bytes);
             txns += 1;
         }
@@ -177,6 +183,18 @@ mod tests {
     }
 
     #[test]
+    fn only_in_a_large_tree_three_znodes_delay_a_snapshot_by_one_transaction() {
+        for (snapshot_bytes, expected) in [(2_000_000, 3_051..=3_100), (1_000_000, 51..=100)] {
+            let mut snapshots = new_schedule(1, snapshot_bytes);
+            let txns = (1..).find(|_| {
+                snapshots.on_append(10_000);
+                snapshots.is_due(9_000)
+            });
+            assert!(expected.contains(&txns.unwrap()), "{txns:?}");
+        }
+    }
+
+    #[test]
     fn the_log_is_never_longer_than_its_limit() {
         for seed in 0..50 {
             let txns = txns_until_due(&mut new_schedule(seed, 1 << 40), 10_000_000);
@@ -192,11 +210,11 @@ mod tests {
             log_txns: 200_000,
             log_bytes,
         };
-        assert!(!SnapshotSchedule::new(&config, on_disk(1_900_000)).is_due());
+        assert!(!SnapshotSchedule::new(&config, on_disk(1_900_000)).is_due(0));
         let mut snapshots = SnapshotSchedule::new(&config, on_disk(3_000_000));
-        assert!(snapshots.is_due());
+        assert!(snapshots.is_due(0));
         snapshots.on_reloaded(on_disk(0));
-        assert!(!snapshots.is_due());
+        assert!(!snapshots.is_due(0));
     }
 
     #[test]
@@ -206,8 +224,8 @@ mod tests {
         for _ in 0..200 {
             snapshots.on_append(1);
         }
-        assert!(!snapshots.is_due() && !snapshots.begin_snapshot());
+        assert!(!snapshots.is_due(0) && !snapshots.begin_snapshot());
         snapshots.on_written(1);
-        assert!(snapshots.is_due());
+        assert!(snapshots.is_due(0));
     }
 }

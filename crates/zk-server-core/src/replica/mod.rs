@@ -160,7 +160,7 @@ impl Replica {
 
     /// Begins a snapshot if one is due.
     pub(crate) fn snapshot_if_due(&mut self) {
-        if self.snapshot_schedule.is_due() {
+        if self.snapshot_schedule.is_due(self.tree.node_count()) {
             self.begin_snapshot();
         }
     }
