@@ -498,6 +498,7 @@ impl LogThread {
             .add_many(to_millis(sent_time.elapsed()), txns);
         let records = items.iter().filter_map(ToStorage::txn_record);
         count_writes(records, &self.stats.write_per_namespace);
+        self.batch.reserve(items.len());
         for item in items {
             if let ToStorage::Append { zxid, record } = item {
                 self.batch_bytes += record.len();

@@ -8,17 +8,15 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::future::poll_fn;
 use std::io::{self, IoSlice, Write};
 use std::marker::PhantomData;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::join3;
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::error::SendError;
@@ -48,6 +46,8 @@ const READ_BUFFER_BYTES: usize = 128 << 10;
 const READ_SPACE_BYTES_MIN: usize = 4 << 10;
 /// Maximum number of packets in one message to the loop. More packets follow in the next message.
 const PACKETS_PER_MESSAGE: usize = 1024;
+/// A message has room for this many packets from the start, because growing would copy them.
+const PACKETS_RESERVED_MAX: usize = 32;
 /// Maximum number of buffers in one write.
 const SLICES_PER_WRITE: usize = 256;
 /// Maximum number of chunks of a snapshot that wait for storage or for the socket.
@@ -476,7 +476,7 @@ impl<'a, P: IncomingPacket> PacketReader<'a, P> {
 
     /// Splits complete packets off the input. Stops after a SNAP packet.
     fn split_packets(&self, input: &mut BytesMut) -> Result<(Vec<P>, bool), DecodeError> {
-        let mut packets = Vec::new();
+        let mut packets = Vec::with_capacity(PACKETS_RESERVED_MAX.min(input.len()));
         while packets.len() < PACKETS_PER_MESSAGE {
             let Some(packet) = split_packet::<P>(input, self.packet_bytes_max)? else {
                 break;
@@ -581,16 +581,9 @@ async fn write_packets(
     socket: &mut WriteHalf<'_>,
 ) -> io::Result<()> {
     while !packets.is_empty() {
-        let written = poll_fn(|context| {
-            let mut slices = [IoSlice::new(&[]); SLICES_PER_WRITE];
-            for (slice, packet) in slices.iter_mut().zip(&*packets) {
-                *slice = IoSlice::new(packet);
-            }
-            let count = packets.len().min(SLICES_PER_WRITE);
-            let slices = slices.get(..count).unwrap_or_default();
-            Pin::new(&mut *socket).poll_write_vectored(context, slices)
-        });
-        let written = written.await?;
+        let first = packets.iter().take(SLICES_PER_WRITE);
+        let slices: Vec<_> = first.map(|packet| IoSlice::new(packet)).collect();
+        let written = socket.write_vectored(&slices).await?;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
