@@ -15,7 +15,7 @@ use crate::util::random::SplitMix64;
 const SMALL_SNAPSHOT_BYTES: u64 = 1 << 20;
 /// In a larger tree, this many znodes delay a snapshot by one more transaction. A snapshot costs
 /// more for each znode than for its bytes, so the length of the log alone is a poor measure.
-const ZNODES_PER_TXN: u64 = 3;
+const ZNODES_PER_TXN: u64 = 2;
 
 /// The size of the files that a restart would read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -183,8 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn only_in_a_large_tree_three_znodes_delay_a_snapshot_by_one_transaction() {
-        for (snapshot_bytes, expected) in [(2_000_000, 3_051..=3_100), (1_000_000, 51..=100)] {
+    fn only_in_a_large_tree_two_znodes_delay_a_snapshot_by_one_transaction() {
+        for (snapshot_bytes, expected) in [(2_000_000, 4_551..=4_600), (1_000_000, 51..=100)] {
             let mut snapshots = new_schedule(1, snapshot_bytes);
             let txns = (1..).find(|_| {
                 snapshots.on_append(10_000);

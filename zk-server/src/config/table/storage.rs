@@ -37,7 +37,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The server writes a snapshot after a random number of transactions between half of this \
          and all of it. At least 2. If the last snapshot is longer than 1 MiB, the server also \
          waits until the log is longer than that snapshot, and for one more transaction per \
-         three znodes. So the cost of snapshots per write stays bounded as the tree grows.",
+         two znodes. So the cost of snapshots per write stays bounded as the tree grows.",
     ),
     key("snapSizeLimitInKb", Property, KILOBYTES).field(
         |c| Kilobytes(&mut c.core.snapshot_log_bytes),
