@@ -325,8 +325,8 @@ pub(crate) struct SessionFilter {
     text: String,
 }
 
-/// Lists the sessions. Those that cause at least 1 ms of work per second come first. Then come those
-/// with the most ephemeral znodes, and then those with the most watches.
+/// Lists the sessions. Those that cause at least 1 ms of work per second come first. Then come
+/// those with the most ephemeral znodes, and then those with the most watches.
 pub(crate) async fn list_sessions(
     State(console): State<Arc<ConsoleState>>,
     zk: UserHandle,
