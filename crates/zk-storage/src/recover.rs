@@ -313,6 +313,11 @@ pub(crate) fn replay_logs(
 
     logs.drain(..oldest_needed_log(&*dirs.fs, logs, base.next()));
     let unfinished = take_unfinished_logs(dirs, logs, mark)?;
+    // A crash can leave a log that is newer than the mark. If that log continues the marked
+    // transaction, no TRUNC has removed this transaction.
+    let continued = mark.map(|mark| mark.zxid).filter(|zxid| {
+        milestones.epoch_ends.contains(zxid) || logs.iter().any(|log| log.zxid == zxid.next())
+    });
     let mut gapless_after = Some(milestones.gapless_after);
     if flushed.is_none_or(|mark| logs.iter().any(|log| log.zxid > mark.log)) {
         // Apache's server may have changed the history since the mark was written.
@@ -320,6 +325,7 @@ pub(crate) fn replay_logs(
         gapless_after = None;
     }
     let mut reached = milestones.epoch_ends.clone();
+    reached.extend(continued);
     reached.extend(unreadable_snapshots.iter().map(|file| file.zxid));
     let mut replay = LogReplay {
         restorer,

@@ -296,6 +296,11 @@ impl LogWriter {
             "write a snapshot before the first flush"
         );
         let is_created = self.current_file.is_none();
+        let begins_epoch = batch.first_zxid.epoch() > self.flushed_zxid.epoch();
+        if is_created && begins_epoch && self.dirs.config.force_sync {
+            // After a crash before the next mark, only this shows where the previous epoch ends.
+            self.mark.write_milestones()?;
+        }
         let mut current = match self.current_file.take() {
             Some(current) => current,
             None => self.create_file(batch.first_zxid)?,

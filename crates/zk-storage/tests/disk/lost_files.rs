@@ -51,6 +51,26 @@ fn the_check_covers_exactly_the_files_that_a_restart_needs() {
     }
 }
 
+/// The crash can leave a log that the flushed mark does not name, as Apache's server does.
+#[test]
+fn a_log_that_is_lost_after_a_crash_in_the_next_log_is_noticed() {
+    for next in [3, EPOCH_3 + 1] {
+        for call in 0..20 {
+            let (disk, mut server) = StorageServer::on_empty_disk();
+            for zxid in [1, 2] {
+                server.append([zxid]);
+                server.recovered.log.roll().unwrap();
+            }
+            server.append_with_power_cut(&disk, next, call);
+            disk.power_cut(|| true);
+            assert!(StorageServer::start(&disk.fork()).last_zxid() >= 2);
+            disk.lose_file(&data_path("log.2"));
+            let started = StorageServer::start_with(&disk, config());
+            assert!(started.is_err(), "{next:#x}, call {call}");
+        }
+    }
+}
+
 #[test]
 fn a_member_rescues_its_state_into_a_copy() {
     let disk = disk_with_three_epochs();
