@@ -26,7 +26,7 @@ use zk_server_core::{AuditedChange, AuditedWrite};
 
 use crate::context::ServerContext;
 use crate::four_letter::environment;
-use crate::log_limit::{WarningLimiter, warn_limited};
+use crate::log_limit::warn_limited;
 use crate::stats::to_millis;
 
 /// Writes wait while the thread has more bytes to do. It drops work beyond eight times as much.
@@ -40,7 +40,6 @@ const USERS_CHARS_MAX: usize = 256;
 pub(crate) struct AuditLog {
     jobs: mpsc::Sender<(AuditJob, usize)>,
     backlog: Arc<AuditBacklog>,
-    dropped: WarningLimiter,
 }
 
 enum AuditJob {
@@ -75,15 +74,7 @@ impl AuditLog {
             _ = ended.send(());
         })?;
         let join = AuditJoinHandle(has_ended, Arc::clone(&backlog));
-        let dropped = WarningLimiter::default();
-        Ok((
-            Self {
-                jobs,
-                backlog,
-                dropped,
-            },
-            join,
-        ))
+        Ok((Self { jobs, backlog }, join))
     }
 
     /// Whether the writes of clients should wait for the log.
@@ -119,11 +110,7 @@ impl AuditLog {
         let backlog = &self.backlog;
 
         if backlog.bytes.load(Relaxed) > 8 * BACKLOG_BYTES_MAX {
-            let dropped = &self.dropped;
-            return warn_limited!(
-                dropped,
-                "dropping audit lines, because nobody reads the log"
-            );
+            return warn_limited!("dropping audit lines, because nobody reads the log");
         }
         if backlog.bytes.fetch_add(bytes, Relaxed) == 0 {
             backlog.note_progress();

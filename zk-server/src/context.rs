@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -14,9 +14,9 @@ use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::{Config, ListenAddress};
 use crate::fair_mutex::FairMutex;
-use crate::log_limit::ClientWarnings;
 use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::messages::{CoreQuery, ToCore};
+use crate::mutex::lock;
 use crate::places::{Occupant, Place, Places};
 use crate::quota_log::QuotaRefusals;
 use crate::stats::ServerStats;
@@ -39,7 +39,6 @@ pub(crate) struct ServerContext {
     /// The mask that `stmk` sets and `gtmk` shows. It has no effect: `--log` chooses the log lines.
     pub(crate) trace_mask: AtomicI64,
     pub(crate) quota_refusals: QuotaRefusals,
-    pub(crate) warnings: ClientWarnings,
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) registry: ConnectionRegistry,
     pub(crate) blocking_worker: BlockingWorker,
@@ -91,7 +90,6 @@ impl ServerContext {
             counters_at_reset: Mutex::default(),
             trace_mask: AtomicI64::new(INITIAL_TRACE_MASK),
             quota_refusals: QuotaRefusals::default(),
-            warnings: ClientWarnings::default(),
             clock,
             registry,
             blocking_worker: BlockingWorker::new(),
@@ -159,17 +157,12 @@ impl ServerContext {
     pub(crate) fn reset_stats(&self, counters: CoreCounters) {
         crate::metrics::reset(&self.stats);
         self.quota_refusals.counts().clear();
-        *self.lock_counters() = counters;
+        *lock(&self.counters_at_reset) = counters;
     }
 
     /// The core's counters at the last reset.
     pub(crate) fn counters_at_reset(&self) -> CoreCounters {
-        *self.lock_counters()
-    }
-
-    fn lock_counters(&self) -> MutexGuard<'_, CoreCounters> {
-        let counters = self.counters_at_reset.lock();
-        counters.expect("nothing panics while it holds the counters")
+        *lock(&self.counters_at_reset)
     }
 
     /// Whether the server has more outstanding requests than globalOutstandingLimit, or the disk is

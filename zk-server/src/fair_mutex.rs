@@ -10,6 +10,8 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
 
+use crate::mutex::lock;
+
 #[derive(Debug, Default)]
 pub(crate) struct FairMutex {
     /// A request first waits behind those of its own address.
@@ -20,7 +22,7 @@ pub(crate) struct FairMutex {
 impl FairMutex {
     pub(crate) async fn lock(&self, address: IpAddr) -> [OwnedMutexGuard<()>; 2] {
         let queue = {
-            let mut queues = self.queues.lock().expect("no holder of the lock panics");
+            let mut queues = lock(&self.queues);
             queues.retain(|_, queue| Arc::strong_count(queue) > 1);
             Arc::clone(queues.entry(address).or_default())
         };

@@ -28,6 +28,7 @@ pub mod logging;
 mod memory;
 mod messages;
 mod metrics;
+mod mutex;
 mod net;
 mod peers;
 mod places;

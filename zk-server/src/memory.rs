@@ -74,12 +74,6 @@ impl MemoryBudget {
         self.used_bytes.fetch_sub(bytes, Relaxed);
     }
 
-    /// Charges bytes until the reservation is dropped. Returns `None` if they exceed the limit.
-    #[cfg_attr(not(test), expect(dead_code, reason = "no caller reserves memory"))]
-    pub(crate) fn try_reserve(self: &Arc<Self>, bytes: usize) -> Option<MemoryReservation> {
-        Some(self.reserve(bytes)).filter(|_| self.used_bytes() <= self.limit_bytes)
-    }
-
     /// Charges bytes until the reservation is dropped, even above the limit.
     pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> MemoryReservation {
         self.charge(bytes);
@@ -124,11 +118,10 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_is_refused_above_the_limit_and_ends_when_it_is_dropped() {
+    fn a_reservation_ends_when_it_is_dropped() {
         let budget = MemoryBudget::new(NonZeroUsize::new(10));
         budget.charge(4);
-        let reservation = budget.try_reserve(6).unwrap();
-        assert!(budget.try_reserve(1).is_none());
+        let reservation = budget.reserve(6);
         assert_eq!(budget.used_bytes(), 10);
         drop(reservation);
         assert_eq!(budget.used_bytes(), 4);

@@ -12,7 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::log_limit::{WarningLimiter, warn_limited};
+use crate::log_limit::warn_limited;
+use crate::mutex::lock;
 
 /// Only this many of the oldest places are compared, so that a newcomer causes little work.
 const CANDIDATES_MAX: usize = 256;
@@ -54,7 +55,6 @@ pub(crate) struct Places {
     /// What the places are for, in the log.
     name: &'static str,
     capacity: usize,
-    warnings: WarningLimiter,
     table: Mutex<PlaceTable>,
 }
 
@@ -82,7 +82,6 @@ impl Places {
         Arc::new(Self {
             name,
             capacity,
-            warnings: WarningLimiter::default(),
             table: Mutex::default(),
         })
     }
@@ -126,12 +125,12 @@ impl Places {
         drop(table);
         occupant.displaced.cancel();
         let (address, limit) = (occupant.address, self.name);
-        warn_limited!(self.warnings, %address, limit, "closing an idle connection to make room");
+        warn_limited!(%address, limit, "closing an idle connection to make room");
         Some(on_drop)
     }
 
     fn lock(&self) -> MutexGuard<'_, PlaceTable> {
-        self.table.lock().expect("no holder of the lock panics")
+        lock(&self.table)
     }
 }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 use tracing::warn;
 use zk_server_core::{QuotaExceeded, QuotaResource};
 
+use crate::mutex::lock;
+
 /// Minimum time between two log lines of the same kind.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -88,7 +90,7 @@ impl QuotaRefusals {
 
     /// The counts by namespace.
     pub(crate) fn counts(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
-        self.0.lock().expect("nothing panics while it counts")
+        lock(&self.0)
     }
 }
 

@@ -55,7 +55,7 @@ pub(crate) async fn print_load(options: &GlobalOptions) -> Result {
         return Err(CliError::NoServingServer);
     }
     clients.sort_by_key(|row| Reverse((row.work_us_per_second, row.memory_bytes)));
-    Printer::new(options.json).print(&LoadReport { clients })
+    Ok(Printer::new(options.json).print(&LoadReport { clients })?)
 }
 
 fn parse_row(server: &str, line: &str) -> Option<ClientRow> {

@@ -184,13 +184,6 @@ impl Quorums {
         votes_in.map_or(0, |membership| membership.weight(id))
     }
 
-    /// Whether these servers contain a quorum of every membership. The announced one does not
-    /// count.
-    #[must_use]
-    pub fn is_joint_quorum(&self, acks: &BTreeSet<ServerId>) -> bool {
-        self.is_joint_quorum_by(|id| acks.contains(&id))
-    }
-
     /// Whether the voters for which `has_acked` returns `true` contain a quorum of every
     /// membership. The announced one does not count.
     #[must_use]
@@ -315,9 +308,9 @@ mod tests {
         let current = config(&participant_lines(&[1, 2, 3]));
         let next = config(&(participant_lines(&[3, 4, 5]) + "version=5"));
         let quorums = Quorums::new(&current, Some(&next));
-        assert!(!quorums.is_joint_quorum(&server_ids(&[1, 2, 3])));
-        assert!(!quorums.is_joint_quorum(&server_ids(&[3, 4, 5])));
-        assert!(quorums.is_joint_quorum(&server_ids(&[1, 3, 4])));
+        assert!(!quorums.is_joint_quorum_by(|id| [1, 2, 3].contains(&id.0)));
+        assert!(!quorums.is_joint_quorum_by(|id| [3, 4, 5].contains(&id.0)));
+        assert!(quorums.is_joint_quorum_by(|id| [1, 3, 4].contains(&id.0)));
         assert_eq!(quorums.voters(), &server_ids(&[1, 2, 3, 4, 5]));
         assert!(quorums.is_voter(ServerId(1)) && quorums.is_voter(ServerId(5)));
         assert_eq!(quorums.weight(ServerId(5)), 1);
@@ -329,13 +322,13 @@ mod tests {
         let mut quorums = Quorums::new(&config(&participant_lines(&[1, 2, 3])), None);
         quorums.set_announced(Some(&config(&(participant_lines(&[1]) + "version=5"))));
         assert!(
-            !quorums.is_joint_quorum(&server_ids(&[1]))
+            !quorums.is_joint_quorum_by(|id| [1].contains(&id.0))
                 && !quorums.is_either_quorum_by(|id| id == ServerId(1))
         );
         assert!(quorums.is_announced_quorum_by(|id| id == ServerId(1)));
         quorums.set_announced(Some(&config(&participant_lines(&[4]))));
         assert_eq!(quorums.voters(), &server_ids(&[1, 2, 3, 4]));
-        assert!(quorums.is_joint_quorum(&server_ids(&[1, 2])));
+        assert!(quorums.is_joint_quorum_by(|id| [1, 2].contains(&id.0)));
         quorums.set_announced(None);
         assert_eq!(quorums.voters(), &server_ids(&[1, 2, 3]));
     }
@@ -347,7 +340,7 @@ mod tests {
             let seen = config(&(participant_lines(&[4]) + version));
             let quorums = Quorums::new(&current, Some(&seen));
             assert_eq!(quorums, Quorums::new(&current, None));
-            assert!(quorums.is_joint_quorum(&server_ids(&[1, 2])));
+            assert!(quorums.is_joint_quorum_by(|id| [1, 2].contains(&id.0)));
         }
     }
 

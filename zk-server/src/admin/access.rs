@@ -18,6 +18,7 @@ use zk_proto::Auth;
 use zk_server_core::{AdminAccess, Core};
 
 use crate::context::ServerContext;
+use crate::mutex::lock;
 
 /// The HTTP status and the error text of a command that the server has not run.
 #[derive(Debug)]
@@ -138,10 +139,7 @@ impl RateLimiter {
                 "this command is still running: try again later",
             ));
         };
-        let mut next_start = self
-            .next_start
-            .lock()
-            .expect("no holder of the lock panics");
+        let mut next_start = lock(&self.next_start);
         if now < *next_start {
             let wait_ms = (*next_start - now).as_millis() + 1;
             let text = format!(

@@ -10,6 +10,7 @@ use zk_proto::{ConnectResponse, ReplyHeader, Response, SessionId};
 use zk_server_core::{ConnId, WatchNotification};
 
 use crate::memory::MemoryBudget;
+use crate::mutex::lock;
 use crate::stats::{ConnectionStats, ServerStats};
 
 /// An item for a client.
@@ -96,7 +97,7 @@ impl ClientLink {
     pub(crate) fn post(&self, items: Vec<ToClient>, memory: &MemoryBudget) {
         let bytes = items.iter().map(ToClient::size_bytes).sum();
         {
-            let mut mailbox = self.mailbox();
+            let mut mailbox = lock(&self.mailbox);
             if mailbox.command == LinkCommand::Abort {
                 return;
             }
@@ -123,7 +124,7 @@ impl ClientLink {
 
     /// Releases everything when the task ends. Later items are dropped.
     pub(crate) fn release_all(&self, memory: &MemoryBudget) {
-        let mut mailbox = self.mailbox();
+        let mut mailbox = lock(&self.mailbox);
         (mailbox.command, mailbox.items) = (LinkCommand::Abort, Vec::new());
         self.release(self.held_bytes(), memory);
     }
@@ -133,13 +134,13 @@ impl ClientLink {
     }
 
     pub(crate) fn is_aborted(&self) -> bool {
-        self.mailbox().command == LinkCommand::Abort
+        lock(&self.mailbox).command == LinkCommand::Abort
     }
 
     /// Commands the task to close the connection after it has written all posted items.
     pub(crate) fn close(&self) {
         {
-            let mut mailbox = self.mailbox();
+            let mut mailbox = lock(&self.mailbox);
             if mailbox.command == LinkCommand::Serve {
                 mailbox.command = LinkCommand::Close;
             }
@@ -149,26 +150,26 @@ impl ClientLink {
 
     /// Commands the task to close the connection at once.
     pub(crate) fn abort(&self) {
-        self.mailbox().command = LinkCommand::Abort;
+        lock(&self.mailbox).command = LinkCommand::Abort;
         self.waker.wake();
     }
 
     /// Takes the posted items. Only the connection's task calls this. Later items wake the task.
     pub(crate) fn take_replies(&self, context: &Context<'_>) -> (Vec<ToClient>, LinkCommand) {
         self.waker.register(context.waker());
-        let mut mailbox = self.mailbox();
+        let mut mailbox = lock(&self.mailbox);
         (std::mem::take(&mut mailbox.items), mailbox.command)
     }
 
     /// Takes the last items of a connection that is closing.
     pub(crate) fn take_last_replies(&self) -> Vec<ToClient> {
-        std::mem::take(&mut self.mailbox().items)
+        std::mem::take(&mut lock(&self.mailbox).items)
     }
 
     /// Returns the command and leaves the posted items. Later items wake the task.
     pub(crate) fn pending_command(&self, context: &Context<'_>) -> LinkCommand {
         self.waker.register(context.waker());
-        self.mailbox().command
+        lock(&self.mailbox).command
     }
 
     pub(crate) fn set_session(&self, session: SessionId, timeout_ms: i32) {
@@ -205,15 +206,7 @@ impl ClientLink {
     }
 
     pub(crate) fn stats(&self) -> MutexGuard<'_, ConnectionStats> {
-        self.stats
-            .lock()
-            .expect("nothing panics while it holds a connection's stats")
-    }
-
-    fn mailbox(&self) -> MutexGuard<'_, Mailbox> {
-        self.mailbox
-            .lock()
-            .expect("nothing panics while it holds a connection's posted items")
+        lock(&self.stats)
     }
 }
 

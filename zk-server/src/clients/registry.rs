@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use zk_server_core::ConnId;
 
 use super::ClientLink;
+use crate::mutex::lock;
 use crate::places::Places;
 
 /// The reason why a connection is refused.
@@ -59,7 +60,7 @@ impl ConnectionRegistry {
         peer: SocketAddr,
         established_ms: i64,
     ) -> Result<Arc<ClientLink>, ConnectionLimitError> {
-        let mut connections = self.lock();
+        let mut connections = lock(&self.connections);
         if let Some(max) = self.total_max
             && connections.links.len() + connections.closing.len() >= max.get() as usize
         {
@@ -85,7 +86,7 @@ impl ConnectionRegistry {
     /// Removes a closing connection from the list. It still counts for the limits until
     /// [`remove`](Self::remove).
     pub(crate) fn mark_closing(&self, link: &ClientLink) {
-        let mut connections = self.lock();
+        let mut connections = lock(&self.connections);
         if let Some(link) = connections.links.remove(&link.id) {
             connections.closing.insert(link.id, link);
         }
@@ -93,7 +94,7 @@ impl ConnectionRegistry {
 
     /// Removes a closed connection.
     pub(crate) fn remove(&self, link: &ClientLink) {
-        let mut connections = self.lock();
+        let mut connections = lock(&self.connections);
         if connections.links.remove(&link.id).is_none()
             && connections.closing.remove(&link.id).is_none()
         {
@@ -110,12 +111,16 @@ impl ConnectionRegistry {
 
     /// All listed connections, the oldest first.
     pub(crate) fn links(&self) -> Vec<Arc<ClientLink>> {
-        self.lock().links.values().map(Arc::clone).collect()
+        lock(&self.connections)
+            .links
+            .values()
+            .map(Arc::clone)
+            .collect()
     }
 
     /// All connections, including those that are closing.
     pub(crate) fn links_with_closing(&self) -> Vec<Arc<ClientLink>> {
-        let connections = self.lock();
+        let connections = lock(&self.connections);
         let all = connections
             .links
             .values()
@@ -125,13 +130,7 @@ impl ConnectionRegistry {
 
     /// Number of listed connections.
     pub(crate) fn len(&self) -> usize {
-        self.lock().links.len()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, OpenConnections> {
-        self.connections
-            .lock()
-            .expect("nothing panics while it holds the registry")
+        lock(&self.connections).links.len()
     }
 }
 

@@ -6,14 +6,16 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use tracing::{debug, info, warn};
 use zk_proto::quorum::ServerState;
-use zk_server_core::{CloseReason, ConnId, Effect, HaltReason, LeaveReason, Limit, QuorumEffect};
+use zk_server_core::{
+    CloseReason, ConnId, Effect, HaltReason, LeaveReason, Limit, QuorumEffect, QuorumWarning,
+};
 
 use super::ensemble::EnsembleLinks;
 use crate::audit::AuditLog;
 use crate::clients::{ClientLink, ToClient};
 use crate::context::ServerContext;
 use crate::error::ServerError;
-use crate::log_limit::{ClientWarnings, WarningLimiter, warn_limited};
+use crate::log_limit::{WarningLimiter, warn_limited};
 use crate::peers::ToPeer;
 use crate::quota_log::QuotaLog;
 use crate::storage::{StorageThread, ToStorage};
@@ -100,7 +102,7 @@ impl EffectDispatcher {
                 if let Some(client) = self.clients.get_mut(&conn) {
                     client.is_closing = true;
                     self.dirty_clients.push(conn);
-                    log_close(&client.link, &reason, &self.server.warnings);
+                    log_close(&client.link, &reason);
                 }
             }
             Effect::Append { zxid, record } => {
@@ -120,7 +122,10 @@ impl EffectDispatcher {
             Effect::WatchesTriggered { .. } => {}
             Effect::LimitReached { session, limit } => {
                 let kind = self.limit_warnings.entry(limit).or_default();
-                warn_limited!(kind, %session, "refusing a request that exceeds the limit {limit}");
+                warn_limited!(
+                    in kind, %session,
+                    "refusing a request that exceeds the limit {limit}"
+                );
             }
             Effect::RateExceeded { client, is_delayed } => {
                 let (scheme, client) = (client.scheme, format!("{:.64}", client.id));
@@ -144,7 +149,7 @@ impl EffectDispatcher {
         let ensemble = self.ensemble.as_mut();
         let ensemble = ensemble.expect("only a member of an ensemble has quorum effects");
         match effect {
-            QuorumEffect::Vote { to, notification } => ensemble.send_vote(to, &notification),
+            QuorumEffect::Vote { to, notification } => ensemble.election.send(to, &notification),
             QuorumEffect::Dial { to, port, attempt } => ensemble.dial(to, port, attempt),
             QuorumEffect::Send { link, packets } => ensemble.send(link, ToPeer::Packets(packets)),
             QuorumEffect::SendSnapshot { link, view } => {
@@ -186,7 +191,7 @@ impl EffectDispatcher {
             QuorumEffect::PersistHistory(history) => {
                 self.to_storage.push(ToStorage::WriteHistory(history))
             }
-            QuorumEffect::Warn(warning) => ensemble.log_warning(&warning),
+            QuorumEffect::Warn(warning) => log_warning(&warning),
             QuorumEffect::StateChanged(role) => log_role(role),
             QuorumEffect::RoleLeft(
                 reason @ (LeaveReason::ZxidGap { .. } | LeaveReason::DigestMismatch { .. }),
@@ -242,16 +247,15 @@ impl EffectDispatcher {
     }
 }
 
-fn log_close(link: &ClientLink, reason: &CloseReason, warnings: &ClientWarnings) {
+fn log_close(link: &ClientLink, reason: &CloseReason) {
     let (session, _) = link.session();
     let peer = link.peer;
     match reason {
         CloseReason::SessionClosed => debug!(%peer, %session, "session closed by its client"),
         CloseReason::SessionExpired => info!(%peer, %session, "session expired"),
         CloseReason::SessionRefused => {
-            let kind = &warnings.session_refused;
             warn_limited!(
-                kind, %peer,
+                %peer,
                 "cannot resume the session: it has expired, or the password is wrong"
             );
         }
@@ -259,53 +263,54 @@ fn log_close(link: &ClientLink, reason: &CloseReason, warnings: &ClientWarnings)
             debug!(%peer, %session, "session resumed on another connection");
         }
         CloseReason::ClientAhead { seen, ours } => {
-            let kind = &warnings.client_ahead;
             warn_limited!(
-                kind, %peer, %seen, %ours,
+                %peer, %seen, %ours,
                 "refusing a client that has seen a newer transaction than this server has"
             );
         }
         CloseReason::AuthFailed { scheme } => {
             let scheme: String = scheme.chars().take(64).collect();
-            let kind = &warnings.auth_failed;
             warn_limited!(
-                kind, %peer, %session, ?scheme,
+                %peer, %session, ?scheme,
                 "authentication failed; closing the connection"
             );
         }
         CloseReason::ReadsDelayWrite => {
-            let kind = &warnings.reads_delay_write;
             warn_limited!(
-                kind, %peer, %session,
+                %peer, %session,
                 "closing a connection whose long reads delay its next write; the client should \
                  wait for the replies to long lists before it writes"
             );
         }
         CloseReason::AuthRequired => {
-            let kind = &warnings.auth_required;
             warn_limited!(
-                kind, %peer, %session,
+                %peer, %session,
                 "no identity of a scheme in enforce.auth.schemes; closing the connection"
             );
         }
         CloseReason::Unsupported(op) => {
-            let kind = &warnings.unsupported_op;
             warn_limited!(
-                kind, %peer, %session, %op,
+                %peer, %session, %op,
                 "clients must not use this operation; closing the connection"
             );
         }
         CloseReason::TooManySessions => {
-            let kind = &warnings.too_many_sessions;
-            warn_limited!(
-                kind, %peer,
-                "the limit limits.sessions is reached; refusing a new session"
-            );
+            warn_limited!(%peer, "the limit limits.sessions is reached; refusing a new session");
         }
         CloseReason::NotServing => {
             debug!(%peer, %session, "not serving clients; closing the connection");
         }
         reason => info!(%peer, %session, ?reason, "connection closed"),
+    }
+}
+
+/// Logs a warning of the core about another server. Frequent kinds have their own counts.
+fn log_warning(warning: &QuorumWarning) {
+    match warning {
+        QuorumWarning::EpochFarAhead { .. } => warn_limited!("{warning}"),
+        QuorumWarning::AlreadyConnected { .. } => warn_limited!("{warning}"),
+        QuorumWarning::FollowsWithoutVote { .. } => warn_limited!("{warning}"),
+        _ => warn_limited!("{warning}"),
     }
 }
 

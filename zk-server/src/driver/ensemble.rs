@@ -8,13 +8,12 @@ use hashbrown::HashMap;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 use zk_proto::ServerId;
-use zk_proto::quorum::{Address, EnsembleConfig, Notification};
+use zk_proto::quorum::{Address, EnsembleConfig};
 use zk_server_core::membership::KnownMemberships;
-use zk_server_core::{LearnerPort, QuorumInput, QuorumLink, QuorumWarning};
+use zk_server_core::{LearnerPort, QuorumInput, QuorumLink};
 
 use crate::peers::{
-    ElectionConnections, ElectionEvent, PeerContext, QuorumEvent, SendQueue, SnapshotStream,
-    ToPeer, dial_master,
+    ElectionConnections, PeerContext, QuorumEvent, SendQueue, SnapshotStream, ToPeer, dial_master,
 };
 use crate::stats::LearnerStats;
 
@@ -24,7 +23,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 /// The links to other servers, and what this turn has for them.
 pub(super) struct EnsembleLinks {
     peers: Arc<PeerContext>,
-    election: ElectionConnections,
+    pub(super) election: ElectionConnections,
     links: HashMap<QuorumLink, PeerLink>,
     /// The links that receive something at the end of this turn.
     dirty_links: Vec<QuorumLink>,
@@ -50,35 +49,13 @@ impl EnsembleLinks {
         }
     }
 
-    pub(super) fn next_deadline(&self) -> Option<Duration> {
-        self.election.next_deadline()
-    }
-
     pub(super) fn on_tick(&mut self, now: Duration) {
         if self.election.next_deadline().is_some_and(|at| at <= now) {
             self.election.on_tick(now);
         }
     }
 
-    /// Handles an event of the election port. Returns the vote, if the event contains a valid one.
-    pub(super) fn on_election_event(
-        &mut self,
-        now: Duration,
-        event: ElectionEvent,
-    ) -> Option<QuorumInput> {
-        self.election.on_event(now, event)
-    }
-
-    /// Continues the pending work of the election port. Returns the next input for the core, if
-    /// there is one.
-    pub(super) fn next_input(&mut self, now: Duration) -> Option<QuorumInput> {
-        self.election.next_input(now)
-    }
-
     /// Converts an event of a link to an input for the core.
-    ///
-    /// # Panics
-    /// For packets. The loop passes them to the core itself.
     pub(super) fn on_quorum_event(&mut self, event: QuorumEvent) -> QuorumInput {
         match event {
             QuorumEvent::Accepted {
@@ -105,8 +82,19 @@ impl EnsembleLinks {
                 self.links.remove(&link);
                 QuorumInput::Closed(link)
             }
-            QuorumEvent::FromLearner { .. } | QuorumEvent::FromLeader { .. } => {
-                unreachable!("the loop passes packets to the core itself")
+            QuorumEvent::FromLearner { link, packets } => {
+                QuorumInput::FromLearner { link, packets }
+            }
+            QuorumEvent::FromLeader {
+                link,
+                packets,
+                snapshot,
+            } => {
+                // The snapshot after a SNAP packet stays here until the core takes or rejects it.
+                if let (Some(snapshot), Some(link)) = (snapshot, self.links.get_mut(&link)) {
+                    link.snapshot = Some(snapshot);
+                }
+                QuorumInput::FromLeader { link, packets }
             }
         }
     }
@@ -145,17 +133,6 @@ impl EnsembleLinks {
         links.any(|link| link.is_to_master && link.outgoing.is_half_full())
     }
 
-    /// Keeps the snapshot that follows a SNAP packet until the core requests or rejects it.
-    pub(super) fn store_snapshot_stream(
-        &mut self,
-        link: QuorumLink,
-        snapshot: Option<SnapshotStream>,
-    ) {
-        if let (Some(snapshot), Some(link)) = (snapshot, self.links.get_mut(&link)) {
-            link.snapshot = Some(snapshot);
-        }
-    }
-
     /// Returns the snapshot that follows the SNAP packet. If the link has closed, returns an ended
     /// stream.
     pub(super) fn take_snapshot(&mut self, link: QuorumLink) -> SnapshotStream {
@@ -182,14 +159,6 @@ impl EnsembleLinks {
         let moved_client_port = self.peers.set_membership(known);
         self.election.set_members(now);
         moved_client_port
-    }
-
-    pub(super) fn log_warning(&self, warning: &QuorumWarning) {
-        self.peers.log_warning(warning);
-    }
-
-    pub(super) fn send_vote(&mut self, to: ServerId, notification: &Notification) {
-        self.election.send(to, notification);
     }
 
     pub(super) fn dial(&self, to: ServerId, port: LearnerPort, attempt: u64) {

@@ -39,7 +39,7 @@ use crate::audit::AuditLog;
 use crate::context::{ServerContext, UNFLUSHED_BYTES_SOFT_LIMIT};
 use crate::error::ServerError;
 use crate::messages::{CoreQuery, ToCore};
-use crate::peers::{FromPeer, PeerContext, PeerReceivers, QuorumEvent};
+use crate::peers::{FromPeer, PeerContext, PeerReceivers};
 use crate::status::ServerStatus;
 use crate::storage::{FromStorage, StorageThread};
 use dispatcher::EffectDispatcher;
@@ -209,7 +209,7 @@ impl LoopState {
 
     fn next_deadline(&self) -> Option<Duration> {
         let election = self.dispatcher.ensemble.as_ref();
-        let election = election.and_then(EnsembleLinks::next_deadline);
+        let election = election.and_then(|ensemble| ensemble.election.next_deadline());
         let recheck =
             (self.holds_writes).then(|| self.server.clock.elapsed() + HOLD_CHECK_INTERVAL);
         let deadlines = [
@@ -342,23 +342,10 @@ impl LoopState {
         let ensemble = ensemble.expect("only members have links to other servers");
         match from {
             FromPeer::Election(event) => {
-                if let Some(input) = ensemble.on_election_event(now.monotonic, event) {
+                if let Some(input) = ensemble.election.on_event(now.monotonic, event) {
                     self.handle_input(now, Input::Quorum(input));
                 }
                 self.drain_election_inputs(now);
-            }
-            FromPeer::Quorum(QuorumEvent::FromLearner { link, packets }) => {
-                let input = QuorumInput::FromLearner { link, packets };
-                self.handle_input(now, Input::Quorum(input));
-            }
-            FromPeer::Quorum(QuorumEvent::FromLeader {
-                link,
-                packets,
-                snapshot,
-            }) => {
-                ensemble.store_snapshot_stream(link, snapshot);
-                let input = QuorumInput::FromLeader { link, packets };
-                self.handle_input(now, Input::Quorum(input));
             }
             FromPeer::Quorum(event) => {
                 let input = ensemble.on_quorum_event(event);
@@ -371,7 +358,7 @@ impl LoopState {
 
     /// Applies changes of the election links, reports them to the core, and sends the core's votes.
     fn drain_election_inputs(&mut self, now: InputTime) {
-        let next = |ensemble: &mut EnsembleLinks| ensemble.next_input(now.monotonic);
+        let next = |ensemble: &mut EnsembleLinks| ensemble.election.next_input(now.monotonic);
         while let Some(input) = self.dispatcher.ensemble.as_mut().and_then(next) {
             self.handle_input(now, Input::Quorum(input));
         }

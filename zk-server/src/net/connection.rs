@@ -146,28 +146,15 @@ impl DisconnectReason {
     /// Whether the client closed the connection. The client's kernel also does this when the
     /// process dies.
     fn is_by_client(&self) -> bool {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         match self {
-            Self::ByClient => true,
-            Self::Io(error) => matches!(
-                error.kind(),
-                io::ErrorKind::ConnectionReset
-                    | io::ErrorKind::BrokenPipe
-                    | io::ErrorKind::UnexpectedEof
-            ),
-            Self::Closed
-            | Self::SlowReader
-            | Self::Evicted
-            | Self::HandshakeDeadline
-            | Self::BadHandshake(_)
-            | Self::BadFrame(_)
-            | Self::NoHeader(_)
-            | Self::Stopped => false,
+            Self::Io(error) => matches!(error.kind(), ConnectionReset | BrokenPipe | UnexpectedEof),
+            other => matches!(other, Self::ByClient),
         }
     }
 
     /// Logs the reason. Returns whether the task should still write the remaining output.
     fn log(self, peer: SocketAddr, server: &ServerContext) -> bool {
-        let warnings = &server.warnings;
         match self {
             Self::Closed => return true,
             Self::ByClient => {
@@ -179,30 +166,25 @@ impl DisconnectReason {
             }
             Self::HandshakeDeadline => {
                 server.stats.sessionless_expired.fetch_add(1, Relaxed);
-                let kind = &warnings.handshake_deadline;
-                warn_limited!(kind, %peer, "no handshake in time; closing the connection");
+                warn_limited!(%peer, "no handshake in time; closing the connection");
             }
             Self::SlowReader => {
-                let kind = &warnings.slow_reader;
                 warn_limited!(
-                    kind, %peer,
+                    %peer,
                     "the client does not read its replies; closing the connection"
                 );
             }
             Self::BadHandshake(error) => {
-                let kind = &warnings.bad_handshake;
-                warn_limited!(kind, %peer, %error, "not a handshake; closing the connection");
+                warn_limited!(%peer, %error, "not a handshake; closing the connection");
             }
             Self::BadFrame(error) => {
-                let kind = &warnings.bad_frame;
                 warn_limited!(
-                    kind, %peer, %error,
+                    %peer, %error,
                     "length out of bounds (jute.maxbuffer); closing the connection"
                 );
             }
             Self::NoHeader(error) => {
-                let kind = &warnings.no_header;
-                warn_limited!(kind, %peer, %error, "not a request; closing the connection");
+                warn_limited!(%peer, %error, "not a request; closing the connection");
             }
             Self::Evicted | Self::Stopped => {}
         }

@@ -201,8 +201,7 @@ pub(crate) async fn admit_connection(
         let address = matches!(refusal, ConnectionLimitError::PerAddress(_)).then(|| peer.ip());
         server.stats.connections_rejected.fetch_add(1, Relaxed);
         let Some(closed) = sessionless.displace(address) else {
-            let kind = &server.warnings.connection_refused;
-            return warn_limited!(kind, %peer, %refusal, "connection refused");
+            return warn_limited!(%peer, %refusal, "connection refused");
         };
         _ = closed.await;
         if matches!(refusal, ConnectionLimitError::OpenFiles(_)) {
@@ -212,8 +211,7 @@ pub(crate) async fn admit_connection(
         }
     };
     if let Err(error) = set_options(&stream, server.config.client_port.has_keep_alive) {
-        let kind = &server.warnings.socket_options;
-        warn_limited!(kind, %peer, %error, "cannot set the options of a socket");
+        warn_limited!(%peer, %error, "cannot set the options of a socket");
     }
     let place = sessionless.take(Occupant::new(peer.ip()), 1);
     tasks.spawn(serve(stream, place, link, Arc::clone(server)));

@@ -10,7 +10,7 @@
 )]
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -22,6 +22,7 @@ use zk_proto::ServerId;
 
 use super::PeerContext;
 use crate::log_limit::warn_limited;
+use crate::mutex::lock;
 use crate::net::resolve;
 
 /// Time for which looked-up addresses are valid. If a member moves, its first connection starts a
@@ -99,10 +100,6 @@ impl AddressChecker {
     }
 }
 
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().expect("nothing panics while it holds them")
-}
-
 impl PeerContext {
     /// Whether a `server.N` line contains this address, or a name that has it.
     async fn is_address_of_member(&self, address: IpAddr) -> bool {
@@ -123,9 +120,8 @@ impl PeerContext {
         if !self.config.only_member_addresses || self.is_address_of_member(peer.ip()).await {
             return true;
         }
-        let kind = &self.warnings.foreign_address;
         warn_limited!(
-            kind, %peer,
+            %peer,
             "refusing another server: its address matches no server.N line \
              (quorum.onlyMemberAddresses)"
         );
@@ -150,9 +146,8 @@ impl PeerContext {
                 "learner address matches no server.N line; check for NAT or an unknown server"
             );
         } else {
-            let kind = &self.warnings.foreign_learner;
             warn_limited!(
-                kind, server, %peer,
+                server, %peer,
                 "a learner reconnected from an address that matches no server.N line"
             );
         }

@@ -177,10 +177,9 @@ impl ElectionConnections {
                     debug!(%from, "a server with a smaller id connected; connecting back")
                 }
                 AcceptDecision::Refuse(reason) => {
-                    let (kind, reason) =
-                        (&self.peers.warnings.voter_refused, describe_refusal(reason));
+                    let reason = describe_refusal(reason);
                     warn_limited!(
-                        kind, %from, %peer, %reason,
+                        %from, %peer, %reason,
                         "refusing a connection to the election port"
                     );
                 }
@@ -502,8 +501,7 @@ async fn read_votes(
                     send_to_loop(peers, ElectionEvent::Vote { link, notification }).await;
                 }
                 Err(error) => {
-                    let kind = &peers.warnings.bad_vote;
-                    warn_limited!(kind, ?link, %error, "ignoring an invalid vote");
+                    warn_limited!(?link, %error, "ignoring an invalid vote");
                 }
             },
             Ok(None) => {

@@ -33,13 +33,12 @@ use tokio_util::task::TaskTracker;
 use tracing::info;
 use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleServer, ServerAddress, ServerRole};
-use zk_server_core::QuorumWarning;
 use zk_server_core::membership::KnownMemberships;
 
 use crate::clock::ServerClock;
 use crate::config::{Config, Membership, QuorumConfig};
 use crate::error::ServerError;
-use crate::log_limit::{PeerWarnings, warn_limited};
+use crate::mutex::lock;
 use crate::stats::ServerStats;
 use address_check::AddressChecker;
 pub(crate) use election::{ElectionConnections, ElectionEvent};
@@ -117,7 +116,6 @@ pub(crate) struct PeerContext {
     packet_bytes_max: usize,
     queue_bytes_max: usize,
     last_link_id: AtomicU64,
-    warnings: PeerWarnings,
     address_check: AddressChecker,
     stats: Arc<ServerStats>,
     clock: ServerClock,
@@ -129,20 +127,6 @@ pub(crate) struct PeerContext {
     /// Cancelled to close all links.
     stop: CancellationToken,
     tasks: TaskTracker,
-}
-
-impl PeerContext {
-    /// Logs a warning of the core about another server.
-    pub(crate) fn log_warning(&self, warning: &QuorumWarning) {
-        let warnings = &self.warnings;
-        let kind = match warning {
-            QuorumWarning::EpochFarAhead { .. } => &warnings.epoch_far_ahead,
-            QuorumWarning::AlreadyConnected { .. } => &warnings.already_connected,
-            QuorumWarning::FollowsWithoutVote { .. } => &warnings.follows_without_vote,
-            _ => &warnings.other,
-        };
-        warn_limited!(kind, "{warning}");
-    }
 }
 
 /// The queues of messages from other servers to the loop.
@@ -204,7 +188,6 @@ impl PeerContext {
             packet_bytes_max: config.core.limits.txn_bytes_max + PACKET_OVERHEAD_BYTES,
             queue_bytes_max: config.limits.bytes_per_peer_max.get(),
             config: quorum.clone(),
-            warnings: PeerWarnings::default(),
             address_check: AddressChecker::default(),
             stats: Arc::clone(stats),
             clock,
@@ -301,8 +284,7 @@ impl PeerContext {
     }
 
     fn members(&self) -> MutexGuard<'_, KnownMemberships> {
-        let members = self.members.lock();
-        members.expect("nothing panics while it holds the members")
+        lock(&self.members)
     }
 
     /// Opens all ports for other servers. Uses the sockets in `open` for the quorum port and the

@@ -193,7 +193,6 @@ async fn serve_accepted(
     };
     let reader = PacketReader::<FromLearner>::new(peers, to_loop, link);
     let serving = serve(
-        peers,
         peer,
         stream,
         &outgoing,
@@ -242,9 +241,8 @@ async fn read_peer_identity(
     };
     match ended {
         QuorumLinkError::BadPacket(_) | QuorumLinkError::MissingId => {
-            let kind = &peers.warnings.not_a_learner;
             warn_limited!(
-                kind, %peer, %ended,
+                %peer, %ended,
                 "invalid learner handshake on the quorum port; closing the connection"
             );
         }
@@ -288,7 +286,7 @@ pub(crate) fn dial_master(peers: &Arc<PeerContext>, to: ServerId, port: LearnerP
         };
         let reader = PacketReader::<FromLeader>::new(&dialling, to_loop, link);
         let input = BytesMut::new();
-        serve(&dialling, peer, stream, &outgoing, [begin], reader, input).await;
+        serve(peer, stream, &outgoing, [begin], reader, input).await;
     });
 }
 
@@ -324,7 +322,6 @@ enum QuorumLinkError {
 
 /// Serves a link until it ends, and reports the end to the loop.
 async fn serve<P: IncomingPacket>(
-    peers: &PeerContext,
     peer: SocketAddr,
     mut stream: TcpStream,
     outgoing: &SendQueue,
@@ -352,8 +349,7 @@ async fn serve<P: IncomingPacket>(
     drop(stream);
     match ended {
         QuorumLinkError::BadPacket(_) => {
-            let kind = &peers.warnings.bad_packet;
-            warn_limited!(kind, ?link, %peer, %ended, "link between servers lost");
+            warn_limited!(?link, %peer, %ended, "link between servers lost");
         }
         _ => debug!(?link, %peer, %ended, "disconnected from another server"),
     }

@@ -1,7 +1,7 @@
 //! The queue of packets for one link.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use zk_server_core::SnapshotView;
 
+use crate::mutex::lock;
 use crate::stats::LearnerStats;
 
 /// Time for the other server to receive the last packets.
@@ -72,7 +73,7 @@ impl SendQueue {
             return false;
         }
         {
-            let mut queued_items = self.queued_items();
+            let mut queued_items = lock(&self.queued_items);
             if let Some(learner) = &self.learner {
                 learner.on_packets_queued(items.iter().filter_map(packets_of));
             }
@@ -111,7 +112,7 @@ impl SendQueue {
     }
 
     fn take_posted(&self) -> Vec<ToPeer> {
-        let mut queued_items = self.queued_items();
+        let mut queued_items = lock(&self.queued_items);
         if let Some(learner) = self.learner_stats().filter(|_| !queued_items.is_empty()) {
             learner.on_write_started();
         }
@@ -160,12 +161,6 @@ impl SendQueue {
             () = self.closed() => {}
             () = too_long => {}
         }
-    }
-
-    fn queued_items(&self) -> MutexGuard<'_, Vec<ToPeer>> {
-        self.queued_items
-            .lock()
-            .expect("nothing panics while it holds what is posted")
     }
 }
 

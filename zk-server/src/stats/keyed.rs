@@ -1,11 +1,13 @@
 //! Distributions by a key, such as the id of a learner or a namespace.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use smol_str::SmolStr;
 
 use super::Distribution;
+
+use crate::mutex::lock;
 
 /// Maximum number of keys with their own distribution. Each distribution takes 7 KiB.
 const KEYS_MAX: usize = 100;
@@ -19,7 +21,7 @@ pub(crate) struct KeyedDistributions(Mutex<BTreeMap<String, Arc<Distribution>>>)
 impl KeyedDistributions {
     /// Adds one value `count` times.
     pub(crate) fn add_many(&self, key: &str, value: u64, count: u64) {
-        let mut all = self.lock();
+        let mut all = lock(&self.0);
         if let Some(distribution) = all.get(key) {
             return distribution.add_many(value, count);
         }
@@ -35,16 +37,12 @@ impl KeyedDistributions {
 
     /// The distributions, in the order of their keys.
     pub(crate) fn all(&self) -> BTreeMap<String, Arc<Distribution>> {
-        self.lock().clone()
+        lock(&self.0).clone()
     }
 
     /// Removes all keys.
     pub(crate) fn reset(&self) {
-        self.lock().clear();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Distribution>>> {
-        self.0.lock().expect("nothing panics while it counts")
+        lock(&self.0).clear();
     }
 }
 

@@ -14,6 +14,7 @@ use zk_server_core::QuorumLink;
 use super::keyed::OVERFLOW_KEY;
 use super::{ServerStats, to_millis};
 use crate::clock::{ServerClock, wall_ms};
+use crate::mutex::lock;
 
 /// The statistics of all open links to learners.
 #[derive(Debug, Default)]
@@ -27,7 +28,7 @@ impl LearnerStatsRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<QuorumLink, Weak<LearnerStats>>> {
-        self.0.lock().expect("nothing panics while it counts")
+        lock(&self.0)
     }
 }
 
@@ -188,7 +189,7 @@ impl LearnerStats {
     }
 
     fn lock(&self) -> MutexGuard<'_, LearnerTraffic> {
-        self.traffic.lock().expect("nothing panics while it counts")
+        lock(&self.traffic)
     }
 }
 

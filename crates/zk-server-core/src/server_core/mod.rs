@@ -282,13 +282,7 @@ impl Core {
                 if replica.config.local_sessions != LocalSessions::Off {
                     replica.open_local_session(session, timeout_ms, now);
                 } else if let Some(sequencer) = processor.sequencer() {
-                    let from = Requester::of_connection(replica, slot, Xid(0));
-                    sequencer.submit_write(
-                        replica,
-                        from,
-                        Ok(WriteRequest::CreateSession { timeout_ms }),
-                        now,
-                    );
+                    create_session(sequencer, replica, slot, timeout_ms, now);
                 } else if let RequestProcessor::Learner(learner, _) = processor {
                     learner.create_session(replica, session, timeout_ms);
                 }
@@ -434,16 +428,22 @@ fn register_write(
 ) -> Requester<'static> {
     let kind = RequestKind::of(request);
     if let Some((_, timeout_ms)) = replica.upgrade_session_if_needed(slot, kind) {
-        let from = Requester::of_connection(replica, slot, Xid(0));
-        sequencer.submit_write(
-            replica,
-            from,
-            Ok(WriteRequest::CreateSession { timeout_ms }),
-            now,
-        );
+        create_session(sequencer, replica, slot, timeout_ms, now);
     }
     replica.record_submitted(slot, xid, sequencer.last_zxid(), request);
     Requester::of_connection(replica, slot, xid)
+}
+
+fn create_session(
+    sequencer: &mut TxnSequencer,
+    replica: &mut Replica,
+    slot: ConnSlot,
+    timeout_ms: i32,
+    now: InputTime,
+) {
+    let from = Requester::of_connection(replica, slot, Xid(0));
+    let request = WriteRequest::CreateSession { timeout_ms };
+    sequencer.submit_write(replica, from, Ok(request), now);
 }
 
 #[cfg(test)]

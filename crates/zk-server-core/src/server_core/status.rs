@@ -7,6 +7,7 @@ use zk_proto::quorum::{EnsembleConfig, HistoryStatus, ServerState};
 use zk_proto::{ServerId, SessionId, Zxid};
 
 use super::{Core, CoreMode};
+use crate::roles::QuorumPeer;
 use crate::sequencer::TxnSequencer;
 use crate::session::table::OpenSession;
 use crate::session::tracker::SessionTracker;
@@ -27,11 +28,8 @@ impl Core {
     /// The id of a member's history, and whether its data is incomplete. `None` for a standalone
     /// server.
     #[must_use]
-    pub const fn history_status(&self) -> Option<HistoryStatus> {
-        match &self.mode {
-            CoreMode::Standalone(_) => None,
-            CoreMode::Member(member) => Some(member.state.history),
-        }
+    pub fn history_status(&self) -> Option<HistoryStatus> {
+        Some(self.member()?.state.history)
     }
 
     /// The zxid of the last applied transaction.
@@ -112,6 +110,13 @@ impl Core {
         Some(&self.sequencer()?.tracker)
     }
 
+    const fn member(&self) -> Option<&QuorumPeer> {
+        match &self.mode {
+            CoreMode::Standalone(_) => None,
+            CoreMode::Member(member) => Some(member),
+        }
+    }
+
     fn sequencer(&self) -> Option<&TxnSequencer> {
         match &self.mode {
             CoreMode::Standalone(role) => Some(&role.sequencer),
@@ -135,10 +140,7 @@ impl Core {
     /// The server's state in its ensemble; `None` if it is standalone.
     #[must_use]
     pub fn state(&self) -> Option<ServerState> {
-        match &self.mode {
-            CoreMode::Standalone(_) => None,
-            CoreMode::Member(member) => Some(member.server_state()),
-        }
+        Some(self.member()?.server_state())
     }
 
     /// Whether the server serves read-only clients without a leader.
@@ -151,30 +153,23 @@ impl Core {
     /// and nothing is committed in its epoch, it is the beginning of that epoch.
     #[must_use]
     pub fn reported_zxid(&self) -> Zxid {
-        let epoch = match &self.mode {
-            CoreMode::Standalone(_) => Zxid::ZERO,
-            CoreMode::Member(member) => member.epoch_start_zxid(),
-        };
+        let epoch = self
+            .member()
+            .map_or(Zxid::ZERO, QuorumPeer::epoch_start_zxid);
         self.last_zxid().max(epoch)
     }
 
     /// Whether the server serves clients.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        match &self.mode {
-            CoreMode::Standalone(_) => true,
-            CoreMode::Member(member) => member.is_serving(),
-        }
+        self.member().is_none_or(QuorumPeer::is_serving)
     }
 
     /// The current leader, which can be this server. `None` if the server is standalone or has no
     /// leader.
     #[must_use]
     pub fn leader(&self) -> Option<ServerId> {
-        match &self.mode {
-            CoreMode::Standalone(_) => None,
-            CoreMode::Member(member) => member.leader(),
-        }
+        self.member()?.leader()
     }
 
     /// Whether the core can handle the leader's packets. It cannot while it loads a state from the
@@ -182,47 +177,32 @@ impl Core {
     /// the memory.
     #[must_use]
     pub fn accepts_leader_packets(&self) -> bool {
-        match &self.mode {
-            CoreMode::Standalone(_) => true,
-            CoreMode::Member(member) => member.accepts_leader_packets(),
-        }
+        self.member().is_none_or(QuorumPeer::accepts_leader_packets)
     }
 
     /// The server that this learner is connected to: the leader, or for some observers a follower.
     /// `None` if this server is not a learner.
     #[must_use]
     pub fn master(&self) -> Option<ServerId> {
-        match &self.mode {
-            CoreMode::Standalone(_) => None,
-            CoreMode::Member(member) => member.master(),
-        }
+        self.member()?.master()
     }
 
     /// The learners that are connected to this server, in the order in which they connected.
     #[must_use]
     pub fn learners(&self) -> Vec<LearnerStatus> {
-        match &self.mode {
-            CoreMode::Standalone(_) => Vec::new(),
-            CoreMode::Member(member) => member.learners(),
-        }
+        self.member().map_or_else(Vec::new, QuorumPeer::learners)
     }
 
     /// The number of client syncs that wait for a quorum, if this server is the leader.
     #[must_use]
     pub fn pending_sync_count(&self) -> usize {
-        match &self.mode {
-            CoreMode::Standalone(_) => 0,
-            CoreMode::Member(member) => member.pending_sync_count(),
-        }
+        self.member().map_or(0, QuorumPeer::pending_sync_count)
     }
 
     /// The active membership. `None` if the server is standalone.
     #[must_use]
     pub fn ensemble_config(&self) -> Option<&EnsembleConfig> {
-        match &self.mode {
-            CoreMode::Standalone(_) => None,
-            CoreMode::Member(member) => Some(member.state.membership.active()),
-        }
+        Some(self.member()?.state.membership.active())
     }
 
     /// Number of open sessions that the whole ensemble knows.

@@ -341,10 +341,27 @@ impl TreeLoader {
         while self.pop_ancestor() {}
         self.tree.recount_quotas();
         self.tree.last_zxid = zxid;
-        let mut replay = LogReplay {
+        let mut replay = LogReplay::from_tree(self.tree, zxid);
+        replay.recovered.sessions = self.sessions;
+        replay.deny_all_acl = self.deny_all_acl;
+        replay.fuzzy = Some(FuzzyRange::new(digest));
+        replay.check_digest(zxid, None);
+        Ok(replay)
+    }
+}
+
+impl LogReplay {
+    /// Begins with the tree of a new ensemble, if there is no snapshot.
+    #[must_use]
+    pub fn empty(options: TreeOptions) -> Self {
+        Self::from_tree(Tree::new(options), Zxid::ZERO)
+    }
+
+    fn from_tree(tree: Tree, zxid: Zxid) -> Self {
+        Self {
             recovered: RecoveredState {
-                tree: self.tree,
-                sessions: self.sessions,
+                tree,
+                sessions: BTreeMap::new(),
                 last_zxid: zxid,
                 last_txn: None,
                 nodes_without_acl: 0,
@@ -358,40 +375,8 @@ impl TreeLoader {
                 recovery_size: RecoverySize::default(),
                 committed_zxid: Zxid::ZERO,
             },
-            deny_all_acl: self.deny_all_acl,
-            snapshot_zxid: zxid,
-            fuzzy: Some(FuzzyRange::new(digest)),
-            accepts_zxid_gaps: false,
-            has_possible_gap: false,
-        };
-        replay.check_digest(zxid, None);
-        Ok(replay)
-    }
-}
-
-impl LogReplay {
-    /// Begins with the tree of a new ensemble, if there is no snapshot.
-    #[must_use]
-    pub fn empty(options: TreeOptions) -> Self {
-        Self {
-            recovered: RecoveredState {
-                tree: Tree::new(options),
-                sessions: BTreeMap::new(),
-                last_zxid: Zxid::ZERO,
-                last_txn: None,
-                nodes_without_acl: 0,
-                deleted_ttl_path: None,
-                digest_mismatches: 0,
-                first_digest_mismatch: None,
-                lacks_txns: false,
-                zxid_gaps: 0,
-                first_zxid_gap: None,
-                fuzzy: None,
-                recovery_size: RecoverySize::default(),
-                committed_zxid: Zxid::ZERO,
-            },
             deny_all_acl: None,
-            snapshot_zxid: Zxid::ZERO,
+            snapshot_zxid: zxid,
             fuzzy: None,
             accepts_zxid_gaps: false,
             has_possible_gap: false,

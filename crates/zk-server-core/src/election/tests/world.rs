@@ -788,7 +788,7 @@ impl ElectionWorld {
                 acks.insert(id);
             }
         }
-        if self.quorums.is_joint_quorum(&acks) {
+        if self.quorums.is_joint_quorum_by(|id| acks.contains(&id)) {
             self.committed = zxid;
         }
         if let ElectedRole::Leading { joined: before, .. } = &mut self.server(leader).role {
