@@ -179,7 +179,7 @@ pub(crate) enum CliCommand {
     /// Show the role of each server in --server, and how far it is behind
     Ensemble,
     /// Show the clients that cause the most load on the servers in --server
-    Load,
+    Top,
     /// Measure the speed of a server
     Bench(BenchArgs),
 }

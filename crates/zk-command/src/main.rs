@@ -12,7 +12,6 @@ mod client_config;
 mod ensemble;
 mod error;
 mod inspect;
-mod load;
 mod member;
 mod output;
 mod probe;
@@ -21,6 +20,7 @@ mod restore;
 mod session;
 mod set_aside;
 mod shell;
+mod top;
 mod verbs;
 mod with_lock;
 
@@ -99,9 +99,7 @@ fn run(cli: Cli) -> Result<u8> {
         Some(CliCommand::Member(verb)) => {
             block_on(run_until_ctrl_c(member::run(&options, &verb))).map(|()| 0)
         }
-        Some(CliCommand::Load) => {
-            block_on(run_until_ctrl_c(load::print_load(&options))).map(|()| 0)
-        }
+        Some(CliCommand::Top) => block_on(run_until_ctrl_c(top::print_top(&options))).map(|()| 0),
         Some(CliCommand::Ensemble) => {
             block_on(run_until_ctrl_c(ensemble::print_status(&options))).map(|()| 0)
         }

@@ -32,20 +32,20 @@ async fn ensemble_prints_working_and_unreachable_servers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn load_prints_the_busiest_client_first() {
+async fn top_prints_the_busiest_client_first() {
     use zk_testkit::raw::{AsyncRawClient, exists};
     let server = TestServer::start().await.unwrap();
     let _idle = AsyncRawClient::connect(server.address()).await.unwrap();
     let mut busy = AsyncRawClient::connect(server.address()).await.unwrap();
     busy.call_ok(exists("/", true)).await.unwrap();
-    let run = run_zk(&server, "--json load").await;
+    let run = run_zk(&server, "--json top").await;
     let first = &run.json()[0]["clients"][0];
     assert_eq!(
         first["client"],
         busy.socket().local_addr().unwrap().to_string()
     );
     assert!(first["memory_bytes"].as_u64() >= Some(100), "{first}");
-    assert_eq!(run_zk(&server, "load").await.out.lines().count(), 3);
+    assert_eq!(run_zk(&server, "top").await.out.lines().count(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

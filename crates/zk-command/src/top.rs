@@ -1,4 +1,4 @@
-//! `zk load`: shows the clients that cause the most load, from the four-letter word `load`.
+//! `zk top`: shows the clients that cause the most load, from the four-letter word `load`.
 
 use std::cmp::Reverse;
 use std::io::{self, Write};
@@ -27,7 +27,7 @@ struct ClientRow {
 }
 
 /// Queries every server of `--server`, and prints the busiest clients first.
-pub(crate) async fn print_load(options: &GlobalOptions) -> Result {
+pub(crate) async fn print_top(options: &GlobalOptions) -> Result {
     let servers = options.servers()?;
     let wait_max = options.timeout.min(QUERY_TIMEOUT_MAX);
     let asked = servers.hosts().iter().map(async |host| {
