@@ -10,8 +10,9 @@ use crate::{Writer, write_frame};
 /// Values of at least this length are shared. Copying a shorter one is cheaper.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 
-/// A chunk of this length is closed, because a growing buffer must be copied.
-const CHUNK_BYTES_MIN: usize = 32 << 10;
+/// Beyond this length, the buffer grows by chunks of this size. A growing chunk must be copied, and
+/// up to half of its memory stays unused.
+const CHUNK_BYTES: usize = 32 << 10;
 
 /// An output buffer that consists of chunks. A large value becomes a chunk of its own and shares
 /// the memory of the original. All bytes between two large values are one chunk.
@@ -101,10 +102,12 @@ impl ChunkedBuffer {
 impl Writer for ChunkedBuffer {
     fn put(&mut self, bytes: &[u8]) {
         self.len += bytes.len();
-        self.open_chunk.extend_from_slice(bytes);
-        if self.open_chunk.len() >= CHUNK_BYTES_MIN {
+        let room = self.open_chunk.capacity() - self.open_chunk.len();
+        if bytes.len() > room && self.len > CHUNK_BYTES {
             self.close_chunk();
+            self.open_chunk = BytesMut::with_capacity(CHUNK_BYTES.max(bytes.len()));
         }
+        self.open_chunk.extend_from_slice(bytes);
     }
 
     fn put_shared(&mut self, bytes: &Bytes) {
@@ -122,6 +125,16 @@ mod tests {
     use super::*;
     use crate::split_frame;
     use alloc::vec;
+
+    #[test]
+    fn a_long_buffer_fills_chunks_of_a_fixed_size() {
+        let mut chunks = ChunkedBuffer::default();
+        (0..10_000).for_each(|_| chunks.put(&[7; 54]));
+        assert_eq!(chunks.open_chunk.capacity(), CHUNK_BYTES);
+        let chunks = chunks.into_chunks();
+        let is_full = |chunk: &Bytes| chunk.len() == CHUNK_BYTES / 54 * 54;
+        assert!(chunks[1..chunks.len() - 1].iter().all(is_full));
+    }
 
     #[test]
     fn large_values_are_shared_and_the_order_is_kept() {
