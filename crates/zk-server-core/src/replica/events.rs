@@ -136,9 +136,8 @@ impl Replica {
     /// Gives cursors to the watchers of the next lists, for about one chunk of steps. Returns the
     /// most steps that one of them will need for its events.
     pub(super) fn distribute_events(&mut self) -> usize {
-        let chunk_steps = self.scheduler.chunk_steps();
-        let (end, mut events_max) = (self.steps + chunk_steps, 0);
-        while self.steps < end
+        let (start, mut events_max) = (self.steps, 0);
+        while self.steps - start < self.scheduler.chunk_steps()
             && let Some((list, events)) = self.events.lists.pop_first()
         {
             let size = |event: &NumberedEvent| size_of_val(event) + event.notification.size_bytes();
@@ -155,8 +154,8 @@ impl Replica {
                 let item = OutputItem::Cursor(Arc::clone(&events), 0);
                 self.push_output(slot, events.get(0).number, item);
                 self.steps += ITEM_STEPS;
-                // Requests of other clients pass the events of thousands of watchers.
-                self.scheduler.wake(&mut self.conns, slot, chunk_steps);
+                // Growing delays let other clients pass between thousands of watchers.
+                (self.scheduler).wake(&mut self.conns, slot, self.steps - start);
             }
         }
         events_max * ITEM_STEPS

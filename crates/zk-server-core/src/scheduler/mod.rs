@@ -122,8 +122,8 @@ impl Scheduler {
         let queue = &mut conn.queue;
         if !queue.is_ready && !queue.awaits_written && queue.has_work() {
             queue.is_ready = true;
-            queue.virtual_time = queue.virtual_time.max(self.virtual_time + delay);
-            (self.ready).push(Reverse((queue.virtual_time, conn.id, slot)));
+            queue.virtual_time = queue.virtual_time.max(self.virtual_time);
+            (self.ready).push(Reverse((queue.virtual_time + delay, conn.id, slot)));
         }
     }
 
@@ -142,10 +142,10 @@ impl Scheduler {
     /// Takes the connection whose turn is next.
     pub(crate) fn pop_ready(&mut self, conns: &mut ConnectionTable) -> Option<ConnSlot> {
         loop {
-            let Reverse((virtual_time, id, slot)) = self.ready.pop()?;
-            if conns.try_get(slot).is_some_and(|conn| conn.id == id) {
-                conns.get_mut(slot).queue.is_ready = false;
-                self.virtual_time = virtual_time;
+            let Reverse((due, id, slot)) = self.ready.pop()?;
+            if let Some(conn) = conns.try_get_mut(slot).filter(|conn| conn.id == id) {
+                conn.queue.is_ready = false;
+                self.virtual_time = self.virtual_time.max(due.min(conn.queue.virtual_time));
                 return Some(slot);
             }
         }
