@@ -29,8 +29,10 @@ use crate::four_letter::environment;
 use crate::log_limit::warn_limited;
 use crate::stats::to_millis;
 
-/// Writes wait while the thread has more bytes to do. It drops work beyond eight times as much.
-const BACKLOG_BYTES_MAX: usize = 4 << 20;
+/// The thread drops work beyond these bytes, or beyond a quarter of the memory budget.
+const BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// The path of a refused write is cut, because no limit has applied to it.
+const REFUSED_PATH_CHARS_MAX: usize = 1024;
 /// After this time without a line, nobody reads the log, and nothing waits for it.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A longer list of users is cut, because each line of a multi repeats it.
@@ -79,10 +81,14 @@ impl AuditLog {
 
     /// Whether the writes of clients should wait for the log.
     pub(crate) fn is_behind(&self) -> bool {
-        self.backlog.bytes.load(Relaxed) > BACKLOG_BYTES_MAX && !self.backlog.is_stalled()
+        self.backlog.bytes.load(Relaxed) > self.backlog.bytes_max() / 8
+            && !self.backlog.is_stalled()
     }
 
-    pub(crate) fn log_write(&self, write: Box<AuditedWrite>) {
+    pub(crate) fn log_write(&self, mut write: Box<AuditedWrite>) {
+        if let ([change], Some(false)) = (&mut write.changes[..], write.is_applied) {
+            change.path = format!("{:.REFUSED_PATH_CHARS_MAX$}", change.path);
+        }
         let acl_bytes =
             |entry: &Acl| size_of_val(entry) + entry.id.scheme.len() + entry.id.id.len();
         let change_bytes = |change: &AuditedChange| {
@@ -108,8 +114,7 @@ impl AuditLog {
 
     fn send(&self, job: AuditJob, bytes: usize) {
         let backlog = &self.backlog;
-
-        if backlog.bytes.load(Relaxed) > 8 * BACKLOG_BYTES_MAX {
+        if backlog.bytes.load(Relaxed) > backlog.bytes_max() {
             return warn_limited!("dropping audit lines, because nobody reads the log");
         }
         if backlog.bytes.fetch_add(bytes, Relaxed) == 0 {
@@ -117,10 +122,7 @@ impl AuditLog {
         }
         backlog.server.memory.charge(bytes);
         let sent = self.jobs.send((job, bytes));
-        assert!(
-            sent.is_ok(),
-            "the audit thread runs until the log is dropped"
-        );
+        sent.expect("the audit thread runs until the log is dropped");
     }
 }
 
@@ -132,6 +134,10 @@ impl AuditJoinHandle {
 }
 
 impl AuditBacklog {
+    fn bytes_max(&self) -> usize {
+        BACKLOG_BYTES_MAX.min(self.server.memory.limit_bytes() / 4)
+    }
+
     fn note_progress(&self) {
         (self.progress_ms).store(to_millis(self.server.clock.elapsed()), Relaxed);
     }
