@@ -120,11 +120,8 @@ impl ConnectionRegistry {
 
     /// All connections, including those that are closing.
     pub(crate) fn links_with_closing(&self) -> Vec<Arc<ClientLink>> {
-        let connections = lock(&self.connections);
-        let all = connections
-            .links
-            .values()
-            .chain(connections.closing.values());
+        let open = lock(&self.connections);
+        let all = open.links.values().chain(open.closing.values());
         all.map(Arc::clone).collect()
     }
 

@@ -136,10 +136,8 @@ impl EnsembleLinks {
     /// Returns the snapshot that follows the SNAP packet. If the link has closed, returns an ended
     /// stream.
     pub(super) fn take_snapshot(&mut self, link: QuorumLink) -> SnapshotStream {
-        let snapshot = self
-            .links
-            .get_mut(&link)
-            .and_then(|link| link.snapshot.take());
+        let link = self.links.get_mut(&link);
+        let snapshot = link.and_then(|link| link.snapshot.take());
         snapshot.unwrap_or_else(SnapshotStream::already_closed)
     }
 

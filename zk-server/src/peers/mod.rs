@@ -33,6 +33,7 @@ use tokio_util::task::TaskTracker;
 use tracing::info;
 use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleServer, ServerAddress, ServerRole};
+use zk_server_core::LearnerPort;
 use zk_server_core::membership::KnownMemberships;
 
 use crate::clock::ServerClock;
@@ -333,7 +334,7 @@ impl PeerContext {
         } = ports;
         let peers = Arc::clone(self);
         self.spawn(async move {
-            let accept = quorum::accept_learners;
+            let accept = |open, peers| quorum::accept(open, peers, LearnerPort::Quorum);
             peers.listen(quorum, PeerPort::Quorum, accept).await;
         });
         let peers = Arc::clone(self);
@@ -344,7 +345,7 @@ impl PeerContext {
         if let Some(port) = self.observer_port() {
             let peers = Arc::clone(self);
             self.spawn(async move {
-                let accept = quorum::accept_observers;
+                let accept = |open, peers| quorum::accept(open, peers, LearnerPort::Observers);
                 peers.listen(observers, port, accept).await;
             });
         }

@@ -127,17 +127,8 @@ impl SnapshotStream {
     }
 }
 
-/// Accepts learners, even if this server does not lead. The core decides about each learner.
-pub(super) async fn accept_learners(listener: TcpListener, peers: Arc<PeerContext>) {
-    accept_connections(listener, peers, LearnerPort::Quorum).await;
-}
-
-/// Accepts observers, even if this server does not follow a leader.
-pub(super) async fn accept_observers(listener: TcpListener, peers: Arc<PeerContext>) {
-    accept_connections(listener, peers, LearnerPort::Observers).await;
-}
-
-async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>, port: LearnerPort) {
+/// Accepts learners, even if this server cannot serve them. The core decides about each one.
+pub(super) async fn accept(listener: TcpListener, peers: Arc<PeerContext>, port: LearnerPort) {
     let places = Places::new("connections without a server id", socket::UNIDENTIFIED_MAX);
     // Members have their own limit, so that unknown servers cannot take their places.
     let slots = ["members", "other learners"].map(|name| Places::new(name, LEARNERS_MAX));

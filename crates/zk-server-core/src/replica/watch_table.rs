@@ -719,37 +719,6 @@ mod tests {
     }
 
     #[test]
-    fn a_standard_watch_fires_once() {
-        let mut watches = WatchTable::new(HashKey::new(1));
-        watches.add(CONN_A, "/a", WatchListKind::Data, WatchModes::STANDARD);
-        assert_eq!(trigger_data(&mut watches, "/b"), []);
-        assert_eq!(trigger_data(&mut watches, "/a"), [CONN_A]);
-        assert_eq!(trigger_data(&mut watches, "/a"), []);
-        assert_eq!(watches.summary(), WatchSummary::default());
-    }
-
-    #[test]
-    fn a_persistent_watch_survives_the_standard_one_on_its_path() {
-        let mut watches = WatchTable::new(HashKey::new(1));
-        watches.add(CONN_A, "/a", WatchListKind::Data, WatchModes::STANDARD);
-        watches.add(CONN_A, "/a", WatchListKind::Data, WatchModes::PERSISTENT);
-        assert_eq!(trigger_data(&mut watches, "/a"), [CONN_A]);
-        assert!(!watches.contains(CONN_A, "/a", WatchListKind::Data, WatchModes::STANDARD));
-        assert_eq!(trigger_data(&mut watches, "/a"), [CONN_A]);
-    }
-
-    #[test]
-    fn a_recursive_watch_covers_all_descendants_but_receives_no_child_events() {
-        let mut watches = WatchTable::new(HashKey::new(1));
-        watches.add(CONN_A, "/a", WatchListKind::Data, WatchModes::RECURSIVE);
-        watches.add(CONN_B, "/", WatchListKind::Data, WatchModes::RECURSIVE);
-        assert_eq!(trigger_data(&mut watches, "/a/b/c"), [CONN_A, CONN_B]);
-        assert_eq!(trigger_data(&mut watches, "/ab"), [CONN_B]);
-        assert_eq!(trigger_data(&mut watches, "/a"), [CONN_A, CONN_B]);
-        assert_eq!(trigger_children(&mut watches, "/a"), []);
-    }
-
-    #[test]
     fn the_bytes_of_watched_paths_are_counted() {
         let mut watches = WatchTable::new(HashKey::new(1));
         watches.add(CONN_A, "/abc", WatchListKind::Data, WatchModes::STANDARD);

@@ -89,18 +89,6 @@ impl QuotaValues {
 }
 
 impl Tree {
-    /// The quota that applies to `path`, even if there is no node at `path`. `None` if no quota
-    /// applies, or if its limits or statistics node is missing.
-    #[must_use]
-    pub fn quota_for(&self, path: &str) -> Option<Quota> {
-        let (prefix, quota) = self.nearest_quota_node(path)?;
-        Some(Quota {
-            path: prefix.into(),
-            limits: self.quota_node_values(quota, QuotaNode::Limits)?,
-            usage: self.quota_node_values(quota, QuotaNode::Stats)?,
-        })
-    }
-
     /// The quotas that are found among the first `nodes_max` nodes below `/zookeeper/quota`. Both
     /// nodes of the quota must exist.
     pub fn quotas(&self, nodes_max: usize) -> impl Iterator<Item = Quota> + '_ {

@@ -351,9 +351,9 @@ fn a_change_counts_in_the_nearest_quota_as_soon_as_that_has_a_statistics_node() 
     for path in ["/a", "/a/b", "/zookeeper/quota/a"] {
         apply(&mut tree, &create_txn(path, -1));
     }
-    assert_eq!(tree.quota_for("/a/b"), None);
+    assert_eq!(tree.quotas(10).next(), None);
     apply(&mut tree, &create_txn(LIMITS_OF_A, -1));
-    assert_eq!(tree.quota_for("/a/b"), None);
+    assert_eq!(tree.quotas(10).next(), None);
     apply(&mut tree, &create_txn(STATS_OF_A, -1));
     assert_eq!(stats(&tree, "/a"), "count=2,bytes=8");
 
@@ -364,7 +364,8 @@ fn a_change_counts_in_the_nearest_quota_as_soon_as_that_has_a_statistics_node() 
     apply(&mut tree, &delete_txn("/a/b"));
     apply(&mut tree, &create_txn("/ab", -1));
     assert_eq!(stats(&tree, "/a"), "count=2,bytes=17");
-    let quota = tree.quota_for("/a/not/there").unwrap();
+    let quota = tree.quotas(10).next().unwrap();
+    assert_eq!(tree.quota_limits_for("/a/not/there").unwrap().0, "/a");
     let values = |count, bytes, count_hard, bytes_hard| QuotaValues {
         count,
         bytes,
@@ -374,8 +375,8 @@ fn a_change_counts_in_the_nearest_quota_as_soon_as_that_has_a_statistics_node() 
     assert_eq!(quota.path, "/a");
     assert_eq!(quota.limits, values(3, -1, 5, 12));
     assert_eq!(quota.usage, values(2, 17, -1, -1));
-    assert_eq!(tree.quota_for("/ab"), None);
-    assert_eq!(tree.quota_for("/"), None);
+    assert_eq!(tree.quota_limits_for("/ab"), None);
+    assert_eq!(tree.quota_limits_for("/"), None);
 
     let odd = b";,=,bytes=7=;x=1;count=no;y;countHardLimit=9;\xff=1";
     apply(&mut tree, &set_data_txn(STATS_OF_A, odd));
@@ -401,7 +402,7 @@ fn a_long_quota_text_in_a_log_counts_as_empty() {
         count_hard: -1,
         bytes_hard: -1,
     };
-    assert_eq!(tree.quota_for("/a").unwrap().limits, unlimited);
+    assert_eq!(tree.quotas(10).next().unwrap().limits, unlimited);
     apply(&mut tree, &create_txn("/a/b", -1));
     let stats = tree.get(STATS_OF_A).unwrap();
     assert_eq!(stats.data(), Some(&b"count=0,bytes=3"[..]));
@@ -412,7 +413,7 @@ fn quota_usage_is_counted_again_when_a_snapshot_is_loaded() {
     let mut tree = tree_with(&["/a", "/a/b", "/zookeeper/quota/a", LIMITS_OF_A, STATS_OF_A]);
     apply(&mut tree, &set_data_txn(STATS_OF_A, b"old"));
     let recovered = load_snapshot(&nodes_of(&tree)).unwrap().finish();
-    let usage = recovered.tree.quota_for("/a").unwrap().usage;
+    let usage = recovered.tree.quotas(10).next().unwrap().usage;
     assert_eq!((usage.count, usage.bytes), (2, 8));
 }
 
