@@ -1,6 +1,7 @@
 //! A client that sends many or long requests does not delay others, and receives its replies in
 //! order.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -12,8 +13,8 @@ use zk_server::RunningServer;
 use zk_testkit::raw::{AsyncRawClient, create_op, get_data, set_data};
 
 use crate::common::{
-    create_ephemeral, create_request, open_session, raise_file_limit, receive_event, reply_code,
-    start_server, start_temp_server, start_with_session,
+    create_ephemeral, create_request, open_session, outstanding_requests, raise_file_limit,
+    receive_event, reply_code, start_server, start_temp_server, start_with_session, wait_until,
 };
 
 /// The number of requests that a connection passes to the loop in one message.
@@ -206,5 +207,24 @@ async fn the_server_answers_reads_while_it_sends_an_event_to_many_clients() {
     }
     all_notified.await.unwrap();
     assert!(reads >= 5, "only {reads} reads were answered meanwhile");
+    server.shutdown().await.unwrap();
+}
+
+/// Otherwise its pings would not arrive, and its session would expire.
+#[tokio::test]
+async fn the_server_keeps_reading_from_a_throttled_client() {
+    let (_dir, server, mut client) = start_with_session(|config| {
+        config.limits.outstanding_requests_max = NonZeroU32::MIN;
+        config.core.session_timeout_max = config.core.session_timeout_min;
+        config.core.rates.per_address.requests = NonZeroU32::new(2);
+    })
+    .await;
+    let reads = vec![get_data("/"); 3 * REQUESTS_PER_MESSAGE];
+    client.send(&reads).await.unwrap();
+    wait_until("the server reads more", async || {
+        outstanding_requests(server.local_addr()).await > REQUESTS_PER_MESSAGE
+    })
+    .await;
+    drop(client);
     server.shutdown().await.unwrap();
 }

@@ -640,10 +640,8 @@ impl ConnectionTask {
     }
 
     fn take_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
-        split_frame(
-            &mut self.input,
-            self.server.config.limits.frame_bytes_max.get(),
-        )
+        let bytes_max = self.server.config.limits.frame_bytes_max.get();
+        split_frame(&mut self.input, bytes_max)
     }
 
     /// Whether the connection may read another request. It must wait if a limit for outstanding
@@ -652,18 +650,19 @@ impl ConnectionTask {
         let limits = &self.server.config.limits;
         let is_full = self.request_bytes >= limits.outstanding_bytes_per_connection_max.get()
             || self.request_bytes >= READ_BUFFER_BYTES && self.server.memory.is_half_used();
-        let has_none = self.requests.is_empty();
-        self.is_accepted && !is_full && (has_none || !self.server.should_throttle())
+        // Only requests that the server reads keep a session alive.
+        let pause_ms_max = u64::from(self.link.session().1.unsigned_abs()) / 4;
+        let is_throttled = self.requests.back().is_some_and(|last| {
+            self.server.should_throttle() && self.now_ms() < last.received_ms + pause_ms_max
+        });
+        self.is_accepted && !is_full && !is_throttled
     }
 
     /// Splits complete frames off the input. Stops before a long frame.
     fn take_requests(&mut self) -> Result<Vec<IncomingRequest>, DisconnectReason> {
         let (mut requests, mut frame_bytes) = (Vec::new(), 0);
-        let bytes_max = self
-            .server
-            .config
-            .limits
-            .outstanding_bytes_per_connection_max;
+        let limits = &self.server.config.limits;
+        let bytes_max = limits.outstanding_bytes_per_connection_max;
         let mut received_ms = None;
         while requests.len() < REQUESTS_PER_MESSAGE
             && self.request_bytes < bytes_max.get()

@@ -11,8 +11,8 @@ use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
 use crate::session::ConnSlot;
 
 impl Replica {
-    /// Checks the rates of the connection's client. A ping never waits for them, because the client
-    /// would give up its connection. Neither does the end of a session.
+    /// Checks the rates of the connection's client. No request waits for more than a quarter of the
+    /// session timeout, or the client would give up its connection. Pings and closes never wait.
     pub(crate) fn check_rates(&mut self, slot: ConnSlot) -> Result<(), WaitReason> {
         if !self.rates.has_limits()
             || matches!(
@@ -22,9 +22,12 @@ impl Replica {
         {
             return Ok(());
         }
-        let ids = self.conns.get(slot).identities.ids();
-        let due = self.rates.check(ids, self.scheduler.now, &mut self.effects);
-        due.map_or(Ok(()), |due| Err(WaitReason::Rate(due)))
+        let (conn, now) = (self.conns.get_mut(slot), self.scheduler.now);
+        let latest = *(conn.queue.rate_deadline).get_or_insert(now + conn.session_timeout / 4);
+        match (self.rates).check(conn.identities.ids(), now, &mut self.effects) {
+            Some(due) if now < latest => Err(WaitReason::Rate(due.min(latest))),
+            _ => Ok(()),
+        }
     }
 
     /// Admits the connection's next request, which is a write or a sync, and counts its steps.
@@ -85,6 +88,7 @@ impl Replica {
         let conn = self.conns.get_mut(slot);
         let incoming = conn.queue.requests.pop_front();
         let incoming = incoming.expect("the caller has seen a request");
+        conn.queue.rate_deadline = None;
         if conn.queue.requests.is_empty() {
             // An idle connection keeps no memory.
             conn.queue.requests = VecDeque::new();

@@ -3,7 +3,6 @@
 use zk_proto::{ErrorCode, MultiResult, OpCode, Response, Txn, TxnHeader};
 
 use super::Replica;
-use super::serve::split_result;
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::session::request_kind::RequestKind;
 use crate::tree::{ApplyResult, FuzzyDigestCheck, TxnOutcome};
@@ -140,8 +139,7 @@ impl Replica {
                 self.close_connection(slot, CloseReason::SessionMoved);
                 return;
             }
-            let (header, response) = split_result(header.cxid, header.zxid, result);
-            self.send_answer(slot, header, response);
+            self.reply(slot, header.cxid, header.zxid, result);
         }
         self.scheduler.wake(&mut self.conns, slot, 0);
     }
@@ -160,8 +158,7 @@ impl Replica {
             let is_asked_for = asked
                 .is_some_and(|asked| asked.kind == RequestKind::CloseSession && asked.conn == conn);
             let reason = if is_asked_for {
-                let (header, empty) = split_result(header.cxid, header.zxid, Ok(Response::Empty));
-                self.send_answer(slot, header, empty);
+                self.reply(slot, header.cxid, header.zxid, Ok(Response::Empty));
                 CloseReason::SessionClosed
             } else {
                 CloseReason::SessionExpired

@@ -165,7 +165,7 @@ impl Replica {
         !self.events.lists.is_empty()
     }
 
-    /// Answers a write or a sync after the events so far.
+    /// Sends a reply after the events so far.
     pub(super) fn send_answer(&mut self, slot: ConnSlot, header: ReplyHeader, response: Response) {
         if self.conns.get(slot).queue.outputs.is_empty() {
             return self.send_reply(slot, header, response);

@@ -8,10 +8,10 @@ use zk_proto::{Auth, ErrorCode, OpCode, Request, Response, SessionId, Xid, Zxid}
 
 use super::Replica;
 use super::long_read::LongRead;
-use super::serve::{RemainingWork, split_result};
+use super::serve::RemainingWork;
 use crate::auth::AuthError;
 use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
-use crate::scheduler::cost::{CHANGE_STEPS, ITEM_STEPS, list_steps, request_steps};
+use crate::scheduler::cost::{CHANGE_STEPS, ITEM_STEPS, out_of_turn_steps, request_steps};
 use crate::scheduler::queue::{DeferredRequest, ReplyZxid, RequestAction};
 use crate::session::ConnSlot;
 use crate::session::request_kind::RequestKind;
@@ -105,7 +105,7 @@ impl Replica {
         let (mut steps, mut later_steps) = (ITEM_STEPS, 0);
         if let RequestAction::Serve(request) = &action {
             steps = request_steps(request);
-            later_steps = list_steps(request, &self.tree, id);
+            later_steps = out_of_turn_steps(request, &self.tree, id);
         }
         self.steps += steps;
         let queue = &mut self.conns.get_mut(slot).queue;
@@ -158,8 +158,7 @@ impl Replica {
             return;
         };
         if self.conns.get(slot).id == answered.conn {
-            let (header, path) = split_result(xid, self.tree.last_zxid(), Ok(Response::Path(path)));
-            self.send_answer(slot, header, path);
+            self.reply(slot, xid, self.tree.last_zxid(), Ok(Response::Path(path)));
         }
         self.scheduler.wake(&mut self.conns, slot, 0);
     }

@@ -6,7 +6,8 @@
 //! a later zxid, a client that loses its connection after the reply would never receive them.
 //!
 //! A read must not see a later write of its own session, but a write may pass a few reads on its
-//! way to the disk. The core then serves these reads out of turn, before it applies the write.
+//! way to the disk. The core then serves these reads out of turn, before it applies the write. Their
+//! replies wait behind the connection's events.
 
 use alloc::boxed::Box;
 
@@ -65,9 +66,7 @@ impl Replica {
             if matches!(&due.action, RequestAction::Serve(request) if !self.can_serve(request)) {
                 return Err(WaitReason::Txns);
             }
-            let due = self.conns.get_mut(slot).queue.behind_writes.pop_front();
-            let due = due.expect("it was there a moment ago");
-            self.run_action(slot, due.xid, due.action);
+            self.serve_due_request(slot);
         } else {
             return Ok(false);
         }
@@ -80,6 +79,12 @@ impl Replica {
         let next = conn.queue.behind_writes.front()?;
         let answered = self.sessions.get(conn.session_slot?).answered_count();
         (next.after_answers <= answered).then_some(next)
+    }
+
+    fn serve_due_request(&mut self, slot: ConnSlot) {
+        let due = self.conns.get_mut(slot).queue.behind_writes.pop_front();
+        let due = due.expect("the caller has seen a request");
+        self.run_action(slot, due.xid, due.action);
     }
 
     /// Serves all reads in front of the session's next write or sync, out of turn. Closes the
@@ -100,7 +105,11 @@ impl Replica {
                 return self.remove_connection(slot);
             }
             let start = self.steps_done();
-            (self.continue_connection(slot)).expect("no transaction is partly applied");
+            if conn.queue.paused_request.is_some() {
+                (self.continue_connection(slot)).expect("no transaction is partly applied");
+            } else {
+                self.serve_due_request(slot);
+            }
             let steps = self.steps_done() - start;
             if let Some(conn) = self.conns.try_get_mut(slot) {
                 conn.queue.forced_steps += steps;
@@ -143,7 +152,11 @@ impl Replica {
                 }
             };
             if let Some(result) = result.transpose() {
-                return self.reply(slot, xid, zxid, result);
+                let (header, response) = split_result(xid, zxid, result);
+                return match self.conns.get(slot).queue.outputs.peek() {
+                    Some(event) if event.zxid() > zxid => self.send_reply(slot, header, response),
+                    _ => self.send_answer(slot, header, response),
+                };
             }
         }
         let bytes = match &mut work {
@@ -159,7 +172,7 @@ impl Replica {
         }));
     }
 
-    /// Answers a request at once.
+    /// Answers a request after the events so far.
     pub(super) fn reply(
         &mut self,
         slot: ConnSlot,
@@ -168,7 +181,7 @@ impl Replica {
         result: Result<Response, ErrorCode>,
     ) {
         let (header, response) = split_result(xid, zxid, result);
-        self.send_reply(slot, header, response);
+        self.send_answer(slot, header, response);
     }
 
     pub(super) fn send_reply(&mut self, slot: ConnSlot, header: ReplyHeader, response: Response) {
@@ -193,7 +206,7 @@ impl Replica {
     }
 }
 
-pub(super) fn split_result(
+fn split_result(
     xid: Xid,
     zxid: Zxid,
     result: Result<Response, ErrorCode>,

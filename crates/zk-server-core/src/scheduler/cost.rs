@@ -62,17 +62,30 @@ pub(crate) fn request_steps(request: &Request) -> usize {
     }
 }
 
-/// The further steps that a read would take on the current tree.
-pub(crate) fn list_steps(request: &Request, tree: &Tree, session: SessionId) -> usize {
+/// The further steps that a read would take out of turn, on the current tree. A request that uses
+/// watches needs all earlier events first, and nobody knows their number yet.
+pub(crate) fn out_of_turn_steps(request: &Request, tree: &Tree, session: SessionId) -> usize {
     let names = |path| tree.get(path).as_ref().map_or(0, NodeRef::num_children) * ITEM_STEPS;
+    let data = |path| tree.get(path).and_then(|it| it.data().map(<[u8]>::len));
+    let data = |path| data(path).unwrap_or(0) / BYTES_PER_STEP;
     match request {
+        Request::Exists { watch: true, .. }
+        | Request::GetData { watch: true, .. }
+        | Request::GetChildren { watch: true, .. }
+        | Request::GetChildren2 { watch: true, .. }
+        | Request::AddWatch(_)
+        | Request::CheckWatches { .. }
+        | Request::RemoveWatches { .. }
+        | Request::SetWatches(_) => super::FORCED_STEPS_MAX,
+        Request::GetData { path, .. } => data(path),
         Request::GetChildren { path, .. } | Request::GetChildren2 { path, .. } => names(path),
         Request::MultiRead(ops) => (ops.iter())
-            .filter(|op| matches!(op, ReadOp::GetChildren { .. }))
-            .map(|op| names(op.path()))
+            .map(|op| match op {
+                ReadOp::GetData { path, .. } => data(path),
+                ReadOp::GetChildren { path, .. } => names(path),
+            })
             .sum(),
         Request::GetEphemerals { .. } => ephemeral_steps(tree, session),
-        Request::SetWatches(_) => encoded_bytes(|out| request.encode(out)) * ITEM_STEPS,
         _ => 0,
     }
 }

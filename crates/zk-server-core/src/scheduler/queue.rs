@@ -31,6 +31,8 @@ pub(crate) struct ConnectionQueue {
     pub(super) is_ready: bool,
     /// Whether the connection waits for [`Input::Written`](crate::Input::Written).
     pub(crate) awaits_written: bool,
+    /// The time at which the next request begins even above a rate.
+    pub(crate) rate_deadline: Option<Duration>,
     /// The number of a period, and the steps that the client has caused in it and in the one
     /// before.
     recent_steps: (u64, [usize; 2]),

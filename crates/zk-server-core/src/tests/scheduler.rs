@@ -73,10 +73,14 @@ impl MeasuredWorld {
         watchers
     }
 
+    fn input(&mut self, input: Input) {
+        self.world.server.handle(self.world.now, input);
+    }
+
     fn send(&mut self, client: &StandaloneClient, requests: impl IntoIterator<Item = Request>) {
         let incoming = |request| incoming_request(Xid(1), request);
         let (conn, requests) = (client.conn, requests.into_iter().map(incoming).collect());
-        (self.world.server).handle(self.world.now, Input::Requests { conn, requests });
+        self.input(Input::Requests { conn, requests });
     }
 
     /// Runs one turn, and checks how long the bystander has waited.
@@ -114,7 +118,7 @@ impl MeasuredWorld {
 
     fn flush(&mut self) -> bool {
         let flushed = self.appended.take().map(|zxid| Input::Flushed { zxid });
-        (flushed.map(|input| self.world.server.handle(self.world.now, input))).is_some()
+        (flushed.map(|input| self.input(input))).is_some()
     }
 
     fn run(&mut self) {
@@ -205,11 +209,8 @@ fn the_watchers_of_a_large_transaction_share_its_events() {
     measured.call(&writer, writes(40_000, 100));
     measured.call(&writer, Request::CloseSession);
     assert!((5 * 100_000..5 * 100_000 + 45 * 10_000).contains(&measured.event_count));
-    assert!(
-        measured.held_bytes_max < 10 << 20,
-        "{}",
-        measured.held_bytes_max
-    );
+    let bytes = measured.held_bytes_max;
+    assert!(bytes < 10 << 20, "{bytes}");
     for watcher in watchers {
         measured.world.server.drop_connection(watcher.conn);
     }
@@ -261,10 +262,7 @@ fn a_client_that_reads_nothing_is_no_longer_served() {
     measured.run();
     assert!(measured.replies.len() <= 3);
     measured.lazy.clear();
-    measured
-        .world
-        .server
-        .handle(measured.world.now, Input::Written(lazy.conn));
+    measured.input(Input::Written(lazy.conn));
     measured.run();
     assert_eq!(measured.replies.len(), 100);
 }
@@ -278,19 +276,10 @@ fn clients_get_equal_shares_of_steps_whatever_they_request() {
     measured.send(&lister, vec![get_children_request("/p", false); 1_000]);
     measured.send(&reader, vec![exists_request("/p", false); 100_000]);
     (0..100).for_each(|_| measured.turn());
-    let steps = |client: &StandaloneClient| {
-        measured
-            .world
-            .server
-            .client_load(client.conn)
-            .unwrap()
-            .work_us_per_second
-    };
-    let (lists, reads) = (steps(&lister), steps(&reader));
-    assert!(
-        lists > 3_000 && lists.abs_diff(reads) < lists / 10,
-        "{lists} {reads}"
-    );
+    let load = |conn| measured.world.server.client_load(conn).unwrap();
+    let [lists, reads] = [lister, reader].map(|it| load(it.conn).work_us_per_second);
+    assert!(lists > 3_000, "{lists}");
+    assert!(lists.abs_diff(reads) < lists / 10, "{reads}");
 }
 
 #[test]
@@ -319,18 +308,34 @@ fn a_short_write_waits_for_only_one_long_write() {
 }
 
 #[test]
-fn a_write_passes_short_reads_of_its_client_but_no_long_one() {
+fn a_write_passes_only_short_reads_without_a_watch() {
     let mut measured = MeasuredWorld::new();
     let client = measured.connect();
     measured.create_children(&client, 10_000, CreateMode::Persistent);
-    let (short, long) = (
-        exists_request("/p", false),
-        get_children_request("/p", false),
-    );
-    measured.send(&client, [checks(1), short, checks(1), long, checks(1)]);
-    assert_eq!(measured.outstanding_txns(), 2);
-    measured.flush();
-    assert_eq!(measured.outstanding_txns(), 1);
+    measured.call(&client, set_data_request("/p", &"x".repeat(1_000_000)));
+    let exists = |watch| exists_request("/p", watch);
+    let large = Request::MultiRead(vec![get_data_op("/p", false); 7]);
+    for read in [get_children_request("/p", false), large, exists(true)] {
+        let requests = [checks(1), exists(false), checks(1), read, checks(1)];
+        measured.send(&client, requests);
+        assert_eq!(measured.outstanding_txns(), 2);
+        measured.run();
+    }
+}
+
+#[test]
+fn many_events_before_a_passed_read_do_not_close_its_connection() {
+    let mut measured = MeasuredWorld::new();
+    let (writer, watcher) = (measured.connect(), measured.connect_watchers(1).remove(0));
+    measured.create_children(&writer, 1, CreateMode::Persistent);
+    measured.send(&writer, [writes(40_000, 1)]);
+    measured.run_turns();
+    measured.replies.clear();
+    let requests = [checks(1), exists_request("/p", false), checks(1)];
+    measured.send(&watcher, requests);
+    measured.run();
+    assert_eq!((measured.event_count, measured.replies.len()), (40_001, 4));
+    assert!(matches!(measured.replies[2].1, Response::Stat(_)));
 }
 
 #[test]
@@ -338,10 +343,7 @@ fn held_writes_wait_while_reads_continue() {
     let mut measured = MeasuredWorld::new();
     let client = measured.connect();
     for (holds, txns) in [(true, 0), (false, 2)] {
-        measured
-            .world
-            .server
-            .handle(measured.world.now, Input::HoldWrites(holds));
+        measured.input(Input::HoldWrites(holds));
         measured.send(&client, [checks(1)]);
         assert_eq!(measured.outstanding_txns(), txns);
         assert_eq!(measured.asked_at, None);
@@ -352,12 +354,10 @@ fn held_writes_wait_while_reads_continue() {
 fn only_the_close_session_of_a_client_that_has_left_waits_for_a_later_turn() {
     let mut measured = MeasuredWorld::new();
     let client = measured.connect();
-    measured.send(
-        &client,
-        [checks(5_000), checks(5_000), Request::CloseSession],
-    );
+    let requests = [checks(5_000), checks(5_000), Request::CloseSession];
+    measured.send(&client, requests);
     let (conn, by_client) = (client.conn, true);
-    (measured.world.server).handle(measured.world.now, Input::Disconnected { conn, by_client });
+    measured.input(Input::Disconnected { conn, by_client });
     assert_eq!(measured.outstanding_txns(), 2);
     measured.run();
     assert_eq!(measured.world.server.sessions().count(), 1);
@@ -414,6 +414,21 @@ fn the_connections_of_an_address_or_an_identity_share_its_rate() {
     assert!((10..25).contains(&replies) && reports == 1, "{replies}");
     let only_logged = run_with_rates(|it| (it.per_address.requests, it.only_logs) = (ten, true));
     assert_eq!(only_logged, (100, 1));
+}
+
+#[test]
+fn a_client_above_its_rate_is_answered_before_it_gives_up() {
+    let one = NonZeroU32::new(1);
+    let mut world = StandaloneWorld::with_config_change(|it| it.rates.per_address.bytes = one);
+    let client = world.connect();
+    world.call_ok(&client, get_data_request("/", false));
+    world.send(&client, get_data_request("/", false));
+    for (ms, replies) in [(2_499, 0), (1, 1)] {
+        world.advance_time(ms);
+        let lines = world.take_effect_lines();
+        let seen = lines.iter().filter(|line| line.starts_with("reply"));
+        assert_eq!(seen.count(), replies);
+    }
 }
 
 /// An expensive request of one of ten kinds. The last ones change what the others cost.

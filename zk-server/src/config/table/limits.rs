@@ -57,7 +57,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| PositiveCount(&mut c.limits.outstanding_requests_max),
         "Most requests without a reply, over all connections. At the limit, or while 64 MiB of \
          transactions wait for the disk, the server stops reading from connections that wait for \
-         a reply.",
+         a reply, for up to a quarter of their session timeout.",
     ),
     key("limits.outstandingBytesPerConnection", Extension, POSITIVE).field(
         |c| Size(&mut c.limits.outstanding_bytes_per_connection_max),
