@@ -16,6 +16,7 @@ const STAT_BYTES: usize = 68;
 pub(crate) struct NamespaceRead {
     namespace: SmolStr,
     path_bytes: usize,
+    is_list_with_stat: bool,
 }
 
 impl NamespaceRead {
@@ -32,6 +33,7 @@ impl NamespaceRead {
         (!namespace.is_empty()).then(|| Self {
             namespace: namespace.into(),
             path_bytes: path.len(),
+            is_list_with_stat: matches!(request, Request::GetChildren2 { .. }),
         })
     }
 
@@ -44,10 +46,13 @@ impl NamespaceRead {
     ) {
         let content_bytes = match response {
             Response::Data(Some(data), _) => data.len(),
-            Response::Children(names) | Response::ChildrenAndStat(names, _) => {
-                names.iter().map(SmolStr::len).sum()
+            // Only the names of a list count. Each has a length of 4 bytes, and so has the list.
+            Response::Encoded(pieces) => {
+                let count = pieces.first().and_then(|piece| piece.first_chunk());
+                let count = count.map_or(0, |&count| u32::from_be_bytes(count) as usize);
+                let stat_bytes = STAT_BYTES * usize::from(self.is_list_with_stat);
+                pieces.iter().map(Bytes::len).sum::<usize>() - 4 * (1 + count) - stat_bytes
             }
-            Response::Encoded(pieces) => pieces.iter().map(Bytes::len).sum(),
             _ => 0,
         };
         let bytes = self.path_bytes + content_bytes + STAT_BYTES;
