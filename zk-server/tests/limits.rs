@@ -173,7 +173,8 @@ async fn close_session_with_unread_replies(address: SocketAddr) -> (AsyncRawClie
     const REPLY_COUNT: usize = 30;
     let mut client = open_session(address).await;
     let mut other = open_session(address).await;
-    let data = vec![1; 1_000_000];
+    // With more data, the closeSession would not pass the reads.
+    let data = vec![1; 200_000];
     client.call_ok(create_request("/a", &data)).await.unwrap();
     create_ephemeral(&mut client, "/e").await;
     // Behind a write, the reads do not wait until the client takes the earlier replies.

@@ -6,8 +6,8 @@
 //! a later zxid, a client that loses its connection after the reply would never receive them.
 //!
 //! A read must not see a later write of its own session, but a write may pass a few reads on its
-//! way to the disk. The core then serves these reads out of turn, before it applies the write. Their
-//! replies wait behind the connection's events.
+//! way to the disk. The core then serves these reads out of turn, before it applies the write.
+//! Their replies wait behind the connection's events.
 
 use alloc::boxed::Box;
 

@@ -121,7 +121,7 @@ impl ScenarioRun {
             12 => self.read(&client, exists_request(path, true)),
             13 => self.read(&client, get_children_request(path, false)),
             14 => {
-                let last = self.world.log.last().unwrap().header.zxid;
+                let last = self.logged_zxid();
                 let first = self.world.server.last_zxid();
                 let zxid = Zxid(i64::midpoint(first.0, last.0));
                 self.world.handle_input(Input::Flushed { zxid });
@@ -137,9 +137,13 @@ impl ScenarioRun {
         true
     }
 
+    fn logged_zxid(&self) -> Zxid {
+        self.world.log.last().unwrap().header.zxid
+    }
+
     /// The client's next transaction.
     fn next_txn(&mut self, client: &StandaloneClient) -> TxnContext {
-        let zxid = self.world.log.last().unwrap().header.zxid.next();
+        let zxid = self.logged_zxid().next();
         self.last_write.insert(client.session, zxid);
         TxnContext {
             zxid,
@@ -169,6 +173,10 @@ impl ScenarioRun {
         // The reply may come before its expected result is known here, so effects are checked
         // later.
         let xid = self.world.send(client, request);
+        // The model needs the order of sending, but a write waits for reads that set a watch.
+        if matches!(expected, ExpectedReply::Write(zxid, _) if zxid > self.logged_zxid()) {
+            self.world.flush();
+        }
         self.expected.insert((client.conn, xid.0), expected);
     }
 

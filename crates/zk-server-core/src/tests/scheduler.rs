@@ -421,9 +421,8 @@ fn a_client_above_its_rate_is_answered_before_it_gives_up() {
     let one = NonZeroU32::new(1);
     let mut world = StandaloneWorld::with_config_change(|it| it.rates.per_address.bytes = one);
     let client = world.connect();
-    world.call_ok(&client, get_data_request("/", false));
-    world.send(&client, get_data_request("/", false));
-    for (ms, replies) in [(2_499, 0), (1, 1)] {
+    (0..2).for_each(|_| _ = world.send(&client, get_data_request("/", false)));
+    for (ms, replies) in [(0, 1), (2_499, 0), (1, 1)] {
         world.advance_time(ms);
         let lines = world.take_effect_lines();
         let seen = lines.iter().filter(|line| line.starts_with("reply"));

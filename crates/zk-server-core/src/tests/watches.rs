@@ -531,12 +531,10 @@ fn reads_behind_a_long_read_do_not_see_a_later_write_of_their_session() {
     world.take_effects();
     let first = world.send(&client, create_request("/a"));
     let list = world.send(&client, get_children_request("/p", false));
-    let read = world.send(&client, exists_request("/b", true));
+    let read = world.send(&client, exists_request("/b", false));
     let last = world.send(&client, create_request("/b"));
     world.flush();
-    let mut lines = world.take_effect_lines();
-    let event = lines.remove(3);
-    assert!(event.contains("/b"), "{event} in {lines:?}");
+    let lines = world.take_effect_lines();
     let expected = [
         (first, "z5 OK"),
         (list, "z5 OK"),
