@@ -273,10 +273,8 @@ impl ConnectionTask {
         let ended = AssertUnwindSafe(self.run(request, bytes))
             .catch_unwind()
             .await;
-        let stats = &self.server.stats;
-        stats
-            .outstanding
-            .fetch_sub(self.outstanding_requests(), Relaxed);
+        let unanswered = self.requests.len().cast_signed() as i64;
+        self.server.stats.outstanding.fetch_sub(unanswered, Relaxed);
         if self.is_known_to_core {
             // If the core has ended, it needs no message.
             let gone = ToCore::Disconnected {
@@ -740,10 +738,6 @@ impl ConnectionTask {
 
     fn now_ms(&self) -> u64 {
         to_millis(self.server.clock.elapsed())
-    }
-
-    fn outstanding_requests(&self) -> i64 {
-        self.requests.len().cast_signed() as i64
     }
 
     /// Gives the client time to receive the remaining output.
