@@ -171,6 +171,10 @@ impl ServerDriver {
                 if let Some(ensemble) = &state.dispatcher.ensemble {
                     ensemble.drain_and_close().await;
                 }
+                from_storage.close(); // A later failure is the result of its thread.
+                while let Some(from) = from_storage.recv().await {
+                    state.on_storage_message(now, from)?;
+                }
                 state.send_final_state(now);
                 return Ok(());
             }
