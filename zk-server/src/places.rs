@@ -52,7 +52,7 @@ impl Occupant {
 /// Places with a limited total size. The size of a place is 1, or a number of bytes.
 #[derive(Debug)]
 pub(crate) struct Places {
-    /// What the places are for, in the log.
+    /// The name of this limit in log lines.
     name: &'static str,
     capacity: usize,
     table: Mutex<PlaceTable>,

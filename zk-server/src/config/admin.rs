@@ -16,8 +16,8 @@ pub struct AdminConfig {
     /// Host names at which browsers can open the console, besides the names in `address` and in the
     /// membership. If the server runs alone, they include the host of its `server.N` line.
     pub host_names: Vec<String>,
-    /// What the web console allows. With `None`, it is writable only on loopback, and otherwise
-    /// read-only.
+    /// The mode of the web console. `None` makes it writable on loopback and read-only on all other
+    /// addresses.
     pub console: Option<ConsoleMode>,
     /// The path of the commands, without a final slash.
     pub command_url: String,
@@ -34,7 +34,7 @@ pub struct AdminConfig {
     pub trusts_root_acl: Option<bool>,
 }
 
-/// What the web console allows, in addition to the checks of the ACLs.
+/// Whether the web console is off, read-only or writable. ACLs apply in every mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsoleMode {
     /// The admin server has no console.

@@ -159,8 +159,8 @@ impl Core {
         Ok(())
     }
 
-    /// Gives a connection that has ended a last turn. Of the remaining requests, the core serves
-    /// only a closeSession: no limit on connections covers a client that has left.
+    /// Serves a closed connection one last time. Then drops its remaining requests, except for a
+    /// closeSession. Otherwise a client could queue unlimited work by reconnecting.
     pub(super) fn finish_connection(&mut self, now: InputTime, slot: ConnSlot) {
         if self.replica.conns.get(slot).queue.requests.is_empty() {
             return;
