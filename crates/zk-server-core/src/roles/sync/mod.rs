@@ -22,7 +22,7 @@ use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
-use zk_proto::quorum::{FromLeader, put_proposal};
+use zk_proto::quorum::{FromLeader, HistoryStage, put_proposal};
 use zk_proto::{Record as _, TxnHeader, Zxid};
 
 use super::context::RoleContext;
@@ -52,7 +52,12 @@ impl SyncSource<'_> {
     ) {
         let peer = learner.last_zxid;
         let last = ctx.replica.tree.last_zxid();
-        let plan = if ctx.member.settings.force_snapshot_sync {
+        // A crash can leave half of a DIFF, but not half of a snapshot. Without an established
+        // history, nothing would keep empty servers from electing the one that has the half.
+        let stage = ctx.member.history.tag.map(|tag| tag.stage);
+        let is_first_copy =
+            peer == Zxid::ZERO && last.counter() != 0 && stage != Some(HistoryStage::Established);
+        let plan = if is_first_copy || ctx.member.settings.force_snapshot_sync {
             SyncPlan::Snapshot
         } else {
             choose_plan(peer, last, &ctx.replica.history.recent)

@@ -157,6 +157,17 @@ fn empty_members_wait_for_the_only_copy_and_elect_it() {
 }
 
 #[test]
+fn empty_members_receive_the_only_copy_in_one_piece() {
+    let mut ensemble = CoreEnsemble::with_old_data(0);
+    ensemble.disk_mut(FIRST).status.tag = None;
+    ensemble.wipe([SECOND, THIRD]);
+    ensemble.faults.holds_snapshots = true;
+    ensemble.start_all(ensemble.ids());
+    ensemble.run_for(TICK);
+    assert_eq!(ensemble.held_snapshots.len(), 2);
+}
+
+#[test]
 fn a_leader_without_an_id_takes_that_of_its_voters() {
     let mut ensemble = CoreEnsemble::with_old_data(0);
     let tag = ensemble.disk_mut(THIRD).status.tag.take();
