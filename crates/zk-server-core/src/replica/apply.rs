@@ -158,6 +158,8 @@ impl Replica {
             let is_asked_for = asked
                 .is_some_and(|asked| asked.kind == RequestKind::CloseSession && asked.conn == conn);
             let reason = if is_asked_for {
+                self.flush_outputs(slot);
+                self.drop_trailing_events(slot);
                 self.reply(slot, header.cxid, header.zxid, Ok(Response::Empty));
                 CloseReason::SessionClosed
             } else {

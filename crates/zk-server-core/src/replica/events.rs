@@ -32,8 +32,10 @@ use crate::{Effect, WatchNotification};
 /// The events of the transaction that is being applied.
 #[derive(Debug, Default)]
 pub(super) struct TxnEvents {
-    /// The lists whose watchers have no cursor yet.
-    lists: BTreeMap<WatchListId, Vec<NumberedEvent>>,
+    all: Vec<NumberedEvent>,
+    /// The lists whose watchers have no cursor yet, with indexes into `all`. They are not in the
+    /// memory budget, but each index needs a level in the path of its event.
+    lists: BTreeMap<WatchListId, Vec<u32>>,
     /// The number of the last event or answer. Each connection sends them in this order.
     last_number: u64,
     /// The number of cursors and answers that wait in all connections.
@@ -119,15 +121,14 @@ impl Replica {
             return;
         }
         self.events.last_number += 1;
-        let numbered = NumberedEvent {
+        let index = u32::try_from(self.events.all.len()).expect("a transaction is below 4 GiB");
+        self.events.all.push(NumberedEvent {
             number: self.events.last_number,
             acl,
             notification: new_notification(zxid, event, path),
-        };
+        });
         for (list, _) in &lists {
-            let events = self.events.lists.entry(*list).or_default();
-            events.reserve_exact(usize::from(events.is_empty()));
-            events.push(numbered.clone());
+            self.events.lists.entry(*list).or_default().push(index);
         }
         let watches = lists.iter().map(|(_, watches)| watches).sum();
         (self.effects).push(Effect::WatchesTriggered { event, watches });
@@ -138,8 +139,10 @@ impl Replica {
     pub(super) fn distribute_events(&mut self) -> usize {
         let (start, mut events_max) = (self.steps, 0);
         while self.steps - start < self.scheduler.chunk_steps()
-            && let Some((list, events)) = self.events.lists.pop_first()
+            && let Some((list, indexes)) = self.events.lists.pop_first()
         {
+            let event = |&index| self.events.all.get(index as usize).expect("it was added");
+            let events: Vec<_> = indexes.iter().map(event).cloned().collect();
             let size = |event: &NumberedEvent| size_of_val(event) + event.notification.size_bytes();
             let bytes = size_of::<ListEvents>() + events.iter().map(size).sum::<usize>();
             self.steps += ITEM_STEPS + events.len();
@@ -158,6 +161,9 @@ impl Replica {
                 (self.scheduler).wake(&mut self.conns, slot, self.steps - start);
             }
         }
+        if self.events.lists.is_empty() {
+            self.events.all = Vec::new();
+        }
         events_max * ITEM_STEPS
     }
 
@@ -174,6 +180,16 @@ impl Replica {
         let bytes = self.held_bytes.hold(response.size_bytes());
         let item = OutputItem::Answer(Box::new((header, response, bytes)));
         self.push_output(slot, self.events.last_number, item);
+    }
+
+    /// Drops the waiting events of a closed session, so that they do not keep its last reply back.
+    /// If an answer waits too, they stay: it may show their changes.
+    pub(super) fn drop_trailing_events(&mut self, slot: ConnSlot) {
+        let queue = &self.conns.get(slot).queue;
+        let is_event = |output: &PendingOutput| matches!(output.item, OutputItem::Cursor(..));
+        if queue.paused_request.is_none() && queue.outputs.iter().all(is_event) {
+            self.drop_unserved_work(slot);
+        }
     }
 
     fn push_output(&mut self, slot: ConnSlot, number: u64, item: OutputItem) {

@@ -218,6 +218,16 @@ fn the_watchers_of_a_large_transaction_share_its_events() {
 }
 
 #[test]
+fn a_client_that_watches_many_of_its_ephemerals_receives_the_reply_to_close_session() {
+    let mut measured = MeasuredWorld::new();
+    let owner = measured.connect_watchers(1).remove(0);
+    measured.create_children(&owner, 40_000, CreateMode::Ephemeral);
+    measured.replies.clear();
+    measured.call(&owner, Request::CloseSession);
+    assert_eq!(measured.replies, [(owner.conn, Response::Empty)]);
+}
+
+#[test]
 fn a_multi_read_shows_one_state_of_the_tree() {
     let mut measured = MeasuredWorld::new();
     let creator = measured.connect();
