@@ -17,7 +17,7 @@ use crate::fair_mutex::FairMutex;
 use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::messages::{CoreQuery, ToCore};
 use crate::mutex::lock;
-use crate::places::{Occupant, Place, Places};
+use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::quota_log::QuotaRefusals;
 use crate::stats::ServerStats;
 use crate::status::ServerStatus;
@@ -47,7 +47,7 @@ pub(crate) struct ServerContext {
     /// The same for lists of connections and metrics, which are much shorter.
     pub(crate) short_lists: FairMutex,
     /// HTTP bodies and answers to four-letter words, by their bytes.
-    buffers: Arc<Places>,
+    buffers: Arc<PlacePool>,
     /// The port on which clients connect. It is 0 until the port is open.
     pub(crate) client_port: AtomicU16,
     /// The configured client address. It can change while the server runs.
@@ -82,7 +82,7 @@ impl ServerContext {
         let client_address = (client_port.address.clone(), client_port.port);
         let memory = MemoryBudget::new(limits.memory_bytes_max);
         Self {
-            buffers: Places::new("a quarter of limits.memoryBytes", memory.limit_bytes() / 4),
+            buffers: PlacePool::new("a quarter of limits.memoryBytes", memory.limit_bytes() / 4),
             memory,
             config,
             client_address: watch::Sender::new(client_address),
@@ -131,9 +131,9 @@ impl ServerContext {
     /// Charges an HTTP body or the answer to a four-letter word until the result is dropped.
     pub(crate) fn charge_buffer(
         &self,
-        client: &Arc<Occupant>,
+        client: &Arc<PlaceOwner>,
         bytes: usize,
-    ) -> (Place, MemoryReservation) {
+    ) -> (PlaceGuard, MemoryReservation) {
         let place = self.buffers.take(Arc::clone(client), bytes);
         (place, self.memory.reserve(bytes))
     }

@@ -32,7 +32,7 @@ use tracing::debug;
 use crate::context::ServerContext;
 use crate::fair_mutex::FairMutex;
 use crate::net;
-use crate::places::{Occupant, Places};
+use crate::places::{PlaceOwner, PlacePool};
 
 /// Maximum number of open connections per port. A further one displaces another.
 const CONNECTIONS_MAX: usize = 256;
@@ -46,14 +46,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// Cancel safety: all connections close when this future is dropped.
 pub(crate) async fn serve(listener: TcpListener, routes: Router, idle_timeout: Duration) {
-    let places = Places::new("connections of an HTTP port", CONNECTIONS_MAX);
+    let places = PlacePool::new("connections of an HTTP port", CONNECTIONS_MAX);
     let (mut connections, turns) = (JoinSet::new(), Arc::new(FairMutex::default()));
     loop {
         let (stream, peer, place) = net::accept(&listener, &places).await;
         while connections.try_join_next().is_some() {}
         let (routes, turns) = (routes.clone(), Arc::clone(&turns));
         connections.spawn(async move {
-            let client = &place.occupant;
+            let client = &place.owner;
             let serving = serve_connection(stream, peer, client, &turns, &routes, idle_timeout);
             if let Some(Err(error)) = client.displaced.run_until_cancelled(serving).await {
                 debug!(%peer, %error, "an HTTP connection failed");
@@ -65,7 +65,7 @@ pub(crate) async fn serve(listener: TcpListener, routes: Router, idle_timeout: D
 async fn serve_connection(
     stream: TcpStream,
     peer: SocketAddr,
-    client: &Arc<Occupant>,
+    client: &Arc<PlaceOwner>,
     turns: &FairMutex,
     routes: &Router,
     idle_timeout: Duration,
@@ -96,7 +96,7 @@ async fn serve_connection(
 /// memory.
 pub(crate) async fn charge_answer(
     State(server): State<Arc<ServerContext>>,
-    Extension(client): Extension<Arc<Occupant>>,
+    Extension(client): Extension<Arc<PlaceOwner>>,
     request: Request,
     next: Next,
 ) -> Response {

@@ -43,11 +43,11 @@ pub enum LogFormat {
     Json,
 }
 
-/// The program's log. [`Log::finish`] ends it.
+/// The program's log. [`LogWriter::finish`] ends it.
 #[derive(Debug, Clone)]
-pub struct Log(Arc<LineQueue>);
+pub struct LogWriter(Arc<LineQueue>);
 
-impl Log {
+impl LogWriter {
     /// Sends the log lines that pass `filter` to standard error. Panics are logged, too.
     ///
     /// # Errors
@@ -94,7 +94,7 @@ impl Log {
     }
 }
 
-impl<'a> MakeWriter<'a> for Log {
+impl<'a> MakeWriter<'a> for LogWriter {
     type Writer = LineWriter<'a>;
 
     fn make_writer(&'a self) -> LineWriter<'a> {
@@ -253,19 +253,19 @@ mod tests {
     const AUDIT_LINES: usize = 40_000;
 
     /// A log whose reader has not read anything yet.
-    fn unread_log() -> (Log, PipeReader) {
+    fn unread_log() -> (LogWriter, PipeReader) {
         let (reader, writer) = io::pipe().unwrap();
-        (Log::spawn(writer), reader)
+        (LogWriter::spawn(writer), reader)
     }
 
-    fn log_on_thread(log: &Log, name: &str, emit: fn()) -> JoinHandle<()> {
+    fn log_on_thread(log: &LogWriter, name: &str, emit: fn()) -> JoinHandle<()> {
         let lines = tracing_subscriber::fmt().with_writer(log.clone()).finish();
         let thread = thread::Builder::new().name(name.to_owned());
         (thread.spawn(move || tracing::subscriber::with_default(lines, emit))).unwrap()
     }
 
     /// Returns when the audit lines have filled their part of the queue.
-    fn fill_with_audit_lines(log: &Log) -> JoinHandle<()> {
+    fn fill_with_audit_lines(log: &LogWriter) -> JoinHandle<()> {
         let emit = || (0..AUDIT_LINES).for_each(|n| info!(target: "audit", "znode=/{n}"));
         let audit = log_on_thread(log, AUDIT, emit);
         while log.0.lock().has_room(LineKind::Audit, &[0; 200]) {
@@ -277,7 +277,11 @@ mod tests {
 
     /// Ends the log when the threads have ended, and returns all its lines.
     #[expect(clippy::disallowed_methods, reason = "the log waits for the reader")]
-    fn read_to_end(log: Log, reader: PipeReader, threads: Vec<JoinHandle<()>>) -> Vec<String> {
+    fn read_to_end(
+        log: LogWriter,
+        reader: PipeReader,
+        threads: Vec<JoinHandle<()>>,
+    ) -> Vec<String> {
         log.0.lock().stall_timeout = Some(Duration::MAX);
         thread::spawn(move || {
             threads.into_iter().for_each(|it| it.join().unwrap());

@@ -21,7 +21,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 use zk_server::config::{FourLetterWords, JVM_VARIABLES, LoadedConfig};
-use zk_server::logging::{Log, LogFormat};
+use zk_server::logging::{LogFormat, LogWriter};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
     ServerError, local_ensemble,
@@ -135,7 +135,7 @@ impl DevArgs {
 
 fn main() -> ExitCode {
     let cli = ServerArgs::parse();
-    let log = match Log::init(cli.log_format, &cli.log) {
+    let log = match LogWriter::init(cli.log_format, &cli.log) {
         Ok(log) => log,
         Err(error) => {
             print_line(
@@ -181,7 +181,7 @@ fn print_line(mut to: impl io::Write, text: impl Display) {
     _ = writeln!(to, "{text}");
 }
 
-fn start_foreground(args: &ConfigArgs, log: &Log) -> Result<ExitCode, ServerError> {
+fn start_foreground(args: &ConfigArgs, log: &LogWriter) -> Result<ExitCode, ServerError> {
     let loaded = load_config(args)?;
     for warning in &loaded.warnings {
         warn!("{warning}");
@@ -212,7 +212,7 @@ fn load_config(args: &ConfigArgs) -> Result<LoadedConfig, ConfigError> {
     Config::load(&args.path, jvm_flags, &args.overrides)
 }
 
-fn run_dev_servers(args: &DevArgs, log: &Log) -> Result<ExitCode, ServerError> {
+fn run_dev_servers(args: &DevArgs, log: &LogWriter) -> Result<ExitCode, ServerError> {
     let builders = match args.servers() {
         1 => vec![Server::builder().config(dev_config(&args.data, args.port))],
         servers => dev_ensemble(args, servers)?,
@@ -289,7 +289,7 @@ fn print_greeting(servers: &[RunningServer], data: &Path) {
 /// signal ends the process at once, and the files on disk are then as after a crash.
 fn serve(
     builders: Vec<ServerBuilder>,
-    log: &Log,
+    log: &LogWriter,
     started: impl FnOnce(&[RunningServer]),
 ) -> Result<ExitCode, ServerError> {
     raise_file_limit();

@@ -21,19 +21,19 @@ const CANDIDATES_MAX: usize = 256;
 /// addresses would always displace the client that has two connections.
 const SMALL_SHARE_DIVISOR: usize = 64;
 
-/// Orders the uses of all occupants.
+/// Orders the uses of all owners.
 static USE_COUNT: AtomicU64 = AtomicU64::new(0);
 
 /// A connection or a login. It can have several places.
 #[derive(Debug)]
-pub(crate) struct Occupant {
+pub(crate) struct PlaceOwner {
     pub(crate) address: IpAddr,
-    /// Cancelled when a newcomer needs a place. The owner must then drop all its places.
+    /// Cancelled when a newcomer needs a place. It must then drop all its places.
     pub(crate) displaced: CancellationToken,
     last_use: AtomicU64,
 }
 
-impl Occupant {
+impl PlaceOwner {
     pub(crate) fn new(address: IpAddr) -> Arc<Self> {
         Arc::new(Self {
             address,
@@ -42,7 +42,7 @@ impl Occupant {
         })
     }
 
-    /// Records that the occupant is not idle.
+    /// Records that the owner is not idle.
     pub(crate) fn touch(&self) {
         self.last_use
             .store(USE_COUNT.fetch_add(1, Relaxed), Relaxed);
@@ -51,7 +51,7 @@ impl Occupant {
 
 /// Places with a limited total size. The size of a place is 1, or a number of bytes.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct PlacePool {
     /// The name of this limit in log lines.
     name: &'static str,
     capacity: usize,
@@ -62,22 +62,22 @@ pub(crate) struct Places {
 struct PlaceTable {
     next_id: u64,
     size: usize,
-    /// The occupant and size of each place, and a channel that closes when the place is dropped.
-    places: BTreeMap<u64, (Arc<Occupant>, usize, oneshot::Receiver<()>)>,
+    /// The owner and size of each place, and a channel that closes when the place is dropped.
+    places: BTreeMap<u64, (Arc<PlaceOwner>, usize, oneshot::Receiver<()>)>,
     /// The total size and the places of each address.
     addresses: BTreeMap<IpAddr, (usize, BTreeSet<u64>)>,
 }
 
 /// A place, which becomes free when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
-    pub(crate) occupant: Arc<Occupant>,
-    places: Arc<Places>,
+pub(crate) struct PlaceGuard {
+    pub(crate) owner: Arc<PlaceOwner>,
+    places: Arc<PlacePool>,
     id: u64,
     _dropped: oneshot::Sender<()>,
 }
 
-impl Places {
+impl PlacePool {
     pub(crate) fn new(name: &'static str, capacity: usize) -> Arc<Self> {
         Arc::new(Self {
             name,
@@ -87,20 +87,18 @@ impl Places {
     }
 
     /// Takes a place, and displaces others until it fits or is the only one.
-    pub(crate) fn take(self: &Arc<Self>, occupant: Arc<Occupant>, size: usize) -> Place {
+    pub(crate) fn take(self: &Arc<Self>, owner: Arc<PlaceOwner>, size: usize) -> PlaceGuard {
         while self.size(None) + size > self.capacity && self.displace(None).is_some() {}
         let mut table = self.lock();
         let (id, (_dropped, on_drop)) = (table.next_id, oneshot::channel());
         table.next_id += 1;
         table.size += size;
-        let (address_size, ids) = table.addresses.entry(occupant.address).or_default();
+        let (address_size, ids) = table.addresses.entry(owner.address).or_default();
         *address_size += size;
         ids.insert(id);
-        table
-            .places
-            .insert(id, (Arc::clone(&occupant), size, on_drop));
-        Place {
-            occupant,
+        table.places.insert(id, (Arc::clone(&owner), size, on_drop));
+        PlaceGuard {
+            owner,
             places: Arc::clone(self),
             id,
             _dropped,
@@ -114,17 +112,17 @@ impl Places {
     }
 
     /// Frees a place of one address, or of any. Returns `None` if there is no such place. The
-    /// channel closes when the occupant has dropped the place.
+    /// channel closes when the owner has dropped the place.
     pub(crate) fn displace(&self, of: Option<IpAddr>) -> Option<oneshot::Receiver<()>> {
         let mut table = self.lock();
         let id = match of {
             Some(address) => table.choose(table.addresses.get(&address)?.1.iter()),
             None => table.choose(table.places.keys()),
         };
-        let (occupant, on_drop) = table.remove(id?)?;
+        let (owner, on_drop) = table.remove(id?)?;
         drop(table);
-        occupant.displaced.cancel();
-        let (address, limit) = (occupant.address, self.name);
+        owner.displaced.cancel();
+        let (address, limit) = (owner.address, self.name);
         warn_limited!(%address, limit, "closing an idle connection to make room");
         Some(on_drop)
     }
@@ -141,27 +139,27 @@ impl PlaceTable {
 
     fn choose<'a>(&self, ids: impl Iterator<Item = &'a u64>) -> Option<u64> {
         ids.take(CANDIDATES_MAX).copied().max_by_key(|id| {
-            let (occupant, ..) = self.places.get(id)?;
-            let share = self.size_of(occupant.address);
+            let (owner, ..) = self.places.get(id)?;
+            let share = self.size_of(owner.address);
             let share = share.max(self.size / SMALL_SHARE_DIVISOR);
-            Some((share, Reverse(occupant.last_use.load(Relaxed))))
+            Some((share, Reverse(owner.last_use.load(Relaxed))))
         })
     }
 
-    fn remove(&mut self, id: u64) -> Option<(Arc<Occupant>, oneshot::Receiver<()>)> {
-        let (occupant, size, on_drop) = self.places.remove(&id)?;
+    fn remove(&mut self, id: u64) -> Option<(Arc<PlaceOwner>, oneshot::Receiver<()>)> {
+        let (owner, size, on_drop) = self.places.remove(&id)?;
         self.size -= size;
-        let (address_size, ids) = self.addresses.get_mut(&occupant.address)?;
+        let (address_size, ids) = self.addresses.get_mut(&owner.address)?;
         *address_size -= size;
         ids.remove(&id);
         if ids.is_empty() {
-            self.addresses.remove(&occupant.address);
+            self.addresses.remove(&owner.address);
         }
-        Some((occupant, on_drop))
+        Some((owner, on_drop))
     }
 }
 
-impl Drop for Place {
+impl Drop for PlaceGuard {
     fn drop(&mut self) {
         self.places.lock().remove(self.id);
     }
@@ -173,14 +171,11 @@ mod tests {
 
     #[test]
     fn the_address_that_holds_most_loses_the_place_that_has_been_idle_longest() {
-        let places = Places::new("test", 4);
-        let take = |host, size| places.take(Occupant::new([10, 0, 0, host].into()), size);
+        let places = PlacePool::new("test", 4);
+        let take = |host, size| places.take(PlaceOwner::new([10, 0, 0, host].into()), size);
         let held = [take(1, 1), take(2, 1), take(2, 1), take(2, 1)];
-        let displaced = || {
-            held.each_ref()
-                .map(|it| it.occupant.displaced.is_cancelled())
-        };
-        held[1].occupant.touch();
+        let displaced = || held.each_ref().map(|it| it.owner.displaced.is_cancelled());
+        held[1].owner.touch();
         drop(take(3, 1));
         assert_eq!(displaced(), [false, false, true, false]);
         let _large = take(3, 3);

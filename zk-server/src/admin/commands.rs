@@ -35,7 +35,7 @@ use crate::four_letter::report::CoreStats;
 use crate::four_letter::values::{ConnectionReport, DirSizes, SettingsReport, version_dir};
 use crate::four_letter::{environment, monitor, query_if_serving};
 use crate::http;
-use crate::places::Occupant;
+use crate::places::PlaceOwner;
 
 /// Minimum time between two commands. Further commands wait.
 const COMMAND_INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -106,7 +106,7 @@ impl CommandHandler {
 /// Answers a request for a command, and passes all others on.
 pub(super) async fn handle_request(
     State(commands): State<Arc<CommandHandler>>,
-    Extension(client): Extension<Arc<Occupant>>,
+    Extension(client): Extension<Arc<PlaceOwner>>,
     request: Request,
     next: Next,
 ) -> Response {

@@ -30,7 +30,7 @@ use crate::fair_mutex::FairMutex;
 use crate::four_letter::{self, FourLetterWord};
 use crate::http;
 use crate::net;
-use crate::places::{Occupant, Places};
+use crate::places::{PlaceOwner, PlacePool};
 
 const SESSIONS_MAX: usize = 64;
 /// The sessions also count for maxClientCnxns, and must leave room for clients at that address.
@@ -49,7 +49,7 @@ pub(crate) fn console_routes(server: Arc<ServerContext>, connections: TaskTracke
     let host = Arc::new(ConsoleHost {
         server,
         connections,
-        sessions: Places::new("sessions of the console", SESSIONS_MAX),
+        sessions: PlacePool::new("sessions of the console", SESSIONS_MAX),
         requests: FairMutex::default(),
     });
     let in_turn = from_fn_with_state(Arc::clone(&host), run_in_turn);
@@ -60,7 +60,7 @@ pub(crate) fn console_routes(server: Arc<ServerContext>, connections: TaskTracke
 /// is complete, so a slow client delays nobody.
 async fn run_in_turn(
     State(host): State<Arc<ConsoleHost>>,
-    Extension(client): Extension<Arc<Occupant>>,
+    Extension(client): Extension<Arc<PlaceOwner>>,
     request: Request,
     next: Next,
 ) -> Result<Response, StatusCode> {
@@ -84,7 +84,7 @@ async fn run_in_turn(
 struct ConsoleHost {
     server: Arc<ServerContext>,
     connections: TaskTracker,
-    sessions: Arc<Places>,
+    sessions: Arc<PlacePool>,
     requests: FairMutex,
 }
 
@@ -116,10 +116,10 @@ impl zk_console::HostServer for ConsoleHost {
         if self.sessions.size(Some(browser)) >= SESSIONS_PER_ADDRESS_MAX {
             self.sessions.displace(Some(browser));
         }
-        let place = self.sessions.take(Occupant::new(browser), 1);
+        let place = self.sessions.take(PlaceOwner::new(browser), 1);
         SessionPlace {
-            displaced: place.occupant.displaced.clone(),
-            touch: Box::new(move || place.occupant.touch()),
+            displaced: place.owner.displaced.clone(),
+            touch: Box::new(move || place.owner.touch()),
         }
     }
 

@@ -9,7 +9,7 @@ use zk_server_core::ConnId;
 
 use super::ClientLink;
 use crate::mutex::lock;
-use crate::places::Places;
+use crate::places::PlacePool;
 
 /// The reason why a connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +29,7 @@ pub(crate) enum ConnectionLimitError {
 #[derive(Debug)]
 pub(crate) struct ConnectionRegistry {
     /// The connections that have sent no handshake. They make room at each limit.
-    pub(crate) sessionless: Arc<Places>,
+    pub(crate) sessionless: Arc<PlacePool>,
     per_address_max: Option<NonZeroU32>,
     total_max: Option<NonZeroU32>,
     connections: Mutex<OpenConnections>,
@@ -47,7 +47,7 @@ struct OpenConnections {
 impl ConnectionRegistry {
     pub(crate) fn new(per_address_max: Option<NonZeroU32>, total_max: Option<NonZeroU32>) -> Self {
         Self {
-            sessionless: Places::new("maxClientCnxns, maxCnxns or open files", usize::MAX),
+            sessionless: PlacePool::new("maxClientCnxns, maxCnxns or open files", usize::MAX),
             per_address_max,
             total_max,
             connections: Mutex::default(),

@@ -42,7 +42,7 @@ use crate::clients::link::{LinkCommand, ToClient};
 use crate::context::ServerContext;
 use crate::log_limit::warn_limited;
 use crate::messages::ToCore;
-use crate::places::Place;
+use crate::places::PlaceGuard;
 use crate::stats::{LatencyClass, to_millis};
 
 /// Size of a read, unless the rest of a long frame is expected.
@@ -76,7 +76,7 @@ thread_local! {
 /// Serves a connection until it ends, then removes it from the registry.
 pub(crate) async fn serve(
     stream: TcpStream,
-    place: Place,
+    place: PlaceGuard,
     link: Arc<ClientLink>,
     server: Arc<ServerContext>,
 ) {

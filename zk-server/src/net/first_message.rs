@@ -19,7 +19,7 @@ use super::connection::{DisconnectReason, LINGER_TIMEOUT};
 use crate::clients::ClientLink;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
-use crate::places::{Occupant, Place};
+use crate::places::{PlaceGuard, PlaceOwner};
 
 /// The longest frame of a connection without a session.
 const FRAME_BYTES_MAX: usize = 4096;
@@ -51,7 +51,7 @@ enum FirstMessageKind {
 /// arrive in time, if a newcomer needs its place, or if the server stops.
 pub(super) async fn read(
     stream: TcpStream,
-    place: Place,
+    place: PlaceGuard,
     link: &ClientLink,
     server: &Arc<ServerContext>,
 ) -> Result<FirstMessage, DisconnectReason> {
@@ -66,7 +66,7 @@ pub(super) async fn read(
                 bytes,
             }),
             (stream, _, FirstMessageKind::FourLetterWord(word, mask)) => {
-                Box::pin(answer(stream, word, mask, &place.occupant, link, server)).await?;
+                Box::pin(answer(stream, word, mask, &place.owner, link, server)).await?;
                 Err(DisconnectReason::Closed)
             }
         }
@@ -75,7 +75,7 @@ pub(super) async fn read(
         biased;
         () = server.stop.cancelled() => Err(DisconnectReason::Stopped),
         message = serve => message,
-        () = place.occupant.displaced.cancelled() => Err(DisconnectReason::Closed),
+        () = place.owner.displaced.cancelled() => Err(DisconnectReason::Closed),
     };
     // A newcomer checks the limits again when `place` is dropped.
     message.inspect_err(|_| server.registry.remove(link))
@@ -85,7 +85,7 @@ async fn answer(
     mut stream: TcpStream,
     word: FourLetterWord,
     mask: i64,
-    client: &Arc<Occupant>,
+    client: &Arc<PlaceOwner>,
     link: &ClientLink,
     server: &Arc<ServerContext>,
 ) -> Result<(), DisconnectReason> {

@@ -22,7 +22,7 @@ use crate::config::{ClientPortConfig, ListenAddress};
 use crate::context::ServerContext;
 use crate::error::ServerError;
 use crate::log_limit::warn_limited;
-use crate::places::{Occupant, Place, Places};
+use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
 
 /// Number of connections that can wait to be accepted, unless the configuration sets another
 /// number.
@@ -135,8 +135,8 @@ pub(crate) fn is_ipv6_unavailable(error: &io::Error) -> bool {
 /// Accepts the next connection on a port that is not for clients, and gives it one of `places`.
 pub(crate) async fn accept(
     listener: &TcpListener,
-    places: &Arc<Places>,
-) -> (TcpStream, SocketAddr, Place) {
+    places: &Arc<PlacePool>,
+) -> (TcpStream, SocketAddr, PlaceGuard) {
     let (stream, peer) = accept_socket(listener).await;
     while check_open_files(&stream).is_err()
         && places.size(None) >= CONNECTIONS_IN_RESERVE_MAX
@@ -144,7 +144,7 @@ pub(crate) async fn accept(
     {
         _ = closed.await;
     }
-    (stream, peer, places.take(Occupant::new(peer.ip()), 1))
+    (stream, peer, places.take(PlaceOwner::new(peer.ip()), 1))
 }
 
 async fn accept_socket(listener: &TcpListener) -> (TcpStream, SocketAddr) {
@@ -213,7 +213,7 @@ pub(crate) async fn admit_connection(
     if let Err(error) = set_options(&stream, server.config.client_port.has_keep_alive) {
         warn_limited!(%peer, %error, "cannot set the options of a socket");
     }
-    let place = sessionless.take(Occupant::new(peer.ip()), 1);
+    let place = sessionless.take(PlaceOwner::new(peer.ip()), 1);
     tasks.spawn(serve(stream, place, link, Arc::clone(server)));
 }
 

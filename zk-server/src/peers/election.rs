@@ -30,7 +30,7 @@ use super::unreachable::UnreachableVoters;
 use super::{FromPeer, PeerContext, PeerPort, socket};
 use crate::log_limit::warn_limited;
 use crate::net;
-use crate::places::{Place, Places};
+use crate::places::{PlaceGuard, PlacePool};
 
 /// Maximum size of one read.
 const READ_BUFFER_BYTES: usize = 4 << 10;
@@ -295,7 +295,7 @@ fn send_to_task(to_task: &VoterSender, message: ToVoter) {
 /// Accepts connections. [`ElectionLinks`] limits the number of those that have identified
 /// themselves.
 pub(super) async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>) {
-    let places = Places::new("connections without a server id", socket::UNIDENTIFIED_MAX);
+    let places = PlacePool::new("connections without a server id", socket::UNIDENTIFIED_MAX);
     loop {
         let (stream, peer, place) = net::accept(&listener, &places).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
@@ -310,10 +310,10 @@ async fn serve_accepted(
     peers: &PeerContext,
     mut stream: TcpStream,
     peer: SocketAddr,
-    place: Place,
+    place: PlaceGuard,
 ) {
     let introduced = read_peer_identity(peers, &mut stream, peer);
-    let introduced = place.occupant.displaced.run_until_cancelled(introduced);
+    let introduced = place.owner.displaced.run_until_cancelled(introduced);
     if let Some((link, input, orders)) = introduced.await.flatten() {
         drop(place);
         serve(peers, link, stream, input, orders).await;

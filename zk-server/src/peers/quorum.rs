@@ -33,7 +33,7 @@ use super::send_queue::DRAIN_TIMEOUT;
 use super::{FromPeer, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses, socket};
 use crate::log_limit::warn_limited;
 use crate::net;
-use crate::places::{Occupant, Place, Places};
+use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::recovery::SnapshotViewSource;
 use crate::stats::LearnerStats;
 
@@ -129,9 +129,9 @@ impl SnapshotStream {
 
 /// Accepts learners, even if this server cannot serve them. The core decides about each one.
 pub(super) async fn accept(listener: TcpListener, peers: Arc<PeerContext>, port: LearnerPort) {
-    let places = Places::new("connections without a server id", socket::UNIDENTIFIED_MAX);
+    let places = PlacePool::new("connections without a server id", socket::UNIDENTIFIED_MAX);
     // Members have their own limit, so that unknown servers cannot take their places.
-    let slots = ["members", "other learners"].map(|name| Places::new(name, LEARNERS_MAX));
+    let slots = ["members", "other learners"].map(|name| PlacePool::new(name, LEARNERS_MAX));
     loop {
         let (stream, peer, place) = net::accept(&listener, &places).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
@@ -146,15 +146,15 @@ pub(super) async fn accept(listener: TcpListener, peers: Arc<PeerContext>, port:
 /// connections need its place first.
 async fn serve_accepted(
     peers: &PeerContext,
-    [members, others]: &[Arc<Places>; 2],
+    [members, others]: &[Arc<PlacePool>; 2],
     mut stream: TcpStream,
     peer: SocketAddr,
     port: LearnerPort,
-    place: Place,
+    place: PlaceGuard,
 ) {
     let mut input = BytesMut::new();
     let introduced = read_peer_identity(peers, &mut stream, peer, &mut input);
-    let introduced = place.occupant.displaced.run_until_cancelled(introduced);
+    let introduced = place.owner.displaced.run_until_cancelled(introduced);
     let Some(introduced) = introduced.await.flatten() else {
         return;
     };
@@ -167,7 +167,7 @@ async fn serve_accepted(
     };
     let member = server.filter(|&server| peers.is_member(server));
     let slots = if member.is_some() { members } else { others };
-    let place = slots.take(Occupant::new(peer.ip()), 1);
+    let place = slots.take(PlaceOwner::new(peer.ip()), 1);
     let link = QuorumLink(peers.next_link_id());
     let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
     let outgoing = Arc::new(SendQueue::new(peers.queue_bytes_max).with_learner_stats(learner));
@@ -192,7 +192,7 @@ async fn serve_accepted(
         input,
     );
     let make_room = async {
-        let displaced = &place.occupant.displaced;
+        let displaced = &place.owner.displaced;
         displaced.run_until_cancelled(outgoing.closed()).await;
         outgoing.close();
     };
