@@ -1,0 +1,92 @@
+//! Errors of files and handshakes, in words that name the remedy.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rustls::{AlertDescription, CertificateError, Error};
+
+/// The reason why settings or files cannot be used. It never contains a secret.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// The settings allow no connection.
+    #[error("{0}")]
+    Settings(String),
+    /// A file cannot be read or used.
+    #[error("{}: {problem}", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong, and what the operator can do.
+        problem: String,
+    },
+}
+
+impl TlsError {
+    pub(crate) fn file(path: &Path, problem: impl ToString) -> Self {
+        let (path, problem) = (path.to_owned(), problem.to_string());
+        Self::File { path, problem }
+    }
+}
+
+/// Rewrites an error of a TLS stream, so that it names the cause. Other errors stay as they are.
+///
+/// In TLS 1.3, a client learns only with its first read that the server has refused it.
+#[must_use]
+pub fn explain(error: io::Error) -> io::Error {
+    let text = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(Error::InvalidCertificate(problem)) => {
+            format!("the peer's certificate {}", describe_problem(problem))
+        }
+        Some(Error::AlertReceived(alert)) => describe_alert(*alert),
+        Some(Error::NoCertificatesPresented) => "the peer has shown no certificate".to_owned(),
+        Some(Error::InvalidMessage(_)) => "the peer does not speak TLS on this port".to_owned(),
+        Some(Error::PeerIncompatible(detail)) => {
+            format!("no common TLS version, cipher suite or key type ({detail:?})")
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), text)
+}
+
+/// Completes a sentence that begins with "the certificate".
+pub(crate) fn describe_problem(problem: &CertificateError) -> String {
+    match problem {
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        } => {
+            let expected = expected.to_str();
+            return format!("has the wrong name: it names {presented:?}, expected {expected}");
+        }
+        CertificateError::Other(other) => return other.0.to_string(),
+        CertificateError::Expired => "has expired",
+        CertificateError::NotValidYet => "is not valid yet: check the clocks",
+        CertificateError::UnknownIssuer => "has an unknown CA: add its CA to the trust store",
+        CertificateError::BadSignature => "does not fit the key or the CA that has signed",
+        CertificateError::Revoked => "is revoked",
+        CertificateError::UnknownRevocationStatus => "has a CA without a current revocation list",
+        CertificateError::InvalidPurpose => {
+            "is not for this use: it needs digitalSignature, and serverAuth or clientAuth"
+        }
+        CertificateError::UnhandledCriticalExtension => "has an unknown critical extension",
+        _ => "is malformed",
+    }
+    .to_owned()
+}
+
+fn describe_alert(alert: AlertDescription) -> String {
+    let cause = match alert {
+        AlertDescription::CertificateRequired => "it requires a client certificate",
+        AlertDescription::CertificateExpired => "our certificate has expired or is not valid yet",
+        AlertDescription::CertificateRevoked => "our certificate is revoked",
+        AlertDescription::UnknownCA => "our certificate has an unknown CA",
+        AlertDescription::BadCertificate
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::DecryptError => "it does not accept our certificate, or requires one",
+        AlertDescription::ProtocolVersion => "there is no common TLS version",
+        _ => "check the TLS versions, the cipher suites, and the peer's log",
+    };
+    format!("the peer has refused the TLS handshake with {alert:?}: {cause}")
+}

@@ -1,0 +1,33 @@
+//! PEM: keys and certificates in any order, with any text between them.
+
+use rustls::pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
+
+use super::{CertificateRole, StoreEntries, pkcs12};
+
+const CANNOT_DECRYPT: &str = "the password of the key is wrong, or its cipher is not supported; \
+    convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc -in FILE";
+
+pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> Result<(), String> {
+    // The parser's error may quote a part of a key.
+    let blocks = pem::parse_many(content).or(Err("it contains a malformed PEM block"))?;
+    if blocks.is_empty() {
+        return Err("it is not in PEM, PKCS12 or JKS".to_owned());
+    }
+    for block in blocks {
+        let der = block.contents().to_vec();
+        let key: Option<PrivateKeyDer<'_>> = match block.tag() {
+            "CERTIFICATE" | "X509 CERTIFICATE" => {
+                into.add_certificate(&der, CertificateRole::Trusted)?;
+                continue;
+            }
+            _ if block.headers().get("DEK-Info").is_some() => None,
+            "ENCRYPTED PRIVATE KEY" => pkcs12::decrypt_key(&der, password),
+            "PRIVATE KEY" => Some(PrivatePkcs8KeyDer::from(der).into()),
+            "RSA PRIVATE KEY" => Some(PrivatePkcs1KeyDer::from(der).into()),
+            "EC PRIVATE KEY" => Some(PrivateSec1KeyDer::from(der).into()),
+            _ => continue,
+        };
+        into.keys.push(key.ok_or_else(|| CANNOT_DECRYPT.to_owned()));
+    }
+    Ok(())
+}

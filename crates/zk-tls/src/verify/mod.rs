@@ -1,0 +1,237 @@
+//! Decides whether a peer's certificate is trusted (RFC 5280 §6, as Java applies it).
+//!
+//! A certificate is trusted if it is in the trust store, or if a chain of CAs leads from it to a CA
+//! in the trust store. An entry of the trust store is a CA only if it says so, or if it is a
+//! self-signed certificate of version 1. So a trusted client cannot sign further certificates.
+
+mod constraints;
+mod handshake;
+mod revocation;
+mod signature;
+
+use std::sync::Arc;
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::{CertificateError, OtherError};
+use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
+
+use crate::certificate::parse_certificate;
+pub(crate) use handshake::{ClientVerifier, ServerVerifier};
+pub(crate) use revocation::RevocationList;
+
+/// The most certificates that a peer may send besides its own.
+const INTERMEDIATES_MAX: usize = 10;
+/// The most issuers that the search for one chain tries. Each costs the check of a signature.
+const ISSUERS_MAX: usize = 24;
+
+/// The side of the connection that shows a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PeerRole {
+    Server,
+    Client,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct TrustStore {
+    /// Each certificate with its encoded subject.
+    entries: Vec<(Vec<u8>, CertificateDer<'static>)>,
+    /// `None` if revocation is not checked.
+    revocation_lists: Option<Arc<[RevocationList]>>,
+}
+
+impl TrustStore {
+    /// Leaves out malformed certificates.
+    pub(crate) fn new(
+        certificates: impl IntoIterator<Item = CertificateDer<'static>>,
+        revocation_lists: Option<Arc<[RevocationList]>>,
+    ) -> Self {
+        let with_subject = |der: CertificateDer<'static>| {
+            let subject = parse_certificate(&der).ok()?.subject().as_raw().to_vec();
+            Some((subject, der))
+        };
+        Self {
+            entries: certificates.into_iter().filter_map(with_subject).collect(),
+            revocation_lists,
+        }
+    }
+
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.entries.iter().map(|(_, der)| der)
+    }
+
+    /// Checks a peer's certificate, except for its names. `others` may be in any order.
+    pub(crate) fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let (certificate, now_s) = (parse_certificate(leaf)?, to_seconds(now));
+        check_dates(&certificate, now_s)?;
+        if self.certificates().any(|trusted| trusted == leaf) {
+            return revocation::check_not_listed(self.revocation_lists.as_deref(), &certificate);
+        }
+        check_extensions(&certificate)?;
+        check_usage(&certificate, role)?;
+        if others.len() > INTERMEDIATES_MAX {
+            return Err(other_problem("has too long a chain"));
+        }
+        let others: Result<Vec<_>, _> = others.iter().map(|it| parse_certificate(it)).collect();
+        let mut search = ChainSearch {
+            store: self,
+            intermediates: &others?,
+            now_s,
+            issuers_left: ISSUERS_MAX,
+        };
+        search.complete(&[&certificate])
+    }
+}
+
+/// A depth-first search for a chain. Several CAs can have the same subject.
+struct ChainSearch<'a> {
+    store: &'a TrustStore,
+    intermediates: &'a [X509Certificate<'a>],
+    now_s: i64,
+    issuers_left: usize,
+}
+
+impl ChainSearch<'_> {
+    /// Continues `chain`, which begins with the peer's certificate, up to a trusted CA.
+    fn complete(&mut self, chain: &[&X509Certificate<'_>]) -> Result<(), CertificateError> {
+        let wanted = chain.last().expect("a chain has a leaf").issuer().as_raw();
+        let anchors = self.store.entries.iter().filter(|it| it.0 == wanted);
+        let anchors: Vec<_> = anchors.flat_map(|it| parse_certificate(&it.1)).collect();
+        let intermediates = self.intermediates.iter().filter(|it| {
+            it.subject().as_raw() == wanted && chain.iter().all(|used| used.as_raw() != it.as_raw())
+        });
+        let anchors = anchors.iter().map(|it| (it, true));
+        let mut problem = CertificateError::UnknownIssuer;
+        for (issuer, is_anchor) in anchors.chain(intermediates.map(|it| (it, false))) {
+            let Some(left) = self.issuers_left.checked_sub(1) else {
+                break;
+            };
+            self.issuers_left = left;
+            match self.complete_with(chain, issuer, is_anchor) {
+                Ok(()) => return Ok(()),
+                Err(CertificateError::UnknownIssuer) => {}
+                Err(error) => problem = error,
+            }
+        }
+        Err(problem)
+    }
+
+    fn complete_with(
+        &mut self,
+        chain: &[&X509Certificate<'_>],
+        issuer: &X509Certificate<'_>,
+        is_anchor: bool,
+    ) -> Result<(), CertificateError> {
+        let last = chain.last().expect("a chain has a leaf");
+        match signature::check_certificate(last, issuer) {
+            Err(CertificateError::BadSignature) => Err(CertificateError::UnknownIssuer),
+            checked => checked,
+        }?;
+        check_may_issue(issuer, is_anchor, chain)?;
+        constraints::check_names(issuer, chain)?;
+        if !is_anchor {
+            check_dates(issuer, self.now_s)?;
+            check_extensions(issuer)?;
+            self.complete(&[chain, &[issuer]].concat())?;
+        }
+        match &self.store.revocation_lists {
+            Some(lists) => revocation::check(lists, last, issuer, self.now_s),
+            None => Ok(()),
+        }
+    }
+}
+
+fn check_dates(certificate: &X509Certificate<'_>, now_s: i64) -> Result<(), CertificateError> {
+    let validity = certificate.validity();
+    if now_s < validity.not_before.timestamp() {
+        Err(CertificateError::NotValidYet)
+    } else if now_s > validity.not_after.timestamp() {
+        Err(CertificateError::Expired)
+    } else {
+        Ok(())
+    }
+}
+
+/// Refuses critical extensions that this module does not apply. Every policy is acceptable.
+fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), CertificateError> {
+    let is_known = |extension: &ParsedExtension<'_>| {
+        matches!(
+            extension,
+            ParsedExtension::BasicConstraints(_)
+                | ParsedExtension::KeyUsage(_)
+                | ParsedExtension::ExtendedKeyUsage(_)
+                | ParsedExtension::SubjectAlternativeName(_)
+                | ParsedExtension::NameConstraints(_)
+                | ParsedExtension::CertificatePolicies(_)
+        )
+    };
+    let mut critical = certificate.iter_extensions().filter(|it| it.critical);
+    let is_handled = critical.all(|it| is_known(it.parsed_extension()));
+    (is_handled.then_some(())).ok_or(CertificateError::UnhandledCriticalExtension)
+}
+
+fn check_usage(leaf: &X509Certificate<'_>, role: PeerRole) -> Result<(), CertificateError> {
+    let may_sign = well_formed(leaf.key_usage())?.is_none_or(|it| it.value.digital_signature());
+    let fits_role = well_formed(leaf.extended_key_usage())?.is_none_or(|it| match role {
+        PeerRole::Server => it.value.any || it.value.server_auth,
+        PeerRole::Client => it.value.any || it.value.client_auth,
+    });
+    ((may_sign && fits_role).then_some(())).ok_or(CertificateError::InvalidPurpose)
+}
+
+/// Checks that `issuer` is a CA that may have `chain` below it.
+fn check_may_issue(
+    issuer: &X509Certificate<'_>,
+    is_anchor: bool,
+    chain: &[&X509Certificate<'_>],
+) -> Result<(), CertificateError> {
+    let intermediates = chain
+        .iter()
+        .skip(1)
+        .filter(|it| !is_self_issued(it))
+        .count();
+    let is_ca = match well_formed(issuer.basic_constraints())? {
+        Some(it) => {
+            let length_max = it.value.path_len_constraint;
+            it.value.ca && length_max.is_none_or(|max| intermediates <= max as usize)
+        }
+        None => {
+            let is_old_root = is_anchor && issuer.version() == X509Version::V1;
+            is_old_root && is_signed_by(issuer, issuer.as_raw())
+        }
+    };
+    let may_sign = well_formed(issuer.key_usage())?.is_none_or(|it| it.value.key_cert_sign());
+    let problem = || other_problem("is signed by a certificate that is no CA for it");
+    ((is_ca && may_sign).then_some(())).ok_or_else(problem)
+}
+
+/// Whether the key of `issuer` has signed the certificate, whether or not it may do so.
+pub(crate) fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &[u8]) -> bool {
+    parse_certificate(issuer).is_ok_and(|issuer| {
+        issuer.subject().as_raw() == certificate.issuer().as_raw()
+            && signature::check_certificate(certificate, &issuer).is_ok()
+    })
+}
+
+fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    certificate.subject().as_raw() == certificate.issuer().as_raw()
+}
+
+/// An extension that is malformed or repeated makes its certificate invalid.
+fn well_formed<T, E>(extension: Result<T, E>) -> Result<T, CertificateError> {
+    extension.or(Err(CertificateError::BadEncoding))
+}
+
+/// `text` completes a sentence that begins with "the certificate".
+fn other_problem(text: &str) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(std::io::Error::other(text))))
+}
+
+pub(crate) fn to_seconds(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
+}
