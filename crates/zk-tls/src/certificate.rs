@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use rustls::CertificateError;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
-use crate::subject::format_subject;
+use crate::subject::{format_subject, is_well_formed};
 
 /// The names and dates of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +32,9 @@ impl CertificateInfo {
     }
 
     pub(crate) fn of(certificate: &X509Certificate<'_>) -> Result<Self, CertificateError> {
+        if !is_well_formed(certificate.subject()) {
+            return Err(CertificateError::BadEncoding);
+        }
         let (mut host_names, mut addresses) = (Vec::new(), Vec::new());
         let alternatives = certificate.subject_alternative_name();
         let alternatives = alternatives.or(Err(CertificateError::BadEncoding))?;

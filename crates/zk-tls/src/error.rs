@@ -44,6 +44,10 @@ pub fn explain(error: io::Error) -> io::Error {
         Some(Error::PeerIncompatible(detail)) => {
             format!("no common TLS version, cipher suite or key type ({detail:?})")
         }
+        // rustls looks for a key before it compares the cipher suites.
+        Some(Error::General(text)) if text.starts_with("no server certificate") => {
+            "no common cipher suite or key type, or no key store".to_owned()
+        }
         _ => return error,
     };
     io::Error::new(error.kind(), text)

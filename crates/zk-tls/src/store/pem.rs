@@ -4,12 +4,12 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, P
 
 use super::{CertificateRole, StoreEntries, pkcs12};
 
+const BEGIN: &[u8] = b"-----BEGIN ";
 const CANNOT_DECRYPT: &str = "the password of the key is wrong, or its cipher is not supported; \
     convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc -in FILE";
 
 pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> Result<(), String> {
-    // The parser's error may quote a part of a key.
-    let blocks = pem::parse_many(content).or(Err("it contains a malformed PEM block"))?;
+    let blocks = parse_blocks(content)?;
     if blocks.is_empty() {
         return Err("it is not in PEM, PKCS12 or JKS".to_owned());
     }
@@ -30,4 +30,12 @@ pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> R
         into.keys.push(key.ok_or_else(|| CANNOT_DECRYPT.to_owned()));
     }
     Ok(())
+}
+
+/// Refuses a block without its end, which the parser skips. A writer may still be at work.
+pub(crate) fn parse_blocks(content: &[u8]) -> Result<Vec<pem::Pem>, &'static str> {
+    let begun = content.windows(BEGIN.len()).filter(|it| *it == BEGIN);
+    // The parser's error may quote a part of a key.
+    let blocks = pem::parse_many(content).ok();
+    (blocks.filter(|it| it.len() == begun.count())).ok_or("it contains a malformed PEM block")
 }

@@ -30,7 +30,9 @@ pub(super) fn check_names(
         let info = CertificateInfo::of(certificate)?;
         let addresses: Vec<_> = info.addresses.iter().map(address_bytes).collect();
         if depth == 0 {
-            names.extend(info.host_names.iter().map(|it| GeneralName::DNSName(it)));
+            // The name of a person matches no host.
+            let hosts = info.host_names.iter().filter(|it| !it.contains(' '));
+            names.extend(hosts.map(|it| GeneralName::DNSName(it)));
             names.extend(addresses.iter().map(|it| GeneralName::IPAddress(it)));
         }
         if !allows_all(constraints.value, &names) {
@@ -71,7 +73,8 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
     let has_suffix = |name: &str, base: &str, separator: char| {
         let (name, base) = (normalize(name), normalize(base));
         name.strip_suffix(&base).is_some_and(|rest| {
-            let is_separated = rest.ends_with(separator) && !rest.ends_with("\\,");
+            // An id escapes each `=` in a value, so a comma before `base` is a separator.
+            let is_separated = rest.ends_with(separator);
             rest.is_empty() || base.is_empty() || base.starts_with('.') || is_separated
         })
     };

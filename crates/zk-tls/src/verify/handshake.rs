@@ -115,8 +115,6 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         (self.trust_store).verify(leaf, others, PeerRole::Client, now)?;
-        // The server reads the names later, and must not mistake a failure for an anonymous client.
-        CertificateInfo::of(&parse_certificate(leaf)?)?;
         Ok(ClientCertVerified::assertion())
     }
 

@@ -15,6 +15,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, OtherError};
 use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
 
+use crate::CertificateInfo;
 use crate::certificate::parse_certificate;
 pub(crate) use handshake::{ClientVerifier, ServerVerifier};
 pub(crate) use revocation::RevocationList;
@@ -59,7 +60,7 @@ impl TrustStore {
         self.entries.iter().map(|(_, der)| der)
     }
 
-    /// Checks a peer's certificate, except for its names. `others` may be in any order.
+    /// Checks a peer's certificate, except for its host. `others` may be in any order.
     pub(crate) fn verify(
         &self,
         leaf: &CertificateDer<'_>,
@@ -70,10 +71,23 @@ impl TrustStore {
         let (certificate, now_s) = (parse_certificate(leaf)?, to_seconds(now));
         check_dates(&certificate, now_s)?;
         if self.certificates().any(|trusted| trusted == leaf) {
-            return revocation::check_not_listed(self.revocation_lists.as_deref(), &certificate);
+            revocation::check_not_listed(self.revocation_lists.as_deref(), &certificate)?;
+        } else {
+            self.verify_chain(&certificate, others, role, now_s)?;
         }
-        check_extensions(&certificate)?;
-        check_usage(&certificate, role)?;
+        // A server reads the names later, and must not mistake a failure for an anonymous client.
+        CertificateInfo::of(&certificate).map(drop)
+    }
+
+    fn verify_chain(
+        &self,
+        leaf: &X509Certificate<'_>,
+        others: &[CertificateDer<'_>],
+        role: PeerRole,
+        now_s: i64,
+    ) -> Result<(), CertificateError> {
+        check_extensions(leaf)?;
+        check_usage(leaf, role)?;
         if others.len() > INTERMEDIATES_MAX {
             return Err(other_problem("has too long a chain"));
         }
@@ -84,7 +98,7 @@ impl TrustStore {
             now_s,
             issuers_left: ISSUERS_MAX,
         };
-        search.complete(&[&certificate])
+        search.complete(&[leaf])
     }
 }
 
@@ -133,12 +147,15 @@ impl ChainSearch<'_> {
             checked => checked,
         }?;
         check_may_issue(issuer, is_anchor, chain)?;
-        constraints::check_names(issuer, chain)?;
-        if !is_anchor {
+        if is_anchor {
+            revocation::check_not_listed(self.store.revocation_lists.as_deref(), issuer)?;
+        } else {
             check_dates(issuer, self.now_s)?;
             check_extensions(issuer)?;
             self.complete(&[chain, &[issuer]].concat())?;
         }
+        // The issuer is trusted here. A stranger's constraints could cost seconds.
+        constraints::check_names(issuer, chain)?;
         match &self.store.revocation_lists {
             Some(lists) => revocation::check(lists, last, issuer, self.now_s),
             None => Ok(()),

@@ -7,6 +7,7 @@ use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
 use super::signature::check_signed_value;
+use crate::store::parse_blocks;
 
 #[derive(Debug)]
 pub(crate) struct RevocationList {
@@ -19,7 +20,7 @@ pub(crate) struct RevocationList {
 impl RevocationList {
     /// Reads lists in PEM, or one in DER. The error is a text for the operator.
     pub(crate) fn parse_all(content: &[u8]) -> Result<Vec<Self>, &'static str> {
-        let blocks = pem::parse_many(content).unwrap_or_default();
+        let blocks = parse_blocks(content)?;
         let blocks = blocks.iter().filter(|block| block.tag() == "X509 CRL");
         let mut lists: Vec<_> = blocks.map(pem::Pem::contents).collect();
         if lists.is_empty() {
@@ -30,13 +31,13 @@ impl RevocationList {
 
     fn parse(der: &[u8]) -> Result<Self, &'static str> {
         let parsed = CertificateRevocationList::from_der(der);
-        let (_, list) = parsed.or(Err("it is not a revocation list in PEM or DER"))?;
+        let (rest, list) = parsed.or(Err("it is not a revocation list in PEM or DER"))?;
         if list.extensions().iter().any(|it| it.critical) {
             return Err("it covers only a part of the revocations: use the CA's complete list");
         }
         let revoked = list.iter_revoked_certificates();
         Ok(Self {
-            der: der.to_vec(),
+            der: der.strip_suffix(rest).unwrap_or(der).to_vec(),
             issuer: list.issuer().as_raw().to_vec(),
             next_update_s: list.next_update().map(|time| time.timestamp()),
             serial_numbers: revoked.map(|it| it.serial().clone()).collect(),

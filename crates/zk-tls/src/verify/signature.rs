@@ -9,8 +9,9 @@ use x509_parser::prelude::X509Certificate;
 use x509_parser::public_key::PublicKey;
 
 use super::other_problem;
-use crate::der::split_value;
+use crate::der::{SEQUENCE, encode_value, split_value};
 
+const BIT_STRING: u8 = 0x03;
 const RSA_BITS_MIN: usize = 2048;
 
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
@@ -36,7 +37,11 @@ pub(super) fn check_signed_value(
         let (_, rest) = split_value(parts)?;
         let content = parts.get(..parts.len() - rest.len())?;
         let (algorithm, rest) = split_value(rest)?;
-        Some((content, algorithm, split_value(rest)?.0.strip_prefix(&[0])?))
+        let (bits, _) = split_value(rest)?;
+        // The signature does not cover these tags and lengths, and the parser accepts variants.
+        let tail = [(SEQUENCE, algorithm), (BIT_STRING, bits)].map(|it| encode_value(it.0, it.1));
+        let is_exact = der == encode_value(SEQUENCE, &[content, &tail.concat()].concat());
+        is_exact.then_some((content, algorithm, bits.strip_prefix(&[0])?))
     };
     let (content, algorithm, signature) = split().ok_or(CertificateError::BadEncoding)?;
     let candidates = ALGORITHMS.all.iter().copied();
