@@ -1,0 +1,11 @@
+//! Tests of the public interface, with the files that `tests/golden/tls/make` creates.
+#![expect(clippy::disallowed_methods, reason = "the tests read and write stores")]
+#![expect(clippy::unwrap_used, reason = "a failed step fails its test")]
+
+mod certificates;
+mod forged;
+mod handshakes;
+mod mutations;
+mod reload;
+mod stores;
+mod support;
