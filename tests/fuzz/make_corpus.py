@@ -3,6 +3,7 @@
 
 usage: tests/fuzz/make_corpus.py [FOLDER]    (writes FOLDER/TARGET/; fuzz/corpus/TARGET/ without FOLDER)
 """
+import base64
 import hashlib
 import pathlib
 import re
@@ -201,6 +202,28 @@ def votes(stream: bytes) -> None:
         stream = stream[end:]
 
 
+def chains() -> None:
+    """The certificates of each PEM file, each behind its length."""
+    for file in sorted((GOLDEN / "tls").glob("*.pem")):
+        blocks = re.findall(r"BEGIN CERTIFICATE-----([^-]*)", file.read_text(encoding="utf-8"))
+        chain = map(base64.b64decode, blocks)
+        seed("certificate", b"".join(struct.pack(">H", len(der)) + der for der in chain))
+
+
+def logins() -> None:
+    """A token, a JAAS file, rules and a name, as fuzz_targets/sasl.rs reads them."""
+    response = (
+        'charset=utf-8,username="bob",realm="zk-sasl-md5",nonce="NONCE",nc=00000001,cnonce="a",'
+        f'digest-uri="zookeeper/zk-sasl-md5",response={"0" * 32},qop=auth,authzid="bob"'
+    )
+    digest = 'Server { a.B required user_bob="a\\t${b}" username=c password=d; /* e */ };'
+    kerberos = 'Server { Krb5LoginModule optional useKeyTab=true keyTab="/a" principal="b"; };'
+    rules = r"RULE:[2:$1@$0](.*@\QCORP\E$)s/(a)@\QCORP\E$/$1/gDEFAULT"
+    for token in (response, 'realm="zk-sasl-md5",nonce="a"', "rspauth=0"):
+        for jaas, name in ((digest, "a/host@CORP"), (kerberos, "a@CORP")):
+            seed("sasl", "\0".join((token, jaas, rules, name)).encode())
+
+
 if __name__ == "__main__":
     frames()
     streams()
@@ -208,5 +231,7 @@ if __name__ == "__main__":
     directories()
     requests()
     configurations()
+    chains()
+    logins()
     for path in ("/", "/a/b", "/zookeeper/quota/a/zookeeper_limits", "/a//b", "/..", "/\u00e9"):
         seed("path", path.encode())
