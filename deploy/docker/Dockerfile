@@ -10,9 +10,10 @@ ARG BUILD_IMAGE=rust:1.95-bookworm
 ARG BASE_IMAGE=scratch
 
 FROM ${BUILD_IMAGE} AS build
+RUN apt-get update && apt-get install --yes --no-install-recommends libkrb5-dev libclang-dev
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package zk-server --package zk-command \
+RUN cargo build --release --locked --package zk-server --package zk-command --features kerberos \
     && deploy/docker/rootfs target/release /rootfs
 
 FROM ${BASE_IMAGE}

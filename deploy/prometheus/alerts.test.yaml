@@ -31,6 +31,9 @@ tests:
       - {series: 'connection_rejected{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'open_file_descriptor_count{job="zookeeper", instance="leader"}', values: 100x30}
       - {series: 'max_file_descriptor_count{job="zookeeper", instance="leader"}', values: 1024x30}
+      - series: 'tls_certificate_expiry_seconds{job="zookeeper", instance="leader"}'
+        values: 2000000x30
+      - {series: 'tls_reload_failed{job="zookeeper", instance="leader"}', values: 0x30}
       - series: 'jvm_memory_bytes_used{job="zookeeper", instance="leader", area="heap"}'
         values: 100x30
       - series: 'jvm_memory_bytes_max{job="zookeeper", instance="leader", area="heap"}'
@@ -65,6 +68,9 @@ tests:
       - {series: 'connection_rejected{job="zookeeper", instance="leader"}', values: 0+1x30}
       - {series: 'open_file_descriptor_count{job="zookeeper", instance="leader"}', values: 1000x30}
       - {series: 'max_file_descriptor_count{job="zookeeper", instance="leader"}', values: 1024x30}
+      - series: 'tls_certificate_expiry_seconds{job="zookeeper", instance="leader"}'
+        values: 1000000x30
+      - {series: 'tls_reload_failed{job="zookeeper", instance="leader"}', values: 1x30}
       - series: 'jvm_memory_bytes_used{job="zookeeper", instance="leader", area="heap"}'
         values: 900x30
       - series: 'jvm_memory_bytes_max{job="zookeeper", instance="leader", area="heap"}'
@@ -86,6 +92,8 @@ tests:
           - {labels: '{alertname="ZooKeeperRefusesConnections"}', value: 1}
           - {labels: '{alertname="ZooKeeperFilesRunOut"}', value: 1}
           - {labels: '{alertname="ZooKeeperMemoryRunsOut"}', value: 1}
+          - {labels: '{alertname="ZooKeeperCertificateExpires"}', value: 1}
+          - {labels: '{alertname="ZooKeeperCannotReloadCertificates"}', value: 1}
 
   - name: the alert about a missing leader fires
     interval: 1m

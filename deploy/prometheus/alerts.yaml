@@ -106,3 +106,16 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} uses most of the memory that it may use.
+
+      - alert: ZooKeeperCertificateExpires
+        expr: tls_certificate_expiry_seconds{job="zookeeper"} - time() < 14 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate or revocation list of {{ $labels.instance }} expires within 14 days.
+
+      - alert: ZooKeeperCannotReloadCertificates
+        expr: tls_reload_failed{job="zookeeper"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The server {{ $labels.instance }} cannot read its TLS stores, and keeps the old ones.

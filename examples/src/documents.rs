@@ -52,5 +52,8 @@ mod tasks {}
 #[doc = include_str!("../../docs/applications/testing.md")]
 mod testing {}
 
+#[doc = include_str!("../../docs/applications/tls-and-sasl.md")]
+mod tls_and_sasl {}
+
 #[doc = include_str!("../../docs/applications/values.md")]
 mod values {}

@@ -21,6 +21,7 @@ pub(crate) mod read_only;
 mod recipe_metrics;
 pub(crate) mod reconfig;
 pub(crate) mod replay;
+mod securing;
 pub(crate) mod set_aside;
 mod suspended_leader;
 mod tower;

@@ -18,6 +18,8 @@ mod observer_masters;
 pub(crate) mod recipes;
 mod reconfig;
 mod scenarios;
+mod secure_clients;
+mod secure_quorum;
 mod set_aside;
 mod state;
 mod swap;

@@ -18,6 +18,7 @@ mod disk;
 mod ensemble;
 mod golden;
 mod java;
+mod kdc;
 mod load;
 mod page;
 mod process;
@@ -36,6 +37,7 @@ pub use ensemble::{
 };
 pub use golden::{GoldenAcl, GoldenNode, GoldenStat, golden_folder, golden_nodes};
 pub use java::{compile_java, java_command};
+pub use kdc::Kdc;
 pub use load::{LoadSettings, WriteLedger, WriteLoad, prepare_load};
 pub use page::GuidePage;
 pub use process::{ServerKind, ServerProcess, ServerSettings, reserve_address};

@@ -398,8 +398,11 @@ fn zk_server_command(settings: &ServerSettings, config: &Path) -> Command {
     command
 }
 
-/// The first jar prints the log. The manifest of the second one names the server's dependencies.
-const CLASSPATH: &str = "/usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar";
+/// The first jar prints the log. The manifest of the second one names the server's dependencies,
+/// except for those that only TLS needs.
+const CLASSPATH: &str = "/usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar:\
+    /usr/share/java/netty-resolver.jar:/usr/share/java/netty-codec.jar:\
+    /usr/share/java/netty-transport-native-unix-common.jar";
 
 fn apache_command(settings: &ServerSettings, config: &Path) -> Command {
     let mut command = Command::new("java");

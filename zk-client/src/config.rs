@@ -83,6 +83,14 @@ pub struct ClientConfig {
     pub follow_members: bool,
     /// Identities to prove on every connection. Default: none.
     pub auth: Vec<Credentials>,
+    /// The files and rules of TLS. The client reads the files again before each connection.
+    /// Default: `None`, which means no TLS.
+    #[cfg(feature = "tls")]
+    pub tls: Option<zk_tls::TlsConfig>,
+    /// The SASL login that the client makes on every connection, before any other request.
+    /// Default: `None`.
+    #[cfg(feature = "sasl")]
+    pub sasl: Option<zk_sasl::ClientLogin>,
 }
 
 impl Default for ClientConfig {
@@ -103,6 +111,10 @@ impl Default for ClientConfig {
             read_only: false,
             follow_members: false,
             auth: Vec::new(),
+            #[cfg(feature = "tls")]
+            tls: None,
+            #[cfg(feature = "sasl")]
+            sasl: None,
         }
     }
 }

@@ -53,6 +53,10 @@ pub enum ErrorKind {
     /// The text is not a valid list of servers.
     #[error(transparent)]
     InvalidConnectString(#[from] ConnectStringError),
+    /// A key store, a trust store or a keytab cannot be used. The text names the file and the
+    /// remedy.
+    #[error("{0}")]
+    InvalidCredentials(String),
     /// An argument, or a combination of arguments, is not valid.
     #[error("bad arguments: {0}")]
     BadArguments(&'static str),
@@ -179,6 +183,7 @@ impl ErrorKind {
         match self {
             Self::InvalidPath(_)
             | Self::InvalidConnectString(_)
+            | Self::InvalidCredentials(_)
             | Self::BadArguments(_)
             | Self::RequestTooLong { .. } => ErrorCode::BAD_ARGUMENTS,
             Self::Overloaded | Self::Throttled => ErrorCode::THROTTLED_OP,

@@ -44,6 +44,12 @@
 //! | `zk_client_sessions_ended_total` | counter | `reason` | ended sessions |
 //! | `zk_client_watch_gaps_total` | counter | `cause` | each [`WatchEvent::Gap`] of a stream |
 //!
+//! # TLS and SASL
+//!
+//! The feature `tls` adds `ClientBuilder::tls`, and the feature `sasl` adds `ClientBuilder::sasl`
+//! with DIGEST-MD5. The feature `kerberos` adds that mechanism. Both settings are also fields of
+//! [`ClientConfig`]. All operations and recipes work unchanged.
+//!
 //! # Logs
 //!
 //! The client reports problems such as an expired session through the crate `tracing`. To see them,
@@ -119,6 +125,11 @@ pub use {
     async_trait::async_trait, bytes::Bytes, tokio::time::Instant,
     tokio_util::sync::CancellationToken, uuid::Uuid,
 };
+
+#[cfg(feature = "sasl")]
+pub use zk_sasl::{ClientLogin, KerberosLogin};
+#[cfg(feature = "tls")]
+pub use zk_tls::{StoreFile, TlsConfig};
 
 pub use zk_proto::{
     Acl, CreateMode, DecodeError, ErrorCode, Id, OpCode, Path, PathError, Perms, SessionId, Stat,

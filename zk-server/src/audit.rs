@@ -232,7 +232,7 @@ impl AuditBacklog {
             let Some(value) = value else { continue };
             _ = write!(line, "{name}=");
             for character in value.chars() {
-                if character.is_control() {
+                if character.is_control() || matches!(character, '\u{2028}' | '\u{2029}') {
                     line.extend(character.escape_default());
                 } else {
                     line.push(character);

@@ -1,24 +1,25 @@
 //! State that all tasks of one server share.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use zk_proto::Zxid;
-use zk_proto::quorum::Address;
 use zk_server_core::{Core, CoreCounters};
 
 use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
-use crate::config::{Config, ListenAddress};
+use crate::config::Config;
 use crate::fair_mutex::FairMutex;
 use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::messages::{CoreQuery, ToCore};
 use crate::mutex::lock;
+use crate::net::ClientPort;
 use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::quota_log::QuotaRefusals;
+use crate::security::Security;
 use crate::stats::ServerStats;
 use crate::status::ServerStatus;
 
@@ -48,10 +49,9 @@ pub(crate) struct ServerContext {
     pub(crate) short_lists: FairMutex,
     /// HTTP bodies and answers to four-letter words, by their bytes.
     buffers: Arc<PlacePool>,
-    /// The port on which clients connect. It is 0 until the port is open.
-    pub(crate) client_port: AtomicU16,
-    /// The configured client address. It can change while the server runs.
-    pub(crate) client_address: watch::Sender<(ListenAddress, u16)>,
+    /// The ordinary client port and the secure one.
+    pub(crate) client_ports: [Arc<ClientPort>; 2],
+    pub(crate) security: Arc<Security>,
     /// The status that the loop reported last.
     pub(crate) status: watch::Sender<ServerStatus>,
     /// The zxid and the length of the last snapshot that the snapshot thread has written.
@@ -78,14 +78,13 @@ impl ServerContext {
         let limits = &config.limits;
         let registry =
             ConnectionRegistry::new(limits.connections_per_address_max, limits.connections_max);
-        let client_port = &config.client_port;
-        let client_address = (client_port.address.clone(), client_port.port);
         let memory = MemoryBudget::new(limits.memory_bytes_max);
         Self {
             buffers: PlacePool::new("a quarter of limits.memoryBytes", memory.limit_bytes() / 4),
             memory,
+            client_ports: ClientPort::both(&config.client_port),
+            security: Arc::default(),
             config,
-            client_address: watch::Sender::new(client_address),
             stats,
             counters_at_reset: Mutex::default(),
             trace_mask: AtomicI64::new(INITIAL_TRACE_MASK),
@@ -95,7 +94,6 @@ impl ServerContext {
             blocking_worker: BlockingWorker::new(),
             long_lists: FairMutex::default(),
             short_lists: FairMutex::default(),
-            client_port: AtomicU16::new(0),
             status: watch::Sender::default(),
             newest_snapshot: watch::Sender::default(),
             stop: CancellationToken::new(),
@@ -136,20 +134,6 @@ impl ServerContext {
     ) -> (PlaceGuard, MemoryReservation) {
         let place = self.buffers.take(Arc::clone(client), bytes);
         (place, self.memory.reserve(bytes))
-    }
-
-    /// Moves the client port to another address.
-    pub(crate) fn move_client_port(&self, there: &Address) {
-        let to = (ListenAddress::from(&there.host), there.port);
-        self.client_address.send_if_modified(|address| {
-            // A server without IPv6 listens on all IPv4 addresses.
-            let is_everywhere = to.0 == ListenAddress::Any && address.0 == ListenAddress::AnyIpv4;
-            let has_moved = to.1 != address.1 || (to.0 != address.0 && !is_everywhere);
-            if has_moved {
-                *address = to;
-            }
-            has_moved
-        });
     }
 
     /// Resets all counters. `counters` are the core's current counters, because the core never

@@ -4,6 +4,7 @@
 //! origins. The caller's routes create the answers.
 
 use std::convert::Infallible;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
+use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, STRICT_TRANSPORT_SECURITY, USER_AGENT};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
@@ -21,18 +22,20 @@ use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::timeout;
 use tokio_io_timeout::TimeoutWriter;
 use tokio_util::io::{InspectReader, InspectWriter};
 use tower::ServiceExt as _;
 use tracing::debug;
+use zk_tls::{CertificateDer, MaybeTlsStream};
 
 use crate::context::ServerContext;
 use crate::fair_mutex::FairMutex;
 use crate::net;
 use crate::places::{PlaceOwner, PlacePool};
+use crate::security::{PortTls, accept_with};
 
 /// Maximum number of open connections per port. A further one displaces another.
 const CONNECTIONS_MAX: usize = 256;
@@ -41,20 +44,37 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Time limit from a request to the start of its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The certificates that the client has shown. Only a request over HTTPS has this extension.
+#[derive(Debug, Clone)]
+pub(crate) struct PeerChain(pub(crate) Arc<[CertificateDer<'static>]>);
+
 /// Answers the requests that arrive at `listener`. Closes a connection if the client sends no
 /// request or reads no part of the answer for `idle_timeout`.
 ///
 /// Cancel safety: all connections close when this future is dropped.
-pub(crate) async fn serve(listener: TcpListener, routes: Router, idle_timeout: Duration) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    tls: Option<PortTls>,
+    routes: Router,
+    idle_timeout: Duration,
+) {
     let places = PlacePool::new("connections of an HTTP port", CONNECTIONS_MAX);
     let (mut connections, turns) = (JoinSet::new(), Arc::new(FairMutex::default()));
     loop {
         let (stream, peer, place) = net::accept(&listener, &places).await;
         while connections.try_join_next().is_some() {}
-        let (routes, turns) = (routes.clone(), Arc::clone(&turns));
+        let (routes, turns, tls) = (routes.clone(), Arc::clone(&turns), tls.clone());
         connections.spawn(async move {
             let client = &place.owner;
-            let serving = serve_connection(stream, peer, client, &turns, &routes, idle_timeout);
+            let serving = async {
+                let handshake = accept_with(tls.as_ref(), stream, peer.ip());
+                let stream = timeout(idle_timeout, handshake).await??;
+                if let Some(tls) = tls.as_ref().filter(|_| !stream.is_tls()) {
+                    tls.count_plain_http();
+                }
+                let served = serve_connection(stream, peer, client, &turns, &routes, idle_timeout);
+                served.await.map_err(io::Error::other)
+            };
             if let Some(Err(error)) = client.displaced.run_until_cancelled(serving).await {
                 debug!(%peer, %error, "an HTTP connection failed");
             }
@@ -63,13 +83,14 @@ pub(crate) async fn serve(listener: TcpListener, routes: Router, idle_timeout: D
 }
 
 async fn serve_connection(
-    stream: TcpStream,
+    stream: MaybeTlsStream,
     peer: SocketAddr,
     client: &Arc<PlaceOwner>,
     turns: &FairMutex,
     routes: &Router,
     idle_timeout: Duration,
 ) -> Result<(), hyper::Error> {
+    let chain = &(stream.is_tls()).then(|| PeerChain(stream.peer_chain().into()));
     let touch = |_: &[u8]| client.touch();
     let mut stream =
         TimeoutWriter::new(InspectWriter::new(InspectReader::new(stream, touch), touch));
@@ -80,7 +101,12 @@ async fn serve_connection(
         yield_now().await;
         drop(turn);
         request.extensions_mut().insert(Arc::clone(client));
-        handle_request(routes.clone(), peer, request.map(Body::new)).await
+        let Some(chain) = chain else {
+            return handle_request(routes.clone(), peer, request.map(Body::new)).await;
+        };
+        request.extensions_mut().insert(chain.clone());
+        let answer = handle_request(routes.clone(), peer, request.map(Body::new)).await;
+        Ok(([(STRICT_TRANSPORT_SECURITY, "max-age=86400")], answer).into_response())
     });
     http1::Builder::new()
         .timer(TokioTimer::new())

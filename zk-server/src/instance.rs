@@ -7,18 +7,20 @@
 //!        ──> threads joined, directories free
 //! ```
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use futures::FutureExt as _;
+use futures::future::select_all;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{error, info, warn};
+use tracing::field::display;
+use tracing::{info, warn};
 use zk_storage::FileSystem;
 
 #[cfg(feature = "console")]
@@ -26,16 +28,17 @@ use crate::admin::console::console_routes;
 use crate::audit::{AuditJoinHandle, AuditLog};
 use crate::clients::eviction;
 use crate::clock::ServerClock;
-use crate::config::{ClientPortConfig, Config, ListenAddress};
+use crate::config::{Config, SecurePortConfig};
 use crate::context::ServerContext;
 use crate::driver::ServerDriver;
 use crate::error::ServerError;
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
 use crate::metrics;
-use crate::net;
+use crate::net::{BoundClientPort, ClientPort};
 use crate::peers::{PeerContext, PeerListeners};
 use crate::recovery;
 use crate::restore::RestoreRequest;
+use crate::security::Security;
 use crate::stats::ServerStats;
 use crate::status::ServerStatus;
 use crate::storage::{StorageJoinHandle, StorageThread};
@@ -48,6 +51,7 @@ pub(crate) struct InstanceEnvironment {
     pub(crate) file_system: Arc<dyn FileSystem>,
     pub(crate) clock: ServerClock,
     pub(crate) status: watch::Sender<ServerStatus>,
+    pub(crate) security: Arc<Security>,
     /// Cancelled to stop the server for good.
     pub(crate) stop: CancellationToken,
 }
@@ -62,10 +66,11 @@ pub(crate) enum InstanceEnd {
 /// All parts of a running server except the admin server.
 pub(crate) struct ServerInstance {
     pub(crate) server: Arc<ServerContext>,
-    pub(crate) local_addr: SocketAddr,
+    /// The addresses of the ordinary client port and of the secure one.
+    pub(crate) local_addrs: [Option<SocketAddr>; 2],
     pub(crate) metrics_addr: Option<SocketAddr>,
     driver: ServerDriver,
-    listeners: Vec<TcpListener>,
+    listeners: [BoundClientPort; 2],
     /// The tasks that accept and serve client connections.
     connections: TaskTracker,
     peers: Option<Arc<PeerContext>>,
@@ -91,21 +96,15 @@ impl ServerInstance {
         .await
         .map_err(|_| ServerError::UnexpectedExit("the start"))?;
         let opened = opened?;
-        let listeners = net::bind_client_port(&config.client_port).await?;
-        let local_addr = match listeners.first().map(TcpListener::local_addr) {
-            Some(Ok(address)) => address,
-            Some(Err(source)) => {
-                let what = "cannot read the address of the client port";
-                return Err(ServerError::System { what, source });
-            }
-            None => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
-        };
-        let metrics = metrics::listen(&config.metrics).await?;
-        let metrics_addr = metrics.first().and_then(|it| it.local_addr().ok());
+        let client_ports = ClientPort::both(&config.client_port);
+        let listeners = [client_ports[0].bind().await?, client_ports[1].bind().await?];
+        let security = &environment.security;
+        let metrics = metrics::listen(&config.metrics, security).await?;
+        let metrics_addr = metrics.first().and_then(|it| it.0.local_addr().ok());
         let (to_loop, from_storage) = mpsc::unbounded_channel();
         let membership = config.membership.clone();
-        let peers =
-            membership.map(|membership| PeerContext::new(&config, &membership, &stats, clock));
+        let peers = membership
+            .map(|membership| PeerContext::new(&config, &membership, security, &stats, clock));
         let peer_ports = match &peers {
             Some((peers, _)) => Some(peers.bind(peer_listeners).await?),
             None => None,
@@ -117,7 +116,7 @@ impl ServerInstance {
         let mut server = ServerContext::new(config, clock, stats, to_core, to_queries);
         server.stop = environment.stop.child_token();
         server.status = environment.status.clone();
-        server.client_port = local_addr.port().into();
+        (server.client_ports, server.security) = (client_ports, Arc::clone(security));
         let server = Arc::new(server);
         let links = peers.as_ref().map(|(peers, _)| Arc::clone(peers));
         if let (Some(peers), Some(ports)) = (&links, peer_ports) {
@@ -142,7 +141,7 @@ impl ServerInstance {
         };
         Ok(Self {
             server,
-            local_addr,
+            local_addrs: listeners.each_ref().map(|port| port.local_addr),
             metrics_addr,
             driver,
             listeners,
@@ -168,10 +167,13 @@ impl ServerInstance {
         restores: &mut mpsc::Receiver<RestoreRequest>,
     ) -> Result<InstanceEnd, ServerError> {
         let server = self.server;
-        log_start(&server, self.local_addr);
+        log_start(&server, self.local_addrs);
         let connections = self.connections;
-        let accepting = accept_clients(self.listeners, Arc::clone(&server), connections.clone());
-        let mut accepting = connections.spawn(accepting);
+        let ports = server.client_ports.clone().into_iter().zip(self.listeners);
+        let accepting = ports.map(|(port, bound)| {
+            Box::pin(port.accept_clients(bound, Arc::clone(&server), connections.clone()))
+        });
+        let mut accepting = connections.spawn(select_all(accepting).map(|(error, ..)| error));
         connections.spawn(eviction::enforce_budget(Arc::clone(&server)));
         let mut driver = tokio::spawn(self.driver.run());
         let mut restore = None;
@@ -219,14 +221,15 @@ impl ServerInstance {
     }
 }
 
-fn log_start(server: &ServerContext, local_addr: SocketAddr) {
+fn log_start(server: &ServerContext, local_addrs: [Option<SocketAddr>; 2]) {
+    let [address, secure_address] = local_addrs.map(|address| address.map(display));
     match &server.config.membership {
-        None => info!(address = %local_addr, "serving"),
+        None => info!(address, secure_address, "serving"),
         Some(membership) => {
             let server = membership.id.0;
             info!(
-                server, address = %local_addr,
-                "started; waiting for a leader before serving clients"
+                server,
+                address, secure_address, "started; waiting for a leader before serving clients"
             );
         }
     }
@@ -256,66 +259,18 @@ fn current_config(
     metrics_addr: Option<SocketAddr>,
 ) -> Config {
     let mut config = server.config.clone();
-    config.client_port.address = server.client_address.borrow().0.clone();
-    config.client_port.port = server.client_port.load(Relaxed);
-    if let Some(address) = metrics_addr {
+    let [ordinary, secure] = &server.client_ports;
+    config.client_port.address = ordinary.address();
+    config.client_port.port = ordinary.number().unwrap_or(0);
+    let address = secure.address();
+    config.client_port.secure = secure
+        .number()
+        .map(|port| SecurePortConfig { address, port });
+    if let Some(address) = metrics_addr.filter(|_| config.metrics.has_plain_port) {
         config.metrics.port = address.port();
     }
     if config.core.reconfig_enabled {
         config.membership = peers.map(PeerContext::membership);
     }
     config
-}
-
-/// Accepts clients until it is cancelled. If a new membership moves the client port, it opens the
-/// new port and keeps the existing connections. If the new port cannot be opened, it opens the old
-/// port again. Returns an error if that fails too.
-async fn accept_clients(
-    mut listeners: Vec<TcpListener>,
-    server: Arc<ServerContext>,
-    connections: TaskTracker,
-) -> ServerError {
-    let mut wanted = server.client_address.subscribe();
-    let mut here = server.config.client_port.clone();
-    loop {
-        let mut acceptors = JoinSet::new();
-        for listener in listeners {
-            let server = Arc::clone(&server);
-            let accepting = net::accept_connections(listener, server, connections.clone());
-            acceptors.spawn(connections.track_future(accepting));
-        }
-        let is_elsewhere = |to: &(ListenAddress, u16)| (&to.0, to.1) != (&here.address, here.port);
-        let moved = tokio::select! {
-            // A server without a client port has no acceptors. It waits until it gets a port.
-            Some(_) = acceptors.join_next() => None,
-            moved = wanted.wait_for(is_elsewhere) => moved.ok().map(|to| to.clone()),
-        };
-        let Some((address, port)) = moved else {
-            return ServerError::UnexpectedExit("the acceptor");
-        };
-        // The new address may use the same port, so the old socket must be closed first.
-        acceptors.shutdown().await;
-        let there = ClientPortConfig {
-            address,
-            port,
-            ..here.clone()
-        };
-        listeners = match net::bind_client_port(&there).await {
-            Ok(listeners) => {
-                info!(address = %there.address, port, "listening for clients on a new port");
-                here = there;
-                listeners
-            }
-            Err(error) => {
-                error!(%error, "cannot open the new client port; keeping the old one");
-                let address = (here.address.clone(), here.port);
-                server.client_address.send_replace(address);
-                match net::bind_client_port(&here).await {
-                    Ok(listeners) => listeners,
-                    Err(error) => return error,
-                }
-            }
-        };
-        server.client_port.store(here.port, Relaxed);
-    }
 }

@@ -2,7 +2,7 @@
 //!
 //! [`Server`] runs a server within a process. The program `zk-server` adds a command line. To
 //! embed a server, disable the default feature `program`. The feature `console` adds the web
-//! console to the admin port.
+//! console to the admin port, and the feature `kerberos` adds that SASL mechanism.
 //!
 //! This crate contains everything that waits for sockets, disks or clocks. zk-server-core decides
 //! what a request does, and zk-storage decides what survives a crash.
@@ -32,9 +32,11 @@ mod mutex;
 mod net;
 mod peers;
 mod places;
+mod probe;
 mod quota_log;
 mod recovery;
 mod restore;
+mod security;
 mod server;
 mod stats;
 mod status;
@@ -46,6 +48,8 @@ pub use config::{Config, ConfigError};
 pub use error::ServerError;
 pub use local_ensemble::{LocalMember, local_ensemble};
 pub use peers::PeerListeners;
+pub use probe::query_role;
+pub use security::{describe_security, restart_with_krb5_conf};
 pub use server::{RunningServer, Server, ServerBuilder};
 pub use status::ServerStatus;
 pub use version::{APACHE_VERSION, FULL_VERSION};

@@ -4,8 +4,6 @@
     reason = "a program reads its environment and ends its process"
 )]
 
-mod probe;
-
 use std::fmt::Display;
 use std::io::{self, Write as _};
 use std::num::NonZeroUsize;
@@ -20,13 +18,14 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
-use zk_server::config::{FourLetterWords, JVM_VARIABLES, LoadedConfig};
+use zk_server::config::{FourLetterWords, JVM_VARIABLES, ListenAddress, LoadedConfig};
 use zk_server::logging::{LogFormat, LogWriter};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
-    ServerError, local_ensemble,
+    ServerError, describe_security, local_ensemble, query_role, restart_with_krb5_conf,
 };
 use zk_storage::OpenError;
+use zk_tls::GeneratedFiles;
 
 // With millions of small nodes, the system's allocator would not return freed memory.
 #[global_allocator]
@@ -61,7 +60,7 @@ struct ServerArgs {
 enum ServerCommand {
     /// Run a server with a configuration file until SIGTERM or SIGINT.
     StartForeground(ConfigArgs),
-    /// Check a configuration file and print the effective configuration.
+    /// Check a configuration file and its stores, and print the effective configuration.
     Check(ConfigArgs),
     /// Print the role of the running server with this configuration file, such as `Mode: leader`.
     /// The exit code is 1 if the server does not serve clients.
@@ -95,6 +94,10 @@ struct DevArgs {
     /// The directory for data. Each server of an ensemble has its own folder in it.
     #[arg(long, value_name = "DIR", default_value = "./zk-data")]
     data: PathBuf,
+    /// Use TLS with client certificates on the client ports and between the servers. The CA and the
+    /// certificates are created in DIR/tls.
+    #[arg(long)]
+    tls: bool,
 }
 
 impl DevArgs {
@@ -183,6 +186,7 @@ fn print_line(mut to: impl io::Write, text: impl Display) {
 
 fn start_foreground(args: &ConfigArgs, log: &LogWriter) -> Result<ExitCode, ServerError> {
     let loaded = load_config(args)?;
+    export_krb5_conf(&loaded.config)?;
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
@@ -190,49 +194,89 @@ fn start_foreground(args: &ConfigArgs, log: &LogWriter) -> Result<ExitCode, Serv
 }
 
 fn check_config(args: &ConfigArgs) -> Result<(), ServerError> {
-    let effective = load_config(args)?.effective;
-    _ = write!(io::stdout(), "{effective}");
+    let loaded = load_config(args)?;
+    export_krb5_conf(&loaded.config)?;
+    let security = describe_security(&loaded.config)?;
+    _ = write!(io::stdout(), "{}", loaded.effective);
+    (security.iter()).for_each(|line| print_line(io::stdout(), line));
     Ok(())
 }
 
+fn export_krb5_conf(config: &Config) -> Result<(), ServerError> {
+    let exported = std::env::var_os("KRB5_CONFIG").map(PathBuf::from);
+    let Some(path) = config
+        .sasl
+        .krb5_conf
+        .as_ref()
+        .filter(|it| exported.as_ref() != Some(it))
+    else {
+        return Ok(());
+    };
+    let (what, source) = (
+        "cannot start again with KRB5_CONFIG",
+        restart_with_krb5_conf(path),
+    );
+    Err(ServerError::System { what, source })
+}
+
 fn print_status(args: &ConfigArgs) -> Result<(), ServerError> {
-    let role =
-        probe::query_role(&load_config(args)?.config).map_err(|source| ServerError::System {
-            what: "the server does not serve clients",
-            source,
-        })?;
+    let config = load_config(args)?.config;
+    let role = build_runtime().and_then(|runtime| {
+        let role = runtime.block_on(query_role(&config));
+        runtime.shutdown_background();
+        role
+    });
+    let what = "the server does not serve clients";
+    let role = role.map_err(|source| ServerError::System { what, source })?;
     print_line(io::stdout(), format_args!("Mode: {role}"));
     Ok(())
 }
 
 fn load_config(args: &ConfigArgs) -> Result<LoadedConfig, ConfigError> {
-    let jvm_flags = JVM_VARIABLES.map(|name| std::env::var_os(name).unwrap_or_default());
-    let jvm_flags = jvm_flags.each_ref().map(|flags| flags.to_string_lossy());
-    let jvm_flags = jvm_flags.each_ref().map(|flags| &**flags);
-    Config::load(&args.path, jvm_flags, &args.overrides)
+    let values = JVM_VARIABLES.map(|name| std::env::var_os(name).unwrap_or_default());
+    let values = values.each_ref().map(|value| value.to_string_lossy());
+    let jvm_flags: Vec<_> =
+        (JVM_VARIABLES.into_iter().zip(values.iter().map(|it| &**it))).collect();
+    Config::load(&args.path, &jvm_flags, &args.overrides)
 }
 
 fn run_dev_servers(args: &DevArgs, log: &LogWriter) -> Result<ExitCode, ServerError> {
+    let tls = args
+        .tls
+        .then(|| GeneratedFiles::create_or_reuse(&args.data.join("tls")));
+    let what = "cannot create the certificates";
+    let tls = (tls.transpose()).map_err(|source| ServerError::System { what, source })?;
+    let tls = tls.as_ref();
     let builders = match args.servers() {
-        1 => vec![Server::builder().config(dev_config(&args.data, args.port))],
-        servers => dev_ensemble(args, servers)?,
+        1 => vec![Server::builder().config(dev_config(&args.data, args.port, tls))],
+        servers => dev_ensemble(args, servers, tls)?,
     };
-    serve(builders, log, |servers| print_greeting(servers, &args.data))
+    serve(builders, log, |servers| {
+        print_greeting(servers, &args.data, tls)
+    })
 }
 
 /// The settings of a server for development. Its web console listens on a free port. All
 /// four-letter words are allowed, because the console requests statistics from the other members
 /// with them.
-fn dev_config(data: &Path, port: u16) -> Config {
+fn dev_config(data: &Path, port: u16, tls: Option<&GeneratedFiles>) -> Config {
     let mut config = Config::dev(data, port);
     config.admin.is_enabled = true;
     config.admin.port = 0;
     config.client_port.four_letter_words = FourLetterWords::parse("*");
+    if let Some(files) = tls {
+        config.use_tls(&files.server_config(), port);
+        config.client_port.address = ListenAddress::Nowhere;
+    }
     config
 }
 
 /// Creates members on loopback. Their ids start at 1. The ports between them change at every start.
-fn dev_ensemble(args: &DevArgs, servers: u16) -> Result<Vec<ServerBuilder>, ServerError> {
+fn dev_ensemble(
+    args: &DevArgs,
+    servers: u16,
+    tls: Option<&GeneratedFiles>,
+) -> Result<Vec<ServerBuilder>, ServerError> {
     if args.port > u16::MAX - (servers - 1) {
         let message = format!("--port {} is too high for {servers} servers", args.port);
         ServerArgs::command()
@@ -251,17 +295,22 @@ fn dev_ensemble(args: &DevArgs, servers: u16) -> Result<Vec<ServerBuilder>, Serv
     let builder = |(member, port): (LocalMember, u16)| {
         let data = args.data.join(member.membership.id.to_string());
         Server::builder()
-            .config(dev_config(&data, port))
+            .config(dev_config(&data, port, tls))
             .member(member.membership)
             .peer_listeners(member.listeners)
     };
     Ok(members.into_iter().zip(ports).map(builder).collect())
 }
 
-fn print_greeting(servers: &[RunningServer], data: &Path) {
+fn print_greeting(servers: &[RunningServer], data: &Path, tls: Option<&GeneratedFiles>) {
     let addresses: Vec<_> = servers
         .iter()
-        .map(|server| server.local_addr().to_string())
+        .map(|server| {
+            server
+                .secure_addr()
+                .unwrap_or(server.local_addr())
+                .to_string()
+        })
         .collect();
     let list = addresses.join(",");
     let what = match servers.len() {
@@ -272,13 +321,24 @@ fn print_greeting(servers: &[RunningServer], data: &Path) {
     let console = console.map_or_else(String::new, |address| {
         format!("\nWeb console: http://{address}/")
     });
+    let [zk, kazoo, rust] = match tls.map(|it| (it.ca.display(), it.client.display())) {
+        None => ["".into(), "".into(), format!("connect(\"{list}\")")],
+        Some((ca, own)) => [
+            format!(" --tls-ca {ca} --tls-cert {own}"),
+            format!(", use_ssl=True, ca='{ca}', certfile='{own}', keyfile='{own}'"),
+            format!(
+                "builder().servers(\"{list}\").tls(zk_client::TlsConfig::default()\
+                 .trust_store(\"{ca}\").key_store(\"{own}\")).connect()"
+            ),
+        ],
+    };
     let greeting = format!(
         "{what} {list}, data in {}\n\
          Press Ctrl-C to stop. To try it:\n  \
-         zk --server {list} create /a hello\n  \
+         zk --server {list}{zk} create /a hello\n  \
          python3 -c \"from kazoo.client import KazooClient as K; \
-         z = K('{list}'); z.start(); print(z.get_children('/')); z.stop()\"\n  \
-         let client = zk_client::Client::connect(\"{list}\").await?;{console}",
+         z = K('{list}'{kazoo}); z.start(); print(z.get_children('/')); z.stop()\"\n  \
+         let client = zk_client::Client::{rust}.await?;{console}",
         data.display()
     );
     // The servers run on this thread, so it must not wait for a reader of standard output.

@@ -1,48 +1,73 @@
-//! The command `status`: whether the server of a configuration file serves clients.
+//! Asks a server for its role, as a client would.
+#![expect(clippy::disallowed_methods, reason = "it connects to a server")]
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{TcpStream, ToSocketAddrs as _};
+use std::io;
 use std::time::Duration;
 
-use zk_server::Config;
-use zk_server::config::ListenAddress;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use zk_tls::{MaybeTlsStream, TlsContext, explain};
 
-/// Time limit for each step. A working server answers at once, and health checks usually allow a
-/// few seconds.
+use crate::Config;
+use crate::config::ListenAddress;
+
+/// A working server answers at once, and health checks usually allow a few seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// An answer to `srvr` has a few hundred bytes.
+const ANSWER_BYTES_MAX: u64 = 4_096;
 
-/// Sends `srvr` to the client port and returns the server's role, such as `leader`.
+/// Returns the role of the running server with this configuration, such as `leader`. If the server
+/// has only a secure port, this shows the server's own certificate.
 ///
 /// # Errors
-///
 /// If the server does not run, does not answer, or does not serve clients.
-pub(crate) fn query_role(config: &Config) -> io::Result<String> {
-    let host = match &config.client_port.address {
+pub async fn query_role(config: &Config) -> io::Result<String> {
+    let client = &config.client_port;
+    let (address, port, tls) = match (&client.address, &client.secure) {
+        (ListenAddress::Nowhere, None) => return Err(io::Error::other("it has no client port")),
+        (ListenAddress::Nowhere, Some(secure)) => {
+            let tls = TlsContext::load(client.tls.for_accepting()).map_err(io::Error::other)?;
+            (&secure.address, secure.port, Some(tls))
+        }
+        (address, _) => (address, client.port, None),
+    };
+    let host = match address {
         ListenAddress::Host(host) => host,
-        ListenAddress::Nowhere => return Err(io::Error::other("it has no client port")),
         _ => "localhost",
     };
-    let answer = send_srvr(host, config.client_port.port)?;
+    let answer = send_srvr(host, port, tls.as_ref()).await;
+    let answer = answer.map_err(|it| io::Error::new(it.kind(), format!("{host}:{port}: {it}")))?;
     let role = answer.lines().find_map(|line| line.strip_prefix("Mode: "));
     role.map(str::to_owned)
         .ok_or_else(|| io::Error::other(answer.trim_end().to_owned()))
 }
 
-fn send_srvr(host: &str, port: u16) -> io::Result<String> {
-    let mut refusal = io::Error::other(format!("{host} has no address"));
-    for address in (host, port).to_socket_addrs()? {
-        let mut socket = match TcpStream::connect_timeout(&address, ANSWER_TIMEOUT) {
-            Ok(socket) => socket,
-            Err(error) => {
-                refusal = io::Error::new(error.kind(), format!("{address}: {error}"));
-                continue;
-            }
-        };
-        socket.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        socket.write_all(b"srvr")?;
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer)?;
-        return Ok(answer);
+pub(crate) async fn send_srvr(
+    host: &str,
+    port: u16,
+    tls: Option<&TlsContext>,
+) -> io::Result<String> {
+    let ask = async {
+        let (mut stream, mut answer) = (connect(host, port, tls).await?, String::new());
+        stream.write_all(b"srvr").await?;
+        stream.flush().await?;
+        let mut stream = stream.take(ANSWER_BYTES_MAX);
+        stream.read_to_string(&mut answer).await.map_err(explain)?;
+        Ok(answer)
+    };
+    timeout(ANSWER_TIMEOUT, ask).await?
+}
+
+/// Connects to the client port of this server or of another member.
+pub(crate) async fn connect(
+    host: &str,
+    port: u16,
+    tls: Option<&TlsContext>,
+) -> io::Result<MaybeTlsStream> {
+    let stream = TcpStream::connect((host, port)).await?;
+    match tls {
+        Some(tls) => Ok(tls.connect_for_probe(host, stream).await?.into()),
+        None => Ok(MaybeTlsStream::Plain(stream)),
     }
-    Err(refusal)
 }

@@ -27,7 +27,7 @@ use crate::backup::generate_history_id;
 use crate::clock::ServerClock;
 use crate::config::{Config, Membership, MembershipFiles};
 use crate::error::ServerError;
-use crate::net;
+use crate::net::ClientPort;
 use crate::peers::growth::{find_standalone_voter, hold_election_port};
 use crate::stats::{ServerStats, StartupStats, to_millis};
 
@@ -71,7 +71,9 @@ pub(crate) fn recover_server(
     // Apache's server ignores the lock on the directories. If such a server is still running, it
     // holds the client port, and this call fails. Otherwise recovery would settle the end of the
     // log while that server writes to it, and the writes would be lost.
-    drop(Handle::current().block_on(net::bind_client_port(&config.client_port))?);
+    for port in ClientPort::both(&config.client_port) {
+        drop(Handle::current().block_on(port.bind())?);
+    }
     let _election_port = Handle::current().block_on(hold_election_port(config));
     let membership_files = membership_files(config, file_system)?;
     let mut restorer = TreeRestorer::new(RestoreRules::of(config));
@@ -191,7 +193,7 @@ fn build_member_core(
 ) -> Core {
     let (id, quorum) = (membership.id, &config.quorum);
     let is_empty = (tree.last_zxid, epochs.current()) == (Zxid::ZERO, 0);
-    let probe = find_standalone_voter(membership, config.client_port.port);
+    let probe = find_standalone_voter(membership, &config.client_port);
     let settings = MemberSettings {
         id,
         tick: config.core.tick,
@@ -578,6 +580,7 @@ fn core_config(config: &Config) -> CoreConfig {
     CoreConfig {
         seed: rand::random(),
         session_id_key: rand::random(),
+        session_passwords: config.effective_session_passwords(),
         ..config.core.clone()
     }
 }

@@ -1,11 +1,11 @@
 //! The API that starts and stops a server.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 use zk_storage::{FileSystem, RealFileSystem};
 
@@ -15,6 +15,7 @@ use crate::config::{Config, Membership};
 use crate::error::ServerError;
 use crate::instance::{InstanceEnvironment, ServerInstance};
 use crate::peers::PeerListeners;
+use crate::security::Security;
 use crate::status::ServerStatus;
 use crate::supervisor::Supervisor;
 
@@ -104,8 +105,8 @@ impl ServerBuilder {
     /// when this returns. A member of an ensemble serves them once it leads or follows a leader.
     ///
     /// # Errors
-    /// [`ServerError`] if a directory cannot be used, the data cannot be read completely, or a port
-    /// is taken.
+    /// [`ServerError`] if a store or a directory cannot be used, the data cannot be read
+    /// completely, or a port is taken.
     ///
     /// # Panics
     /// If it runs outside a tokio runtime with I/O and time.
@@ -113,7 +114,11 @@ impl ServerBuilder {
     /// Cancel safety: if the future is dropped, the start ends by itself and frees the directories
     /// soon afterwards.
     pub async fn start(self) -> Result<RunningServer, ServerError> {
+        let config = self.config.clone();
+        let security = spawn_blocking(move || Security::load(&config)).await;
+        let security = security.or(Err(ServerError::UnexpectedExit("the start")))??;
         let environment = InstanceEnvironment {
+            security: Arc::new(security),
             file_system: self.file_system,
             clock: ServerClock::start(),
             status: watch::Sender::default(),
@@ -128,8 +133,10 @@ impl ServerBuilder {
             admin: admin.await,
             restores,
         };
+        let [local_addr, secure_addr] = instance.local_addrs;
         Ok(RunningServer {
-            local_addr: instance.local_addr,
+            local_addr: local_addr.unwrap_or((Ipv4Addr::UNSPECIFIED, 0).into()),
+            secure_addr,
             admin_addr: supervisor.admin.address,
             metrics_addr: instance.metrics_addr,
             status: supervisor.environment.status.subscribe(),
@@ -143,6 +150,7 @@ impl ServerBuilder {
 #[derive(Debug)]
 pub struct RunningServer {
     local_addr: SocketAddr,
+    secure_addr: Option<SocketAddr>,
     admin_addr: Option<SocketAddr>,
     metrics_addr: Option<SocketAddr>,
     status: watch::Receiver<ServerStatus>,
@@ -156,6 +164,12 @@ impl RunningServer {
     #[must_use]
     pub const fn local_addr(&self) -> SocketAddr {
         self.local_addr
+    }
+
+    /// The address of the client port for TLS at the start, if there is one.
+    #[must_use]
+    pub const fn secure_addr(&self) -> Option<SocketAddr> {
+        self.secure_addr
     }
 
     /// The address of the admin server. `None` if it is disabled or its port was taken.

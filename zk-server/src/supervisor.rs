@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{error, info};
 
 use crate::admin::AdminServer;
@@ -27,6 +28,8 @@ impl Supervisor {
     /// would compile the task again.
     pub(crate) fn spawn(mut self, first: ServerInstance) -> JoinHandle<Result<(), ServerError>> {
         tokio::spawn(async move {
+            let security = Arc::clone(&self.environment.security);
+            let _reloading = AbortOnDropHandle::new(tokio::spawn(security.reload_forever()));
             let result = self.run_instances(first).await;
             self.admin.tasks.shutdown().await;
             match &result {

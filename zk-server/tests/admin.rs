@@ -358,7 +358,7 @@ async fn secrets_of_the_configuration_are_hidden() {
         dir.path().join("data").display()
     );
     std::fs::write(&file, text).unwrap();
-    let loaded = Config::load(&file, ["", ""], &[]).unwrap();
+    let loaded = Config::load(&file, &[], &[]).unwrap();
     let builder = Server::builder().config(loaded.config);
     let server = builder.start().await.unwrap();
     for name in ["initial_configuration", "system_properties"] {

@@ -35,7 +35,7 @@ fn parse_config(lines: &str, jvm_flags: &str) -> Config {
     let sources = ConfigSources {
         path: Path::new("zoo.cfg"),
         text: text.as_bytes(),
-        jvm_flags: [jvm_flags, ""],
+        jvm_flags: &[("SERVER_JVMFLAGS", jvm_flags)],
         overrides: &[],
     };
     Config::parse(&sources, |_| Ok(None)).unwrap().config

@@ -18,4 +18,5 @@ mod places;
 mod program;
 mod requests;
 mod roles;
+mod security;
 mod stop;

@@ -165,7 +165,11 @@ async fn dashboards_and_alerts_find_plausible_values_under_load() {
         .split("{job=")
         .map(|before| before.rsplit([' ', '(']).next());
     let used: BTreeSet<&str> = before_jobs.map(Option::unwrap).collect();
-    for name in used.iter().filter(|name| name.contains('_')) {
+    // Only a server with TLS has metrics of its stores. `security.rs` tests them.
+    for name in used
+        .iter()
+        .filter(|name| name.contains('_') && !name.starts_with("tls_"))
+    {
         assert!(text.contains(&format!("\n{name}")), "{name}: {text}");
     }
     let quantile = sample_value(&text, "updatelatency{quantile=\"0.99\"}").unwrap();

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::tempdir;
+use zk_client::ClientLogin;
 use zk_proto::{ErrorCode, Request, SessionId};
 use zk_server::FULL_VERSION;
 use zk_testkit::ReservedPort;
@@ -483,6 +484,54 @@ fn an_error_mentions_myid_if_the_address_belongs_to_another_machine() {
 fn version_prints_what_srvr_shows() {
     let output = run_to_exit(&["version"]);
     assert_eq!(to_text(&output.stdout), format!("{FULL_VERSION}\n"));
+}
+
+/// Each secret contains `hush`. Each text of a client tries to begin a line with `forged`.
+#[tokio::test]
+async fn secrets_and_forged_lines_appear_in_no_output() {
+    let dir = tempdir().unwrap();
+    let jaas = dir.path().join("jaas.conf");
+    std::fs::write(&jaas, "Server { M required user_bob=hush1; };").unwrap();
+    let providers = "org.apache.zookeeper.server.auth";
+    let lines = format!(
+        "java.security.auth.login.config={}\nauthProvider.1={providers}.SASLAuthenticationProvider
+         authProvider.2={providers}.EnsembleAuthenticationProvider\nensembleAuthName=a
+         sessionPasswords.secret=hush2hush2hush2hush2\nssl.keyStore.password=hush3
+         audit.enable=true\n4lw.commands.whitelist=*\nadmin.enableServer=false",
+        jaas.display()
+    );
+    let mut program = server_command();
+    program.env("RUST_LOG", "trace");
+    let (child, address, log) = start_foreground_with(program, dir.path(), &lines);
+    let client = || zk_client::Client::builder().servers(address.to_string());
+    let login = |user: &str, password| client().sasl(ClientLogin::digest_md5(user, password));
+    let forged = "x\nforged\r\x1b[2K\u{2028}";
+    let bob = login("bob", "hush1").auth("digest", format!("{forged}:hush4"));
+    let bob = bob.connect().await.unwrap();
+    bob.set("/", "").await.unwrap();
+    for refused in [
+        login("bob", "hush5"),
+        login(forged, "hush6"),
+        client().auth(forged, "hush7"),
+        client()
+            .auth("ensemble", forged)
+            .connect_timeout(Duration::from_millis(300)),
+    ] {
+        let error = refused.connect().await.unwrap_err();
+        assert!(!format!("{error:?}").contains("hush"));
+    }
+    let mut output = format!("{bob:?}");
+    for word in ["conf", "envi", "cons"] {
+        output += &send_four_letter_word(address, word).await;
+    }
+    assert_eq!(stop_with_signal(child, Signal::TERM), Some(0));
+    output += &std::fs::read_to_string(log).unwrap();
+    output +=
+        &to_text(&run_to_exit(&["check", dir.path().join("zoo.cfg").to_str().unwrap()]).stdout);
+    assert_contains(&output, "forged");
+    for part in ["hush", "\nforged", "\r", "\x1b", "\u{2028}"] {
+        assert!(!output.contains(part), "{part:?} in {output}");
+    }
 }
 
 #[test]

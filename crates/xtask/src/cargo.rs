@@ -23,9 +23,24 @@ pub(crate) fn build_programs(profile: &str, names: &[&str]) -> Result<PathBuf> {
     // then reuses that of `cargo test`. A build to measure must not have the features for tests.
     if profile != "dev" {
         // These are the packages of the container image, whose build is then reused.
-        build.args(["-pzk-server", "-pzk-command"]);
+        build.args(["-pzk-server", "-pzk-command", "--features=kerberos"]);
         build.args(names.contains(&"zk-benches").then_some("-pzk-benches"));
     }
+    run_build(build, names)
+}
+
+/// Builds both programs with Kerberos into the subfolder `kerberos` of the other programs. The next
+/// build without that feature replaces the originals.
+pub(crate) fn build_kerberos_programs() -> Result<()> {
+    let features = "--features=zk-server/kerberos,zk-command/kerberos";
+    let names = ["zk-server", "zk"];
+    let folder = run_build(cargo_command(&["build", features]), &names)?;
+    let mut copy = Command::new("install");
+    copy.arg("-Dt").arg(folder.join("kerberos"));
+    run_command(copy.args(names.map(|name| folder.join(name))))
+}
+
+fn run_build(mut build: Command, names: &[&str]) -> Result<PathBuf> {
     build.args(names.iter().flat_map(|name| ["--bin", name]));
     build.args(["--message-format", "json-render-diagnostics"]);
     let output = read_output(&mut build)?;

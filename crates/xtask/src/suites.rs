@@ -5,10 +5,13 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
 
-use crate::cargo::{build_programs, cargo_command, nextest_command, read_output, run_command};
+use crate::cargo::{
+    build_kerberos_programs, build_programs, cargo_command, nextest_command, read_output,
+    run_command,
+};
 use crate::tools::{
-    self, APACHE, BROWSER, CURATOR, CURL, DOCKER, ExternalTool, KAZOO, MOUNT_NAMESPACES, NEXTEST,
-    STRACE,
+    self, APACHE, BROWSER, CURATOR, CURL, DOCKER, ExternalTool, KAZOO, KERBEROS, MOUNT_NAMESPACES,
+    NEXTEST, STRACE,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -35,6 +38,9 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
         Suite::Containers => "containers",
         Suite::All => return run_all_suites(arguments),
     };
+    if suite == Suite::Interop {
+        build_kerberos_programs()?;
+    }
     let programs = build_programs("dev", &["zk-server", "zk"])?;
     let mut tests = nextest_command(&programs);
     if suite == Suite::Containers {
@@ -86,6 +92,7 @@ impl Suite {
                 APACHE,
                 CURATOR,
                 KAZOO,
+                KERBEROS,
                 BROWSER,
             ],
             Self::Sim => &[NEXTEST],
@@ -98,6 +105,7 @@ impl Suite {
                 APACHE,
                 CURATOR,
                 KAZOO,
+                KERBEROS,
                 BROWSER,
                 DOCKER,
             ],

@@ -14,12 +14,13 @@ use zk_proto::Acl;
 use crate::acl::parse_acl;
 use crate::backup::BackupArgs;
 use crate::bench::BenchArgs;
-use crate::client_config;
+use crate::client_config::ClientProperties;
 use crate::error::CliError;
 use crate::inspect::{SnapshotDiffArgs, SnapshotTopArgs};
 use crate::member::MemberVerb;
 use crate::purge::PurgeArgs;
 use crate::restore::RestoreArgs;
+use crate::security::{Connector, SecurityOptions};
 use crate::set_aside::SetAsideVerb;
 use crate::verbs::recipes::{ConfigVerb, GroupVerb, QueueVerb, TaskVerb};
 
@@ -105,7 +106,8 @@ pub(crate) struct GlobalOptions {
     /// Also connect to a read-only server, which has lost its quorum
     #[arg(short, long)]
     pub(crate) read_only: bool,
-    /// A file with client settings for zkCli, such as zookeeper.request.timeout=5000
+    /// A file with client settings for zkCli, such as zookeeper.client.secure=true. zk also reads
+    /// the -D flags in CLIENT_JVMFLAGS and JVMFLAGS
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) client_configuration: Option<PathBuf>,
     /// Wait for a server for up to --timeout even if none is running. `lock` and `elect` always do
@@ -114,6 +116,8 @@ pub(crate) struct GlobalOptions {
     /// From [`LockArgs`].
     #[arg(skip)]
     pub(crate) disconnect_timeout: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) security: SecurityOptions,
 }
 
 impl GlobalOptions {
@@ -125,10 +129,15 @@ impl GlobalOptions {
         config.connect_timeout = self.timeout;
         config.request_timeout = Some(self.timeout);
         config.read_only = self.read_only;
-        if let Some(file) = &self.client_configuration {
-            client_config::apply_file(file, &mut config)?;
-        }
+        let properties = ClientProperties::read(self.client_configuration.as_deref())?;
+        properties.apply(self.security.jaas.as_deref(), &mut config)?;
+        self.security.apply(&mut config)?;
         Ok(config)
+    }
+
+    /// Opens connections with the TLS settings of a client.
+    pub(crate) fn connector(&self) -> Result<Connector, CliError> {
+        Connector::new(self.client_config()?.tls)
     }
 
     /// The servers and the path below which to work.

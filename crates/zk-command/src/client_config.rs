@@ -1,57 +1,226 @@
-//! Client settings in the format of zkCli: Java properties (`ZKClientConfig`, 3.9.5).
+//! Client settings in the form of zkCli: Java properties in a file and in `-D` flags, and a JAAS
+//! file (`ZKClientConfig`, 3.9.5).
+#![expect(
+    clippy::disallowed_methods,
+    reason = "it reads files and the environment"
+)]
 
+use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::Path;
+use std::sync::Once;
 use std::time::Duration;
 
-use zk_client::ClientConfig;
+use zk_client::{ClientConfig, ClientLogin, StoreFile, TlsConfig};
+use zk_sasl::JaasFile;
+use zk_server::config::{JVM_VARIABLES, JvmFlags, parse_properties};
 
 use crate::error::{CliError, Result};
 
-/// Applies the settings in the file to `config`. Rejects settings for encryption or authentication
-/// that this client does not support, and warns about unknown settings. The messages contain the
-/// file and the line.
-pub(crate) fn apply_file(file: &Path, config: &mut ClientConfig) -> Result {
-    let text = std::fs::read_to_string(file)
-        .map_err(|error| CliError::Usage(format!("{}: {error}", file.display())))?;
-    for (number, line) in (1..).zip(text.lines()) {
-        let at = |what: String| CliError::Usage(format!("{}:{number}: {what}", file.display()));
-        let line = line.trim();
-        if line.is_empty() || line.starts_with(['#', '!']) {
-            continue;
-        }
-        let (key, value) = line
-            .split_once(['=', ':'])
-            .ok_or_else(|| at(format!("{line:?} is not key=value")))?;
-        let (key, value) = (key.trim_end(), value.trim_start());
-        let parsed = || {
-            let parsed = value.parse::<u32>();
-            parsed.map_err(|error| at(format!("{key}={value}: {error}")))
-        };
-        match key {
-            "zookeeper.request.timeout" => {
-                let timeout = Duration::from_millis(parsed()?.into());
-                config.request_timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
-            }
-            "jute.maxbuffer" => {
-                let bytes = usize::try_from(parsed()?).unwrap_or(usize::MAX);
-                config.reply_bytes_max = bytes;
-                // Java's client does not limit the length of requests. So this setting can only
-                // raise the limit.
-                config.request_bytes_max = config.request_bytes_max.max(bytes);
-            }
-            "zookeeper.client.secure" | "zookeeper.sasl.client"
-                if value.eq_ignore_ascii_case("false") => {}
-            "zookeeper.client.secure" => {
-                let what = "this client has no TLS and would connect without encryption";
-                return Err(at(format!("{key}={value}: {what}")));
-            }
-            _ => {
-                let file = file.display();
-                eprintln!("zk: {file}:{number}: ignoring {key}, which this client does not have");
+/// These keys have no effect, and protect nothing.
+const IGNORED_KEYS: [&str; 4] = [
+    "zookeeper.clientCnxnSocket",
+    "zookeeper.ssl.keyStore.type",
+    "zookeeper.ssl.trustStore.type",
+    "zookeeper.ssl.sslProvider",
+];
+/// zk cannot honour these keys, unless their value is `false`.
+const REFUSED_TLS_KEYS: [&str; 3] = [
+    "zookeeper.ssl.crl",
+    "zookeeper.ssl.ocsp",
+    "zookeeper.ssl.context.supplier.class",
+];
+
+/// The properties that are not applied yet.
+#[derive(Default)]
+pub(crate) struct ClientProperties(BTreeMap<String, PropertyValue>);
+
+#[derive(Clone)]
+struct PropertyValue {
+    text: String,
+    /// The variable, or the file and the line.
+    origin: String,
+    is_from_file: bool,
+}
+
+impl ClientProperties {
+    /// Reads the variables that `zkCli.sh` passes to Java, and then the file.
+    pub(crate) fn read(file: Option<&Path>) -> Result<Self> {
+        let mut properties = Self::default();
+        for variable in JVM_VARIABLES.map(|name| name.replace("SERVER", "CLIENT")) {
+            let text = std::env::var(&variable).unwrap_or_default();
+            let flags = JvmFlags::parse(&variable, &text).map_err(|it| usage(&variable, it))?;
+            for (key, text) in flags.properties {
+                properties.insert(key, &text, variable.clone(), false);
             }
         }
+        if let Some(file) = file {
+            let content = std::fs::read(file).map_err(|error| usage(file.display(), error))?;
+            let lines = parse_properties(&content).map_err(|it| usage(file.display(), it))?;
+            for line in lines {
+                let origin = format!("{}:{}", file.display(), line.line);
+                properties.insert(line.key, &line.value, origin, true);
+            }
+        }
+        Ok(properties)
     }
-    Ok(())
+
+    /// Applies the properties, and warns once about unknown ones in the file. `jaas` replaces the
+    /// JAAS file that they name.
+    pub(crate) fn apply(mut self, jaas: Option<&Path>, config: &mut ClientConfig) -> Result {
+        static WARNINGS: Once = Once::new();
+        config.sasl = self.take_login(jaas)?;
+        config.tls = self.take_tls()?;
+        if let Some(timeout_ms) = self.take_parsed::<u32>("zookeeper.request.timeout")? {
+            let timeout = Duration::from_millis(timeout_ms.into());
+            config.request_timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
+        }
+        if let Some(bytes) = self.take_size("jute.maxbuffer")? {
+            config.reply_bytes_max = bytes;
+            // Java's client does not limit the length of requests. So this setting can only raise
+            // the limit.
+            config.request_bytes_max = config.request_bytes_max.max(bytes);
+        }
+        self.0
+            .retain(|key, value| value.is_from_file && !IGNORED_KEYS.contains(&&**key));
+        WARNINGS.call_once(|| {
+            for (key, PropertyValue { origin, .. }) in self.0 {
+                eprintln!("zk: {origin}: ignoring {key}, which has no effect here");
+            }
+        });
+        Ok(())
+    }
+
+    fn take_tls(&mut self) -> Result<Option<TlsConfig>> {
+        if !self
+            .take_parsed("zookeeper.client.secure")?
+            .unwrap_or(false)
+        {
+            return Ok(None);
+        }
+        for key in REFUSED_TLS_KEYS {
+            if let Some(value) = self.0.remove(key).filter(|value| value.text != "false") {
+                return Err(usage(value.origin, format!("{key} is not supported")));
+            }
+        }
+        let mut tls = TlsConfig::default();
+        let shared = self.take_store("zookeeper.ssl.keyStore");
+        tls.key_store = self.take_store("zookeeper.ssl.client.keyStore").or(shared);
+        tls.trust_store = self.take_store("zookeeper.ssl.trustStore");
+        let split = |list: String| list.split(',').map(|it| it.trim().to_owned()).collect();
+        let highest = self.take("zookeeper.ssl.protocol");
+        let protocols = self.take("zookeeper.ssl.enabledProtocols");
+        let protocols = protocols.or(highest.filter(|highest| highest == "TLSv1.2"));
+        tls.protocols = protocols.map(split).unwrap_or_default();
+        tls.cipher_suites = self
+            .take("zookeeper.ssl.ciphersuites")
+            .map(split)
+            .unwrap_or_default();
+        tls.verifies_host_name = self
+            .take_parsed("zookeeper.ssl.hostnameVerification")?
+            .unwrap_or(true);
+        Ok(Some(tls))
+    }
+
+    fn take_store(&mut self, prefix: &str) -> Option<StoreFile> {
+        let mut store = StoreFile::new(self.take(&format!("{prefix}.location"))?);
+        store.password = self.take(&format!("{prefix}.password")).unwrap_or_default();
+        store.password_file = self.take(&format!("{prefix}.passwordPath")).map(Into::into);
+        Some(store)
+    }
+
+    /// As in Java, the file of a property may lack the default section. It is then a server's.
+    fn take_login(&mut self, jaas: Option<&Path>) -> Result<Option<ClientLogin>> {
+        let all = self.0.clone();
+        let is_enabled = self.take_parsed("zookeeper.sasl.client")?.unwrap_or(true);
+        let named = self.take("java.security.auth.login.config");
+        let named = named.as_deref().filter(|_| is_enabled).map(Path::new);
+        let Some(path) = jaas.or(named) else {
+            return Ok(None);
+        };
+        let fail = |error: &dyn Display| usage(path.display(), error);
+        let text = std::fs::read_to_string(path).map_err(|error| fail(&error))?;
+        let property = |name: &str| all.get(name).map(|value| value.text.clone());
+        let file = JaasFile::parse(&text, property).map_err(|error| fail(&error))?;
+        let section = self.take("zookeeper.sasl.clientconfig");
+        let is_required = jaas.is_some() || section.is_some();
+        let section = section.as_deref().unwrap_or("Client");
+        let mut login = file.client_login(section).map_err(|error| fail(&error))?;
+        match &mut login {
+            None if is_required => return Err(fail(&format_args!("expected a section {section}"))),
+            Some(ClientLogin::Kerberos(login)) => {
+                login.server_principal = Some(self.take_server_principal());
+                check_krb5_conf(self.0.remove("java.security.krb5.conf"))?;
+            }
+            _ => {}
+        }
+        Ok(login)
+    }
+
+    fn take_server_principal(&mut self) -> String {
+        let service = self.take("zookeeper.sasl.client.username");
+        let realm = self
+            .take("zookeeper.server.realm")
+            .map(|it| format!("@{it}"));
+        let (service, realm) = (
+            service.as_deref().unwrap_or("zookeeper"),
+            realm.unwrap_or_default(),
+        );
+        (self.take("zookeeper.server.principal")).unwrap_or(format!("{service}/_HOST{realm}"))
+    }
+
+    fn insert(&mut self, key: String, text: &str, origin: String, is_from_file: bool) {
+        let text = text.trim().to_owned();
+        self.0.insert(
+            key,
+            PropertyValue {
+                text,
+                origin,
+                is_from_file,
+            },
+        );
+    }
+
+    fn take(&mut self, key: &str) -> Option<String> {
+        Some(self.0.remove(key)?.text).filter(|text| !text.is_empty())
+    }
+
+    /// Reads a number that may be hexadecimal.
+    fn take_size(&mut self, key: &str) -> Result<Option<usize>> {
+        if let Some(value) = self.0.get_mut(key)
+            && let Some(Ok(size)) = value
+                .text
+                .strip_prefix("0x")
+                .map(|it| usize::from_str_radix(it, 16))
+        {
+            value.text = size.to_string();
+        }
+        self.take_parsed(key)
+    }
+
+    fn take_parsed<T: std::str::FromStr<Err: Display>>(&mut self, key: &str) -> Result<Option<T>> {
+        let parse = |PropertyValue { text, origin, .. }| {
+            let parsed = text.to_ascii_lowercase().parse();
+            parsed.map_err(|error| usage(origin, format!("{key}={text}: {error}")))
+        };
+        self.0.remove(key).map(parse).transpose()
+    }
+}
+
+/// The Kerberos library finds its configuration only in the environment.
+fn check_krb5_conf(named: Option<PropertyValue>) -> Result {
+    let exported = std::env::var("KRB5_CONFIG").unwrap_or_default();
+    let Some(PropertyValue { text, origin, .. }) = named.filter(|it| it.text != exported) else {
+        return Ok(());
+    };
+    Err(usage(
+        origin,
+        zk_server::restart_with_krb5_conf(Path::new(&text)),
+    ))
+}
+
+fn usage(place: impl Display, message: impl Display) -> CliError {
+    CliError::Usage(format!("{place}: {message}"))
 }
 
 #[cfg(test)]
@@ -62,7 +231,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::io::Write::write_all(&mut file.as_file(), text.as_bytes()).unwrap();
         let mut config = ClientConfig::default();
-        apply_file(file.path(), &mut config).map(|()| config)
+        let properties = ClientProperties::read(Some(file.path()))?;
+        properties.apply(None, &mut config).map(|()| config)
     }
 
     #[test]
@@ -73,24 +243,39 @@ mod tests {
         assert_eq!(config.request_timeout, Some(Duration::from_millis(1500)));
         assert_eq!(config.reply_bytes_max, 4096);
         assert_eq!(config.request_bytes_max, 0xf_ffff);
-        let config = config_from_text("jute.maxbuffer=4194304").unwrap();
+        assert_eq!(config.tls, None);
+        let config = config_from_text("jute.maxbuffer=0x400000").unwrap();
         assert_eq!(config.request_bytes_max, 4 << 20);
         let config = config_from_text("zookeeper.request.timeout: 0").unwrap();
         assert_eq!(config.request_timeout, None);
     }
 
     #[test]
+    fn the_stores_of_zkcli_are_applied() {
+        let text = "zookeeper.client.secure=TRUE\nzookeeper.ssl.keyStore.location=a.jks\n\
+            zookeeper.ssl.keyStore.password=p\\\\w\nzookeeper.ssl.trustStore.location=ca.pem";
+        let key_store = StoreFile::new("a.jks").password("p\\w");
+        let expected = TlsConfig::default()
+            .key_store(key_store)
+            .trust_store("ca.pem");
+        assert_eq!(config_from_text(text).unwrap().tls, Some(expected));
+    }
+
+    #[test]
     fn an_error_names_the_line_of_an_invalid_setting() {
         for (text, expected) in [
             (
-                "\nzookeeper.client.secure=true",
-                ":2: zookeeper.client.secure=true: this client has no TLS",
+                "zookeeper.client.secure=true\nzookeeper.ssl.ocsp=true",
+                ":2: zookeeper.ssl.ocsp is not supported",
+            ),
+            (
+                "zookeeper.client.secure=yes",
+                ":1: zookeeper.client.secure=yes",
             ),
             (
                 "zookeeper.request.timeout=soon",
                 ":1: zookeeper.request.timeout=soon: invalid digit",
             ),
-            ("nonsense", ":1: \"nonsense\" is not key=value"),
         ] {
             let error = config_from_text(text).unwrap_err();
             assert_eq!(error.exit_code(), 2);

@@ -3,10 +3,6 @@
 //! The command sends the four-letter words `srvr` and `mntr` to every server. A server answers
 //! `mntr` only if its whitelist allows it. All servers are queried at the same time, so a server
 //! that hangs does not delay the others.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "four-letter words go over a socket of their own"
-)]
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -15,7 +11,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zk_proto::Zxid;
 use zk_proto::quorum::Address;
@@ -23,6 +18,8 @@ use zk_proto::quorum::Address;
 use crate::args::GlobalOptions;
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printable, Printer};
+use crate::probe::{TLS_ALERT_START, TLS_EXPECTED};
+use crate::security::Connector;
 
 /// The answers to four-letter words are much shorter than this.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
@@ -35,9 +32,10 @@ pub(crate) const QUERY_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 pub(crate) async fn print_status(options: &GlobalOptions) -> Result {
     let servers = options.servers()?;
     let wait_max = options.timeout.min(QUERY_TIMEOUT_MAX);
+    let connector = options.connector()?;
     let asked = servers.hosts().iter().map(|host| {
         let server = host.to_string();
-        query_server(server, (host.host.clone(), host.port), wait_max)
+        query_server(&connector, server, (host.host.clone(), host.port), wait_max)
     });
     let mut members = join_all(asked).await;
     compute_lag(&mut members);
@@ -69,7 +67,8 @@ pub(crate) async fn query_role(
 ) -> std::result::Result<String, String> {
     let socket_address = (address.host.as_str().to_owned(), address.port);
     let wait_max = options.timeout.min(QUERY_TIMEOUT_MAX);
-    let status = query_server(address.to_string(), socket_address, wait_max).await;
+    let connector = options.connector().map_err(|error| error.to_string())?;
+    let status = query_server(&connector, address.to_string(), socket_address, wait_max).await;
     if status.is_serving() && status.role != "read-only" {
         Ok(status.role)
     } else {
@@ -151,35 +150,56 @@ fn compute_lag(members: &mut [ServerStatus]) {
     }
 }
 
-async fn query_server(server: String, address: (String, u16), wait_max: Duration) -> ServerStatus {
+async fn query_server(
+    connector: &Connector,
+    server: String,
+    address: (String, u16),
+    wait_max: Duration,
+) -> ServerStatus {
     let unanswered = |role: String| ServerStatus {
         server: server.clone(),
         role,
         ..ServerStatus::default()
     };
-    let srvr = match timeout(wait_max, send_four_letter_word(&address, b"srvr")).await {
+    let srvr = match timeout(
+        wait_max,
+        send_four_letter_word(connector, &address, b"srvr"),
+    )
+    .await
+    {
         Ok(Ok(text)) => text,
         Ok(Err(error)) => return unanswered(error.to_string()),
         Err(_) => return unanswered(format!("no answer within {wait_max:?}")),
     };
     // The whitelist often does not contain this word. The row then has fewer values.
-    let mntr = timeout(wait_max, send_four_letter_word(&address, b"mntr")).await;
+    let mntr = timeout(
+        wait_max,
+        send_four_letter_word(connector, &address, b"mntr"),
+    )
+    .await;
     let mntr = mntr.ok().and_then(io::Result::ok).unwrap_or_default();
     parse_status(server, &srvr, &mntr)
 }
 
 pub(crate) async fn send_four_letter_word(
+    connector: &Connector,
     address: &(String, u16),
     word: &[u8; 4],
 ) -> io::Result<String> {
-    let mut socket = TcpStream::connect((address.0.as_str(), address.1)).await?;
+    let mut socket = connector.connect(&address.0, address.1).await?;
     socket.write_all(word).await?;
+    socket.flush().await?;
     let mut text = String::new();
-    socket
+    match socket
         .take(ANSWER_BYTES_MAX)
         .read_to_string(&mut text)
-        .await?;
-    Ok(text)
+        .await
+    {
+        // Some servers close a connection without the last message of TLS.
+        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(zk_tls::explain(error)),
+        _ if text.starts_with(TLS_ALERT_START) => Err(io::Error::other(TLS_EXPECTED)),
+        _ => Ok(text),
+    }
 }
 
 fn parse_status(server: String, srvr: &str, mntr: &str) -> ServerStatus {

@@ -184,7 +184,10 @@ fn print_to_stderr(line: fmt::Arguments<'_>) {
 fn is_usage_error(kind: &ErrorKind) -> bool {
     matches!(
         kind,
-        ErrorKind::InvalidPath(_) | ErrorKind::InvalidConnectString(_) | ErrorKind::BadArguments(_)
+        ErrorKind::InvalidPath(_)
+            | ErrorKind::InvalidConnectString(_)
+            | ErrorKind::InvalidCredentials(_)
+            | ErrorKind::BadArguments(_)
     )
 }
 

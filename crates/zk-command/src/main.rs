@@ -17,6 +17,7 @@ mod output;
 mod probe;
 mod purge;
 mod restore;
+mod security;
 mod session;
 mod set_aside;
 mod shell;
@@ -57,7 +58,8 @@ fn main() -> ExitCode {
     let json = cli.options.json;
     if !json {
         // Recipes warn about the znodes that they skip, such as a task with invalid JSON.
-        let log = tracing_subscriber::fmt().with_env_filter("zk_recipes=warn");
+        let log =
+            tracing_subscriber::fmt().with_env_filter("zk_recipes=warn,zk_client::login=warn");
         let log = log.without_time().with_target(false).with_ansi(false);
         log.log_internal_errors(false)
             .with_writer(std::io::stderr)
@@ -200,15 +202,15 @@ async fn run_until_ctrl_c<T>(work: impl Future<Output = Result<T>>) -> Result<T>
 )]
 fn run_bench(options: &GlobalOptions, args: &BenchArgs) -> Result {
     let servers = options.servers()?;
-    // The load generator does not use these settings, but invalid settings must still be reported.
-    options.client_config()?;
+    let config = options.client_config()?;
     let mut addresses = Vec::new();
     for host in servers.hosts() {
         let found = (host.host.as_str(), host.port).to_socket_addrs();
         addresses.extend(
             found
                 .map_err(|error| CliError::Usage(format!("{host}: {error}")))?
-                .next(),
+                .next()
+                .map(|address| (host.host.clone(), address)),
         );
     }
     let root = format!("{}{}", servers.chroot().trim_end_matches('/'), args.path);
@@ -219,6 +221,8 @@ fn run_bench(options: &GlobalOptions, args: &BenchArgs) -> Result {
         session_timeout: options.timeout,
         read_only: options.read_only,
         auth: options.auth.clone(),
+        sasl: config.sasl,
+        connector: security::Connector::new(config.tls)?,
     };
     let report = bench::run(args, target, &root, &bar);
     bar.finish_and_clear();

@@ -60,11 +60,12 @@ impl CliSession {
         let mut connecting = pin!(builder.connect());
         let probed = async {
             tokio::time::sleep(WAIT_NOTICE_DELAY).await;
-            probe::probe_servers(servers.hosts()).await
+            Ok::<_, CliError>(probe::probe_servers(&options.connector()?, servers.hosts()).await)
         };
         let root = tokio::select! {
             connected = &mut connecting => connected?,
             probed = probed => {
+                let probed = probed?;
                 if probed.is_every_server_down && !options.waitforconnection {
                     return Err(CliError::Unreachable(probed.text));
                 }

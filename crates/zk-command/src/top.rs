@@ -30,9 +30,15 @@ struct ClientRow {
 pub(crate) async fn print_top(options: &GlobalOptions) -> Result {
     let servers = options.servers()?;
     let wait_max = options.timeout.min(QUERY_TIMEOUT_MAX);
+    let connector = options.connector()?;
     let asked = servers.hosts().iter().map(async |host| {
         let address = (host.host.clone(), host.port);
-        let answer = match timeout(wait_max, send_four_letter_word(&address, b"load")).await {
+        let answer = match timeout(
+            wait_max,
+            send_four_letter_word(&connector, &address, b"load"),
+        )
+        .await
+        {
             Ok(answer) => answer.unwrap_or_else(|error| error.to_string()),
             Err(_) => format!("no answer within {wait_max:?}"),
         };

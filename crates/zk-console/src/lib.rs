@@ -36,6 +36,7 @@ use axum::routing::{get, post};
 use futures::future::BoxFuture;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
+pub use zk_client::Transport;
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ServerId, Stat};
 
@@ -46,6 +47,16 @@ use crate::members::EnsembleMonitor;
 pub trait HostServer: fmt::Debug + Send + Sync + 'static {
     /// Returns the address to which clients on this machine connect, such as `127.0.0.1:2181`.
     fn address(&self) -> String;
+
+    /// Whether clients can connect only with TLS.
+    fn has_only_tls(&self) -> bool;
+
+    /// Connects to the client port of another member, with TLS if this server has only that.
+    fn connect_member<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Transport>>>;
 
     /// Opens a client connection. ACLs and limits treat it like a connection from the browser's
     /// address.

@@ -15,7 +15,6 @@ use futures::future::join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer, ServerRole};
@@ -93,7 +92,7 @@ impl EnsembleMonitor {
                 is_own: true,
             }];
         };
-        member_endpoints(own, &ensemble, &own_address)
+        member_endpoints(own, &ensemble, &own_address, self.server.has_only_tls())
     }
 
     /// Sends a four-letter word to a member.
@@ -107,7 +106,7 @@ impl EnsembleMonitor {
             if member.is_own {
                 Ok(self.server.answer_four_letter_word(word, browser).await)
             } else {
-                send_four_letter_word(&member.address, word).await
+                send_four_letter_word(&*self.server, &member.address, word).await
             }
         };
         match timeout(ANSWER_TIMEOUT, answer).await {
@@ -159,6 +158,7 @@ fn member_endpoints(
     own: ServerId,
     ensemble: &EnsembleConfig,
     own_address: &str,
+    uses_tls: bool,
 ) -> Vec<MemberEndpoint> {
     let own_port = own_address
         .rsplit_once(':')
@@ -168,8 +168,7 @@ fn member_endpoints(
             .addresses()
             .first()
             .map_or("", |address| address.host.as_str());
-        match server.client_address() {
-            Some(client) if client.host.is_wildcard() => format_host_port(host, client.port),
+        match server.reachable_client_address(uses_tls) {
             Some(client) => format_host_port(client.host.as_str(), client.port),
             None => format_host_port(host, own_port),
         }
@@ -194,9 +193,18 @@ fn format_host_port(host: &str, port: impl std::fmt::Display) -> String {
     }
 }
 
-async fn send_four_letter_word(address: &str, word: &str) -> std::io::Result<String> {
-    let mut socket = TcpStream::connect(address).await?;
+async fn send_four_letter_word(
+    server: &dyn HostServer,
+    address: &str,
+    word: &str,
+) -> std::io::Result<String> {
+    let (host, port) = address.rsplit_once(':').expect("an address has a port");
+    let port = port.parse().map_err(std::io::Error::other)?;
+    let mut socket = server
+        .connect_member(host.trim_matches(['[', ']']), port)
+        .await?;
     socket.write_all(word.as_bytes()).await?;
+    socket.flush().await?;
     let mut text = Vec::new();
     socket
         .take(ANSWER_BYTES_MAX as u64 + 1)
@@ -324,7 +332,7 @@ mod tests {
             ("server.3", "[::3]:2888:3888:observer"),
         ];
         let ensemble = EnsembleConfig::from_entries(lines).unwrap();
-        let members = member_endpoints(ServerId(1), &ensemble, "127.0.0.1:2181");
+        let members = member_endpoints(ServerId(1), &ensemble, "127.0.0.1:2181", false);
         let addresses: Vec<_> = members.iter().map(|member| &*member.address).collect();
         assert_eq!(
             addresses,

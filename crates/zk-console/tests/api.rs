@@ -32,6 +32,18 @@ impl zk_console::HostServer for StandaloneHost {
         self.0.address().to_string()
     }
 
+    fn has_only_tls(&self) -> bool {
+        false
+    }
+
+    fn connect_member<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Box<dyn zk_console::Transport>>> {
+        async move { Ok(Box::new(TcpStream::connect((host, port)).await?) as _) }.boxed()
+    }
+
     fn connect(&self, _: IpAddr) -> BoxFuture<'static, io::Result<TcpStream>> {
         TcpStream::connect(self.1).boxed()
     }

@@ -158,7 +158,10 @@ fn any_leader_packet() -> impl Strategy<Value = FromLeader> {
             }
         }),
         Just(FromLeader::Sync),
-        any_zxid().prop_map(|zxid| FromLeader::Ping { zxid }),
+        (any_zxid(), any::<bool>()).prop_map(|(zxid, has_only_our_members)| FromLeader::Ping {
+            zxid,
+            has_only_our_members
+        }),
         (any::<i64>(), any::<bool>()).prop_map(|(session, valid)| FromLeader::Revalidated {
             session: SessionId(session),
             valid,

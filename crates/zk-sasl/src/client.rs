@@ -36,8 +36,8 @@ pub struct KerberosLogin {
     pub keytab: Option<PathBuf>,
     /// Another ticket cache than the default one.
     pub ticket_cache: Option<PathBuf>,
-    /// The principal of the servers, in which `_HOST` stands for the host of each. By default, it is
-    /// `zookeeper/_HOST`.
+    /// The principal of the servers, in which `_HOST` stands for the host of each. By default, it
+    /// is `zookeeper/_HOST`.
     pub server_principal: Option<String>,
 }
 

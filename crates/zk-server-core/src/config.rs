@@ -155,6 +155,21 @@ pub struct AuthConfig {
     /// authentication. It answers any other request with SESSIONCLOSEDREQUIRESASLAUTH and closes
     /// the connection.
     pub enforced_schemes: Vec<String>,
+    /// Whether ACLs can have the scheme `sasl` (`SASLAuthenticationProvider`).
+    pub sasl_enabled: bool,
+    /// Whether ACLs can have the scheme `x509` (`X509AuthenticationProvider`).
+    pub x509_enabled: bool,
+    /// Whether clients can check the name of the ensemble (`EnsembleAuthenticationProvider`).
+    pub ensemble_enabled: bool,
+    /// The names of this ensemble (`ensembleAuthName`).
+    pub ensemble_names: Vec<String>,
+    /// The super users in the schemes `sasl` and `x509` (`superUser`,
+    /// `X509AuthenticationProvider.superUser`).
+    pub super_users: Vec<zk_proto::Id>,
+    /// The id that stands for all SASL users in an ACL (`letAnySaslUserDoX`).
+    pub any_sasl_user: Option<String>,
+    /// Whether a client stays connected after a failed SASL login (`allowSaslFailedClients`).
+    pub allows_failed_sasl: bool,
 }
 
 /// The hash function of the scheme `digest`.
@@ -249,6 +264,13 @@ impl Default for AuthConfig {
             digest_algorithm: DigestAlgorithm::Sha1,
             super_digest: None,
             enforced_schemes: Vec::new(),
+            sasl_enabled: false,
+            x509_enabled: false,
+            ensemble_enabled: false,
+            ensemble_names: Vec::new(),
+            super_users: Vec::new(),
+            any_sasl_user: None,
+            allows_failed_sasl: false,
         }
     }
 }
@@ -260,6 +282,7 @@ impl fmt::Debug for AuthConfig {
             .field("digest_enabled", &self.digest_enabled)
             .field("digest_algorithm", &self.digest_algorithm)
             .field("enforced_schemes", &self.enforced_schemes)
+            .field("super_users", &self.super_users)
             .finish_non_exhaustive()
     }
 }

@@ -1,6 +1,7 @@
 //! The inputs of the core. The caller passes each [`Input`] with the time.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
@@ -49,6 +50,23 @@ pub struct IncomingRequest {
     /// The request, or the decoding error. The answer to a bad frame also keeps its place in the
     /// session's order.
     pub request: Result<Request, DecodeError>,
+    /// The result of the token in a SASL request. `None` if the server has no SASL.
+    pub sasl: Option<Box<SaslOutcome>>,
+}
+
+/// The result of one token of a SASL login. The caller runs the mechanism, because it needs random
+/// numbers and files.
+#[derive(Debug)]
+pub enum SaslOutcome {
+    /// The token is valid.
+    Accepted {
+        /// The token for the client.
+        answer: Option<Bytes>,
+        /// The client's id in the scheme `sasl`, after the last token.
+        id: Option<String>,
+    },
+    /// The login has failed.
+    Failed,
 }
 
 /// An event that the core has to handle.
@@ -61,6 +79,8 @@ pub enum Input {
         conn: ConnId,
         /// The client's address. It is the client's identity in the scheme `ip`.
         peer: IpAddr,
+        /// The subject of the client's verified certificate, its identity in the scheme `x509`.
+        subject: Option<String>,
         /// The handshake.
         request: ConnectRequest,
     },

@@ -42,7 +42,9 @@ pub use effect::{
     QuotaExceeded, QuotaResource, SnapshotView, WatchNotification,
 };
 pub use history::snapshot_schedule::RecoverySize;
-pub use input::{ConnId, IncomingRequest, Input, InputTime, LearnerPort, QuorumInput, QuorumLink};
+pub use input::{
+    ConnId, IncomingRequest, Input, InputTime, LearnerPort, QuorumInput, QuorumLink, SaslOutcome,
+};
 pub use roles::{HistoryConflict, MemberSettings};
 pub use scheduler::rates::{RateLimit, RateLimits};
 pub use server_core::{AdminAccess, Core};

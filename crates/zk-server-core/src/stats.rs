@@ -70,6 +70,12 @@ pub struct CoreCounters {
     pub quota_warnings: u64,
     /// Failed attempts to authenticate.
     pub auth_failed: u64,
+    /// Clients that named this ensemble in the scheme `ensemble`.
+    pub ensemble_checks_passed: u64,
+    /// Clients that named another ensemble.
+    pub ensemble_checks_failed: u64,
+    /// Such checks in which the client or the server had no name.
+    pub ensemble_checks_skipped: u64,
     /// Events sent to clients, counted for each connection: created, deleted, data changed,
     /// children changed.
     pub events: [u64; 4],

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use zk_client::Client;
 use zk_proto::SessionId;
+use zk_server::config::SessionPasswords;
 use zk_server::{Config, RunningServer, Server};
 
 use crate::raw::{AsyncRawClient, is_disconnect, send_four_letter_word_async};
@@ -172,6 +173,8 @@ pub(crate) fn test_config(dir: &Path) -> Config {
     config.core.session_timeout_min = TestServer::TICK * 2;
     config.core.session_timeout_max = Duration::from_secs(60);
     config.storage.force_sync = false;
+    // `expire_session` computes the password from the id.
+    config.core.session_passwords = SessionPasswords::APACHE_FOR_ALL;
     config
 }
 

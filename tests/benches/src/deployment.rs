@@ -1,15 +1,16 @@
 //! Servers with production settings, and the load that `zk bench` puts on them.
 
+use std::net::SocketAddr;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use zk_tests::{Ensemble, EnsembleSettings, ServerKind, SrvrStatus, program_path};
+use zk_tests::{Ensemble, EnsembleSettings, ServerKind, SrvrStatus, program_path, reserve_address};
 
 use crate::results::to_mib;
-use crate::{BenchOptions, read_output};
+use crate::{BenchOptions, read_output, repository_root};
 
 /// With these options, Java takes no page faults and does not resize its heap under load.
 pub(crate) const JAVA_OPTIONS_FOR_SPEED: &str = "-Xms2g -Xmx2g -XX:+AlwaysPreTouch";
@@ -21,6 +22,8 @@ pub(crate) const SESSION_AND_START_TIMEOUT: Duration = Duration::from_secs(120);
 /// A standalone server or an ensemble.
 pub(crate) struct Deployment {
     pub(crate) ensemble: Ensemble,
+    /// If this is set, the load uses this address with mutual TLS.
+    secure_address: Option<SocketAddr>,
 }
 
 impl Deployment {
@@ -35,12 +38,34 @@ impl Deployment {
             java_options.extend(["-Xms64m", "-Xmx256m"]);
         }
         let ensemble = Ensemble::new(&settings.for_benchmark(&options.data_folder, &java_options));
-        Self { ensemble }
+        Self {
+            ensemble,
+            secure_address: None,
+        }
     }
 
     /// Starts servers for a measurement of speed.
     pub(crate) fn start(options: &BenchOptions, kind: ServerKind, size: usize) -> Result<Self> {
         let mut deployment = Self::new(options, kind, size, JAVA_OPTIONS_FOR_SPEED);
+        deployment.start_servers()?;
+        Ok(deployment)
+    }
+
+    /// Starts one server with a secure client port, for a measurement of speed.
+    pub(crate) fn start_with_tls(options: &BenchOptions, kind: ServerKind) -> Result<Self> {
+        let mut deployment = Self::new(options, kind, 1, JAVA_OPTIONS_FOR_SPEED);
+        let address = *deployment.secure_address.insert(reserve_address());
+        deployment.ensemble.configure(1, |settings| {
+            settings
+                .set(
+                    "serverCnxnFactory",
+                    "org.apache.zookeeper.server.NettyServerCnxnFactory",
+                )
+                .set("secureClientPortAddress", &address.ip().to_string())
+                .set("secureClientPort", &address.port().to_string())
+                .set("ssl.keyStore.location", &tls_file("server.pem"))
+                .set("ssl.trustStore.location", &tls_file("ca.pem"))
+        });
         deployment.start_servers()?;
         Ok(deployment)
     }
@@ -69,7 +94,8 @@ impl Deployment {
     }
 
     pub(crate) fn connect_string(&self) -> String {
-        let addresses = self.ensemble.addresses();
+        let secure = self.secure_address.map(|address| vec![address]);
+        let addresses = secure.unwrap_or_else(|| self.ensemble.addresses());
         Vec::from_iter(addresses.iter().map(ToString::to_string)).join(",")
     }
 
@@ -87,6 +113,10 @@ impl Deployment {
             .args(arguments.split(' '))
             .arg(format!("--warm-up={}ms", duration.as_millis() / 10))
             .arg(format!("--duration={}ms", duration.as_millis() * 9 / 10));
+        if self.secure_address.is_some() {
+            command.env("ZK_TLS_CA", tls_file("ca.pem"));
+            command.env("ZK_TLS_CERT", tls_file("client.pem"));
+        }
         for sid in self.ensemble.sids() {
             command.arg(format!("--pid={}", self.ensemble.process(sid).pid()));
         }
@@ -98,6 +128,10 @@ impl Deployment {
         let arguments = format!("fill --path=/filled --value-bytes=100 --keys={count}");
         self.run_load(&arguments, Duration::from_secs(1)).map(drop)
     }
+}
+
+fn tls_file(name: &str) -> String {
+    format!("{}/tests/golden/tls/{name}", repository_root().display())
 }
 
 pub(crate) fn resident_mib(pid: u32) -> Result<f64> {

@@ -24,7 +24,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use crate::results::BenchmarkResults;
 
 /// Measures servers and recipes, and writes docs/benchmarks.md and the table of README.md.
-/// This takes up to 13 minutes on an idle machine.
+/// This takes up to 17 minutes on an idle machine.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct BenchOptions {

@@ -20,9 +20,10 @@ const CPU_JSON_POINTER: &str = "/server/cpu_micros_per_operation";
 
 /// A warm-up compares two windows of this many rounds. A round takes 8 s.
 const WARM_UP_WINDOW_ROUNDS: usize = 3;
-/// The latest ends of Apache's warm-ups, from the start of the run. They keep it below 13 minutes.
-const STANDALONE_WARM_UP_DEADLINE: Duration = Duration::from_secs(8 * 60);
-const ENSEMBLE_WARM_UP_DEADLINE: Duration = Duration::from_secs(11 * 60);
+/// The latest ends of Apache's warm-ups, from the start of the run. They keep it below 17 minutes.
+const STANDALONE_WARM_UP_DEADLINE: Duration = Duration::from_secs(9 * 60);
+const TLS_WARM_UP_DEADLINE: Duration = Duration::from_secs(12 * 60);
+const ENSEMBLE_WARM_UP_DEADLINE: Duration = Duration::from_secs(15 * 60);
 
 /// Apache's warm-ups come last, so they can use all the time that is left.
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) {
@@ -38,6 +39,18 @@ pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults
             warm_up(options, &server, STANDALONE_WARM_UP_DEADLINE, results)?;
             measure_load(options, &server, ("write", WRITE_LOAD_ARGS, 10), results)?;
             measure_load(options, &server, ("read", READ_LOAD_ARGS, 8), results)
+        });
+        results.run_measurement(product, "tls", |results| {
+            let server = Deployment::start_with_tls(options, kind)?;
+            warm_up(options, &server, TLS_WARM_UP_DEADLINE, results)?;
+            measure_load(options, &server, ("write", WRITE_LOAD_ARGS, 10), results)?;
+            measure_load(options, &server, ("read", READ_LOAD_ARGS, 8), results)?;
+            measure_load(
+                options,
+                &server,
+                ("connect", "connect --sessions=30", 10),
+                results,
+            )
         });
         results.run_measurement(product, "ensemble", |results| {
             measure_ensemble(options, kind, results)

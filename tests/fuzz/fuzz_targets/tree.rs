@@ -191,6 +191,7 @@ impl ModelComparison {
         self.handle(Input::Connect {
             conn,
             peer,
+subject: None,
             request,
         });
         self.flush();
@@ -241,6 +242,7 @@ impl ModelComparison {
             op: request.op(),
         };
         let requests = vec![IncomingRequest {
+sasl: None,
             header,
             request: Ok(request),
         }];

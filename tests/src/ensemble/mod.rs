@@ -455,6 +455,12 @@ impl Ensemble {
         member.kind = kind;
     }
 
+    /// Changes the settings with which a member starts next.
+    pub fn configure(&mut self, sid: u8, change: impl FnOnce(ServerSettings) -> ServerSettings) {
+        let settings = &mut self.member_mut(sid).settings;
+        *settings = change(settings.clone());
+    }
+
     /// Deletes all data of a stopped member, except for its number.
     ///
     /// # Panics

@@ -25,7 +25,9 @@ pub(crate) enum MembershipUpdate {
 }
 
 /// The request for the members, and the future of its reply.
-pub(crate) fn membership_request() -> (DriverCommand, BoxFuture<'static, MembershipUpdate>) {
+pub(crate) fn membership_request(
+    uses_tls: bool,
+) -> (DriverCommand, BoxFuture<'static, MembershipUpdate>) {
     let (result_sender, reply) = oneshot::channel();
     let (event_sender, event) = oneshot::channel();
     let request = Request::GetData {
@@ -50,10 +52,13 @@ pub(crate) fn membership_request() -> (DriverCommand, BoxFuture<'static, Members
         Ok(Ok(_)) => MembershipUpdate::Changed,
         Ok(Err(_)) | Err(_) => MembershipUpdate::Unavailable,
     });
-    let known = reply.map(|reply| match reply.ok().and_then(parse_members) {
-        Some(servers) => MembershipUpdate::Servers(servers, changed.boxed()),
-        None => MembershipUpdate::Unavailable,
-    });
+    let known =
+        reply.map(
+            move |reply| match reply.ok().and_then(|it| parse_members(it, uses_tls)) {
+                Some(servers) => MembershipUpdate::Servers(servers, changed.boxed()),
+                None => MembershipUpdate::Unavailable,
+            },
+        );
     let event_sender = Some(EventSender::Once(event_sender));
     (
         DriverCommand::Submit {
@@ -65,7 +70,7 @@ pub(crate) fn membership_request() -> (DriverCommand, BoxFuture<'static, Members
 }
 
 /// Returns the client ports of all members. Returns `None` if one of them has no client port.
-fn parse_members(reply: Result<Reply>) -> Option<Vec<HostPort>> {
+fn parse_members(reply: Result<Reply>, uses_tls: bool) -> Option<Vec<HostPort>> {
     let Response::Data(Some(text), _) = reply.ok()?.response else {
         return None;
     };
@@ -74,19 +79,14 @@ fn parse_members(reply: Result<Reply>) -> Option<Vec<HostPort>> {
         .ok()?
         .servers()
         .values()
-        .map(client_address)
+        .map(|server| client_address(server, uses_tls))
         .collect()
 }
 
-fn client_address(server: &EnsembleServer) -> Option<HostPort> {
-    let client = server.client_address()?;
-    let host = if client.host.is_wildcard() {
-        &server.addresses().first()?.host
-    } else {
-        &client.host
-    };
+fn client_address(server: &EnsembleServer, uses_tls: bool) -> Option<HostPort> {
+    let client = server.reachable_client_address(uses_tls)?;
     Some(HostPort {
-        host: host.as_str().trim_matches(['[', ']']).to_owned(),
+        host: client.host.as_str().trim_matches(['[', ']']).to_owned(),
         port: client.port,
     })
 }
@@ -103,7 +103,7 @@ mod tests {
             xid: Xid(1),
             zxid: Zxid(1),
         };
-        let servers = parse_members(Ok(reply))?;
+        let servers = parse_members(Ok(reply), false)?;
         Some(servers.iter().map(ToString::to_string).collect())
     }
 

@@ -17,7 +17,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -39,6 +39,7 @@ use crate::error::Result;
 use crate::metrics;
 use crate::net::connect_string::HostPort;
 use crate::net::dial::{Dialer, connect, find_writable_server, lookup_timeout_error, resolve};
+use crate::net::security::explain;
 use crate::net::transport::ServerStream;
 use crate::session::token::SessionToken;
 use crate::session::{Reply, Session, SessionAction, SessionConfig, WatcherId};
@@ -63,6 +64,9 @@ const LOOKUPS_MAX: usize = 64;
 
 /// The longest time for which the task sets its timer.
 const TIMER_WAIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The first bytes with which a TLS server refuses a client.
+const TLS_ALERT_START: [u8; 2] = [0x15, 0x03];
 
 /// A running task.
 pub(crate) struct DriverChannels {
@@ -166,7 +170,7 @@ type DialFuture = BoxFuture<'static, io::Result<DialProgress>>;
 enum DialProgress {
     /// The attempt stops waiting for the addresses of its server.
     LookupTimedOut(io::Error),
-    Connected(ServerStream, SocketAddr),
+    Connected(Box<ServerConnection>, SocketAddr),
 }
 
 struct Driver {
@@ -247,6 +251,9 @@ impl Drop for Driver {
 struct ServerConnection {
     stream: ServerStream,
     input: BytesMut,
+    /// `None` without SASL, and after the login.
+    #[cfg(feature = "sasl")]
+    login: Option<crate::net::login::PendingLogin>,
 }
 
 /// Why the task woke up.
@@ -645,7 +652,7 @@ impl Driver {
     }
 
     fn read_membership(&mut self, now: Duration) -> BoxFuture<'static, MembershipUpdate> {
-        let (request, members) = members::membership_request();
+        let (request, members) = members::membership_request(self.dialer.security.has_tls());
         self.on_command(now, request);
         members
     }
@@ -660,12 +667,26 @@ impl Driver {
         let unanswered = std::mem::replace(&mut self.unanswered_address, address);
         self.timed_out_addresses.extend(unanswered);
         self.pending_dial = match address {
-            Some(address) => Some(dial_address(address, self.dialer.clone(), time_limit)),
+            Some(address) => {
+                let host = self.host_of(address);
+                Some(dial_address(address, host, self.dialer.clone(), time_limit))
+            }
             None => {
                 self.next_host = (self.next_host + 1) % self.hosts.len();
                 self.start_lookup(time_limit / 2)
             }
         };
+    }
+
+    /// The configured name under which the client has found an address. TLS and Kerberos check it.
+    fn host_of(&self, address: SocketAddr) -> String {
+        let mut hosts = self
+            .hosts
+            .get(self.next_host)
+            .into_iter()
+            .chain(&self.hosts);
+        let found = hosts.find(|(_, known)| known.contains(&address));
+        found.map_or_else(|| address.ip().to_string(), |(name, _)| name.host.clone())
     }
 
     /// Looks up the present server. The attempt waits for the answer for at most `wait`, but the
@@ -706,15 +727,12 @@ impl Driver {
         self.pending_dial = None;
         match result {
             Ok(DialProgress::LookupTimedOut(error)) => self.on_resolved(now, Err(error)),
-            Ok(DialProgress::Connected(stream, server)) => {
+            Ok(DialProgress::Connected(connection, server)) => {
                 self.server = Some(server);
                 self.last_connect_error.send_replace(format!(
                     "{server} accepts connections but does not open a session"
                 ));
-                self.connection = Some(ServerConnection {
-                    stream,
-                    input: BytesMut::new(),
-                });
+                self.connection = Some(*connection);
                 self.session.on_connected(now);
             }
             Err(error) => self.on_connection_lost(now, &error),
@@ -781,7 +799,7 @@ impl Driver {
     }
 
     fn read(&mut self, now: Duration) {
-        let Some(ServerConnection { stream, input }) = &mut self.connection else {
+        let Some(ServerConnection { stream, input, .. }) = &mut self.connection else {
             return;
         };
         if input.capacity() - input.len() < READ_BUFFER_FREE_BYTES_MIN {
@@ -793,26 +811,67 @@ impl Driver {
                 let error = io::Error::new(io::ErrorKind::UnexpectedEof, error);
                 self.on_connection_lost(now, &error);
             }
-            Ok(_) => loop {
-                match split_frame(input, self.reply_bytes_max) {
-                    Ok(Some(frame)) => self.session.on_frame(now, &frame),
-                    Ok(None) => return,
-                    Err(error) => {
-                        self.last_connect_error.send_replace(error.to_string());
-                        return self.session.on_protocol_violation(now);
-                    }
-                }
-            },
+            Ok(_) => self.handle_frames(now),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => self.on_connection_lost(now, &error),
+            Err(error) => self.on_connection_lost(now, &explain(error)),
         }
+    }
+
+    fn handle_frames(&mut self, now: Duration) {
+        while let Some(ServerConnection { input, .. }) = &mut self.connection {
+            let error = match split_frame(input, self.reply_bytes_max) {
+                Ok(Some(frame)) => {
+                    self.on_frame(now, &frame);
+                    continue;
+                }
+                Ok(None) => return,
+                Err(_) if input.starts_with(&TLS_ALERT_START) => {
+                    "the server expects TLS on this port, and the client has sent plain text".into()
+                }
+                Err(error) => error.to_string(),
+            };
+            self.last_connect_error.send_replace(error);
+            return self.session.on_protocol_violation(now);
+        }
+    }
+
+    fn on_frame(&mut self, now: Duration, frame: &Bytes) {
+        #[cfg(feature = "sasl")]
+        if let Some(connection) = &mut self.connection
+            && let Some(login) = &mut connection.login
+        {
+            match login.on_frame(frame.clone(), self.session.output_buffer()) {
+                Ok(None) => {}
+                Ok(Some(frames)) => {
+                    connection.login = None;
+                    frames.iter().for_each(|it| self.session.on_frame(now, it));
+                }
+                Err(reason) => {
+                    tracing::warn!(target: "zk_client::login", %reason, "the SASL login failed");
+                    self.connection = None;
+                    self.session.on_login_refused();
+                }
+            }
+            return;
+        }
+        self.session.on_frame(now, frame);
     }
 }
 
-fn dial_address(address: SocketAddr, dialer: Dialer, time_limit: Duration) -> DialFuture {
+fn dial_address(
+    address: SocketAddr,
+    host: String,
+    dialer: Dialer,
+    time_limit: Duration,
+) -> DialFuture {
     let connecting = async move {
-        let stream = connect(address, dialer, time_limit).await?;
-        Ok(DialProgress::Connected(stream, address))
+        let connection = ServerConnection {
+            stream: connect(address, &host, &dialer, time_limit).await?,
+            input: BytesMut::new(),
+            #[cfg(feature = "sasl")]
+            login: dialer.security.begin_login(&host).await?,
+        };
+        Ok(DialProgress::Connected(Box::new(connection), address))
     };
     connecting.boxed()
 }

@@ -13,6 +13,7 @@ use crate::config::{ClientConfig, ValidatedConfig};
 use crate::error::{Error, ErrorKind, Result};
 use crate::net::dial::Dialer;
 use crate::net::resolve::{Resolve, SystemResolver};
+use crate::net::security::ConnectionSecurity;
 use crate::net::transport::Connect;
 use crate::random::RandomSource;
 use crate::session::token::SessionToken;
@@ -145,6 +146,38 @@ impl ClientBuilder {
         self
     }
 
+    /// Connects with TLS. [`TlsConfig::default`](crate::TlsConfig::default) trusts the CAs of the
+    /// system, and shows no certificate.
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn example() -> Result<()> {
+    /// let tls = TlsConfig::default().trust_store("ca.pem").key_store("app.pem");
+    /// let zk = Client::builder().servers("zk1:2281").tls(tls).connect().await?;
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: zk_tls::TlsConfig) -> Self {
+        self.config.tls = Some(tls);
+        self
+    }
+
+    /// Logs in with SASL on every connection. If a server refuses the login or has no SASL, the
+    /// client stops with [`State::AuthFailed`](crate::State::AuthFailed).
+    ///
+    /// ```no_run
+    /// # use zk_client::*;
+    /// # async fn example() -> Result<()> {
+    /// let login = ClientLogin::digest_md5("app", "secret");
+    /// let zk = Client::builder().servers("zk1").sasl(login).connect().await?;
+    /// # Ok(()) }
+    /// ```
+    #[cfg(feature = "sasl")]
+    pub fn sasl(mut self, login: zk_sasl::ClientLogin) -> Self {
+        self.config.sasl = Some(login);
+        self
+    }
+
     /// Sets the ACL for znodes that are created without one. By default, everyone has all
     /// permissions.
     pub fn default_acl(mut self, acl: impl Into<Vec<Acl>>) -> Self {
@@ -185,15 +218,27 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidConnectString`] or [`ErrorKind::BadArguments`] if a setting is invalid
+    /// - [`ErrorKind::InvalidCredentials`] if a store or a keytab cannot be used
     /// - [`ErrorKind::Unreachable`] if no server opened a session within
-    ///   [`ClientConfig::connect_timeout`]
+    ///   [`ClientConfig::connect_timeout`]. Its text names the last cause, such as an expired
+    ///   certificate
     /// - [`ErrorKind::AuthFailed`] if a server rejected an identity
     /// - [`ErrorKind::SessionEnded`] if the session to resume has ended
     ///
     /// # Cancel safety
     /// If you drop the future, the client closes its session.
     pub async fn connect(self) -> Result<Client> {
-        Client::start(self.into_settings()?).await
+        let mut settings = self.into_settings()?;
+        let invalid = |text| {
+            Error::not_applied(
+                OpCode::CREATE_SESSION,
+                None,
+                ErrorKind::InvalidCredentials(text),
+            )
+        };
+        let security = ConnectionSecurity::load(&settings.config).await;
+        settings.dialer.security = security.map_err(invalid)?;
+        Client::start(settings).await
     }
 
     fn into_settings(self) -> Result<ValidatedConfig> {
@@ -250,6 +295,7 @@ impl ClientBuilder {
                 resolver: self.resolver.unwrap_or_else(|| Arc::new(SystemResolver)),
                 connector: self.connector,
                 random: self.random,
+                security: ConnectionSecurity::default(),
             },
             config,
         })

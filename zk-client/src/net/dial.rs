@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::net::connect_string::HostPort;
 use crate::net::resolve::Resolve;
+use crate::net::security::ConnectionSecurity;
 use crate::net::transport::{Connect, PolledTransport, ServerStream};
 use crate::random::RandomSource;
 
@@ -36,6 +37,7 @@ pub(crate) struct Dialer {
     /// `None` for TCP.
     pub(crate) connector: Option<Arc<dyn Connect>>,
     pub(crate) random: RandomSource,
+    pub(crate) security: ConnectionSecurity,
 }
 
 /// Looks up the addresses of a name and returns them in random order. There is at least one.
@@ -62,11 +64,12 @@ pub(crate) fn lookup_timeout_error(host: &HostPort) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, message)
 }
 
-/// Connects to a server. This may take half of the time for the attempt. The rest is for the
-/// handshake.
+/// Connects to an address of `host`. This may take half of the time for the attempt. The rest is
+/// for the handshakes of TLS and of the session.
 pub(crate) async fn connect(
     address: SocketAddr,
-    dialer: Dialer,
+    host: &str,
+    dialer: &Dialer,
     time_limit: Duration,
 ) -> io::Result<ServerStream> {
     let describe = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
@@ -77,7 +80,7 @@ pub(crate) async fn connect(
         )
     };
     let connecting = async {
-        let Some(connector) = dialer.connector else {
+        let Some(connector) = &dialer.connector else {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
             return Ok(ServerStream::Tcp(stream));
@@ -86,7 +89,8 @@ pub(crate) async fn connect(
         Ok(ServerStream::Custom(PolledTransport::new(stream)))
     };
     let connected = timeout(time_limit / 2, connecting).await;
-    connected.map_err(|_| late())?.map_err(describe)
+    let stream = connected.map_err(|_| late())?.map_err(describe)?;
+    dialer.security.secure(stream, host).await.map_err(describe)
 }
 
 /// Checks one server after the other, with growing waits, until one accepts writes.
@@ -100,7 +104,7 @@ pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -
             for address in resolved.unwrap_or_default() {
                 if let Ok(Ok(true)) = timeout(
                     WRITABLE_CHECK_TIMEOUT,
-                    is_server_writable(address, dialer.clone()),
+                    is_server_writable(address, &host.host, &dialer),
                 )
                 .await
                 {
@@ -112,11 +116,12 @@ pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -
     }
 }
 
-async fn is_server_writable(address: SocketAddr, dialer: Dialer) -> io::Result<bool> {
-    let stream = connect(address, dialer, WRITABLE_CHECK_TIMEOUT).await?;
+async fn is_server_writable(address: SocketAddr, host: &str, dialer: &Dialer) -> io::Result<bool> {
+    let stream = connect(address, host, dialer, WRITABLE_CHECK_TIMEOUT).await?;
     let mut stream = stream.into_transport();
     stream.write_all(b"isro").await?;
-    let mut answer = Vec::new();
-    stream.take(3).read_to_end(&mut answer).await?;
-    Ok(answer == b"rw")
+    stream.flush().await?;
+    let mut answer = [0; 2];
+    stream.read_exact(&mut answer).await?;
+    Ok(answer == *b"rw")
 }

@@ -2,7 +2,10 @@
 
 pub(crate) mod connect_string;
 pub(crate) mod dial;
+#[cfg(feature = "sasl")]
+pub(crate) mod login;
 pub(crate) mod resolve;
+pub(crate) mod security;
 #[cfg(feature = "srv")]
 mod srv;
 pub(crate) mod transport;

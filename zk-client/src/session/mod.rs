@@ -70,6 +70,8 @@ use history_check::{HandshakeRefusals, HistoryCheck};
 use identities::Identities;
 use link::{PendingRequest, RequestOrigin, SessionLink};
 use request::is_repeatable;
+#[cfg(feature = "sasl")]
+pub(crate) use request::write_request;
 pub(crate) use request::{ANY_VERSION, estimate_request_bytes, is_idempotent};
 use validity::{RoundTrip, SessionValidity};
 pub(crate) use watches::WatcherId;
@@ -566,6 +568,12 @@ impl<T> Session<T> {
             | ConnectionPhase::Stopped => {}
         }
         self.advance_closing(now);
+    }
+
+    /// Reports that the SASL login has failed. The client must not continue without that identity.
+    #[cfg(feature = "sasl")]
+    pub(crate) fn on_login_refused(&mut self) {
+        self.stop_client(SessionEnd::AuthFailed, false);
     }
 
     /// Reports that the server sent invalid data, such as a frame with an invalid length. The

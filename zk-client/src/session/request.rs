@@ -8,7 +8,7 @@ use zk_proto::{MultiOp, Record, Request, RequestHeader, Xid, write_frame};
 pub(crate) const ANY_VERSION: i32 = -1;
 
 /// Appends the frame of a request.
-pub(super) fn write_request(out: &mut BytesMut, xid: Xid, request: &Request) {
+pub(crate) fn write_request(out: &mut BytesMut, xid: Xid, request: &Request) {
     let op = request.op();
     write_frame(out, |out| {
         RequestHeader { xid, op }.encode(out);

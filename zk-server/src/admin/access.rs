@@ -16,8 +16,10 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use zk_proto::Auth;
 use zk_server_core::{AdminAccess, Core};
+use zk_tls::CertificateInfo;
 
 use crate::context::ServerContext;
+use crate::http::PeerChain;
 use crate::mutex::lock;
 
 /// The HTTP status and the error text of a command that the server has not run.
@@ -35,7 +37,8 @@ impl AdminError {
 
     fn unauthenticated() -> Self {
         let text = "the credentials are missing or not accepted: send the header \
-                    'Authorization: digest USER:PASSWORD' or 'Authorization: ip'";
+                    'Authorization: digest USER:PASSWORD', 'Authorization: x509' or \
+                    'Authorization: ip'";
         Self::new(StatusCode::UNAUTHORIZED, text)
     }
 }
@@ -44,6 +47,8 @@ impl AdminError {
 #[derive(Clone)]
 pub(super) struct AdminCaller {
     pub(super) peer: IpAddr,
+    /// The subject of a certificate that the client port would trust too.
+    subject: Option<String>,
     auth: Auth,
     trusts_root_acl: bool,
 }
@@ -67,6 +72,7 @@ impl AdminCaller {
         let (scheme, proof) = text.split_once(' ').unwrap_or((text, ""));
         Some(Self {
             peer,
+            subject: client_subject(server, request).filter(|_| scheme == "x509"),
             auth: Auth {
                 kind: 0,
                 scheme: scheme.into(),
@@ -84,7 +90,10 @@ impl AdminCaller {
     /// member that has lost its data has open ACLs too.
     pub(super) fn check_restore_access(&self, core: &Core) -> Result<(), AdminError> {
         let is_local = self.peer.is_loopback() && self.trusts_root_acl;
-        if !is_local && core.admin_access(self.peer, &self.auth) == AdminAccess::OpenTree {
+        if !is_local
+            && core.admin_access(self.peer, self.subject.as_deref(), &self.auth)
+                == AdminAccess::OpenTree
+        {
             let text = "/ is open to every client, so its ACL does not identify administrators: \
                         use the super user, or give the permission ADMIN on / only to them";
             return Err(AdminError::new(StatusCode::FORBIDDEN, text));
@@ -94,7 +103,7 @@ impl AdminCaller {
 
     /// Checks the credentials against the current ACLs.
     pub(super) fn check_access(&self, core: &Core) -> Result<(), AdminError> {
-        let text = match core.admin_access(self.peer, &self.auth) {
+        let text = match core.admin_access(self.peer, self.subject.as_deref(), &self.auth) {
             AdminAccess::WholeTree | AdminAccess::OpenTree => return Ok(()),
             AdminAccess::ProtectedRoot if self.trusts_root_acl => return Ok(()),
             AdminAccess::Unauthenticated => return Err(AdminError::unauthenticated()),
@@ -110,6 +119,19 @@ impl AdminCaller {
         };
         Err(AdminError::new(StatusCode::FORBIDDEN, text))
     }
+}
+
+/// The admin server has the trust store of the quorum. Ids in ACLs come from that of the clients.
+fn client_subject(server: &ServerContext, request: &Parts) -> Option<String> {
+    let PeerChain(chain) = request.extensions.get()?;
+    server
+        .security
+        .clients
+        .as_ref()?
+        .context
+        .verify_client(chain)
+        .ok()?;
+    Some(CertificateInfo::parse(chain.first()?)?.subject)
 }
 
 /// Allows one run of a command at a time, and one start in each interval. Use it after

@@ -7,7 +7,6 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -20,17 +19,18 @@ use futures::{FutureExt, TryStreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use zk_console::SessionPlace;
+use zk_console::{SessionPlace, Transport};
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ServerId, Stat};
 
-use crate::config::{ConsoleMode, ListenAddress};
+use crate::config::ConsoleMode;
 use crate::context::ServerContext;
 use crate::fair_mutex::FairMutex;
 use crate::four_letter::{self, FourLetterWord};
 use crate::http;
 use crate::net;
 use crate::places::{PlaceOwner, PlacePool};
+use crate::probe;
 
 const SESSIONS_MAX: usize = 64;
 /// The sessions also count for maxClientCnxns, and must leave room for clients at that address.
@@ -43,7 +43,14 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Returns the routes of the console. `connections` are the tasks of client connections, to which
 /// the console adds its own.
 pub(crate) fn console_routes(server: Arc<ServerContext>, connections: TaskTracker) -> Router {
-    if server.config.admin.console == Some(ConsoleMode::Off) {
+    // The console is a client without a certificate.
+    let admin = &server.config.admin;
+    let admits_strangers = !admin.is_private() && !admin.needs_client_auth;
+    let is_off_by_default = admits_strangers && server.config.requires_client_certificates();
+    if admin
+        .console
+        .map_or(is_off_by_default, |mode| mode == ConsoleMode::Off)
+    {
         return Router::new();
     }
     let host = Arc::new(ConsoleHost {
@@ -90,7 +97,31 @@ struct ConsoleHost {
 
 impl zk_console::HostServer for ConsoleHost {
     fn address(&self) -> String {
-        format!("127.0.0.1:{}", self.server.client_port.load(Relaxed))
+        let [ordinary, secure] = &self.server.client_ports;
+        format!(
+            "127.0.0.1:{}",
+            ordinary.number().or(secure.number()).unwrap_or(0)
+        )
+    }
+
+    fn has_only_tls(&self) -> bool {
+        let [ordinary, secure] = &self.server.client_ports;
+        ordinary.number().is_none() && secure.number().is_some()
+    }
+
+    fn connect_member<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, io::Result<Box<dyn Transport>>> {
+        let tls = self
+            .server
+            .security
+            .clients
+            .as_ref()
+            .filter(|_| self.has_only_tls());
+        let connecting = probe::connect(host, port, tls.map(|tls| &*tls.context));
+        async { Ok(Box::new(connecting.await?) as _) }.boxed()
     }
 
     fn connect(&self, browser: IpAddr) -> BoxFuture<'static, io::Result<TcpStream>> {
@@ -104,7 +135,7 @@ impl zk_console::HostServer for ConsoleHost {
                 // Another process on this machine may have connected first.
                 if peer == own {
                     let browser = SocketAddr::new(browser, own.port());
-                    net::admit_connection(stream, browser, &server, &connections).await;
+                    net::admit_connection(stream, browser, None, &server, &connections).await;
                     return Ok(client);
                 }
             }
@@ -129,12 +160,8 @@ impl zk_console::HostServer for ConsoleHost {
         let is_local =
             |address: IpAddr| address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST;
         let admin = &self.server.config.admin;
-        let is_private = match &admin.address {
-            ListenAddress::Host(host) => host == "localhost" || host.parse().is_ok_and(is_local),
-            address => *address == ListenAddress::Loopback,
-        };
         admin.console == Some(ConsoleMode::Writable)
-            || (admin.console.is_none() && is_private && is_local(browser))
+            || (admin.console.is_none() && admin.is_private() && is_local(browser))
     }
 
     fn visit_children<'a>(

@@ -88,9 +88,13 @@ impl AdminServer {
         let routes = Router::new().fallback_service(service_fn(forward));
         for listener in listeners {
             admin.address = admin.address.or(listener.local_addr().ok());
-            admin
-                .tasks
-                .spawn(http::serve(listener, routes.clone(), config.idle_timeout));
+            let tls = server.security.admin.clone();
+            (admin.tasks).spawn(http::serve(
+                listener,
+                tls,
+                routes.clone(),
+                config.idle_timeout,
+            ));
         }
         if let Some(address) = admin.address {
             info!(%address, "the admin server listens");

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
 use serde::{Serialize, Serializer};
@@ -47,6 +48,7 @@ struct ExtendedServerStats {
 impl ServerStatsResponse {
     pub(super) async fn of(server: &ServerContext, state: &CoreStats) -> Self {
         let sizes = DirSizes::read(server).await;
+        let [remote, local] = &server.security.anonymous_connections;
         Self {
             version: FULL_VERSION,
             read_only: matches!(state.mode, ServerMode::ReadOnly),
@@ -55,8 +57,8 @@ impl ServerStatsResponse {
                 data_dir_size: sizes.data,
                 log_dir_size: sizes.log,
                 provider_null: false,
-                non_mtlsremote_conn_count: 0,
-                non_mtlslocal_conn_count: 0,
+                non_mtlsremote_conn_count: remote.load(Relaxed),
+                non_mtlslocal_conn_count: local.load(Relaxed),
             },
             client_response: SizeStatsSnapshot::of(&server.stats.response_sizes),
             proposal_stats: SizeStatsSnapshot::of_proposals(server, state),
@@ -78,7 +80,7 @@ pub(super) struct StatsResponse {
 #[derive(Debug, Serialize)]
 pub(super) struct ConnectionsResponse<T> {
     connections: Vec<T>,
-    /// Those of the port for TLS.
+    /// Those with TLS.
     secure_connections: Vec<T>,
 }
 
@@ -102,9 +104,15 @@ impl ConnectionWithSession {
 impl<T> ConnectionsResponse<T> {
     pub(super) fn of(server: &ServerContext, values: fn(&ClientLink) -> T) -> Self {
         let links = server.registry.links();
+        let select = |has_tls| {
+            let selected = links
+                .iter()
+                .filter(|it| it.tls_subject.get().is_some() == has_tls);
+            selected.map(|link| values(link)).collect()
+        };
         Self {
-            connections: links.iter().map(|link| values(link)).collect(),
-            secure_connections: Vec::new(),
+            connections: select(false),
+            secure_connections: select(true),
         }
     }
 }

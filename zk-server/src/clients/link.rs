@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::Context;
 
 use futures::task::AtomicWaker;
@@ -58,6 +58,8 @@ pub(crate) struct ClientLink {
     pub(crate) peer: SocketAddr,
     /// Time of the accept, in ms since the Unix epoch.
     pub(crate) established_ms: i64,
+    /// It is set after a TLS handshake, to the subject of the client's certificate if there is one.
+    pub(crate) tls_subject: OnceLock<Option<String>>,
     session: AtomicI64,
     session_timeout_ms: AtomicI32,
     outstanding: AtomicUsize,
@@ -80,6 +82,7 @@ impl ClientLink {
             id,
             peer,
             established_ms,
+            tls_subject: OnceLock::new(),
             session: AtomicI64::new(0),
             session_timeout_ms: AtomicI32::new(0),
             outstanding: AtomicUsize::new(0),

@@ -32,6 +32,27 @@ pub struct AdminConfig {
     /// Whether the administrators of `/` may copy and replace znodes whose ACLs exclude them.
     /// `None` allows this only on loopback connections.
     pub trusts_root_acl: Option<bool>,
+    /// Whether the port accepts only HTTPS, with the stores of the quorum.
+    pub forces_https: bool,
+    /// Whether the port accepts HTTPS besides HTTP.
+    pub accepts_https: bool,
+    /// Whether a client of HTTPS must show a certificate.
+    pub needs_client_auth: bool,
+}
+
+impl AdminConfig {
+    pub(crate) const fn has_tls(&self) -> bool {
+        self.is_enabled && (self.forces_https || self.accepts_https)
+    }
+
+    /// Whether only programs on this machine can connect.
+    #[cfg(feature = "console")]
+    pub(crate) fn is_private(&self) -> bool {
+        match &self.address {
+            ListenAddress::Host(host) => ["localhost", "127.0.0.1", "::1"].contains(&&**host),
+            address => *address == ListenAddress::Loopback,
+        }
+    }
 }
 
 /// Whether the web console is off, read-only or writable. ACLs apply in every mode.
@@ -59,6 +80,9 @@ impl Default for AdminConfig {
             is_restore_enabled: true,
             rate_limit_interval: Duration::from_secs(300),
             trusts_root_acl: None,
+            forces_https: false,
+            accepts_https: false,
+            needs_client_auth: false,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::address::ListenAddress;
 use super::four_letter::FourLetterWords;
+use super::tls::TlsSettings;
 use std::num::NonZeroU32;
 
 /// Settings of the client port.
@@ -18,4 +19,29 @@ pub struct ClientPortConfig {
     pub has_keep_alive: bool,
     /// The four-letter words that the server answers.
     pub four_letter_words: FourLetterWords,
+    /// A further port, which accepts only TLS.
+    pub secure: Option<SecurePortConfig>,
+    /// Whether the port at `address` also accepts TLS.
+    pub accepts_tls: bool,
+    /// The stores and rules of both ports.
+    pub tls: TlsSettings,
+    /// The most TLS handshakes in progress. The server closes further connections.
+    pub handshakes_max: Option<NonZeroU32>,
+}
+
+/// The port for clients that accepts only TLS.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SecurePortConfig {
+    /// The address on which the port listens.
+    pub address: ListenAddress,
+    /// The TCP port. If it is 0, the system chooses one.
+    pub port: u16,
+}
+
+impl ClientPortConfig {
+    /// Whether clients can connect with TLS.
+    #[must_use]
+    pub const fn has_tls(&self) -> bool {
+        self.secure.is_some() || self.accepts_tls
+    }
 }

@@ -29,7 +29,7 @@ pub enum ConfigError {
 }
 
 /// Creates a [`ConfigError::Invalid`].
-pub(super) fn invalid(place: impl Display, message: impl Display) -> ConfigError {
+pub(crate) fn invalid(place: impl Display, message: impl Display) -> ConfigError {
     ConfigError::Invalid {
         place: place.to_string(),
         message: message.to_string(),

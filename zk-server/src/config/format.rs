@@ -261,6 +261,13 @@ impl SettingValue {
         }
     }
 
+    pub(super) fn names(&self) -> Vec<String> {
+        match self {
+            Self::Names(names) => names.clone(),
+            other => panic!("{other:?} is not a list"),
+        }
+    }
+
     /// A number that the format limits to the range of `T`.
     pub(super) fn number<T: TryFrom<i64>>(&self) -> T {
         let number = T::try_from(self.int()).ok();

@@ -1,124 +1,96 @@
-//! Reads `SERVER_JVMFLAGS` and `JVMFLAGS`, the environment variables with which operators pass
-//! settings to a JVM.
+//! Reads the environment variables with which operators pass settings to a JVM.
 //!
-//! This module knows how a shell splits words, and which words are `-D` settings. It does not know
+//! This module knows how their words are split, and which words are `-D` settings. It does not know
 //! any key.
 
-use thiserror::Error;
+/// The environment variables with settings for Apache's server. If two set the same key, the later
+/// one counts. `zkServer.sh` reads those that end in `FLAGS`, and Java itself reads the others.
+pub const JVM_VARIABLES: [&str; 5] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "SERVER_JVMFLAGS",
+    "JVMFLAGS",
+    "_JAVA_OPTIONS",
+];
 
 /// The settings in such a variable, in the order of the text.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct JvmFlags {
+pub struct JvmFlags {
     /// The `-Dkey=value` settings. The value of `-Dkey` is empty.
-    pub(super) properties: Vec<(String, String)>,
-    /// All other words, such as `-Xmx1g`. Each is cut off before its `=`, because the rest may be a
-    /// secret.
-    pub(super) options: Vec<String>,
+    pub properties: Vec<(String, String)>,
+    /// All other words that begin with `-`, such as `-Xmx1g`. Each is cut off before its `=`,
+    /// because the rest may be a secret.
+    pub options: Vec<String>,
 }
 
-/// A quote that is never closed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("a {0} that is never closed")]
-pub(super) struct UnclosedQuoteError(char);
-
 impl JvmFlags {
-    /// Splits `text` into words as a POSIX shell does. Blanks separate words. Single quotes
-    /// preserve everything. Double quotes and a backslash preserve blanks and quotes. The function
-    /// expands nothing.
+    /// Splits the text of `variable` into words. Apache's scripts split it at blanks, and keep
+    /// quotes and backslashes. Java lets quotes hold blanks, and keeps backslashes too.
     ///
     /// # Errors
     ///
-    /// [`UnclosedQuoteError`] if a quote is never closed.
-    pub(super) fn parse(text: &str) -> Result<Self, UnclosedQuoteError> {
+    /// If a quote is never closed, or if the text may hide settings from this function.
+    pub fn parse(variable: &str, text: &str) -> Result<Self, &'static str> {
         let mut flags = Self::default();
-        for word in split_words(text)? {
-            match word.strip_prefix("-D") {
-                Some(setting) => {
-                    let (key, value) = setting.split_once('=').unwrap_or((setting, ""));
-                    flags.properties.push((key.to_owned(), value.to_owned()));
-                }
-                None => {
-                    let name = word.split('=').next();
-                    flags.options.extend(name.map(str::to_owned));
-                }
+        for word in split_words(text, !variable.ends_with("FLAGS"))? {
+            let (name, value) = word.split_once('=').unwrap_or((&word, ""));
+            if name.starts_with('@') || name == "-XX:VMOptionsFile" {
+                return Err("a file of options is not read: move its -D settings here");
+            } else if let Some(key) = name.strip_prefix("-D") {
+                flags.properties.push((key.to_owned(), value.to_owned()));
+            } else if name.starts_with('-') {
+                flags.options.push(name.to_owned());
+            } else if name.trim_start_matches(['"', '\'']).starts_with("-D") {
+                return Err("quotes around a -D setting are not removed: write it without them");
             }
         }
         Ok(flags)
     }
 }
 
-fn split_words(text: &str) -> Result<Vec<String>, UnclosedQuoteError> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut characters = text.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            blank if blank.is_ascii_whitespace() => words.extend(word.take()),
-            '\\' => word.get_or_insert_default().extend(characters.next()),
-            quote @ ('"' | '\'') => {
-                read_quoted(&mut characters, quote, word.get_or_insert_default())?
-            }
-            other => word.get_or_insert_default().push(other),
+fn split_words(text: &str, has_quotes: bool) -> Result<Vec<String>, &'static str> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    for character in text.chars() {
+        match (quote, character) {
+            (None, blank) if blank.is_ascii_whitespace() => words.extend(word.take()),
+            (None, '"' | '\'') if has_quotes => quote = Some(character),
+            (Some(open), _) if open == character => quote = None,
+            _ => word.get_or_insert_default().push(character),
         }
     }
     words.extend(word);
-    Ok(words)
-}
-
-/// Appends the text before the closing `quote`.
-fn read_quoted(
-    characters: &mut impl Iterator<Item = char>,
-    quote: char,
-    word: &mut String,
-) -> Result<(), UnclosedQuoteError> {
-    while let Some(character) = characters.next() {
-        match character {
-            _ if character == quote => return Ok(()),
-            '\\' if quote == '"' => match characters.next() {
-                Some(escaped @ ('"' | '\\' | '$' | '`')) => word.push(escaped),
-                other => word.extend(['\\'].into_iter().chain(other)),
-            },
-            other => word.push(other),
-        }
-    }
-    Err(UnclosedQuoteError(quote))
+    quote.map_or(Ok(words), |_| Err("a quote is never closed"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[test]
-    fn words_are_split_as_in_a_shell() {
-        let text =
-            r#"-Xmx1g -javaagent:a.jar=secret  -Da=1 '-Db=x y' -Dc="p \"q\"" -Dd=a\ b -De -Df=1=2"#;
-        let flags = JvmFlags::parse(text).unwrap();
-        assert_eq!(flags.options, ["-Xmx1g", "-javaagent:a.jar"]);
-        let expected = [
-            ("a", "1"),
-            ("b", "x y"),
-            ("c", "p \"q\""),
-            ("d", "a b"),
-            ("e", ""),
-            ("f", "1=2"),
-        ];
-        assert_eq!(
-            flags.properties,
-            expected.map(|(k, v)| (k.to_owned(), v.to_owned()))
-        );
+    fn settings(variable: &str, text: &str) -> Vec<String> {
+        let properties = JvmFlags::parse(variable, text).unwrap().properties;
+        (properties.iter().map(|it| format!("{}:{}", it.0, it.1))).collect()
     }
 
     #[test]
-    fn blank_text_contains_no_words() {
-        assert_eq!(JvmFlags::parse(" \n\t").unwrap(), JvmFlags::default());
+    fn the_variables_of_the_scripts_keep_quotes_and_backslashes() {
+        let text = "-Xmx1g -javaagent:a.jar=secret \n -Da=it's -Db=\\Q\"x\" -De -Df=1=2 secret";
+        let expected = ["a:it's", "b:\\Q\"x\"", "e:", "f:1=2"];
+        assert_eq!(settings("JVMFLAGS", text), expected);
+        let options = JvmFlags::parse("JVMFLAGS", text).unwrap().options;
+        assert_eq!(options, ["-Xmx1g", "-javaagent:a.jar"]);
     }
 
     #[test]
-    fn an_open_quote_is_an_error() {
-        assert_eq!(JvmFlags::parse("-Da='b"), Err(UnclosedQuoteError('\'')));
-        assert_eq!(
-            JvmFlags::parse("\"").unwrap_err().to_string(),
-            "a \" that is never closed"
-        );
+    fn in_the_variables_of_java_quotes_hold_blanks() {
+        let text = r#"'-Da=x y' -Db="it's \E""#;
+        assert_eq!(settings("JAVA_TOOL_OPTIONS", text), ["a:x y", r"b:it's \E"]);
+    }
+
+    #[test]
+    fn a_text_that_may_hide_settings_is_refused() {
+        assert!(JvmFlags::parse("JDK_JAVA_OPTIONS", "-Da='b").is_err());
+        for text in ["@options", "-XX:VMOptionsFile=a", "\"-Da=b\""] {
+            assert!(JvmFlags::parse("JVMFLAGS", text).is_err(), "{text}");
+        }
     }
 }

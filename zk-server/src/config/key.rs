@@ -148,6 +148,15 @@ impl ConfigKey {
         self
     }
 
+    /// Completes the row of a key that has an effect together with other keys, in `resolve`.
+    pub(super) const fn combined(
+        self,
+        default: Option<&'static str>,
+        description: &'static str,
+    ) -> Self {
+        self.setter(default, |_, _| {}, description)
+    }
+
     pub(super) const fn refused(
         mut self,
         accepted: &'static [&'static str],

@@ -12,11 +12,6 @@ use super::{Config, ListenAddress};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The environment variables with which Apache's `zkServer.sh` passes settings to the JVM, in its
-/// order. If both set the same key, the later one counts. Apache's client reads the second one as
-/// well.
-pub const JVM_VARIABLES: [&str; 2] = ["SERVER_JVMFLAGS", "JVMFLAGS"];
-
 /// The texts from which a configuration is created.
 #[derive(Debug, Clone, Copy)]
 pub struct ConfigSources<'a> {
@@ -24,8 +19,8 @@ pub struct ConfigSources<'a> {
     pub path: &'a Path,
     /// The configuration file's content.
     pub text: &'a [u8],
-    /// The contents of [`JVM_VARIABLES`]. The text of an unset variable is empty.
-    pub jvm_flags: [&'a str; 2],
+    /// The names and contents of the [`JVM_VARIABLES`](super::JVM_VARIABLES), in their order.
+    pub jvm_flags: &'a [(&'static str, &'a str)],
     /// The `key=value` arguments of `--set`, in their order.
     pub overrides: &'a [String],
 }
@@ -47,15 +42,14 @@ impl Config {
     /// Reads the configuration file at `path`. Then it reads `myid` in the data directory and the
     /// dynamic configuration file, if the configuration names one.
     ///
-    /// `jvm_flags` are the contents of [`JVM_VARIABLES`]. The text of an unset variable is empty.
-    /// `overrides` are the `key=value` arguments of `--set`.
+    /// [`ConfigSources`] describes `jvm_flags` and `overrides`.
     ///
     /// # Errors
     ///
     /// A [`ConfigError`] names the setting that must change, or the file that cannot be read.
     pub fn load(
         path: &Path,
-        jvm_flags: [&str; 2],
+        jvm_flags: &[(&'static str, &str)],
         overrides: &[String],
     ) -> Result<LoadedConfig, ConfigError> {
         let text = std::fs::read(path).map_err(|source| ConfigError::Read {
@@ -74,7 +68,7 @@ impl Config {
     }
 
     /// Does the same as [`Config::load`] without access to the disk. It calls `read_file` with the
-    /// paths of `myid` and of the dynamic configuration file. `read_file` returns the content of
+    /// paths of `myid`, the dynamic configuration file and the JAAS file. It returns the content of
     /// the file, or `None` if the file does not exist.
     ///
     /// # Errors
@@ -97,7 +91,7 @@ impl Config {
         let sources = ConfigSources {
             path: Path::new("dev"),
             text: settings.as_bytes(),
-            jvm_flags: [""; 2],
+            jvm_flags: &[],
             overrides: &[],
         };
         let loaded = Self::parse(&sources, |_| Ok(None));

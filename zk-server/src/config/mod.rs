@@ -1,9 +1,9 @@
-//! The configuration: `zoo.cfg` as Apache ZooKeeper reads it, `SERVER_JVMFLAGS` and `JVMFLAGS`, and
+//! The configuration: `zoo.cfg` as Apache ZooKeeper reads it, the [`JVM_VARIABLES`], and
 //! `--set` on the command line.
 //!
 //! ```text
 //! zoo.cfg ──────────────────── properties ─┐
-//! SERVER_JVMFLAGS, JVMFLAGS ── jvm_flags ──┼── settings ── resolve ── Config, warnings, effective
+//! JVMFLAGS and the like ────── jvm_flags ──┼── settings ── resolve ── Config, warnings, effective
 //! --set key=value ─────────────────────────┘
 //! ```
 //!
@@ -47,35 +47,45 @@ mod membership_files;
 mod metrics;
 mod origin;
 mod properties;
+mod protection;
 mod quorum;
 mod resolve;
+mod sasl;
 mod settings;
 mod storage;
 mod table;
+mod tls;
 
 #[cfg(test)]
 mod tests;
 
 pub use address::ListenAddress;
 pub use admin::{AdminConfig, ConsoleMode};
-pub use client_port::ClientPortConfig;
+pub use client_port::{ClientPortConfig, SecurePortConfig};
 pub use document::reference_markdown;
 pub use effective::{EffectiveConfig, EffectiveSetting};
 pub use error::ConfigError;
+pub(crate) use error::invalid;
 pub use four_letter::FourLetterWords;
+pub use jvm_flags::{JVM_VARIABLES, JvmFlags};
 pub use limits::LimitsConfig;
-pub use load::{ConfigSources, JVM_VARIABLES, LoadedConfig};
+pub use load::{ConfigSources, LoadedConfig};
 pub use membership_files::MembershipFileError;
 #[doc(hidden)]
 pub use membership_files::MembershipFiles;
 pub use metrics::MetricsConfig;
-pub use properties::InvalidEscapeError;
+pub use properties::{InvalidEscapeError, Property, parse as parse_properties};
 pub use quorum::{Membership, QuorumConfig};
+pub use sasl::SaslConfig;
 pub use storage::StorageConfig;
+pub use tls::TlsSettings;
 pub use zk_proto::ServerId;
+pub use zk_sasl::{ClientLogin, NameRules, ServerLogin};
 pub use zk_server_core::{
     AuthConfig, CoreConfig, DigestAlgorithm, Limits, RateLimit, RateLimits, ReaperConfig,
+    SessionPasswords,
 };
+pub use zk_tls::{ClientAuth, StoreFile, TlsConfig};
 
 use std::path::PathBuf;
 
@@ -106,6 +116,8 @@ pub struct Config {
     pub quorum: QuorumConfig,
     /// The port to which clients connect.
     pub client_port: ClientPortConfig,
+    /// The SASL logins of clients and of other servers.
+    pub sasl: SaslConfig,
     /// Whether a server without a quorum serves reads.
     pub read_only_mode_enabled: bool,
     /// The limits of connections.

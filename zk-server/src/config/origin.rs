@@ -16,7 +16,7 @@ pub(super) enum SettingOrigin {
         /// The line, counted from 1.
         line: u32,
     },
-    /// A `-D` setting of this environment variable, `SERVER_JVMFLAGS` or `JVMFLAGS`.
+    /// A `-D` setting of this environment variable.
     Environment(&'static str),
     /// A `--set` on the command line.
     CommandLine,

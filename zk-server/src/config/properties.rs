@@ -23,17 +23,17 @@ use thiserror::Error;
 
 /// One entry of a properties file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Property {
+pub struct Property {
     /// The line on which the entry begins, counted from 1.
-    pub(super) line: u32,
+    pub line: u32,
     /// The key, with its escapes resolved.
-    pub(super) key: String,
+    pub key: String,
     /// The value, with its escapes resolved. It has no leading blanks, but it keeps the trailing
     /// ones.
-    pub(super) value: String,
+    pub value: String,
     /// Whether the entry contains a byte above 127. Java reads such a byte as one character of
     /// ISO-8859-1, even in a UTF-8 file.
-    pub(super) has_latin1: bool,
+    pub has_latin1: bool,
     /// The position of the entry in the file, including the end of its last line.
     bytes: Range<usize>,
 }
@@ -55,7 +55,7 @@ pub struct InvalidEscapeError {
 /// # Errors
 ///
 /// [`InvalidEscapeError`] for the first escape that is no character.
-pub(super) fn parse(bytes: &[u8]) -> Result<Vec<Property>, InvalidEscapeError> {
+pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, InvalidEscapeError> {
     logical_lines(bytes)
         .into_iter()
         .map(|logical| parse_entry(&logical))

@@ -1,5 +1,6 @@
 //! The membership of a server, and the settings for the connections between members.
 
+use super::tls::TlsSettings;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::time::Duration;
 use zk_proto::ServerId;
@@ -118,6 +119,12 @@ pub struct QuorumConfig {
     pub only_member_addresses: bool,
     /// `multiAddress.enabled`: whether a server may have several addresses.
     pub allows_many_addresses: bool,
+    /// `sslQuorum`: whether this server connects with TLS, and accepts only TLS.
+    pub dials_tls: bool,
+    /// `portUnification`: whether this server accepts connections with and without TLS.
+    pub accepts_tls_and_plain: bool,
+    /// The stores and rules of TLS. The admin server uses the stores too.
+    pub tls: TlsSettings,
 }
 
 impl Default for QuorumConfig {
@@ -143,6 +150,12 @@ impl Default for QuorumConfig {
             has_keep_alive: false,
             only_member_addresses: false,
             allows_many_addresses: false,
+            dials_tls: false,
+            accepts_tls_and_plain: false,
+            tls: TlsSettings {
+                verifies_client_host: true,
+                ..TlsSettings::default()
+            },
         }
     }
 }

@@ -9,7 +9,7 @@ use super::membership_files::{own_line_path, proposed_file_path};
 use super::origin::SettingOrigin;
 use super::settings::{self, Setting};
 use super::table;
-use super::{Config, ListenAddress, Membership, ServerId};
+use super::{Config, ListenAddress, Membership, SecurePortConfig, ServerId};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub(super) fn resolve(
 ) -> Result<LoadedConfig, ConfigError> {
     let mut warnings = Vec::new();
     let settings = SettingsResolver {
-        path: sources.path,
+        sources,
         read_file,
         list: settings::collect_settings(sources, &mut warnings)?,
     };
@@ -54,16 +54,18 @@ pub(super) fn resolve(
     let client_origin =
         settings.apply_client_port_of_server_line(ensemble.as_ref(), &mut config, &mut warnings)?;
     if client_origin.is_none() && settings.get("clientPort").is_none() {
-        if config.membership.is_none() || settings.get("clientPortAddress").is_some() {
+        let has_secure_port = config.client_port.secure.is_some();
+        let may_lack_port = config.membership.is_some() || has_secure_port;
+        if !may_lack_port || settings.get("clientPortAddress").is_some() {
             settings.require("clientPort", "the port that clients connect to")?;
         }
         config.client_port.address = ListenAddress::Nowhere;
         let warning = "clientPort is not set: this member votes and can lead, and clients cannot \
                        connect to it";
-        warnings.push(warning.to_owned());
+        warnings.extend((!has_secure_port).then(|| warning.to_owned()));
     }
     settings.check_timeouts(&mut config)?;
-    settings.check_enforced_auth(&config)?;
+    settings.apply_protection(&mut config, &mut warnings)?;
     settings.warn_of_unsafe_settings(&mut warnings);
     settings.warn_of_metrics(&config, &mut warnings);
     let given = settings.list.iter();
@@ -79,20 +81,37 @@ pub(super) fn resolve(
 }
 
 /// The effective settings, the path of the configuration file, and access to the other files.
-struct SettingsResolver<'a> {
-    path: &'a Path,
+pub(super) struct SettingsResolver<'a> {
+    sources: &'a ConfigSources<'a>,
     read_file: FileReader<'a>,
-    list: Vec<Setting>,
+    pub(super) list: Vec<Setting>,
 }
 
 impl SettingsResolver<'_> {
-    fn get(&self, name: &str) -> Option<&Setting> {
+    pub(super) fn get(&self, name: &str) -> Option<&Setting> {
         self.list.iter().find(|setting| setting.name == name)
     }
 
-    fn origin(&self, name: &str) -> SettingOrigin {
+    pub(super) fn origin(&self, name: &str) -> SettingOrigin {
         self.get(name)
             .map_or(SettingOrigin::Default, |setting| setting.origin.clone())
+    }
+
+    /// The setting of a boolean key, if it is `true`.
+    pub(super) fn switched_on(&self, name: &str) -> Option<&Setting> {
+        self.get(name).filter(|setting| setting.value.bool())
+    }
+
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        self.switched_on(name).is_some()
+    }
+
+    pub(super) fn text_or<'b>(&'b self, name: &str, default: &'b str) -> &'b str {
+        self.get(name).map_or(default, |setting| &setting.text)
+    }
+
+    pub(super) fn system_property(&self, name: &str) -> Option<String> {
+        settings::system_property(self.sources, name)
     }
 
     fn require(&self, key: &'static str, expected: &'static str) -> Result<(), ConfigError> {
@@ -100,10 +119,10 @@ impl SettingsResolver<'_> {
             return Ok(());
         }
         let message = format!("{key} is not set: {expected}");
-        Err(invalid(self.path.display(), message))
+        Err(invalid(self.sources.path.display(), message))
     }
 
-    fn read(&self, path: &Path) -> Result<Option<String>, ConfigError> {
+    pub(super) fn read(&self, path: &Path) -> Result<Option<String>, ConfigError> {
         (self.read_file)(path).map_err(|source| ConfigError::Read {
             path: path.to_owned(),
             source,
@@ -182,7 +201,7 @@ impl SettingsResolver<'_> {
     }
 
     fn check_addresses(&self, ensemble: &EnsembleConfig) -> Result<(), ConfigError> {
-        if (self.get("multiAddress.enabled")).is_some_and(|setting| setting.value.bool()) {
+        if self.is_on("multiAddress.enabled") {
             return Ok(());
         }
         let mut servers = ensemble.servers().iter();
@@ -294,7 +313,7 @@ impl SettingsResolver<'_> {
         &self,
         active: &EnsembleConfig,
     ) -> Result<Option<EnsembleConfig>, ConfigError> {
-        let Some(proposed) = self.read_members(&proposed_file_path(self.path))? else {
+        let Some(proposed) = self.read_members(&proposed_file_path(self.sources.path))? else {
             return Ok(None);
         };
         self.check_addresses(&proposed)?;
@@ -303,7 +322,7 @@ impl SettingsResolver<'_> {
 
     /// The line that this server saved when it stored a membership without this line.
     fn read_own_line(&self, id: ServerId) -> Result<Option<EnsembleServer>, ConfigError> {
-        let path = own_line_path(self.path);
+        let path = own_line_path(self.sources.path);
         let text = self.read(&path)?.unwrap_or_default();
         let line = text.trim().strip_prefix(&format!("server.{id}="));
         let server = line.map(str::parse).transpose();
@@ -361,6 +380,9 @@ impl SettingsResolver<'_> {
             (None, Some(ensemble)) => ensemble.servers().iter().map(|(&id, s)| (id, s)).next(),
             (None, None) => None,
         };
+        if let Some((id, server)) = own {
+            self.apply_secure_port(id, server, &mut config.client_port.secure)?;
+        }
         let Some((id, server, client)) =
             own.and_then(|(id, server)| Some((id, server, server.client_address()?)))
         else {
@@ -399,6 +421,32 @@ impl SettingsResolver<'_> {
         Ok(Some(origin))
     }
 
+    /// Applies the secure client port in this server's own line.
+    fn apply_secure_port(
+        &self,
+        id: ServerId,
+        server: &EnsembleServer,
+        secure: &mut Option<SecurePortConfig>,
+    ) -> Result<(), ConfigError> {
+        let Some(in_line) = server.secure_client_address() else {
+            return Ok(());
+        };
+        let (address, port) = (ListenAddress::from(&in_line.host), in_line.port);
+        match secure.replace(SecurePortConfig { address, port }) {
+            Some(old) if old.port != port => Err(self.server_conflict(
+                id,
+                server,
+                "its secure port differs from secureClientPort",
+            )),
+            // The narrower address counts.
+            Some(old) if in_line.host.is_wildcard() => {
+                *secure = Some(old);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn check_timeouts(&self, config: &mut Config) -> Result<(), ConfigError> {
         /// The protocol sends a timeout as 32 bits of milliseconds.
         const TIMEOUT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
@@ -425,30 +473,10 @@ impl SettingsResolver<'_> {
         Err(invalid(origin, message))
     }
 
-    fn check_enforced_auth(&self, config: &Config) -> Result<(), ConfigError> {
-        let Some(enabled) = self.get("enforce.auth.enabled").filter(|s| s.value.bool()) else {
-            return Ok(());
-        };
-        let schemes = &config.core.auth.enforced_schemes;
-        if schemes.is_empty() {
-            return Err(enabled.conflict("expected schemes in enforce.auth.schemes"));
-        }
-        let is_known = |scheme: &&String| match scheme.as_str() {
-            "digest" => config.core.auth.digest_enabled,
-            name => name == "ip",
-        };
-        match schemes.iter().find(|scheme| !is_known(scheme)) {
-            None => Ok(()),
-            Some(scheme) => Err(invalid(
-                self.origin("enforce.auth.schemes"),
-                format!("enforce.auth.schemes names {scheme}: expected ip or digest"),
-            )),
-        }
-    }
-
     fn warn_of_metrics(&self, config: &Config, warnings: &mut Vec<String>) {
         let given = self
             .get("metricsProvider.httpPort")
+            .or(self.get("metricsProvider.httpsPort"))
             .or(self.get("metricsProvider.httpHost"));
         if let Some(port) = given.filter(|_| !config.metrics.is_enabled) {
             warnings.push(format!(

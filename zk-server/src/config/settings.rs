@@ -7,7 +7,7 @@ use super::error::{ConfigError, invalid};
 use super::format::{ANY_INT, SettingValue, ValueFormat};
 use super::jvm_flags::JvmFlags;
 use super::key::{ConfigKey, KeySupport, PROPERTY_PREFIX};
-use super::load::{ConfigSources, JVM_VARIABLES};
+use super::load::ConfigSources;
 use super::origin::SettingOrigin;
 use super::properties;
 use super::table;
@@ -64,6 +64,16 @@ struct RawSetting {
     origin: SettingOrigin,
 }
 
+/// The value that a system property would have in Apache's server.
+pub(super) fn system_property(sources: &ConfigSources<'_>, name: &str) -> Option<String> {
+    let all = read_sources(sources, &mut Vec::new()).ok()?;
+    let last = all.into_iter().rfind(|(key, _, origin)| {
+        let is_line = matches!(origin, SettingOrigin::File { .. });
+        key == name || is_line && name.strip_prefix(PROPERTY_PREFIX) == Some(key)
+    });
+    last.map(|(_, value, _)| value)
+}
+
 /// Collects the effective settings, in the order of the sources. It adds a warning for each setting
 /// without effect.
 pub(super) fn collect_settings(
@@ -109,8 +119,8 @@ fn read_sources(
         }
         all.push((property.key, property.value, origin));
     }
-    for (variable, text) in JVM_VARIABLES.into_iter().zip(sources.jvm_flags) {
-        let flags = JvmFlags::parse(text).map_err(|error| invalid(variable, error))?;
+    for &(variable, text) in sources.jvm_flags {
+        let flags = JvmFlags::parse(variable, text).map_err(|error| invalid(variable, error))?;
         if !flags.options.is_empty() {
             let options = flags.options.join(" ");
             warnings.push(format!(

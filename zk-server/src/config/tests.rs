@@ -66,7 +66,10 @@ impl<'a> TestSources<'a> {
         let sources = ConfigSources {
             path: Path::new("zoo.cfg"),
             text: self.file.as_bytes(),
-            jvm_flags: [self.jvm_flags, self.shared_jvm_flags],
+            jvm_flags: &[
+                ("SERVER_JVMFLAGS", self.jvm_flags),
+                ("JVMFLAGS", self.shared_jvm_flags),
+            ],
             overrides: &overrides,
         };
         Config::parse(&sources, |path| {
@@ -258,7 +261,7 @@ fn a_jvm_bound_to_ipv4_listens_on_ipv4() {
 fn load_reads_the_file_and_myid() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("zoo.cfg");
-    let load_file = || Config::load(&path, [""; 2], &[]);
+    let load_file = || Config::load(&path, &[], &[]);
     let error = load_file().unwrap_err();
     assert!(matches!(error, ConfigError::Read { .. }), "{error}");
     let text = format!("dataDir={}\nclientPort=2181", folder.path().display());
@@ -304,6 +307,7 @@ fn the_effective_configuration_hides_secrets_and_is_valid_json() {
     let first = &json["settings"][0];
     assert_eq!(first["key"], "dataDir");
     assert_eq!(first["origin"], "zoo.cfg:1");
-    let warning = "zoo.cfg:4: ssl.keyStore.password has no effect: the client port has no TLS";
+    let warning = "zoo.cfg:6: javax.net.ssl.keyStorePassword has no effect: this server does not \
+                   run in a JVM";
     assert_eq!(json["warnings"][0], warning);
 }

@@ -184,8 +184,9 @@ impl EffectDispatcher {
             }
             QuorumEffect::MembershipChanged(known) => {
                 let now = self.server.clock.elapsed();
-                if let Some(address) = ensemble.set_membership(now, known) {
-                    self.server.move_client_port(&address);
+                let moves = ensemble.set_membership(now, known);
+                for (port, moved) in self.server.client_ports.iter().zip(moves) {
+                    moved.inspect(|address| port.move_to(address));
                 }
             }
             QuorumEffect::PersistHistory(history) => {

@@ -147,7 +147,7 @@ impl EnsembleLinks {
         &mut self,
         now: Duration,
         known: KnownMemberships,
-    ) -> Option<Address> {
+    ) -> [Option<Address>; 2] {
         info!(
             active = %known.active().version(),
             proposed = ?known.proposed().map(EnsembleConfig::version),

@@ -387,10 +387,12 @@ impl LoopState {
         let input = match message {
             ToCore::Connect { link, request } if !is_stopping => {
                 let (conn, peer) = (link.id, link.peer.ip());
+                let subject = link.tls_subject.get().cloned().flatten();
                 self.dispatcher.add_client(link);
                 Input::Connect {
                     conn,
                     peer,
+                    subject,
                     request,
                 }
             }

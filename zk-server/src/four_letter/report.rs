@@ -236,10 +236,11 @@ async fn server_configuration(server: &ServerContext) -> String {
     let sizes = DirSizes::read(server).await;
     let settings = SettingsReport::of(server);
     format!(
-        "clientPort={}\nsecureClientPort=-1\ndataDir={}\ndataDirSize={}\ndataLogDir={}\n\
+        "clientPort={}\nsecureClientPort={}\ndataDir={}\ndataDirSize={}\ndataLogDir={}\n\
          dataLogSize={}\ntickTime={}\nmaxClientCnxns={}\nminSessionTimeout={}\n\
          maxSessionTimeout={}\nclientPortListenBacklog={}\nserverId={}\n",
         settings.client_port,
+        server.client_ports[1].number().map_or(-1, i32::from),
         settings.data_dir.display(),
         sizes.data,
         settings.data_log_dir.display(),

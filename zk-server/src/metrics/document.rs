@@ -3,17 +3,22 @@
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use super::table::{always_zero, clients, disk, ensemble, process, steps, tree};
+use super::table::{always_zero, clients, disk, ensemble, process, security, steps, tree};
 use super::{Metric, MetricKind};
 
 const INTRODUCTION: &str = include_str!("document.md");
 
 /// Each area with its heading and a sentence about all of its metrics.
-const DOCUMENT_SECTIONS: [(&str, &str, &[Metric]); 7] = [
+const DOCUMENT_SECTIONS: [(&str, &str, &[Metric]); 8] = [
     (
         "Clients",
         "Connections, sessions and requests at this server.",
         clients::METRICS,
+    ),
+    (
+        "TLS and authentication",
+        "The two metrics of the stores exist only on a server with TLS.",
+        security::METRICS,
     ),
     ("Data tree", "Znodes, watches and quotas.", tree::METRICS),
     (

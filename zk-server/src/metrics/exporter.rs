@@ -25,6 +25,7 @@ use crate::context::ServerContext;
 use crate::error::ServerError;
 use crate::http;
 use crate::net;
+use crate::security::{PortTls, Security};
 
 /// The age up to which a text is sent again.
 const CACHE_TTL: Duration = Duration::from_secs(1);
@@ -32,27 +33,43 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 /// The time after which an idle connection is closed. Prometheus reads every 15 to 60 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Opens the port for Prometheus, if the configuration has one.
+/// A listening socket for HTTP or for HTTPS.
+type MetricsListener = (TcpListener, Option<PortTls>);
+
+/// Opens the ports for Prometheus that the configuration has.
 ///
 /// # Errors
 /// [`ServerError::MetricsPort`]
-pub(crate) async fn listen(config: &MetricsConfig) -> Result<Vec<TcpListener>, ServerError> {
-    if !config.is_enabled {
-        return Ok(Vec::new());
+pub(crate) async fn listen(
+    config: &MetricsConfig,
+    security: &Security,
+) -> Result<Vec<MetricsListener>, ServerError> {
+    let plain = config.has_plain_port.then_some((config.port, None));
+    let secure = config
+        .https_port
+        .map(|port| (port, security.metrics.clone()));
+    let mut listeners = Vec::new();
+    for (port, tls) in plain
+        .into_iter()
+        .chain(secure)
+        .filter(|_| config.is_enabled)
+    {
+        let opened = net::bind(&config.address, port, None).await;
+        let opened = opened.map_err(|source| ServerError::MetricsPort {
+            address: format!("{}, port {port}", config.address),
+            source,
+        })?;
+        listeners.extend(opened.into_iter().map(|listener| (listener, tls.clone())));
     }
-    let opened = net::bind(&config.address, config.port, None).await;
-    opened.map_err(|source| ServerError::MetricsPort {
-        address: format!("{}, port {}", config.address, config.port),
-        source,
-    })
+    Ok(listeners)
 }
 
 /// Serves Prometheus until the tasks are aborted.
-pub(crate) fn serve(listeners: Vec<TcpListener>, server: &Arc<ServerContext>) -> JoinSet<()> {
+pub(crate) fn serve(listeners: Vec<MetricsListener>, server: &Arc<ServerContext>) -> JoinSet<()> {
     let routes = routes(Arc::clone(server));
     let serving = listeners.into_iter();
     serving
-        .map(|listener| http::serve(listener, routes.clone(), IDLE_TIMEOUT))
+        .map(|(listener, tls)| http::serve(listener, tls, routes.clone(), IDLE_TIMEOUT))
         .collect()
 }
 

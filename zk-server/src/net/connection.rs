@@ -31,11 +31,13 @@ use tokio_util::io::poll_read_buf;
 use tracing::{debug, error};
 use zk_proto::{
     ChunkedBuffer, ConnectRequest, Create, DecodeError, ErrorCode, FrameError, MultiOp, OpCode,
-    Reader, Record, ReplyHeader, Request, RequestHeader, Xid, split_frame,
+    Reader, Record, ReplyHeader, Request, RequestHeader, Response, Xid, split_frame,
 };
 use zk_server_core::IncomingRequest;
+use zk_tls::MaybeTlsStream;
 
 use super::first_message::{self, FirstMessage};
+use super::login::ConnectionLogin;
 use crate::clients::ClientLink;
 use crate::clients::blocking_worker::{LONG_MESSAGE_BYTES, encode_long_replies, has_long_reply};
 use crate::clients::link::{LinkCommand, ToClient};
@@ -43,6 +45,7 @@ use crate::context::ServerContext;
 use crate::log_limit::warn_limited;
 use crate::messages::ToCore;
 use crate::places::PlaceGuard;
+use crate::security::PortTls;
 use crate::stats::{LatencyClass, to_millis};
 
 /// Size of a read, unless the rest of a long frame is expected.
@@ -76,12 +79,13 @@ thread_local! {
 /// Serves a connection until it ends, then removes it from the registry.
 pub(crate) async fn serve(
     stream: TcpStream,
+    tls: Option<Arc<PortTls>>,
     place: PlaceGuard,
     link: Arc<ClientLink>,
     server: Arc<ServerContext>,
 ) {
     // The first message is boxed because it ends soon. An idle session then keeps no memory for it.
-    let first_message = Box::pin(first_message::read(stream, place, &link, &server));
+    let first_message = Box::pin(first_message::read(stream, tls, place, &link, &server));
     match AssertUnwindSafe(first_message).catch_unwind().await {
         Ok(Ok(FirstMessage {
             stream,
@@ -118,6 +122,8 @@ pub(super) enum DisconnectReason {
     Evicted,
     /// The handshake did not arrive in time.
     HandshakeDeadline,
+    /// The client's certificate is trusted, but unsuitable for this reason.
+    BadCertificate(&'static str),
     /// The first frame is not a handshake.
     BadHandshake(DecodeError),
     /// The length of a frame exceeds the limit.
@@ -174,6 +180,9 @@ impl DisconnectReason {
                     "the client does not read its replies; closing the connection"
                 );
             }
+            Self::BadCertificate(reason) => {
+                warn_limited!(%peer, reason, "refusing the certificate of a client");
+            }
             Self::BadHandshake(error) => {
                 warn_limited!(%peer, %error, "not a handshake; closing the connection");
             }
@@ -217,7 +226,8 @@ struct UnansweredRequest {
 }
 
 struct ConnectionTask {
-    stream: TcpStream,
+    stream: MaybeTlsStream,
+    login: ConnectionLogin,
     link: Arc<ClientLink>,
     server: Arc<ServerContext>,
     /// Received bytes that are not split into frames yet.
@@ -231,7 +241,7 @@ struct ConnectionTask {
     request_bytes: usize,
     /// The memory of `input` and of the requests, as last charged to the budget.
     charged_bytes: usize,
-    /// Bytes of the identities that the client has added with addauth. A follower sends them to
+    /// Bytes of the identities from addauth and from TLS. A follower sends them to
     /// the leader with each write, so they count as part of each request.
     identity_bytes: usize,
     /// Size of the replies in `output`.
@@ -246,13 +256,14 @@ struct ConnectionTask {
 
 impl ConnectionTask {
     fn new(
-        stream: TcpStream,
+        stream: MaybeTlsStream,
         input: BytesMut,
         link: &Arc<ClientLink>,
         server: &Arc<ServerContext>,
     ) -> Self {
         Self {
             stream,
+            login: ConnectionLogin::default(),
             link: Arc::clone(link),
             server: Arc::clone(server),
             input,
@@ -260,7 +271,9 @@ impl ConnectionTask {
             requests: VecDeque::new(),
             request_bytes: 0,
             charged_bytes: 0,
-            identity_bytes: 0,
+            identity_bytes: (link.tls_subject.get().into_iter().flatten())
+                .map(String::len)
+                .sum(),
             reply_bytes: 0,
             is_known_to_core: false,
             is_accepted: false,
@@ -376,8 +389,14 @@ impl ConnectionTask {
     /// Sends requests to the loop.
     async fn send_requests(
         &mut self,
-        requests: Vec<IncomingRequest>,
+        mut requests: Vec<IncomingRequest>,
     ) -> Result<(), DisconnectReason> {
+        if let Some(login) = &self.server.config.sasl.clients
+            && requests.iter().any(|it| it.header.op == OpCode::SASL)
+        {
+            Box::pin((self.login).check_tokens(&mut requests, login, &self.link, &self.server))
+                .await;
+        }
         self.link.set_outstanding(self.requests.len());
         let message = ToCore::Requests {
             conn: self.link.id,
@@ -435,6 +454,8 @@ impl ConnectionTask {
                     continue;
                 }
             }
+            // TLS keeps bytes that the socket has not taken. It wakes the task to continue.
+            _ = Pin::new(&mut self.stream).poll_flush(context)?;
             if command == LinkCommand::Close {
                 // These are the last replies. All other requests stay without a reply.
                 let rest = self.link.take_last_replies();
@@ -534,6 +555,13 @@ impl ConnectionTask {
                                 header.encode(out);
                                 if header.err.is_ok() {
                                     response.encode(out);
+                                } else if self
+                                    .requests
+                                    .front()
+                                    .is_some_and(|it| it.op == OpCode::SASL)
+                                {
+                                    // Java's client reads a token before it looks at the error.
+                                    Response::Token(None).encode(out);
                                 }
                             });
                         } else {
@@ -683,7 +711,9 @@ impl ConnectionTask {
     }
 
     fn record_request(&mut self, frame_bytes: usize, incoming: &IncomingRequest, received_ms: u64) {
-        let IncomingRequest { header, request } = incoming;
+        let IncomingRequest {
+            header, request, ..
+        } = incoming;
         if let Ok(Request::Auth(auth)) = request {
             let identities_max = self.server.config.core.limits.identity_bytes_max;
             let bytes = self.identity_bytes + auth.auth.len();
@@ -781,7 +811,7 @@ impl ConnectionTask {
             .await??;
             yield_now().await;
         }
-        self.stream.shutdown().await?;
+        timeout(WRITE_STALL_TIMEOUT, self.stream.shutdown()).await??;
         self.release_buffers();
         if self.server.stop.is_cancelled() {
             return Ok(());
@@ -803,7 +833,11 @@ fn decode_request(frame: &Bytes) -> Result<IncomingRequest, DecodeError> {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader)?;
     let request = Request::decode(header.op, &mut reader, usize::MAX);
-    Ok(IncomingRequest { header, request })
+    Ok(IncomingRequest {
+        header,
+        request,
+        sasl: None,
+    })
 }
 
 /// The number of operations, paths and ACL entries in a request. Each takes more memory than it

@@ -4,6 +4,7 @@
 //! socket from the poller for a while. Each further pause is much longer. So many sockets that send
 //! single bytes cost almost nothing, and they do not all wake at once.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -14,15 +15,21 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_util::io::InspectWriter;
 use zk_proto::{ConnectRequest, Reader, Record, split_frame};
+use zk_tls::MaybeTlsStream;
 
 use super::connection::{DisconnectReason, LINGER_TIMEOUT};
 use crate::clients::ClientLink;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
 use crate::places::{PlaceGuard, PlaceOwner};
+use crate::security::{PortTls, accept_with};
 
 /// The longest frame of a connection without a session.
 const FRAME_BYTES_MAX: usize = 4096;
+/// The most that rustls buffers during a handshake.
+const TLS_HANDSHAKE_BYTES: usize = 64 << 10;
+/// The usual size of the keys and buffers of a connection with TLS.
+const TLS_CONNECTION_BYTES: usize = 16 << 10;
 /// The first pause after an incomplete first message. The connection's number adds up to the same
 /// time again.
 const INITIAL_POLL_PAUSE: Duration = Duration::from_millis(10);
@@ -32,7 +39,7 @@ const JITTER_STEPS: u32 = 256;
 
 /// A connection with its handshake.
 pub(super) struct FirstMessage {
-    pub(super) stream: TcpStream,
+    pub(super) stream: MaybeTlsStream,
     /// Bytes after the handshake.
     pub(super) rest: BytesMut,
     pub(super) request: ConnectRequest,
@@ -51,13 +58,18 @@ enum FirstMessageKind {
 /// arrive in time, if a newcomer needs its place, or if the server stops.
 pub(super) async fn read(
     stream: TcpStream,
+    tls: Option<Arc<PortTls>>,
     place: PlaceGuard,
     link: &ClientLink,
     server: &Arc<ServerContext>,
 ) -> Result<FirstMessage, DisconnectReason> {
     let serve = async {
         let deadline = server.config.limits.handshake_deadline;
-        let read = timeout(deadline, read_until_complete(stream, link, server)).await;
+        let read = async {
+            let stream = secure(stream, tls.as_deref(), &place.owner, link, server).await?;
+            read_until_complete(stream, link, server).await
+        };
+        let read = timeout(deadline, read).await;
         match read.or(Err(DisconnectReason::HandshakeDeadline))?? {
             (stream, rest, FirstMessageKind::Handshake(request, bytes)) => Ok(FirstMessage {
                 stream,
@@ -81,8 +93,44 @@ pub(super) async fn read(
     message.inspect_err(|_| server.registry.remove(link))
 }
 
+/// Makes the TLS handshake if the connection has TLS, and records the client's certificate.
+async fn secure(
+    stream: TcpStream,
+    tls: Option<&PortTls>,
+    client: &Arc<PlaceOwner>,
+    link: &ClientLink,
+    server: &ServerContext,
+) -> Result<MaybeTlsStream, DisconnectReason> {
+    let peer = link.peer.ip();
+    let _charge = tls.map(|_| server.charge_buffer(client, TLS_HANDSHAKE_BYTES));
+    let stream = accept_with(tls, stream, peer).await?;
+    let certificate = stream.peer_certificate();
+    if let Some(certificate) = &certificate {
+        let needs_address = server.config.client_port.tls.checks_client_host();
+        if needs_address && !certificate.addresses.contains(&peer) {
+            return Err(DisconnectReason::BadCertificate(
+                "it does not name the client's address",
+            ));
+        }
+        if certificate.subject.len() > server.config.core.limits.identity_bytes_max {
+            return Err(DisconnectReason::BadCertificate(
+                "its subject exceeds limits.identityBytes",
+            ));
+        }
+    } else if server.security.clients.is_some() {
+        let [remote, local] = &server.security.anonymous_connections;
+        (if peer.is_loopback() { local } else { remote }).fetch_add(1, Relaxed);
+    }
+    if stream.is_tls() {
+        link.charge(TLS_CONNECTION_BYTES, &server.memory);
+        link.tls_subject
+            .get_or_init(|| certificate.map(|it| it.subject));
+    }
+    Ok(stream)
+}
+
 async fn answer(
-    mut stream: TcpStream,
+    mut stream: MaybeTlsStream,
     word: FourLetterWord,
     mask: i64,
     client: &Arc<PlaceOwner>,
@@ -98,22 +146,28 @@ async fn answer(
     }
     let charge = server.charge_buffer(client, text.len());
     let mut writer = InspectWriter::new(&mut stream, |_| client.touch());
-    let written = timeout(deadline, writer.write_all(text.as_bytes())).await;
+    let write = async {
+        writer.write_all(text.as_bytes()).await?;
+        writer.flush().await
+    };
+    let written = timeout(deadline, write).await;
     written.or(Err(DisconnectReason::SlowReader))??;
     drop((text, charge));
     // When the client sees the end of the connection, the server must no longer list it.
     server.registry.mark_closing(link);
-    stream.shutdown().await?;
+    timeout(deadline, stream.shutdown())
+        .await
+        .or(Err(DisconnectReason::SlowReader))??;
     // Closing a socket with unread input would discard the answer.
     _ = timeout(LINGER_TIMEOUT, copy(&mut stream, &mut sink())).await;
     Ok(())
 }
 
 async fn read_until_complete(
-    mut stream: TcpStream,
+    mut stream: MaybeTlsStream,
     link: &ClientLink,
     server: &Arc<ServerContext>,
-) -> Result<(TcpStream, BytesMut, FirstMessageKind), DisconnectReason> {
+) -> Result<(MaybeTlsStream, BytesMut, FirstMessageKind), DisconnectReason> {
     let mut input = BytesMut::new();
     let number = u32::try_from(link.id.0 % u64::from(JITTER_STEPS)).unwrap_or(0);
     let mut pause = INITIAL_POLL_PAUSE + INITIAL_POLL_PAUSE * number / JITTER_STEPS;
@@ -152,9 +206,13 @@ fn parse(
     Ok(Some((kind, 4 + frame.len())))
 }
 
-/// Removes the socket from the poller for a pause.
-async fn pause_polling(stream: TcpStream, pause: Duration) -> Result<TcpStream, DisconnectReason> {
+/// Pauses. A socket without TLS leaves the poller for this time.
+async fn pause_polling(stream: MaybeTlsStream, pause: Duration) -> io::Result<MaybeTlsStream> {
+    let MaybeTlsStream::Plain(stream) = stream else {
+        sleep(pause).await;
+        return Ok(stream);
+    };
     let socket = stream.into_std()?;
     sleep(pause).await;
-    Ok(TcpStream::from_std(socket)?)
+    Ok(MaybeTlsStream::Plain(TcpStream::from_std(socket)?))
 }

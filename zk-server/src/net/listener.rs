@@ -18,11 +18,11 @@ use tracing::{debug, warn};
 use super::serve;
 use crate::clients::registry::ConnectionLimitError;
 use crate::clock::wall_ms;
-use crate::config::{ClientPortConfig, ListenAddress};
+use crate::config::ListenAddress;
 use crate::context::ServerContext;
-use crate::error::ServerError;
 use crate::log_limit::warn_limited;
 use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
+use crate::security::PortTls;
 
 /// Number of connections that can wait to be accepted, unless the configuration sets another
 /// number.
@@ -36,17 +36,6 @@ const FILES_RESERVED: u64 = 256;
 const CONNECTIONS_IN_RESERVE_MAX: usize = 4;
 /// Number of connections that are accepted before other tasks run.
 const ACCEPTS_PER_TURN: u32 = 16;
-
-/// Opens the client port.
-pub(crate) async fn bind_client_port(
-    port: &ClientPortConfig,
-) -> Result<Vec<TcpListener>, ServerError> {
-    let opened = bind(&port.address, port.port, port.backlog).await;
-    opened.map_err(|source| ServerError::Listen {
-        address: format!("{}, port {}", port.address, port.port),
-        source,
-    })
-}
 
 /// Opens the port on each address, or no port for [`ListenAddress::Nowhere`]. With port 0, the
 /// system chooses one port for all addresses.
@@ -158,15 +147,16 @@ async fn accept_socket(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 }
 
 /// Accepts clients and starts a task for each, until it is cancelled.
-pub(crate) async fn accept_connections(
+pub(super) async fn accept_connections(
     listener: TcpListener,
+    tls: Option<Arc<PortTls>>,
     server: Arc<ServerContext>,
     tasks: TaskTracker,
 ) {
     loop {
         for _ in 0..ACCEPTS_PER_TURN {
             let (stream, peer) = accept_socket(&listener).await;
-            admit_connection(stream, peer, &server, &tasks).await;
+            admit_connection(stream, peer, tls.clone(), &server, &tasks).await;
         }
         yield_now().await;
     }
@@ -188,6 +178,7 @@ fn check_open_files(socket: &impl AsRawFd) -> Result<(), ConnectionLimitError> {
 pub(crate) async fn admit_connection(
     mut stream: TcpStream,
     peer: SocketAddr,
+    tls: Option<Arc<PortTls>>,
     server: &Arc<ServerContext>,
     tasks: &TaskTracker,
 ) {
@@ -214,7 +205,7 @@ pub(crate) async fn admit_connection(
         warn_limited!(%peer, %error, "cannot set the options of a socket");
     }
     let place = sessionless.take(PlaceOwner::new(peer.ip()), 1);
-    tasks.spawn(serve(stream, place, link, Arc::clone(server)));
+    tasks.spawn(serve(stream, tls, place, link, Arc::clone(server)));
 }
 
 fn set_options(stream: &TcpStream, keep_alive: bool) -> io::Result<()> {

@@ -3,13 +3,14 @@
 //! This module handles frames, buffers and back-pressure. It passes requests to the loop that owns
 //! the core, and writes the replies in the order in which it receives them.
 
+mod client_port;
 mod connection;
 mod first_message;
 mod listener;
+mod login;
 
+pub(crate) use client_port::{BoundClientPort, ClientPort};
 pub(crate) use connection::serve;
 #[cfg(feature = "console")]
 pub(crate) use listener::admit_connection;
-pub(crate) use listener::{
-    accept, accept_connections, bind, bind_client_port, is_ipv6_unavailable, listen, resolve,
-};
+pub(crate) use listener::{accept, bind, is_ipv6_unavailable, listen, resolve};

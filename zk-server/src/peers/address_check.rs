@@ -1,7 +1,7 @@
 //! Checks the addresses from which other servers connect.
 //!
-//! The ports between servers do not verify the identity of a caller. Only its address can show that
-//! it is not a member, because a `server.N` line should contain that address. Address translation
+//! Without TLS and SASL, only the address of a caller can show that it is not a
+//! member, because a `server.N` line should contain that address. Address translation
 //! can change the address of a real member, so by default the server only logs a foreign address.
 
 #![expect(

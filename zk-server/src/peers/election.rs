@@ -10,8 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -25,6 +24,7 @@ use zk_server_core::QuorumInput;
 use zk_server_core::election::links::{
     AcceptDecision, DialDecision, ElectionLinks, LinkEffect, LinkId, LinkRefusal, LinksConfig,
 };
+use zk_tls::MaybeTlsStream;
 
 use super::unreachable::UnreachableVoters;
 use super::{FromPeer, PeerContext, PeerPort, socket};
@@ -87,17 +87,9 @@ pub(crate) enum ElectionEvent {
 }
 
 /// Sends messages to a connection's task. When it is dropped, the task writes the remaining
-/// messages and closes the connection.
-type VoterSender = mpsc::UnboundedSender<ToVoter>;
-
-/// A message to write on a connection of the election port.
-#[derive(Debug)]
-pub(crate) enum ToVoter {
-    /// The id and the addresses of this server.
-    InitialMessage(Bytes),
-    /// A vote. The task reports to the loop when it is written.
-    Vote(Bytes),
-}
+/// messages and closes the connection. If this server has opened the connection, the first message
+/// is the initial message. All others are votes, and the task reports when each is written.
+type VoterSender = mpsc::UnboundedSender<Bytes>;
 
 /// The loop's view of the connections on the election port.
 #[derive(Debug)]
@@ -188,16 +180,10 @@ impl ElectionConnections {
                 self.unreachable.record_dial_result(to, None);
                 match self.links.on_dialled(now, to, link) {
                     DialDecision::Keep => {
-                        send_to_task(
-                            &to_task,
-                            ToVoter::InitialMessage(self.initial_bytes.clone()),
-                        );
+                        send_to_task(&to_task, self.initial_bytes.clone());
                         self.add_open_link(link, to, to_task);
                     }
-                    DialDecision::Announce => send_to_task(
-                        &to_task,
-                        ToVoter::InitialMessage(self.initial_bytes.clone()),
-                    ),
+                    DialDecision::Announce => send_to_task(&to_task, self.initial_bytes.clone()),
                     DialDecision::Drop => {}
                 }
             }
@@ -240,7 +226,7 @@ impl ElectionConnections {
                 } => dial(&self.peers, peer, called_from, timeout),
                 LinkEffect::Write { link, message, .. } => {
                     if let Some(open) = self.open_links.get(&link) {
-                        send_to_task(&open.to_task, ToVoter::Vote(message));
+                        send_to_task(&open.to_task, message);
                     }
                 }
                 LinkEffect::Close { link } => {
@@ -288,7 +274,7 @@ fn initial_message(peers: &PeerContext) -> Bytes {
 }
 
 /// Sends a message to a task. If the task has ended, it has already reported that.
-fn send_to_task(to_task: &VoterSender, message: ToVoter) {
+fn send_to_task(to_task: &VoterSender, message: Bytes) {
     _ = to_task.send(message);
 }
 
@@ -308,13 +294,13 @@ pub(super) async fn accept_connections(listener: TcpListener, peers: Arc<PeerCon
 /// newer connections need its place first.
 async fn serve_accepted(
     peers: &PeerContext,
-    mut stream: TcpStream,
+    stream: TcpStream,
     peer: SocketAddr,
     place: PlaceGuard,
 ) {
-    let introduced = read_peer_identity(peers, &mut stream, peer);
+    let introduced = read_peer_identity(peers, stream, peer);
     let introduced = place.owner.displaced.run_until_cancelled(introduced);
-    if let Some((link, input, orders)) = introduced.await.flatten() {
+    if let Some((link, stream, input, orders)) = introduced.await.flatten() {
         drop(place);
         serve(peers, link, stream, input, orders).await;
     }
@@ -324,15 +310,21 @@ async fn serve_accepted(
 /// server.
 async fn read_peer_identity(
     peers: &PeerContext,
-    stream: &mut TcpStream,
+    stream: TcpStream,
     peer: SocketAddr,
-) -> Option<(LinkId, BytesMut, mpsc::UnboundedReceiver<ToVoter>)> {
+) -> Option<(
+    LinkId,
+    MaybeTlsStream,
+    BytesMut,
+    mpsc::UnboundedReceiver<Bytes>,
+)> {
     if !peers.admits_address(peer).await {
         return None;
     }
+    let mut stream = peers.accept_tls(stream, peer).await?;
     let mut input = BytesMut::new();
     let within = peers.config.election_connect_timeout;
-    let initial_bytes = timeout(within, read_initial_message(stream, &mut input)).await;
+    let initial_bytes = timeout(within, read_initial_message(&mut stream, &mut input)).await;
     let message = match initial_bytes {
         Ok(Ok(message)) => message,
         Ok(Err(ended)) => {
@@ -344,6 +336,7 @@ async fn read_peer_identity(
             return None;
         }
     };
+    peers.accept_login(&mut stream, &mut input, peer).await?;
     let link = peers.next_election_link_id();
     let (to_task, orders) = mpsc::unbounded_channel();
     let event = ElectionEvent::Accepted {
@@ -354,11 +347,11 @@ async fn read_peer_identity(
         to_task,
     };
     send_to_loop(peers, event).await;
-    Some((link, input, orders))
+    Some((link, stream, input, orders))
 }
 
 async fn read_initial_message(
-    stream: &mut TcpStream,
+    stream: &mut MaybeTlsStream,
     input: &mut BytesMut,
 ) -> Result<InitialMessage, ElectionLinkError> {
     loop {
@@ -383,11 +376,16 @@ fn dial(peers: &Arc<PeerContext>, to: ServerId, called_from: Vec<Address>, withi
         }
         let has_keep_alive = dialling.config.has_keep_alive;
         match socket::dial(&addresses, within, has_keep_alive).await {
-            Ok(stream) => {
+            // A server that is loading its data accepts connections, but makes no handshake. The
+            // election must know that it is there (ADR 14), so the link counts from here.
+            Ok((stream, host)) => {
                 let link = dialling.next_election_link_id();
-                let (to_task, orders) = mpsc::unbounded_channel();
+                let (to_task, mut orders) = mpsc::unbounded_channel();
                 send_to_loop(&dialling, ElectionEvent::Dialled { link, to, to_task }).await;
-                serve(&dialling, link, stream, BytesMut::new(), orders).await;
+                match introduce(&dialling, stream, &host, &mut orders).await {
+                    Some((stream, input)) => serve(&dialling, link, stream, input, orders).await,
+                    None => send_to_loop(&dialling, ElectionEvent::Closed { link }).await,
+                }
             }
             Err(error) => {
                 debug!(%to, %error, "cannot connect to an election port");
@@ -395,6 +393,23 @@ fn dial(peers: &Arc<PeerContext>, to: ServerId, called_from: Vec<Address>, withi
             }
         }
     });
+}
+
+/// Authenticates a connection that this server has opened, and sends the initial message. Returns
+/// `None` if that fails, or if the loop does not want the connection.
+async fn introduce(
+    peers: &PeerContext,
+    stream: TcpStream,
+    host: &str,
+    orders: &mut mpsc::UnboundedReceiver<Bytes>,
+) -> Option<(MaybeTlsStream, BytesMut)> {
+    let initial_message = orders.recv().await?;
+    let (mut stream, mut input) = (peers.connect_tls(stream, host).await.ok()?, BytesMut::new());
+    write_message(peers, &mut stream, &initial_message)
+        .await
+        .ok()?;
+    peers.log_in(&mut stream, &mut input, host).await.ok()?;
+    Some((stream, input))
 }
 
 impl PeerContext {
@@ -450,18 +465,17 @@ enum ElectionLinkError {
 async fn serve(
     peers: &PeerContext,
     link: LinkId,
-    mut stream: TcpStream,
+    stream: MaybeTlsStream,
     input: BytesMut,
-    orders: mpsc::UnboundedReceiver<ToVoter>,
+    orders: mpsc::UnboundedReceiver<Bytes>,
 ) {
-    socket::set_tcp_user_timeout(&stream, peers.config.election_connect_timeout);
-    let (reader, writer) = stream.split();
+    socket::set_tcp_user_timeout(stream.socket(), peers.config.election_connect_timeout);
+    let (reader, writer) = split(stream);
     let ended = tokio::select! {
         biased;
         ended = write_votes(peers, link, writer, orders) => ended,
         ended = read_votes(peers, link, reader, input) => ended,
     };
-    drop(stream);
     debug!(?link, %ended, "connection on the election port ended");
     send_to_loop(peers, ElectionEvent::Closed { link }).await;
 }
@@ -469,29 +483,35 @@ async fn serve(
 async fn write_votes(
     peers: &PeerContext,
     link: LinkId,
-    mut socket: WriteHalf<'_>,
-    mut orders: mpsc::UnboundedReceiver<ToVoter>,
+    mut socket: WriteHalf<MaybeTlsStream>,
+    mut orders: mpsc::UnboundedReceiver<Bytes>,
 ) -> ElectionLinkError {
-    let within = peers.config.election_connect_timeout;
-    while let Some(order) = orders.recv().await {
-        let (bytes, is_vote) = match order {
-            ToVoter::InitialMessage(bytes) => (bytes, false),
-            ToVoter::Vote(bytes) => (bytes, true),
-        };
-        match timeout(within, socket.write_all(&bytes)).await {
-            Ok(Ok(())) if is_vote => send_to_loop(peers, ElectionEvent::Written { link }).await,
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => return error.into(),
-            Err(_) => return ElectionLinkError::WriteTimeout,
+    while let Some(vote) = orders.recv().await {
+        if let Err(ended) = write_message(peers, &mut socket, &vote).await {
+            return ended;
         }
+        send_to_loop(peers, ElectionEvent::Written { link }).await;
     }
     ElectionLinkError::ClosedLocally
+}
+
+async fn write_message(
+    peers: &PeerContext,
+    socket: &mut (impl AsyncWrite + Unpin),
+    message: &[u8],
+) -> Result<(), ElectionLinkError> {
+    let write = async {
+        socket.write_all(message).await?;
+        socket.flush().await
+    };
+    let written = timeout(peers.config.election_connect_timeout, write).await;
+    Ok(written.or(Err(ElectionLinkError::WriteTimeout))??)
 }
 
 async fn read_votes(
     peers: &PeerContext,
     link: LinkId,
-    mut socket: ReadHalf<'_>,
+    mut socket: ReadHalf<MaybeTlsStream>,
     mut input: BytesMut,
 ) -> ElectionLinkError {
     loop {

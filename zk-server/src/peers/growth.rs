@@ -1,25 +1,22 @@
 //! Lets empty members notice a server with data that cannot vote yet, because it is loading its
 //! data or still runs standalone. This happens when one server grows into an ensemble (ADR 14).
-#![expect(clippy::disallowed_methods, reason = "it connects to other servers")]
 
-use std::io;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tracing::warn;
 use zk_proto::ServerId;
+use zk_tls::TlsContext;
 
 use super::socket;
-use crate::config::{Config, Membership};
+use crate::config::{ClientPortConfig, Config, ListenAddress, Membership};
+use crate::probe::send_srvr;
 
-/// A voter that does not answer within this time is unreachable.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// An answer to `srvr` has a few hundred bytes.
-const ANSWER_BYTES_MAX: u64 = 4_096;
+/// The time limit for looking up the own host.
+const BIND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Opens the election port for the time in which this server loads its data. Returns `None` on a
 /// failure, which the server reports when it opens the port to vote.
@@ -36,22 +33,29 @@ pub(crate) async fn hold_election_port(config: &Config) -> Option<Vec<TcpListene
         config.quorum.listens_on_all,
         Some(NonZeroU32::MIN),
     );
-    timeout(PROBE_TIMEOUT, bound).await.ok()?.ok()
+    timeout(BIND_TIMEOUT, bound).await.ok()?.ok()
 }
 
 /// Another voter that is a standalone server with data. A voter whose `server.N` line has no
-/// client port is expected on `default_port`.
+/// client port is expected on the ports of this server.
 pub(crate) async fn find_standalone_voter(
     membership: &Membership,
-    default_port: u16,
+    own: &ClientPortConfig,
 ) -> Option<ServerId> {
+    let secure = own
+        .secure
+        .as_ref()
+        .filter(|_| own.address == ListenAddress::Nowhere);
+    // The start has loaded these stores a moment ago.
+    let tls = secure.and_then(|_| TlsContext::load(own.tls.for_accepting()).ok());
+    let default_port = secure.map_or(own.port, |secure| secure.port);
     let others = (membership.ensemble.participants()).filter(|&(id, _)| id != membership.id);
     let probes = others.map(async |(id, server)| {
-        let client = server.client_address();
-        let host = client.map(|it| &it.host).filter(|host| !host.is_wildcard());
-        let host = host.or(server.addresses().first().map(|it| &it.host))?;
-        let probe = send_srvr(host.as_str(), client.map_or(default_port, |it| it.port));
-        let answer = timeout(PROBE_TIMEOUT, probe).await.ok()?.ok()?;
+        let (host, port) = match server.reachable_client_address(tls.is_some()) {
+            Some(address) => (address.host, address.port),
+            None => (server.addresses().first()?.host.clone(), default_port),
+        };
+        let answer = send_srvr(host.as_str(), port, tls.as_ref()).await.ok()?;
         let has_line = |text| answer.lines().any(|line| line == text);
         (has_line("Mode: standalone") && !has_line("Zxid: 0x0")).then_some(id)
     });
@@ -63,15 +67,4 @@ pub(crate) async fn find_standalone_voter(
         );
     }
     found
-}
-
-async fn send_srvr(host: &str, port: u16) -> io::Result<String> {
-    let mut stream = TcpStream::connect((host, port)).await?;
-    stream.write_all(b"srvr").await?;
-    let mut answer = String::new();
-    stream
-        .take(ANSWER_BYTES_MAX)
-        .read_to_string(&mut answer)
-        .await?;
-    Ok(answer)
 }

@@ -11,6 +11,7 @@
 //! connects to which, which connection is kept, and what a packet means.
 
 mod address_check;
+mod authentication;
 mod election;
 pub(crate) mod growth;
 mod quorum;
@@ -37,9 +38,10 @@ use zk_server_core::LearnerPort;
 use zk_server_core::membership::KnownMemberships;
 
 use crate::clock::ServerClock;
-use crate::config::{Config, Membership, QuorumConfig};
+use crate::config::{Config, Membership, QuorumConfig, SaslConfig};
 use crate::error::ServerError;
 use crate::mutex::lock;
+use crate::security::Security;
 use crate::stats::ServerStats;
 use address_check::AddressChecker;
 pub(crate) use election::{ElectionConnections, ElectionEvent};
@@ -107,6 +109,8 @@ pub(crate) struct PeerContext {
     /// The addresses of this server. It keeps them after it has been removed from the ensemble.
     own_server: watch::Sender<EnsembleServer>,
     pub(crate) config: QuorumConfig,
+    sasl: SaslConfig,
+    security: Arc<Security>,
     /// Whether a reconfig can add servers to the ensemble.
     is_reconfig_enabled: bool,
     /// Time limit for an attempt to connect to the leader.
@@ -173,6 +177,7 @@ impl PeerContext {
     pub(crate) fn new(
         config: &Config,
         membership: &Membership,
+        security: &Arc<Security>,
         stats: &Arc<ServerStats>,
         clock: ServerClock,
     ) -> (Arc<Self>, PeerReceivers) {
@@ -189,6 +194,8 @@ impl PeerContext {
             packet_bytes_max: config.core.limits.txn_bytes_max + PACKET_OVERHEAD_BYTES,
             queue_bytes_max: config.limits.bytes_per_peer_max.get(),
             config: quorum.clone(),
+            sasl: config.sasl.clone(),
+            security: Arc::clone(security),
             address_check: AddressChecker::default(),
             stats: Arc::clone(stats),
             clock,
@@ -253,22 +260,24 @@ impl PeerContext {
     }
 
     /// Applies a changed or proposed membership. If it moves this server's ports, the server opens
-    /// the new ones. Returns this server's client address if the membership contains one that has
+    /// the new ones. Returns this server's ordinary and secure client address, if they have
     /// changed.
-    pub(crate) fn set_membership(&self, known: KnownMemberships) -> Option<Address> {
-        let mut moved_client_port = None;
+    pub(crate) fn set_membership(&self, known: KnownMemberships) -> [Option<Address>; 2] {
+        let mut moved_client_ports = [None, None];
         if let Some(line) = known.active().servers().get(&self.own_id) {
             self.own_server.send_if_modified(|own| {
-                let clients = line
-                    .client_address()
-                    .filter(|_| own.client_address() != line.client_address());
-                moved_client_port = clients.cloned();
+                let ports = [
+                    EnsembleServer::client_address,
+                    EnsembleServer::secure_client_address,
+                ];
+                moved_client_ports =
+                    ports.map(|of| of(line).filter(|_| of(own) != of(line)).cloned());
                 let before = std::mem::replace(own, line.clone());
                 before != *own
             });
         }
         *self.members() = known;
-        moved_client_port
+        moved_client_ports
     }
 
     /// The membership with which this server would start now.

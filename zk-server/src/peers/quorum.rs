@@ -16,8 +16,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::join3;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, oneshot};
@@ -28,6 +27,7 @@ use zk_proto::quorum::{FromLeader, FromLearner, Packet, split_packet};
 use zk_proto::{DecodeError, ServerId};
 use zk_server_core::{LearnerPort, QuorumLink, SnapshotView};
 use zk_storage::send_snapshot;
+use zk_tls::MaybeTlsStream;
 
 use super::send_queue::DRAIN_TIMEOUT;
 use super::{FromPeer, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses, socket};
@@ -52,6 +52,9 @@ const PACKETS_RESERVED_MAX: usize = 32;
 const SLICES_PER_WRITE: usize = 256;
 /// Maximum number of chunks of a snapshot that wait for storage or for the socket.
 const CHUNKS_WAITING_MAX: usize = 8;
+
+type ReadHalf<'a> = tokio::io::ReadHalf<&'a mut MaybeTlsStream>;
+type WriteHalf<'a> = tokio::io::WriteHalf<&'a mut MaybeTlsStream>;
 
 /// Events of a link, for the loop.
 #[derive(Debug)]
@@ -147,15 +150,15 @@ pub(super) async fn accept(listener: TcpListener, peers: Arc<PeerContext>, port:
 async fn serve_accepted(
     peers: &PeerContext,
     [members, others]: &[Arc<PlacePool>; 2],
-    mut stream: TcpStream,
+    stream: TcpStream,
     peer: SocketAddr,
     port: LearnerPort,
     place: PlaceGuard,
 ) {
     let mut input = BytesMut::new();
-    let introduced = read_peer_identity(peers, &mut stream, peer, &mut input);
+    let introduced = read_peer_identity(peers, stream, peer, &mut input);
     let introduced = place.owner.displaced.run_until_cancelled(introduced);
-    let Some(introduced) = introduced.await.flatten() else {
+    let Some((stream, introduced)) = introduced.await.flatten() else {
         return;
     };
     drop(place);
@@ -201,16 +204,18 @@ async fn serve_accepted(
     join3(serving, make_room, check).await;
 }
 
-/// Reads the first packet, which must identify the learner. Returns `None` if it does not.
+/// Authenticates the connection, and reads the first packet, which must identify the learner.
 async fn read_peer_identity(
     peers: &PeerContext,
-    stream: &mut TcpStream,
+    stream: TcpStream,
     peer: SocketAddr,
     input: &mut BytesMut,
-) -> Option<FromLearner> {
+) -> Option<(MaybeTlsStream, FromLearner)> {
     if !peers.admits_address(peer).await {
         return None;
     }
+    let mut stream = peers.accept_tls(stream, peer).await?;
+    peers.accept_login(&mut stream, input, peer).await?;
     let read = async {
         loop {
             if let Some(packet) = split_packet::<FromLearner>(input, FIRST_PACKET_BYTES_MAX)? {
@@ -224,7 +229,7 @@ async fn read_peer_identity(
     };
     let ended = match timeout(peers.snapshot_stall_timeout, read).await {
         Ok(Ok(packet @ (FromLearner::FollowerInfo { .. } | FromLearner::ObserverInfo { .. }))) => {
-            return Some(packet);
+            return Some((stream, packet));
         }
         Ok(Ok(_)) => QuorumLinkError::MissingId,
         Ok(Err(ended)) => ended,
@@ -253,12 +258,16 @@ pub(crate) fn dial_master(peers: &Arc<PeerContext>, to: ServerId, port: LearnerP
         };
         let addresses = port.map_or_else(Vec::new, |port| dialling.addresses(to, port));
         let within = dialling.leader_connect_timeout;
-        let dialled = socket::dial(&addresses, within, dialling.config.has_keep_alive).await;
-        let stream_and_peer = dialled.and_then(|stream| {
+        let mut input = BytesMut::new();
+        let connecting = async {
+            let (stream, host) =
+                socket::dial(&addresses, within, dialling.config.has_keep_alive).await?;
             let peer = stream.peer_addr()?;
-            Ok((stream, peer))
-        });
-        let (stream, peer) = match stream_and_peer {
+            let mut stream = dialling.connect_tls(stream, &host).await?;
+            dialling.log_in(&mut stream, &mut input, &host).await?;
+            io::Result::Ok((stream, peer))
+        };
+        let (stream, peer) = match connecting.await {
             Ok(connected) => connected,
             Err(error) => {
                 let (server, address) = (to.0, format_addresses(&addresses));
@@ -276,7 +285,6 @@ pub(crate) fn dial_master(peers: &Arc<PeerContext>, to: ServerId, port: LearnerP
             outgoing: Arc::clone(&outgoing),
         };
         let reader = PacketReader::<FromLeader>::new(&dialling, to_loop, link);
-        let input = BytesMut::new();
         serve(peer, stream, &outgoing, [begin], reader, input).await;
     });
 }
@@ -314,7 +322,7 @@ enum QuorumLinkError {
 /// Serves a link until it ends, and reports the end to the loop.
 async fn serve<P: IncomingPacket>(
     peer: SocketAddr,
-    mut stream: TcpStream,
+    mut stream: MaybeTlsStream,
     outgoing: &SendQueue,
     begin: impl IntoIterator<Item = QuorumEvent>,
     reader: PacketReader<'_, P>,
@@ -324,7 +332,7 @@ async fn serve<P: IncomingPacket>(
     for event in begin {
         send_to_loop(to_loop, event).await;
     }
-    let (input, output) = stream.split();
+    let (input, output) = split(&mut stream);
     let ended = tokio::select! {
         biased;
         () = outgoing.wait_for_close_deadline() => QuorumLinkError::ClosedLocally,
@@ -349,7 +357,7 @@ async fn serve<P: IncomingPacket>(
 
 /// Closes the link so that the other server can still read everything. If a socket is closed while
 /// it has unread input, the system resets the connection.
-async fn shut_down_and_drain(stream: &mut TcpStream) -> io::Result<()> {
+async fn shut_down_and_drain(stream: &mut MaybeTlsStream) -> io::Result<()> {
     stream.shutdown().await?;
     let mut trailing_bytes = [0; 512];
     while stream.read(&mut trailing_bytes).await? > 0 {}
@@ -577,7 +585,7 @@ async fn write_packets(
         outgoing.on_written(written);
         drop_written_bytes(packets, written);
     }
-    Ok(())
+    socket.flush().await
 }
 
 /// Removes the first `bytes` bytes from the packets.
@@ -608,6 +616,7 @@ async fn write_snapshot(
     });
     while let Some(chunk) = chunks.recv().await {
         socket.write_all(&chunk).await?;
+        socket.flush().await?;
         outgoing.on_snapshot_bytes_written(chunk.len());
         send_to_loop(to_loop, QuorumEvent::SnapshotProgress(link)).await;
     }
@@ -647,12 +656,13 @@ mod tests {
         let mut leader = TcpStream::connect(listener.local_addr().unwrap())
             .await
             .unwrap();
-        let (mut stream, _) = listener.accept().await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
         leader.write_all(b"the beginning").await.unwrap();
         stream.readable().await.unwrap();
         let (to_storage, mut chunks) = mpsc::channel(CHUNKS_WAITING_MAX);
         let (_rest, after) = oneshot::channel();
-        let (mut input, _) = stream.split();
+        let mut stream = MaybeTlsStream::Plain(stream);
+        let (mut input, _) = split(&mut stream);
         let pause_max = Duration::from_millis(50);
         let ended = read_snapshot(&mut input, BytesMut::new(), &to_storage, after, pause_max).await;
         assert!(

@@ -106,26 +106,27 @@ pub(super) fn to_tokio_listener(listener: StdTcpListener) -> Result<TcpListener,
 }
 
 /// Tries all addresses of a server, including all addresses of each name. Returns the first
-/// connection that succeeds.
+/// connection that succeeds, with the host of its address.
 pub(super) async fn dial(
     addresses: &[Address],
     within: Duration,
     has_keep_alive: bool,
-) -> io::Result<TcpStream> {
+) -> io::Result<(TcpStream, String)> {
     let connect = connect_to_first(addresses.iter().map(async |address| {
         let resolved = resolve(address.host.as_str(), address.port).await?;
-        connect_to_first(resolved.into_iter().map(TcpStream::connect)).await
+        let stream = connect_to_first(resolved.into_iter().map(TcpStream::connect)).await?;
+        Ok((stream, address.host.as_str().to_owned()))
     }));
     let late = || io::Error::new(io::ErrorKind::TimedOut, "no answer in time");
-    let stream = timeout(within, connect).await.map_err(|_| late())??;
+    let (stream, host) = timeout(within, connect).await.map_err(|_| late())??;
     set_options(&stream, has_keep_alive);
-    Ok(stream)
+    Ok((stream, host))
 }
 
 /// Returns the first successful connection. Each attempt starts a little later than the one before.
-async fn connect_to_first<F>(tries: impl Iterator<Item = F>) -> io::Result<TcpStream>
+async fn connect_to_first<T, F>(tries: impl Iterator<Item = F>) -> io::Result<T>
 where
-    F: Future<Output = io::Result<TcpStream>>,
+    F: Future<Output = io::Result<T>>,
 {
     let tries = tries.zip(0..).map(|(connect, index)| {
         Box::pin(async move {

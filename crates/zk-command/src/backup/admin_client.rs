@@ -20,6 +20,7 @@ use zk_proto::SessionId;
 use super::{BackupArgs, PendingFile};
 use crate::args::GlobalOptions;
 use crate::error::usage_error;
+use crate::security::Connector;
 
 const RATE_LIMIT_RETRY_DELAY: Duration = Duration::from_millis(350);
 /// The longest JSON answer. A list of 100,000 connections has about 60 MB.
@@ -28,6 +29,8 @@ const TIMEOUT_MESSAGE: &str = "no answer in time: check the server, or raise --t
 
 pub(super) struct AdminClient {
     address: String,
+    host: String,
+    connector: Connector,
     command_path: String,
     authorization: String,
     /// Limits each wait for the server, but not the whole download.
@@ -41,7 +44,12 @@ impl AdminClient {
         host: &str,
     ) -> crate::error::Result<Self> {
         let port = args.admin_port;
+        let tls = options.client_config()?.tls;
+        let has_certificate =
+            args.admin_https && tls.as_ref().is_some_and(|it| it.key_store.is_some());
         Ok(Self {
+            host: host.to_owned(),
+            connector: Connector::new(args.admin_https.then(|| tls.unwrap_or_default()))?,
             address: if host.contains(':') {
                 format!("[{host}]:{port}")
             } else {
@@ -49,6 +57,7 @@ impl AdminClient {
             },
             command_path: args.admin_path.trim_end_matches('/').to_owned(),
             authorization: match options.auth.as_slice() {
+                [] if has_certificate => "x509".to_owned(),
                 [] => "ip".to_owned(),
                 [(scheme, proof)] => format!("{scheme} {proof}"),
                 _ => return usage_error("the admin port accepts only one --auth"),
@@ -60,11 +69,9 @@ impl AdminClient {
     /// Whether the session is connected to this server. The request contains no credentials.
     pub(super) async fn has_session(&self, session: SessionId) -> Result<bool> {
         let answer = self.read_json(self.get("connections", None).await?).await?;
-        let connections = answer.get("connections").and_then(Value::as_array);
-        let mut ids = connections
-            .into_iter()
-            .flatten()
-            .map(|connection| connection.get("session_id"));
+        let lists = ["connections", "secure_connections"].map(|name| answer.get(name)?.as_array());
+        let mut ids =
+            (lists.into_iter().flatten().flatten()).map(|connection| connection.get("session_id"));
         Ok(ids.any(|id| id.and_then(Value::as_i64) == Some(session.0)))
     }
 
@@ -120,6 +127,7 @@ impl AdminClient {
                 "cannot connect (check --admin-port; without admin.serverAddress, the port is \
                  open only on localhost)",
             )?;
+            let stream = self.connector.secure(stream, &self.host).await?;
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
             // The task ends with the response, which also reports the errors of the connection.
             tokio::spawn(connection);

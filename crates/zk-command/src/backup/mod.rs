@@ -32,6 +32,9 @@ pub(crate) struct BackupArgs {
     /// The admin.serverPort of the servers in --server
     #[arg(long, default_value_t = 8080, value_name = "PORT")]
     admin_port: u16,
+    /// Use HTTPS there, with the files of the --tls options
+    #[arg(long)]
+    admin_https: bool,
     /// Their admin.commandURL
     #[arg(long, default_value = "/commands", value_name = "PATH")]
     admin_path: String,

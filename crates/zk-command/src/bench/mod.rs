@@ -6,6 +6,7 @@
 //! requests and reads replies in batches ([`wire`], [`pipeline`]). It checks the number, the error
 //! code and the data length of every reply.
 
+mod connect;
 mod fanout;
 mod idle;
 mod lock;
@@ -87,6 +88,8 @@ pub(crate) enum Workload {
     Lock,
     /// One session writes a znode that all others watch
     Fanout,
+    /// Open and close sessions, each on a new connection
+    Connect,
     /// Send nothing but pings
     Idle,
     /// Create the znodes and keep them. Ignores --duration
@@ -96,8 +99,10 @@ pub(crate) enum Workload {
 /// The servers to measure, and the identities of the sessions.
 #[derive(Debug)]
 pub(crate) struct BenchTarget {
-    /// The addresses. The sessions are spread evenly over them.
-    pub(crate) servers: Vec<SocketAddr>,
+    /// The hosts and their addresses. The sessions are spread evenly over them.
+    pub(crate) servers: Vec<(String, SocketAddr)>,
+    pub(crate) connector: crate::security::Connector,
+    pub(crate) sasl: Option<zk_client::ClientLogin>,
     pub(crate) session_timeout: Duration,
     pub(crate) read_only: bool,
     /// Every session logs in with these identities.

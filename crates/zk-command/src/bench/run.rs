@@ -29,7 +29,7 @@ use super::fanout::FanoutRound;
 use super::process::ProcessUsage;
 use super::report::{BenchReport, LatencyHistograms};
 use super::wire::BenchConnection;
-use super::{BenchArgs, BenchTarget, Workload, fanout, idle, lock, pipeline};
+use super::{BenchArgs, BenchTarget, Workload, connect, fanout, idle, lock, pipeline};
 
 /// The number of sessions that a thread opens at the same time.
 const CONCURRENT_CONNECTS_MAX: usize = 64;
@@ -353,6 +353,9 @@ async fn run_session(
         Workload::Fanout => {
             fanout::receive_events(connection, &session, &shared.fanout_round).await?
         }
+        Workload::Connect => {
+            connect::run_workload(connection, &session, &shared.target, index).await?
+        }
         Workload::Idle => idle::run_workload(connection, &session, random).await?,
     }
     connection.close().await
@@ -393,7 +396,7 @@ struct CreatedNodes {
 /// Creates the znodes that the workload needs, unless they remain from an earlier run.
 async fn create_nodes(shared: &SharedRunState) -> anyhow::Result<CreatedNodes> {
     let mut created = CreatedNodes::default();
-    if shared.args.workload == Workload::Idle {
+    if matches!(shared.args.workload, Workload::Idle | Workload::Connect) {
         return Ok(created);
     }
     let (mut connection, session) = shared.open_setup_session().await?;
@@ -444,7 +447,7 @@ async fn delete_created_nodes(
     shared: &SharedRunState,
     created: CreatedNodes,
 ) -> anyhow::Result<()> {
-    if shared.args.workload == Workload::Idle {
+    if matches!(shared.args.workload, Workload::Idle | Workload::Connect) {
         return Ok(());
     }
     let (mut connection, session) = shared.open_setup_session().await?;

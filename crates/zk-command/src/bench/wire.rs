@@ -1,17 +1,22 @@
 //! A [`ClientCodec`] on a socket that sends and receives at the same time.
 #![expect(clippy::disallowed_methods, reason = "a load generator opens sockets")]
 
+use std::future::poll_fn;
 use std::io::ErrorKind;
+use std::pin::{Pin, pin};
+use std::task::{self, Poll};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use bytes::{Buf, Bytes};
-use tokio::io::Interest;
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::net::TcpStream;
 use zk_proto::{
     Auth, ClientCodec, ConnectRequest, ErrorCode, EventType, Record, Request, Response,
     ServerMessage, WatcherEvent,
 };
+use zk_sasl::{ClientLogin, SaslService};
+use zk_tls::{MaybeTlsStream, explain};
 
 use super::BenchTarget;
 
@@ -20,7 +25,7 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 /// A session.
 #[derive(Debug)]
 pub(crate) struct BenchConnection {
-    stream: TcpStream,
+    stream: MaybeTlsStream,
     /// The next [`send_and_receive`](Self::send_and_receive) sends its output.
     pub(crate) codec: ClientCodec,
     timeout: Duration,
@@ -30,12 +35,15 @@ impl BenchConnection {
     /// Opens the session with the number `index`, and logs in with all identities.
     pub(crate) async fn open(target: &BenchTarget, index: usize) -> anyhow::Result<Self> {
         let server = target.servers.get(index % target.servers.len().max(1));
-        let server = *server.context("there is no server")?;
+        let (host, server) = server.context("there is no server")?;
         let timeout = target.session_timeout;
-        let stream = TcpStream::connect(server)
-            .await
-            .with_context(|| format!("cannot connect to {server}"))?;
-        stream.set_nodelay(true)?;
+        let connecting = async {
+            target
+                .connector
+                .secure(TcpStream::connect(server).await?, host)
+                .await
+        };
+        let stream = (connecting.await).with_context(|| format!("cannot connect to {server}"))?;
         let mut connection = Self {
             stream,
             codec: ClientCodec::default(),
@@ -55,10 +63,27 @@ impl BenchConnection {
         ensure!(response.timeout_ms > 0, "{server} did not open a session");
         let granted = u64::try_from(response.timeout_ms).context("the granted timeout")?;
         connection.timeout = Duration::from_millis(granted);
+        if let Some(login) = &target.sasl {
+            connection.log_in(login, host).await?;
+        }
         for (scheme, auth) in &target.auth {
             connection.add_auth(scheme, auth).await?;
         }
         Ok(connection)
+    }
+
+    async fn log_in(&mut self, login: &ClientLogin, host: &str) -> anyhow::Result<()> {
+        let (mut exchange, first) = login.begin(SaslService::Clients, host)?;
+        let mut next = Some(first);
+        while let Some(token) = next {
+            let token = Some(token.into());
+            let answer = require_success(self.call(&Request::Sasl { token }).await?, "the login")?;
+            let Response::Token(token) = answer else {
+                bail!("the server sent {answer:?}, expected a token");
+            };
+            next = exchange.step(token.as_deref())?;
+        }
+        Ok(())
     }
 
     async fn add_auth(&mut self, scheme: &str, auth: &str) -> anyhow::Result<()> {
@@ -79,43 +104,39 @@ impl BenchConnection {
     /// Sends as many bytes as the socket accepts, and reads all available bytes. It waits until it
     /// can do one of the two. Cancel-safe, because it waits only for readiness.
     pub(crate) async fn send_and_receive(&mut self) -> anyhow::Result<()> {
-        self.send_some()?;
-        loop {
-            let interest = if self.codec.output.is_empty() {
-                Interest::READABLE
-            } else {
-                Interest::READABLE | Interest::WRITABLE
-            };
-            let ready = self.stream.ready(interest).await?;
-            let sent = ready.is_writable() && self.send_some()?;
-            if self.receive_some()? || sent {
-                return Ok(());
+        // Bytes that are sent at once are no reason to return, because the caller waits for
+        // replies.
+        let mut is_first = true;
+        poll_fn(|context| {
+            let has_sent = self.send_some(context)? && !is_first;
+            is_first = false;
+            self.codec.input.reserve(READ_BUFFER_BYTES);
+            let read = pin!(self.stream.read_buf(&mut self.codec.input)).poll(context);
+            match read.map_err(explain) {
+                Poll::Ready(Ok(0)) => Poll::Ready(Err(connection_closed_error())),
+                Poll::Ready(read) => Poll::Ready(read.map(drop).context("cannot receive")),
+                Poll::Pending if has_sent => Poll::Ready(Ok(())),
+                Poll::Pending => Poll::Pending,
             }
-        }
+        })
+        .await
     }
 
-    fn send_some(&mut self) -> anyhow::Result<bool> {
-        let mut sent = false;
-        while !self.codec.output.is_empty() {
-            match self.stream.try_write(&self.codec.output) {
-                Ok(0) => return Err(connection_closed_error()),
-                Ok(count) => self.codec.output.advance(count),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error).context("cannot send"),
+    fn send_some(&mut self, context: &mut task::Context<'_>) -> anyhow::Result<bool> {
+        let (mut stream, mut sent) = (Pin::new(&mut self.stream), false);
+        while !self.codec.output.is_empty()
+            && let Poll::Ready(count) = stream.as_mut().poll_write(context, &self.codec.output)
+        {
+            match count.context("cannot send")? {
+                0 => return Err(connection_closed_error()),
+                count => self.codec.output.advance(count),
             }
             sent = true;
         }
-        Ok(sent)
-    }
-
-    fn receive_some(&mut self) -> anyhow::Result<bool> {
-        self.codec.input.reserve(READ_BUFFER_BYTES);
-        match self.stream.try_read_buf(&mut self.codec.input) {
-            Ok(0) => Err(connection_closed_error()),
-            Ok(_) => Ok(true),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
-            Err(error) => Err(error).context("cannot receive"),
+        if let Poll::Ready(flushed) = stream.poll_flush(context) {
+            flushed.context("cannot send")?;
         }
+        Ok(sent)
     }
 
     async fn read_frame(&mut self) -> anyhow::Result<Bytes> {

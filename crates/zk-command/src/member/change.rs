@@ -6,14 +6,13 @@ use std::str::FromStr;
 
 use anyhow::{Result, bail, ensure};
 use zk_proto::ServerId;
-use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer, ServerRole};
+use zk_proto::quorum::{EnsembleConfig, EnsembleServer, ServerRole};
 
 /// A server that joins, from its `server.N` line.
 #[derive(Debug, Clone)]
 pub(crate) struct JoiningServer {
     pub(super) id: ServerId,
-    pub(super) client_address: Address,
-    line: EnsembleServer,
+    pub(super) line: EnsembleServer,
 }
 
 impl FromStr for JoiningServer {
@@ -25,9 +24,9 @@ impl FromStr for JoiningServer {
         let (key, line) = text.split_once('=').ok_or(EXPECTED)?;
         let id = key.strip_prefix("server.").and_then(|id| id.parse().ok());
         let line = EnsembleServer::from_str(line).map_err(|error| error.to_string())?;
+        line.reachable_client_address(true).ok_or(EXPECTED)?;
         Ok(Self {
             id: ServerId(id.ok_or(EXPECTED)?),
-            client_address: client_address(&line).ok_or(EXPECTED)?,
             line,
         })
     }
@@ -37,15 +36,6 @@ impl fmt::Display for JoiningServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "server.{}={}", self.id, self.line)
     }
-}
-
-/// The address at which clients reach a server, if its line has a client port.
-pub(super) fn client_address(server: &EnsembleServer) -> Option<Address> {
-    let mut address = server.client_address()?.clone();
-    if address.host.is_wildcard() {
-        address.host = server.addresses().first()?.host.clone();
-    }
-    Some(address)
 }
 
 /// The servers that one reconfig adds and removes.
@@ -70,6 +60,7 @@ impl MemberChange<'_> {
         );
         if let Some(JoiningServer { id, line, .. }) = self.joining
             && let Some(old) = servers.insert(*id, line.clone())
+            && !is_promotion(&old, line)
         {
             bail!("server {id} is a member already, at {old}; a new server needs a new id");
         }
@@ -90,6 +81,13 @@ impl MemberChange<'_> {
         );
         Ok(EnsembleConfig::new(servers, None, config.version())?)
     }
+}
+
+/// Whether an observer becomes a voter. With TLS, a new server must be listed before it can
+/// connect.
+fn is_promotion(old: &EnsembleServer, new: &EnsembleServer) -> bool {
+    (old.role(), new.role()) == (ServerRole::Observer, ServerRole::Participant)
+        && old.addresses() == new.addresses()
 }
 
 /// Returns how many more voters of `next` can fail. `outages` has the reason for each voter that
@@ -147,7 +145,14 @@ mod tests {
     #[test]
     fn a_client_port_without_a_host_is_on_the_host_of_the_server() {
         let joining: JoiningServer = "server.4=zk4:2888:3888;2181".parse().unwrap();
-        assert_eq!(joining.client_address.to_string(), "zk4:2181");
+        assert_eq!(
+            joining
+                .line
+                .reachable_client_address(false)
+                .unwrap()
+                .to_string(),
+            "zk4:2181"
+        );
         let error = JoiningServer::from_str("server.4=zk4:2888:3888").unwrap_err();
         assert!(error.contains("client port"), "{error}");
     }

@@ -117,7 +117,7 @@ async fn send_reconfig(
         Ok(node) => parse_membership(&node.data),
         // A reconfig that causes an election can close the connection before the reply.
         Err(error) if error.outcome() == Outcome::Unknown => match read_membership(zk).await {
-            Ok(config) if config.servers().keys().eq(next.servers().keys()) => Ok(config),
+            Ok(config) if config.servers() == next.servers() => Ok(config),
             Ok(_) | Err(_) => Err(error.into()),
         },
         Err(error) => Err(explain_refusal(error)),

@@ -11,7 +11,7 @@ use zk_client::HostPort;
 use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer};
 
-use super::change::{JoiningServer, client_address};
+use super::change::JoiningServer;
 use super::read_membership;
 use crate::args::GlobalOptions;
 use crate::ensemble::query_role;
@@ -28,8 +28,10 @@ pub(super) async fn wait_until_caught_up(
     joining: &JoiningServer,
     wait_max: Duration,
 ) -> Result<EnsembleConfig> {
-    let (id, address) = (joining.id, &joining.client_address);
-    let Ok(role) = timeout(wait_max, wait_for_role(options, joining)).await else {
+    let address = (joining.line).reachable_client_address(options.connector()?.has_tls());
+    let missing = || anyhow!("the line has only a secure client port: connect with --tls-ca");
+    let (id, address) = (joining.id, &address.ok_or_else(missing)?);
+    let Ok(role) = timeout(wait_max, wait_for_role(options, id, address)).await else {
         return Err(anyhow!(
             "server {id} at {address} has not caught up within {}, so the membership is \
              unchanged; read the server's log, or raise --wait",
@@ -66,8 +68,7 @@ pub(super) async fn wait_until_caught_up(
 }
 
 /// Polls until the server serves clients, and prints each new reason why it does not.
-async fn wait_for_role(options: &GlobalOptions, joining: &JoiningServer) -> String {
-    let (id, address) = (joining.id, &joining.client_address);
+async fn wait_for_role(options: &GlobalOptions, id: ServerId, address: &Address) -> String {
     let what = format!("waiting for server {id} at {address} to catch up");
     let spinner = start_spinner(what.clone());
     let mut last_reason = None;
@@ -90,8 +91,15 @@ pub(super) async fn find_outages(
     config: &EnsembleConfig,
 ) -> Result<BTreeMap<ServerId, String>> {
     let listed = options.servers()?;
+    let has_tls = options.connector()?.has_tls();
     let queries = config.participants().map(async |(id, server)| {
-        let address = client_address(server).or_else(|| listed_address(server, listed.hosts()));
+        let in_line = server.reachable_client_address(has_tls);
+        let listed = listed_address(server, listed.hosts());
+        // The ordinary port of a line may have no TLS.
+        let address = match server.secure_client_address() {
+            None if has_tls => listed.or(in_line),
+            _ => in_line.or(listed),
+        };
         let Some(address) = address else {
             let reason = "its line has no client port; list the server in --server";
             return Some((id, reason.to_owned()));

@@ -71,7 +71,7 @@ fn open_target(args: &RestoreArgs) -> anyhow::Result<RestoreTarget> {
         )
     } else {
         let path = args.config.as_ref().expect("the command line has a target");
-        let config = Config::load(path, ["", ""], &[])?.config;
+        let config = Config::load(path, &[], &[])?.config;
         (config.data_dir, config.data_log_dir)
     };
     check_owner(&data_dir)?;

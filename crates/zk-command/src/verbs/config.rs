@@ -58,7 +58,7 @@ fn format_client_addresses(config: &str) -> String {
 
 /// The client address after the semicolon. A port alone means all addresses of the server.
 fn client_address(server: &str) -> Option<String> {
-    let (_, client) = server.split_once(';')?;
+    let client = server.split(';').skip(1).find(|it| !it.is_empty())?;
     Some(if client.contains(':') {
         client.to_owned()
     } else {

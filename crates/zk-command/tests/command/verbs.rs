@@ -448,9 +448,9 @@ async fn settings_of_the_client_of_zkcli_are_applied() {
         ("zookeeper.request.timeout=5000\n", 0, ""),
         ("zookeeper.kinit=x\n", 0, ":1: ignoring zookeeper.kinit"),
         (
-            "\nzookeeper.client.secure=true\n",
+            "\nzookeeper.client.secure=on\n",
             2,
-            ":2: zookeeper.client.secure=true",
+            ":2: zookeeper.client.secure=on",
         ),
     ] {
         std::fs::write(path, text).unwrap();

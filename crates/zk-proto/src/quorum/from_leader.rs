@@ -115,6 +115,9 @@ pub enum FromLeader {
     Ping {
         /// The last proposal. The learner returns the same value.
         zxid: Zxid,
+        /// Whether no member is Apache's server. The data is then one byte. Apache's servers
+        /// neither send nor read it.
+        has_only_our_members: bool,
     },
     /// REVALIDATE (6): the answer to [`FromLearner::Revalidate`](super::FromLearner::Revalidate).
     Revalidated {
@@ -231,7 +234,10 @@ impl Record for FromLeader {
                 }
             }
             kind::SYNC => Self::Sync,
-            kind::PING => Self::Ping { zxid },
+            kind::PING => Self::Ping {
+                zxid,
+                has_only_our_members: packet.data.as_deref() == Some(&[1]),
+            },
             // long session, bool valid
             kind::REVALIDATE => {
                 let mut content = Reader::new(packet.required_data("revalidated session")?);
@@ -302,7 +308,10 @@ impl Record for FromLeader {
                 put(kind::INFORM_AND_ACTIVATE, *zxid, Some(&[&data, record]));
             }
             Self::Sync => put(kind::SYNC, Zxid::ZERO, None),
-            Self::Ping { zxid } => put(kind::PING, *zxid, None),
+            Self::Ping {
+                zxid,
+                has_only_our_members,
+            } => put(kind::PING, *zxid, has_only_our_members.then_some(&[&[1]])),
             Self::Revalidated { session, valid } => {
                 let data = [&session.0.to_be_bytes()[..], &[u8::from(*valid)]];
                 put(kind::REVALIDATE, Zxid(-1), Some(&data));

@@ -44,9 +44,9 @@ pub(super) fn acquire(
         elements: &mut mechanism,
     };
     let (mut name, mut credentials, mut minor) = (null_mut(), null_mut(), 0);
-    // SAFETY: Each pointer is null or refers to a value that outlives this block. The library writes
-    // only to `minor`, `name` and `credentials`. `name` is released once, and `Cred` becomes the
-    // only owner of `credentials`, which is null after an error.
+    // SAFETY: Each pointer is null or refers to a value that outlives this block. The library
+    // writes only to `minor`, `name` and `credentials`. `name` is released once, and `Cred` becomes
+    // the only owner of `credentials`, which is null after an error.
     let (major, credentials) = unsafe {
         let mut major = principal.map_or(sys::GSS_S_COMPLETE, |principal| {
             let mut text = sys::gss_buffer_desc {

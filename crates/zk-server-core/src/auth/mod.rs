@@ -2,15 +2,17 @@
 //!
 //! [`AccessPolicy::authorize`] is the only place where permission is granted: reads, writes,
 //! operations of a multi, events and the catch-up of setWatches all call it. The schemes known are
-//! `world`, `auth` (in requests only), `digest`, `ip`, and the identity `super`, which no ACL
-//! binds.
+//! `world`, `auth` (in requests only), `digest`, `ip`, `sasl`, `x509`, and the identity `super`,
+//! which no ACL binds.
 
 mod digest;
 mod ip;
 mod permission_cache;
+mod x509;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 use core::net::{IpAddr, Ipv4Addr};
@@ -31,10 +33,6 @@ pub const AUTH_BYTES_MAX: usize = 4 << 10;
 /// The number of pairs of an ACL entry and an identity that each check compares. With more pairs,
 /// the server caches the permissions that the ACL grants.
 const UNCACHED_COMPARISONS_MAX: usize = 32;
-
-/// Schemes of Apache's servers that clients cannot use here. When this server leads, a follower of
-/// Apache's may have clients that proved such an identity to it.
-const APACHE_ONLY_SCHEMES: [&str; 2] = ["sasl", "x509"];
 
 /// The identities that a client has proved on its connection.
 #[derive(Debug, Clone)]
@@ -103,7 +101,7 @@ impl Identities {
 pub(crate) fn user_name(id: &Id) -> Id {
     let name = match id.scheme.as_str() {
         "digest" => id.id.split(':').next().unwrap_or_default(),
-        "ip" => &id.id,
+        "ip" | "sasl" | "x509" => &id.id,
         _ => "",
     };
     Id::new(id.scheme.clone(), name)
@@ -115,6 +113,14 @@ pub(crate) enum AuthError {
     /// The proof proves nothing, or the ACL grants nothing that the server understands.
     Invalid,
     Limit(Limit),
+}
+
+/// The result of a client's check that it has reached the right ensemble.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EnsembleCheck {
+    Skipped,
+    Passed,
+    Failed,
 }
 
 /// The rules of one server.
@@ -146,11 +152,42 @@ impl AccessPolicy {
         self.acl_entries_compared.get()
     }
 
+    /// The identities of a new connection: its address, and the subject of its certificate.
+    pub(crate) fn identities_of(&self, peer: IpAddr, subject: Option<String>) -> Identities {
+        let mut who = Identities::of_peer(peer);
+        if let Some(subject) = subject {
+            self.add_proved(&mut who, Id::new("x509", subject));
+        }
+        who
+    }
+
+    /// Adds an identity that TLS or SASL has proved.
+    pub(crate) fn add_proved(&self, who: &mut Identities, id: Id) {
+        if self.config.super_users.contains(&id) {
+            who.add(Id::new("super", ""));
+        }
+        who.add(id);
+    }
+
+    /// Returns `None` for another scheme than `ensemble`, or if that scheme is off.
+    pub(crate) fn check_ensemble_name(&self, auth: &Auth) -> Option<EnsembleCheck> {
+        let names = &self.config.ensemble_names;
+        (auth.scheme == "ensemble" && self.config.ensemble_enabled).then(|| {
+            if auth.auth.is_empty() || names.is_empty() {
+                EnsembleCheck::Skipped
+            } else if names.iter().any(|name| auth.auth == name.as_bytes()) {
+                EnsembleCheck::Passed
+            } else {
+                EnsembleCheck::Failed
+            }
+        })
+    }
+
     /// The identities of a client as a learner forwards them. The super user is one of them only if
     /// this server has one as well: otherwise a stranger on the quorum port would get around every
     /// ACL by naming it.
     pub(crate) fn forwarded_identities(&self, mut ids: Vec<Id>) -> Identities {
-        if self.config.super_digest.is_none() {
+        if self.config.super_digest.is_none() && self.config.super_users.is_empty() {
             ids.retain(|id| id.scheme != "super");
         }
         Identities::of_ids(ids)
@@ -207,7 +244,12 @@ impl AccessPolicy {
             "world" => id.id == "anyone",
             "digest" => self.config.digest_enabled && who.ids.contains(id),
             "ip" => ip::matches(who.peer, &id.id),
-            _ if has_apache_only_scheme(id) => who.ids.contains(id),
+            "x509" => self.config.x509_enabled && who.ids.contains(id),
+            "sasl" if self.config.sasl_enabled => {
+                let is_for_all = self.config.any_sasl_user.as_ref() == Some(&id.id);
+                let mut own = who.ids.iter().filter(|own| own.scheme == "sasl");
+                own.any(|own| is_for_all || own.id == id.id || own.id == "super")
+            }
             _ => false,
         }
     }
@@ -248,11 +290,15 @@ impl AccessPolicy {
         };
         for entry in acl.iter().filter(|entry| seen.insert(*entry)) {
             if entry.id.scheme == "auth" {
-                let is_proven = |id: &&Id| id.scheme == "digest" || has_apache_only_scheme(id);
+                let is_proven = |id: &&Id| match id.scheme.as_str() {
+                    "sasl" => self.config.sasl_enabled,
+                    "x509" => self.config.x509_enabled,
+                    scheme => scheme == "digest",
+                };
                 let mut proven = who.ids.iter().filter(is_proven).peekable();
                 proven.peek().ok_or(AuthError::Invalid)?;
                 proven.try_for_each(|id| add(entry.perms, id))?;
-            } else if self.is_valid_id(&entry.id, who) {
+            } else if self.is_valid_id(&entry.id) {
                 add(entry.perms, &entry.id)?;
             } else {
                 return Err(AuthError::Invalid);
@@ -265,13 +311,13 @@ impl AccessPolicy {
         }
     }
 
-    fn is_valid_id(&self, id: &Id, who: &Identities) -> bool {
+    fn is_valid_id(&self, id: &Id) -> bool {
         match id.scheme.as_str() {
             "world" => id.id == "anyone",
             "digest" => self.config.digest_enabled && digest::is_valid(&id.id),
             "ip" => ip::is_valid(&id.id),
-            // The client's own server knows the scheme.
-            scheme if has_apache_only_scheme(id) => who.ids.iter().any(|own| own.scheme == scheme),
+            "sasl" => self.config.sasl_enabled && is_valid_sasl_id(&id.id),
+            "x509" => self.config.x509_enabled && x509::is_valid(&id.id),
             _ => false,
         }
     }
@@ -286,6 +332,7 @@ impl AccessPolicy {
         }
         match auth.scheme.as_str() {
             "ip" => Ok(()),
+            "x509" if who.ids.iter().any(|id| id.scheme == "x509") => Ok(()),
             "digest" if self.config.digest_enabled => {
                 let id = digest::identity(self.config.digest_algorithm, &auth.auth);
                 let is_super = self.config.super_digest.as_ref() == Some(&id);
@@ -319,8 +366,10 @@ impl AccessPolicy {
     }
 }
 
-fn has_apache_only_scheme(id: &Id) -> bool {
-    APACHE_ONLY_SCHEMES.contains(&id.scheme.as_str())
+/// Any name without `@`, or `name[/host]@REALM` (`KerberosName`).
+fn is_valid_sasl_id(id: &str) -> bool {
+    (id.split_once('@'))
+        .is_none_or(|(owner, realm)| owner.matches('/').count() <= 1 && !realm.contains(['/', '@']))
 }
 
 /// Length of the permissions before each id of an encoded ACL.
@@ -422,8 +471,12 @@ mod tests {
     }
 
     #[test]
-    fn identities_forwarded_by_apache_followers_grant_access() {
-        let policy = default_policy();
+    fn forwarded_identities_grant_access_if_their_scheme_is_on() {
+        let policy = policy_with(AuthConfig {
+            sasl_enabled: true,
+            x509_enabled: true,
+            ..AuthConfig::default()
+        });
         for scheme in ["sasl", "x509"] {
             let ids = vec![Id::new("ip", "10.1.2.3"), Id::new(scheme, "CN=alice")];
             let alice = policy.forwarded_identities(ids);
@@ -432,8 +485,10 @@ mod tests {
             assert_eq!(auth.as_deref(), Ok(&own[..]));
             let named = policy.resolve_acl(&alice, own.to_vec());
             assert_eq!(named.as_deref(), Ok(&own[..]));
+            assert!(default_policy().resolve_acl(&alice, own.to_vec()).is_err());
             let own = shared_acl(&own);
             assert!(policy.authorize(&alice, &own, Perms::WRITE));
+            assert!(!default_policy().authorize(&alice, &own, Perms::WRITE));
             let bob = shared_acl(&[acl_entry(Perms::ALL, scheme, "CN=bob")]);
             assert!(!policy.authorize(&alice, &bob, Perms::WRITE));
             assert!(!policy.authorize(&anonymous_client(), &own, Perms::WRITE));

@@ -10,7 +10,7 @@ use crate::auth::Identities;
 use crate::scheduler::queue::ConnectionQueue;
 use crate::session::connections::ClientConnection;
 use crate::session::{ConnSlot, SessionSlot};
-use crate::{CloseReason, ConnId, Effect};
+use crate::{CloseReason, ConnId, Effect, SessionPasswords};
 
 /// The session that a client requests in its handshake. The server that makes transactions decides
 /// whether the client gets it.
@@ -39,6 +39,7 @@ impl Replica {
         request: &ConnectRequest,
         epoch: Zxid,
         accepts_disconnects: bool,
+        has_only_our_members: bool,
     ) -> Option<RequestedSession> {
         let ours = self.tree.last_zxid().max(epoch);
         let known_epoch = request.disconnect.map_or(0, |disconnect| disconnect.epoch);
@@ -63,10 +64,12 @@ impl Replica {
                 }),
             has_sent_request: false,
             identities,
+            password: Default::default(),
             has_read_only_byte: request.read_only.is_some(),
             queue: ConnectionQueue::default(),
             is_closing: false,
         };
+        let passwords = self.config.session_passwords;
         if request.session_id == SessionId(0) {
             if self.sessions.len() + self.conns.handshake_count() >= self.config.limits.sessions_max
             {
@@ -79,9 +82,15 @@ impl Replica {
                 conns,
                 ..
             } = self;
-            let session =
-                session_ids.next_id(|id| sessions.slot_of(id).is_some() || conns.has_handshake(id));
-            connection.session = session;
+            let is_taken = |id| sessions.slot_of(id).is_some() || conns.has_handshake(id);
+            let (session, password) =
+                if passwords == SessionPasswords::RANDOM && has_only_our_members {
+                    session_ids.next_id_with_password(is_taken)
+                } else {
+                    let session = session_ids.next_id(is_taken);
+                    (session, passwords.password_of(session))
+                };
+            (connection.session, connection.password) = (session, password);
             let timeout_ms = connection.session_timeout_ms();
             let slot = self.wait_for_session(connection);
             return Some(RequestedSession::New {
@@ -91,10 +100,11 @@ impl Replica {
             });
         }
         self.counters.resume_attempts += 1;
-        if !self.has_valid_password(request) {
+        let Some(password) = passwords.check(request.session_id, &request.password) else {
             self.refuse_session(conn, request.read_only.is_some());
             return None;
-        }
+        };
+        connection.password = password;
         self.close_old_connection(request.session_id);
         let slot = self.wait_for_session(connection);
         Some(RequestedSession::Existing {
@@ -226,27 +236,11 @@ impl Replica {
             protocol_version: 0,
             timeout_ms: conn.session_timeout_ms(),
             session_id: conn.session,
-            password: Bytes::copy_from_slice(
-                &self.config.session_passwords.password_of(conn.session),
-            ),
+            password: Bytes::copy_from_slice(&conn.password),
             read_only: conn.has_read_only_byte.then_some(self.is_read_only),
             disconnect: conn.disconnect_timeout,
         };
         let conn = conn.id;
         self.effects.push(Effect::Accept { conn, response });
-    }
-
-    /// Whether the client's password for the session is correct. The comparison always takes the
-    /// same time, so that a client cannot guess the password byte by byte.
-    fn has_valid_password(&self, request: &ConnectRequest) -> bool {
-        let password = self
-            .config
-            .session_passwords
-            .password_of(request.session_id);
-        let differing = password
-            .iter()
-            .zip(&request.password)
-            .fold(0, |bits, (ours, theirs)| bits | (ours ^ theirs));
-        request.password.len() == password.len() && differing == 0
     }
 }

@@ -23,6 +23,7 @@ mod apply;
 mod connect;
 mod events;
 mod local_sessions;
+mod login;
 mod long_read;
 mod long_txn;
 mod reader;

@@ -4,14 +4,13 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 
-use zk_proto::{Auth, ErrorCode, OpCode, Request, Response, SessionId, Xid, Zxid};
+use zk_proto::{ErrorCode, OpCode, Request, Response, SessionId, Xid, Zxid};
 
 use super::Replica;
 use super::long_read::LongRead;
 use super::serve::RemainingWork;
-use crate::auth::AuthError;
 use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
-use crate::scheduler::cost::{CHANGE_STEPS, ITEM_STEPS, out_of_turn_steps, request_steps};
+use crate::scheduler::cost::{ITEM_STEPS, out_of_turn_steps, request_steps};
 use crate::scheduler::queue::{DeferredRequest, ReplyZxid, RequestAction};
 use crate::session::ConnSlot;
 use crate::session::request_kind::RequestKind;
@@ -33,7 +32,11 @@ impl Replica {
         incoming: IncomingRequest,
         is_submitted: impl FnOnce(&Request) -> bool,
     ) -> Option<Request> {
-        let IncomingRequest { header, request } = incoming;
+        let IncomingRequest {
+            header,
+            request,
+            sasl,
+        } = incoming;
         let answer = |zxid, result, close| RequestAction::Reply {
             zxid,
             result,
@@ -53,10 +56,8 @@ impl Replica {
                 RequestAction::CloseLocalSession
             }
             Ok(request) if is_submitted(&request) => return Some(request),
-            Ok(Request::Auth(auth)) => self.authenticate(slot, auth),
-            // Without SASL, Apache's server answers each token with an empty one. This
-            // authenticates nobody.
-            Ok(Request::Sasl { .. }) => answer(ReplyZxid::Zero, Ok(Response::Token(None)), None),
+            Ok(Request::Auth(auth)) => self.authenticate(slot, auth)?,
+            Ok(Request::Sasl { .. }) => self.on_sasl_outcome(slot, sasl),
             Ok(Request::Unsupported(op)) => {
                 let close = Some(CloseReason::Unsupported(op));
                 answer(ReplyZxid::MinusOne, Err(ErrorCode::UNIMPLEMENTED), close)
@@ -161,31 +162,6 @@ impl Replica {
             self.reply(slot, xid, self.tree.last_zxid(), Ok(Response::Path(path)));
         }
         self.scheduler.wake(&mut self.conns, slot, 0);
-    }
-
-    /// Authenticates a client. The identity is valid for the client's next request, even if the
-    /// answer still has to wait.
-    fn authenticate(&mut self, slot: ConnSlot, auth: Auth) -> RequestAction {
-        self.steps += CHANGE_STEPS + auth.auth.len() / ITEM_STEPS;
-        let conn = self.conns.get_mut(slot);
-        let (result, close) = match self.policy.authenticate(&mut conn.identities, &auth) {
-            Ok(()) => (Ok(Response::Empty), None),
-            Err(refusal) => {
-                if let AuthError::Limit(limit) = refusal {
-                    let session = conn.session;
-                    (self.effects).push(Effect::LimitReached { limit, session });
-                }
-                self.counters.auth_failed += 1;
-                let scheme = auth.scheme;
-                let reason = CloseReason::AuthFailed { scheme };
-                (Err(ErrorCode::AUTH_FAILED), Some(reason))
-            }
-        };
-        RequestAction::Reply {
-            zxid: ReplyZxid::Zero,
-            result,
-            close_reason: close,
-        }
     }
 
     pub(super) fn run_action(&mut self, slot: ConnSlot, xid: Xid, action: RequestAction) {

@@ -457,6 +457,7 @@ impl QuorumPeer {
         vote: Notification,
         now: InputTime,
     ) {
+        (self.state).record_server_kind(from, vote.history.is_some());
         if self.state.is_empty()
             && !self.state.history.is_incomplete
             && self.reveals_history(from, &vote)

@@ -5,8 +5,9 @@ use alloc::string::ToString as _;
 use core::time::Duration;
 
 use bytes::Bytes;
+use zk_proto::Record as _;
 use zk_proto::quorum::{
-    HistoryId, HistoryStage, HistoryStatus, HistoryTag, LearnerInfo, PROTOCOL_VERSION,
+    FromLeader, HistoryId, HistoryStage, HistoryStatus, HistoryTag, LearnerInfo, PROTOCOL_VERSION,
 };
 use zk_proto::{ServerId, Zxid};
 
@@ -124,6 +125,8 @@ pub(crate) struct MemberState {
     pub(crate) skips_observer_masters: bool,
     /// Leaders whose digests differed from this server's.
     digest_mismatch_leaders: BTreeSet<ServerId>,
+    /// The other members that are known not to be Apache's server (ADR 1).
+    our_members: BTreeSet<ServerId>,
 }
 
 impl MemberState {
@@ -159,6 +162,7 @@ impl MemberState {
             skips_observer_masters: false,
             needs_snapshot: false,
             digest_mismatch_leaders: BTreeSet::new(),
+            our_members: BTreeSet::new(),
         }
     }
 
@@ -217,6 +221,42 @@ impl MemberState {
         replica
             .effects
             .push(Effect::Quorum(QuorumEffect::PersistHistory(self.history)));
+    }
+
+    /// Whether no member is Apache's server, as far as votes and the leader's pings show.
+    pub(crate) fn has_only_our_members(&self) -> bool {
+        (self.member_ids()).all(|id| id == self.id || self.our_members.contains(&id))
+    }
+
+    /// Records the kind of server that has sent a vote. Only ours report a history.
+    pub(crate) fn record_server_kind(&mut self, id: ServerId, is_ours: bool) {
+        if is_ours && self.member_ids().any(|member| member == id) {
+            self.our_members.insert(id);
+        } else {
+            self.our_members.remove(&id);
+        }
+    }
+
+    /// Takes over the leader's knowledge. Only a leader has received a vote of every member.
+    pub(crate) fn set_only_our_members(&mut self, are_ours: bool) {
+        if are_ours != self.has_only_our_members() {
+            self.our_members = self.member_ids().filter(|_| are_ours).collect();
+        }
+    }
+
+    fn member_ids(&self) -> impl Iterator<Item = ServerId> {
+        let memberships = self.membership.known().all();
+        memberships.flat_map(|config| config.servers().keys().copied())
+    }
+
+    /// A ping for learners.
+    pub(crate) fn encode_ping(&self, zxid: Zxid) -> Bytes {
+        let has_only_our_members = self.has_only_our_members();
+        let ping = FromLeader::Ping {
+            zxid,
+            has_only_our_members,
+        };
+        ping.to_bytes()
     }
 
     /// Returns an unused number for an attempt to connect to a leader.

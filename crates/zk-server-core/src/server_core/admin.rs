@@ -31,11 +31,12 @@ pub enum AdminAccess {
 }
 
 impl Core {
-    /// The permissions of a caller that connects from `peer` and presents `auth`.
+    /// The permissions of a caller that connects from `peer` with the certificate of `subject`, and
+    /// presents `auth`.
     #[must_use]
-    pub fn admin_access(&self, peer: IpAddr, auth: &Auth) -> AdminAccess {
+    pub fn admin_access(&self, peer: IpAddr, subject: Option<&str>, auth: &Auth) -> AdminAccess {
         let (policy, tree) = (&self.replica.policy, &self.replica.tree);
-        let mut who = Identities::of_peer(peer);
+        let mut who = policy.identities_of(peer, subject.map(Into::into));
         if policy.authenticate(&mut who, auth).is_err() || !policy.has_required_auth(&who) {
             return AdminAccess::Unauthenticated;
         }

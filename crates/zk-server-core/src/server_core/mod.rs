@@ -6,7 +6,6 @@ mod status;
 mod turn;
 
 use alloc::vec::Vec;
-use core::net::IpAddr;
 use core::time::Duration;
 
 use zk_proto::{ConnectRequest, Request, Xid, Zxid};
@@ -127,8 +126,12 @@ impl Core {
             Input::Connect {
                 conn,
                 peer,
+                subject,
                 request,
-            } => self.on_connect(now, conn, peer, &request),
+            } => {
+                let who = self.replica.policy.identities_of(peer, subject);
+                self.on_connect(now, conn, who, &request);
+            }
             Input::Requests { .. } | Input::Written(_) | Input::HoldWrites(_) => {
                 unreachable!("these inputs never wait")
             }
@@ -239,7 +242,13 @@ impl Core {
         (processor, &mut self.replica)
     }
 
-    fn on_connect(&mut self, now: InputTime, conn: ConnId, peer: IpAddr, request: &ConnectRequest) {
+    fn on_connect(
+        &mut self,
+        now: InputTime,
+        conn: ConnId,
+        who: Identities,
+        request: &ConnectRequest,
+    ) {
         let (mut processor, replica) = self.request_processor();
         let is_refused = match &processor {
             RequestProcessor::None => true,
@@ -252,7 +261,6 @@ impl Core {
             replica.refuse_connection(conn, CloseReason::NotServing);
             return;
         }
-        let who = Identities::of_peer(peer);
         // This server has every transaction that was committed in older epochs. If a client has
         // seen a later zxid of an older epoch, it read a transaction that was never committed and
         // is lost.
@@ -265,7 +273,15 @@ impl Core {
             }
         };
         let epoch = Zxid::of_epoch(epoch);
-        let Some(wanted) = replica.on_connect(conn, who, request, epoch, accepts_disconnects)
+        let are_ours = match &processor {
+            RequestProcessor::None | RequestProcessor::ReadOnly(_) => false,
+            RequestProcessor::Standalone(_) => true,
+            RequestProcessor::Leader(_, member) | RequestProcessor::Learner(_, member) => {
+                member.has_only_our_members()
+            }
+        };
+        let Some(wanted) =
+            replica.on_connect(conn, who, request, epoch, accepts_disconnects, are_ours)
         else {
             return;
         };
@@ -334,7 +350,7 @@ impl Core {
             return;
         };
         let of = self.replica.conns.get_mut(slot);
-        of.has_sent_request = true;
+        of.has_sent_request |= requests.last().is_some_and(|last| last.sasl.is_none());
         if of.queue.requests.is_empty() {
             of.queue.requests = requests.into();
         } else {

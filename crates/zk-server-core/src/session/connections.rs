@@ -25,9 +25,12 @@ pub(crate) struct ClientConnection {
     pub(crate) session_timeout: Duration,
     /// The disconnect timeout that the server granted.
     pub(crate) disconnect_timeout: Option<DisconnectTimeout>,
-    /// Whether the client has sent a request. Then it has received the answer to its handshake.
+    /// Whether the client has sent a request after its SASL login. Then it has accepted the answer
+    /// to its handshake.
     pub(crate) has_sent_request: bool,
     pub(crate) identities: Identities,
+    /// The password that the answer to the handshake contains.
+    pub(crate) password: [u8; zk_proto::PASSWORD_BYTES],
     /// Whether the client uses the handshake with the byte for read-only servers.
     pub(crate) has_read_only_byte: bool,
     pub(crate) queue: ConnectionQueue,

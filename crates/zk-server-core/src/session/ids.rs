@@ -8,10 +8,12 @@
 use core::hash::Hasher as _;
 
 use siphasher::sip::SipHasher24;
-use zk_proto::SessionId;
+use zk_proto::{PASSWORD_BYTES, SessionId};
 
-/// The random bits of an id, below the server's number.
-const RANDOM_BITS_MASK: u64 = (1 << 56) - 1;
+use super::passwords::hashed_id;
+
+/// The random bits of an id whose password follows from it.
+const RANDOM_BITS_MASK: u64 = (1 << 55) - 1;
 
 /// Generates session ids.
 #[derive(Debug)]
@@ -19,7 +21,7 @@ pub(crate) struct SessionIdGenerator {
     /// The server's number in the top byte, as in the ids of Apache's servers
     /// (`SessionTrackerImpl.initializeNextSessionId`, 3.9.5). So the servers of an ensemble never
     /// generate the same id.
-    server_bits: u64,
+    server_id: u8,
     /// The hasher has a secret key, so that a client cannot compute other ids from its own ones.
     hasher: SipHasher24,
     counter: u64,
@@ -32,7 +34,7 @@ impl SessionIdGenerator {
         let mut hasher = SipHasher24::new_with_key(key);
         hasher.write(&wall_ms.to_le_bytes());
         Self {
-            server_bits: u64::from(server_id) << 56,
+            server_id,
             hasher,
             counter: 0,
         }
@@ -41,19 +43,33 @@ impl SessionIdGenerator {
     /// Generates an id that no session has.
     pub(crate) fn next_id(&mut self, is_taken: impl Fn(SessionId) -> bool) -> SessionId {
         loop {
-            let id = self.random_id();
+            let bits = u64::from(self.server_id) << 56 | self.random_bits() & RANDOM_BITS_MASK;
+            let id = SessionId(bits.cast_signed());
             if is_session_id(id) && !is_taken(id) {
                 return id;
             }
         }
     }
 
-    #[expect(clippy::cast_possible_wrap, reason = "an id is a bit pattern")]
-    fn random_id(&mut self) -> SessionId {
+    /// Generates a random password, and its id.
+    pub(crate) fn next_id_with_password(
+        &mut self,
+        is_taken: impl Fn(SessionId) -> bool,
+    ) -> (SessionId, [u8; PASSWORD_BYTES]) {
+        loop {
+            let bits = u128::from(self.random_bits()) << 64 | u128::from(self.random_bits());
+            let id = hashed_id(self.server_id, &bits.to_be_bytes());
+            if !is_taken(id) {
+                return (id, bits.to_be_bytes());
+            }
+        }
+    }
+
+    fn random_bits(&mut self) -> u64 {
         self.counter += 1;
         let mut hasher = self.hasher;
         hasher.write(&self.counter.to_le_bytes());
-        SessionId((self.server_bits | hasher.finish() & RANDOM_BITS_MASK) as i64)
+        hasher.finish()
     }
 }
 

@@ -28,7 +28,15 @@ fn send(world: &mut StandaloneWorld, op: OpCode, body: &Bytes) {
     let client = world.connect();
     let request = Request::decode(op, &mut Reader::new(body), MULTI_OPS_MAX);
     let header = RequestHeader { xid: Xid(5), op };
-    world.send_batch(&client, [IncomingRequest { header, request }].into());
+    world.send_batch(
+        &client,
+        [IncomingRequest {
+            header,
+            request,
+            sasl: None,
+        }]
+        .into(),
+    );
     world.flush();
     let text = world.take_effect_lines();
     let is_answered = text.iter().any(|line| line.starts_with("reply"));

@@ -7,7 +7,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use zk_proto::{
-    Acl, AddWatchMode, ErrorCode, MultiOp, MultiResult, OpCode, Perms, Request, Response,
+    Acl, AddWatchMode, ErrorCode, Id, MultiOp, MultiResult, OpCode, Perms, Request, Response,
     SetWatches, Zxid,
 };
 
@@ -25,15 +25,21 @@ use crate::{AuthConfig, CoreConfig, Effect};
 const PARENT: &str = "/p";
 const NODE: &str = "/p/n";
 
-/// The identities in the ACL, and whether the client has them. The client has proved `me:pw`, and
-/// connects from 10.0.0.1.
-const ACL_IDENTITIES: [(&str, &str, bool); 6] = [
+/// The identities in the ACL, and whether the client has them. The client has proved `me:pw`, the
+/// SASL user `me` and the subject `CN=me`, and connects from 10.0.0.1.
+const ACL_IDENTITIES: [(&str, &str, bool); 12] = [
     ("world", "anyone", true),
     ("digest", "me:xlpJGzVhaayvpHfFn/RwowgwqI4=", true),
     ("digest", "you:xlpJGzVhaayvpHfFn/RwowgwqI4=", false),
     ("ip", "10.0.0.0/24", true),
     ("ip", "10.0.1.0/24", false),
     ("ip", "::/0", false),
+    ("sasl", "me", true),
+    ("sasl", "everybody", true),
+    ("sasl", "me@OTHER", false),
+    ("sasl", "CN=me", false),
+    ("x509", "CN=me", true),
+    ("x509", "CN=me,O=other", false),
 ];
 
 struct AclFixture {
@@ -49,13 +55,20 @@ impl AclFixture {
             skip_acl,
             auth: AuthConfig {
                 super_digest: Some("root:qScoE+LkbrbWBh/au3OD5Aq2Yx0=".into()),
+                sasl_enabled: true,
+                x509_enabled: true,
+                any_sasl_user: Some("everybody".into()),
+                super_users: vec![Id::new("sasl", "admin"), Id::new("x509", "CN=admin")],
                 ..AuthConfig::default()
             },
             ..CoreConfig::default()
         });
         let admin = world.connect();
         world.call_ok(&admin, add_auth_request("root:pw"));
+        world.subject = Some("CN=me".into());
         let requester = world.connect_from("10.0.0.1", connect_request(10_000));
+        world.subject = None;
+        world.log_in_with_sasl(&requester, "me");
         world.call_ok(&requester, add_auth_request("me:pw"));
         let acl = vec![acl_entry(Perms(perms), scheme, id)];
         for path in [PARENT, NODE] {
@@ -227,6 +240,71 @@ fn identities_end_with_the_connection_that_proved_them() {
         let asker = fixture.requester.clone();
         fixture.world.call_ok(&asker, add_auth_request("me:pw"));
         fixture.world.call_ok(&asker, exists_request(NODE, false));
+    }
+}
+
+#[test]
+fn the_identities_of_tls_and_sasl_do_not_move_with_a_session() {
+    for granted in ACL_IDENTITIES.into_iter().skip(6) {
+        let mut fixture = AclFixture::new(31, granted, false);
+        fixture.requester = fixture.world.reconnect(&fixture.requester);
+        check_all_operations(&mut fixture, "moved", |_| false);
+    }
+}
+
+#[test]
+fn the_super_users_of_tls_and_sasl_may_do_everything() {
+    for (subject, user, is_super) in [
+        ("CN=admin", "nobody", true),
+        ("CN=nobody", "admin", true),
+        ("admin", "CN=admin", false),
+        // This user only matches all entries of the scheme `sasl`.
+        ("CN=super", "super", false),
+    ] {
+        let mut fixture = AclFixture::new(31, ACL_IDENTITIES[2], false);
+        fixture.world.subject = Some(subject.into());
+        fixture.requester = fixture.world.connect();
+        fixture.world.log_in_with_sasl(&fixture.requester, user);
+        check_all_operations(&mut fixture, subject, |_| is_super);
+    }
+}
+
+#[test]
+fn a_write_behind_an_uncommitted_set_acl_is_judged_by_the_new_acl() {
+    let mut fixture = AclFixture::new(31, ACL_IDENTITIES[0], false);
+    let read_only = vec![acl_entry(Perms::READ, "world", "anyone")];
+    fixture
+        .world
+        .send(&fixture.admin, set_acl_request(NODE, read_only));
+    let write = set_data_request(NODE, "x");
+    fixture
+        .world
+        .assert_error(&fixture.requester, write, ErrorCode::NO_AUTH);
+}
+
+#[test]
+fn a_failed_sasl_login_ends_as_the_settings_say() {
+    for (allows_failed_sasl, is_required, expected) in [
+        (false, false, ErrorCode::AUTH_FAILED),
+        (true, false, ErrorCode::OK),
+        (true, true, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH),
+    ] {
+        let mut config = CoreConfig::default();
+        config.auth.allows_failed_sasl = allows_failed_sasl;
+        config
+            .auth
+            .enforced_schemes
+            .extend(is_required.then(|| "sasl".into()));
+        let mut world = StandaloneWorld::with_config(config);
+        let client = world.connect();
+        world.take_effects();
+        world.send_sasl_outcome(&client, crate::SaslOutcome::Failed);
+        let effects = world.take_effects();
+        let is_reply =
+            |it: &Effect| matches!(it, Effect::Reply { header, .. } if header.err == expected);
+        assert!(effects.iter().any(is_reply), "{effects:?}");
+        let is_closed = effects.iter().any(|it| matches!(it, Effect::Close { .. }));
+        assert_eq!(is_closed, expected != ErrorCode::OK);
     }
 }
 

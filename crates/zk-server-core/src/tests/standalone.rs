@@ -27,6 +27,8 @@ pub(super) struct StandaloneWorld {
     /// Whether each input is followed by at most one turn. Otherwise all work finishes at once.
     pub(super) is_stepping: bool,
     last_conn_id: u64,
+    /// The subject of the certificate of the next connections.
+    pub(super) subject: Option<String>,
     xid: i32,
 }
 
@@ -89,6 +91,7 @@ impl StandaloneWorld {
             effects: Vec::new(),
             is_stepping: false,
             last_conn_id: 0,
+            subject: None,
             xid: 0,
         }
     }
@@ -180,6 +183,7 @@ impl StandaloneWorld {
         self.handle_input(Input::Connect {
             conn,
             peer: peer.parse().unwrap(),
+            subject: self.subject.clone(),
             request,
         });
         conn
@@ -245,11 +249,34 @@ impl StandaloneWorld {
         self.xid += 1;
         let xid = Xid(self.xid);
         let (header, request) = (RequestHeader { xid, op }, Err(DecodeError::BadString));
-        self.send_batch(client, [IncomingRequest { header, request }].into());
+        self.send_batch(
+            client,
+            [IncomingRequest {
+                header,
+                request,
+                sasl: None,
+            }]
+            .into(),
+        );
         xid
     }
 
     /// Sends a request, flushes, and returns the reply with its header.
+    pub(super) fn log_in_with_sasl(&mut self, client: &StandaloneClient, id: &str) {
+        let (answer, id) = (None, Some(id.into()));
+        self.send_sasl_outcome(client, crate::SaslOutcome::Accepted { answer, id });
+    }
+
+    pub(super) fn send_sasl_outcome(
+        &mut self,
+        client: &StandaloneClient,
+        outcome: crate::SaslOutcome,
+    ) {
+        let mut incoming = incoming_request(Xid(0), Request::Sasl { token: None });
+        incoming.sasl = Some(outcome.into());
+        self.send_batch(client, [incoming].into());
+    }
+
     pub(super) fn call_with_header(
         &mut self,
         client: &StandaloneClient,
@@ -349,6 +376,7 @@ fn tree_options(config: &CoreConfig) -> TreeOptions {
 
 pub(super) fn incoming_request(xid: Xid, request: Request) -> IncomingRequest {
     IncomingRequest {
+        sasl: None,
         header: RequestHeader {
             xid,
             op: request.op(),

@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use zk_client::ClientConfig;
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer, ServerAddress, ServerRole};
 use zk_proto::{ServerId, Zxid};
 use zk_server::Config;
-use zk_server::config::Membership;
+use zk_server::config::{ClientLogin, Membership, ServerLogin};
 use zk_storage::RealFileSystem;
+use zk_tls::GeneratedFiles;
 
 use super::relay::{MemberNetwork, PortRelay};
 use super::{Ensemble, Member, sequences};
@@ -36,6 +38,7 @@ pub struct EnsembleBuilder {
     observers: u8,
     config: Config,
     sequences: BTreeMap<String, i32>,
+    is_secured: bool,
 }
 
 impl EnsembleBuilder {
@@ -52,6 +55,7 @@ impl EnsembleBuilder {
             observers: 0,
             config,
             sequences: BTreeMap::new(),
+            is_secured: false,
         }
     }
 
@@ -64,6 +68,23 @@ impl EnsembleBuilder {
     /// Adds this number of observers. Their ids follow those of the participants.
     pub const fn observers(mut self, count: u8) -> Self {
         self.observers = count;
+        self
+    }
+
+    /// Uses mutual TLS and SASL, for clients and between the members. The clients of
+    /// [`Ensemble::client_config`] have the identities `x509:CN=client` and `sasl:client`. A
+    /// [`FaultProxy`](crate::FaultProxy) cannot read such connections.
+    ///
+    /// ```
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
+    /// let ensemble = zk_testkit::Ensemble::builder(3).secured().start().await?;
+    /// let identities = ensemble.client().await?.who_am_i().await?;
+    /// assert!(identities.contains(&zk_client::Id::new("x509", "CN=client")));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    pub const fn secured(mut self) -> Self {
+        self.is_secured = true;
         self
     }
 
@@ -105,8 +126,11 @@ impl EnsembleBuilder {
     ///
     /// # Errors
     /// [`Error::Io`].
-    pub async fn build(self) -> Result<Ensemble, Error> {
-        let dir = tempfile::tempdir()?;
+    pub async fn build(mut self) -> Result<Ensemble, Error> {
+        let (dir, mut client_config) = (tempfile::tempdir()?, ClientConfig::default());
+        if self.is_secured {
+            secure(dir.path(), &mut self.config, &mut client_config)?;
+        }
         let networks: NetworksById = (1..=self.servers + self.observers)
             .map(|id| (id, watch::Sender::default()))
             .collect();
@@ -125,7 +149,7 @@ impl EnsembleBuilder {
             let clients = PortRelay {
                 from: None,
                 to: network.subscribe(),
-                port: |ports| ports.client,
+                port: |ports| ports.secure_client.unwrap_or(ports.client),
             };
             let member = Member {
                 config,
@@ -138,11 +162,26 @@ impl EnsembleBuilder {
         }
         Ok(Ensemble {
             members,
+            client_config,
             participants: self.servers,
             _relays: relays,
             _dir: dir,
         })
     }
+}
+
+/// The members keep a port without TLS for [`Ensemble::expire_session`]. No relay leads to it.
+fn secure(dir: &Path, server: &mut Config, client: &mut ClientConfig) -> Result<(), Error> {
+    let files = GeneratedFiles::create_or_reuse(dir)?;
+    server.use_tls(&files.server_config(), 0);
+    server.core.auth.sasl_enabled = true;
+    server.sasl.clients = Some(ServerLogin::digest_md5([("client", "client-password")]));
+    server.sasl.peers = Some(ServerLogin::digest_md5([("server", "server-password")]));
+    server.sasl.own_login = Some(ClientLogin::digest_md5("server", "server-password"));
+    server.sasl.requires_peer_login = true;
+    client.tls = Some(files.client_config());
+    client.sasl = Some(ClientLogin::digest_md5("client", "client-password"));
+    Ok(())
 }
 
 type NetworksById = BTreeMap<u8, watch::Sender<MemberNetwork>>;

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use zk_client::Client;
+use zk_client::{Client, ClientBuilder, ClientConfig};
 use zk_proto::SessionId;
 use zk_server::{Config, RunningServer, ServerError};
 use zk_storage::{FileSystem, OpenError};
@@ -55,6 +55,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub struct Ensemble {
     members: BTreeMap<u8, Member>,
+    client_config: ClientConfig,
     participants: u8,
     _relays: JoinSet<()>,
     _dir: TempDir,
@@ -92,7 +93,18 @@ impl Ensemble {
     /// # Errors
     /// [`Error::Client`].
     pub async fn client(&self) -> Result<Client, Error> {
-        Ok(Client::connect(self.connect_string()).await?)
+        Ok(ClientBuilder::from_config(self.client_config())
+            .connect()
+            .await?)
+    }
+
+    /// The settings of that client, with its certificate and login if the ensemble is
+    /// [secured](EnsembleBuilder::secured).
+    #[must_use]
+    pub fn client_config(&self) -> ClientConfig {
+        let mut config = self.client_config.clone();
+        config.connect = self.connect_string();
+        config
     }
 
     /// The ids of all members.

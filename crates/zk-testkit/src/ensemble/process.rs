@@ -58,11 +58,12 @@ impl MemberProcess {
             drop((runtime, end));
         });
         let server = (started.await).map_err(|_| ServerError::UnexpectedExit("the start"))??;
-        let client = server.local_addr();
+        let (client, secure_client) = (server.local_addr(), server.secure_addr());
         Ok(Self {
             server,
             ports: MemberPorts {
                 client,
+                secure_client,
                 quorum,
                 election,
             },

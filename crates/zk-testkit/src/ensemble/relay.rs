@@ -32,6 +32,7 @@ pub(super) struct MemberNetwork {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MemberPorts {
     pub(super) client: SocketAddr,
+    pub(super) secure_client: Option<SocketAddr>,
     pub(super) quorum: SocketAddr,
     pub(super) election: SocketAddr,
 }

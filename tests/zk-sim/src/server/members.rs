@@ -76,7 +76,7 @@ impl SimServer {
         let sources = ConfigSources {
             path: &path,
             text,
-            jvm_flags: [""; 2],
+            jvm_flags: &[],
             overrides: &[],
         };
         let read_file = |path: &Path| {

@@ -607,6 +607,7 @@ impl SimServer {
             let connect = Input::Connect {
                 conn: id,
                 peer: [10, 0, 1, 1].into(),
+                subject: None,
                 request,
             };
             self.handle_input(ctx, connect);
@@ -774,7 +775,11 @@ fn decode_request(frame: &Bytes) -> IncomingRequest {
     let header = RequestHeader::decode(&mut reader);
     let header = header.expect("clients of this world send well-formed requests");
     let request = Request::decode(header.op, &mut reader, MULTI_OPS_MAX);
-    IncomingRequest { header, request }
+    IncomingRequest {
+        header,
+        request,
+        sasl: None,
+    }
 }
 
 /// Describes an input in one line.

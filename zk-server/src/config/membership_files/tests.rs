@@ -35,7 +35,7 @@ impl ConfigDir {
     }
 
     fn load(&self) -> LoadedConfig {
-        Config::load(&self.path(""), [""; 2], &[]).unwrap()
+        Config::load(&self.path(""), &[], &[]).unwrap()
     }
 
     fn membership(&self) -> Membership {
@@ -170,7 +170,7 @@ fn an_active_membership_is_no_longer_proposed() {
     home.membership_files().remove_stale_proposal().unwrap();
     assert_eq!(home.read_text(".dynamic.next"), None);
     std::fs::write(home.path(".dynamic.next"), "server.1=nonsense").unwrap();
-    let refused = Config::load(&home.path(""), [""; 2], &[])
+    let refused = Config::load(&home.path(""), &[], &[])
         .unwrap_err()
         .to_string();
     assert!(
@@ -190,7 +190,7 @@ fn a_server_keeps_its_last_line_while_it_is_not_a_member() {
     assert_eq!(home.load().config.client_port.port, 2182);
 
     std::fs::write(home.0.path().join("myid"), "7").unwrap();
-    let refused = Config::load(&home.path(""), [""; 2], &[]).unwrap_err();
+    let refused = Config::load(&home.path(""), &[], &[]).unwrap_err();
     assert!(refused.to_string().contains("7 is not a member"));
 
     files.save(&three_servers(7), None).unwrap();
@@ -235,7 +235,7 @@ fn members_outside_of_the_file_cannot_change() {
     let sources = ConfigSources {
         path: Path::new("zoo.cfg"),
         text: text.as_bytes(),
-        jvm_flags: [""; 2],
+        jvm_flags: &[],
         overrides: &overrides,
     };
     let refused = Config::parse(&sources, |_| Ok(Some("2".to_owned())));

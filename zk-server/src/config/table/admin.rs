@@ -39,7 +39,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         "What the web console allows, as far as the ACLs do. Not set, it is writable only if the \
          admin server listens on 127.0.0.1 or ::1 and the browser connects from there, and \
-         otherwise read-only.",
+         otherwise read-only. It is then off if it would admit strangers without the certificate \
+         that all clients need.",
     ),
     key("admin.hostNames", Extension, Names).field(
         |c| List(&mut c.admin.host_names),
@@ -57,8 +58,18 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| Phrase(&mut c.admin.command_url),
         "The path of the commands, such as `/commands/stat`.",
     ),
-    key("admin.forceHttps", Property, Bool).refused(&["false"], NO_TLS_REASON),
-    key("admin.needClientAuth", Property, Bool).refused(&["false"], NO_TLS_REASON),
+    key("admin.forceHttps", Property, Bool).field(
+        |c| Switch(&mut c.admin.forces_https),
+        "Whether the admin server accepts only HTTPS. It uses the stores of `ssl.quorum`.",
+    ),
+    key("admin.portUnification", Property, Bool).field(
+        |c| Switch(&mut c.admin.accepts_https),
+        "Whether the admin server accepts HTTPS besides HTTP.",
+    ),
+    key("admin.needClientAuth", Property, Bool).field(
+        |c| Switch(&mut c.admin.needs_client_auth),
+        "Whether clients of the admin server must show a certificate. It needs `admin.forceHttps`.",
+    ),
     key("admin.snapshot.enabled", Property, Bool).field(
         |c| Switch(&mut c.admin.is_snapshot_enabled),
         "Whether the admin command `snapshot` is available. `zk backup` needs it.",
@@ -94,7 +105,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
 #[rustfmt::skip]
 pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
     ("the admin server uses HTTP/1.1", &[("admin.httpVersion", Property, ANY_INT, &["11"])]),
-    (NO_TLS_REASON, &[("admin.portUnification", Property, Bool, &["false"])]),
     ("a client can forge this header", &[
         ("IPAuthenticationProvider.usexforwardedfor", Property, Bool, &["false"]),
     ]),
@@ -103,5 +113,3 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
     ]),
     ("it belongs to Apache ZooKeeper's tests", &[("controllerPort", Property, PORT, &[])]),
 ];
-
-const NO_TLS_REASON: &str = "the admin server has no TLS";

@@ -8,7 +8,15 @@ use crate::config::format::ValueFormat::{
 use crate::config::key::KeySource::{Extension, Flag, Property};
 use crate::config::key::{ConfigKey, KeysWithoutEffect, key};
 
+use zk_proto::Id;
 use zk_server_core::SessionPasswords;
+
+pub(crate) const SASL_PROVIDER: &str =
+    "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+pub(crate) const X509_PROVIDER: &str =
+    "org.apache.zookeeper.server.auth.X509AuthenticationProvider";
+pub(crate) const ENSEMBLE_PROVIDER: &str =
+    "org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider";
 
 pub(super) const KEYS: &[ConfigKey] = &[
     key("skipACL", Property, YesNo).field(
@@ -44,7 +52,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("enforce.auth.schemes", Property, Names).field(
         |c| List(&mut c.core.auth.enforced_schemes),
-        "The schemes that `enforce.auth.enabled` accepts: `ip` or `digest`.",
+        "The schemes that `enforce.auth.enabled` accepts: `ip`, `digest`, `sasl` or `x509`.",
     ),
     key("enforce.auth.enabled", Property, Bool).setter(
         Some("false"),
@@ -57,23 +65,99 @@ pub(super) const KEYS: &[ConfigKey] = &[
          The server closes the session of a client that does not, with \
          SESSIONCLOSEDREQUIRESASLAUTH.",
     ),
+    key("sessionPasswords.apacheCompatible", Extension, Bool).setter(
+        Some("false"),
+        |c, v| {
+            if v.bool() {
+                c.core.session_passwords = SessionPasswords::APACHE_FOR_ALL;
+            }
+        },
+        "With TLS or SASL, sessions get random passwords, which Apache's server refuses. With \
+         `true`, each session gets Apache's password when its client connects. Set it in a \
+         rolling restart before you go back to Apache's server.",
+    ),
     key("sessionPasswords.secret", Extension, LongSecret).setter(
         None,
         |c, v| c.core.session_passwords = SessionPasswords::with_secret(v.text().as_bytes()),
         "A secret from which the passwords of sessions are made. All members need the same one, \
-         and none may be Apache's server. Without it the passwords are Apache's, which follow \
-         from the session's id: a client that sees an ephemeral znode can end the session that \
-         owns it.",
+         and none may be Apache's server. Without it, and without TLS or SASL, the passwords \
+         are Apache's, which follow from the session's id: a client that sees an ephemeral znode \
+         can end the session that owns it.",
     ),
     key("authProvider.", Property, Text).refused(
         &[
             "org.apache.zookeeper.server.auth.DigestAuthenticationProvider",
             "org.apache.zookeeper.server.auth.IPAuthenticationProvider",
+            SASL_PROVIDER,
+            X509_PROVIDER,
+            ENSEMBLE_PROVIDER,
         ],
-        "Java classes cannot be loaded: the schemes are world, auth, digest and ip",
+        "Java classes cannot be loaded: the schemes are world, auth, digest, ip, sasl, x509 and \
+         ensemble",
     ),
-    key("java.security.auth.login.config", Flag, Path).refused(&[], NO_SASL_REASON),
-    key("sessionRequireClientSASLAuth", Property, Bool).refused(&["false"], NO_SASL_REASON),
+    key("ensembleAuthName", Property, Names).field(
+        |c| List(&mut c.core.auth.ensemble_names),
+        "The names of this ensemble. With `EnsembleAuthenticationProvider`, the server disconnects \
+         a client that expects another name.",
+    ),
+    key("X509AuthenticationProvider.superUser", Property, Text).setter(
+        None,
+        |c, v| {
+            let user = (!v.text().is_empty()).then(|| Id::new("x509", v.text()));
+            c.core.auth.super_users.extend(user);
+        },
+        "The subject of the super user's certificate, such as `CN=admin,O=Acme`.",
+    ),
+    key("java.security.auth.login.config", Flag, Path).combined(
+        None,
+        "The JAAS file. If its section for clients has a `Krb5LoginModule`, they log in with \
+         Kerberos, and otherwise with DIGEST-MD5.",
+    ),
+    key("sasl.serverconfig", Property, Text).combined(Some("Server"), "The section for clients."),
+    key("sessionRequireClientSASLAuth", Property, Bool).combined(
+        Some("false"),
+        "Whether clients must log in with SASL. It replaces the keys `enforce.auth`.",
+    ),
+    key("allowSaslFailedClients", Property, Bool).field(
+        |c| Switch(&mut c.core.auth.allows_failed_sasl),
+        "Whether a client stays connected after a failed SASL login, without that identity.",
+    ),
+    key("superUser", Property, Text).setter(
+        None,
+        |c, v| c.core.auth.super_users.push(Id::new("sasl", v.text())),
+        "The id of a super user in the scheme `sasl`.",
+    ),
+    key("superUser.", Property, Text).combined(None, "The id of a further one."),
+    key("SASLAuthenticationProvider.superPassword", Property, Secret).combined(
+        None,
+        "It replaces the password of `user_super` in the JAAS file. That user matches every `sasl` \
+         entry of an ACL.",
+    ),
+    key("letAnySaslUserDoX", Property, Text).setter(
+        None,
+        |c, v| c.core.auth.any_sasl_user = Some(v.text().to_owned()),
+        "An id that stands for all SASL users in an ACL.",
+    ),
+    key("security.auth_to_local", Property, Text).combined(
+        Some("DEFAULT"),
+        "The rules that give the short name of a Kerberos principal. If none applies, the id is \
+         the whole principal.",
+    ),
+    key("kerberos.removeHostFromPrincipal", Property, Bool).field(
+        |c| Switch(&mut c.sasl.name_rules.removes_host),
+        "Whether the id lacks the `/host` after the short name.",
+    ),
+    key("kerberos.removeRealmFromPrincipal", Property, Bool).field(
+        |c| Switch(&mut c.sasl.name_rules.removes_realm),
+        "Whether the id lacks the `@REALM`.",
+    ),
+    key("java.security.krb5.conf", Flag, Path).setter(
+        None,
+        |c, v| c.sasl.krb5_conf = Some(v.text().into()),
+        "The configuration of Kerberos, instead of `/etc/krb5.conf`.",
+    ),
+    key("java.security.krb5.realm", Flag, Text).refused(&[], KRB5_REASON),
+    key("java.security.krb5.kdc", Flag, Text).refused(&[], KRB5_REASON),
 ];
 
 #[rustfmt::skip]
@@ -81,28 +165,20 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
     ("the server that makes the transaction checks the ACL, once", &[
         ("enableEagerACLCheck", Property, Bool, &["false"]),
     ]),
-    (NO_SASL_REASON, &[
-        ("allowSaslFailedClients", Property, Bool, &["false"]),
-        ("superUser", Property, Text, &[]),
-        ("superUser.", Property, Text, &[]),
-        ("letAnySaslUserDoX", Property, Text, &[]),
-        ("SASLAuthenticationProvider.superPassword", Property, Secret, &[]),
-        ("sasl.serverconfig", Property, Text, &[]),
-        ("kerberos.removeHostFromPrincipal", Property, Bool, &[]),
-        ("kerberos.removeRealmFromPrincipal", Property, Bool, &[]),
+    ("Apache's server ignores it too, and admits anonymous clients: set \
+      sessionRequireClientSASLAuth=true", &[
+        ("requireClientAuthScheme", Property, Text, &[]),
+    ]),
+    ("the system's Kerberos library renews tickets and follows krb5.conf", &[
+        ("jaasLoginRenew", Property, Text, &[]),
         ("kerberos.canonicalizeHostNames", Property, Bool, &["false"]),
         ("kerberos.minReLoginTimeMs", Property, ANY_INT, &[]),
         ("requireKerberosConfig", Property, Bool, &["false"]),
-        ("security.auth_to_local", Property, Text, &[]),
         ("kinit", Property, Text, &[]),
     ]),
-    ("only the ensemble scheme of an authProvider reads it", &[
-        ("ensembleAuthName", Property, Text, &[]),
-    ]),
-    ("the client port has no TLS", &[
-        ("X509AuthenticationProvider.superUser", Property, Text, &[]),
+    ("an id in the scheme x509 is always the subject of the certificate", &[
         ("X509AuthenticationProvider.", Property, Text, &[]),
     ]),
 ];
 
-const NO_SASL_REASON: &str = "there is no SASL authentication";
+const KRB5_REASON: &str = "write it into a krb5.conf, and name that in java.security.krb5.conf";

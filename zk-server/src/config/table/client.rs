@@ -1,11 +1,11 @@
 //! Keys of the port to which clients connect.
 
-use crate::config::address::ListenAddress;
 use crate::config::field::ConfigField::{Address, Switch, Words};
 use crate::config::format::ValueFormat::{Bool, FourLetterWords, Host};
 use crate::config::format::{ANY_INT, PORT};
 use crate::config::key::KeySource::{File, Flag, Property};
 use crate::config::key::{ConfigKey, key};
+use crate::config::{ListenAddress, SecurePortConfig};
 
 pub(super) const KEYS: &[ConfigKey] = &[
     key("clientPort", File, PORT).setter(
@@ -54,7 +54,22 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether a server that has lost its quorum still serves reads. Also allows the \
          four-letter word `isro`.",
     ),
-    key("secureClientPort", File, PORT).refused(&[], "the client port has no TLS"),
-    key("secureClientPortAddress", File, Host).refused(&[], "the client port has no TLS"),
-    key("client.portUnification", Property, Bool).refused(&["false"], "the client port has no TLS"),
+    key("secureClientPort", File, PORT).setter(
+        None,
+        |c, v| {
+            let (address, port) = (ListenAddress::Any, v.number());
+            c.client_port.secure = Some(SecurePortConfig { address, port });
+        },
+        "A port for clients that accepts only TLS, beside `clientPort` or instead of it. A \
+         `server.N` line can name it after a second `;`.",
+    ),
+    key("secureClientPortAddress", File, Host).setter(
+        None,
+        |c, v| {
+            if let Some(secure) = &mut c.client_port.secure {
+                Address(&mut secure.address).set(v);
+            }
+        },
+        "The address of that port. If it is not set, the server listens on all interfaces.",
+    ),
 ];

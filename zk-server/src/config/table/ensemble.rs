@@ -169,18 +169,36 @@ pub(super) const KEYS: &[ConfigKey] = &[
          as `zoo.cfg.bak`. `zoo.cfg.dynamic.next` contains a change that is not committed yet. \
          The members must be in the file, not in `--set`.",
     ),
-    key("quorum.auth.enableSasl", File, Bool).refused(&["false"], NO_SASL_REASON),
-    key("quorum.auth.learnerRequireSasl", File, Bool).refused(&["false"], NO_SASL_REASON),
-    key("quorum.auth.serverRequireSasl", File, Bool).refused(&["false"], NO_SASL_REASON),
+    ensemble_key("quorum.auth.enableSasl", File, Bool).described(
+        Some("false"),
+        "Whether the server checks the SASL logins of other servers. The JAAS file must have both \
+         sections below.",
+    ),
+    ensemble_key("quorum.auth.learnerRequireSasl", File, Bool).described(
+        Some("false"),
+        "Whether the server logs in at other servers. It needs `quorum.auth.enableSasl`.",
+    ),
+    ensemble_key("quorum.auth.serverRequireSasl", File, Bool).described(
+        Some("false"),
+        "Whether the server refuses other servers that do not log in. It needs both keys above.",
+    ),
+    ensemble_key("quorum.auth.server.saslLoginContext", File, Text).described(
+        Some("QuorumServer"),
+        "The section of the JAAS file with which the server checks these logins. A Kerberos \
+         principal must have the host of a `server.N` line, and the realm of this section.",
+    ),
+    ensemble_key("quorum.auth.learner.saslLoginContext", File, Text).described(
+        Some("QuorumLearner"),
+        "The section with which the server logs in.",
+    ),
+    ensemble_key("quorum.auth.kerberos.servicePrincipal", File, Text).described(
+        Some("zkquorum/localhost"),
+        "The principal of the other servers. `_HOST` stands for the host in their `server.N` line.",
+    ),
 ];
 
 #[rustfmt::skip]
 pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
-    (NO_SASL_REASON, &[
-        ("quorum.auth.learner.saslLoginContext", File, Text, &["QuorumLearner"]),
-        ("quorum.auth.server.saslLoginContext", File, Text, &["QuorumServer"]),
-        ("quorum.auth.kerberos.servicePrincipal", File, Text, &["zkquorum/localhost"]),
-    ]),
     ("observers are brought up with the transactions that `commitLogCount` keeps", &[
         ("observerMaster.sizeLimit", Property, ANY_INT, &["33554432"]),
     ]),
@@ -234,5 +252,3 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
         ("test.allowDiscontinuousProposals", Property, Bool, &["false"]),
     ]),
 ];
-
-const NO_SASL_REASON: &str = "there is no SASL authentication between servers";

@@ -23,7 +23,9 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
         ("user.", Flag, Text, &[]),
     ]),
     ("this server sizes its threads and buffers by itself", &[
-        ("serverCnxnFactory", Property, Text, &[]),
+        ("serverCnxnFactory", Property, Text, &[
+            "org.apache.zookeeper.server.NettyServerCnxnFactory",
+        ]),
         ("nio.numSelectorThreads", Property, ANY_INT, &[]),
         ("nio.numWorkerThreads", Property, ANY_INT, &[]),
         ("nio.directBufferBytes", Property, ANY_INT, &[]),
@@ -35,7 +37,6 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
         ("intBufferStartingSizeBytes", Property, ANY_INT, &[]),
     ]),
     ("this server does not use Netty", &[
-        ("netty.server.outstandingHandshake.limit", Property, ANY_INT, &["-1"]),
         ("netty.server.earlyDropSecureConnectionHandshakes", Property, Bool, &["false"]),
         ("netty.advancedFlowControl.enabled", Property, Bool, &["false"]),
         ("io.netty.", Flag, Text, &[]),

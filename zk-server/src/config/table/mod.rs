@@ -1,6 +1,6 @@
 //! The table of all configuration keys, by area.
 //!
-//! A key that is not in the table is unknown. Outside the table, only `resolve.rs`, `effective.rs`
+//! A key that is not in the table is unknown. Outside the table, only the resolver, `effective.rs`
 //! and `membership_files.rs` know keys by name. The server applies the rows in order, so a row may
 //! depend on the rows above it.
 
@@ -16,6 +16,8 @@ mod storage;
 mod tls;
 mod tree;
 
+pub(super) use auth::{ENSEMBLE_PROVIDER, SASL_PROVIDER, X509_PROVIDER};
+
 use super::key::{ConfigKey, KeySupport, KeysWithoutEffect, PROPERTY_PREFIX, key};
 use std::sync::LazyLock;
 
@@ -28,9 +30,9 @@ pub(super) static KEY_GROUPS: LazyLock<[(&str, Vec<ConfigKey>); 11]> = LazyLock:
     ("Txn log and snapshots", rows(storage::KEYS, storage::WITHOUT_EFFECT)),
     ("Data tree", rows(tree::KEYS, &[])),
     ("Authentication and authorization", rows(auth::KEYS, auth::WITHOUT_EFFECT)),
-    ("TLS", rows(tls::KEYS, tls::WITHOUT_EFFECT)),
+    ("TLS", rows(&tls::KEYS.concat(), tls::WITHOUT_EFFECT)),
     ("Admin server and audit", rows(admin::KEYS, admin::WITHOUT_EFFECT)),
-    ("Metrics", rows(metrics::KEYS, metrics::WITHOUT_EFFECT)),
+    ("Metrics", rows(&metrics::KEYS.concat(), metrics::WITHOUT_EFFECT)),
     ("Ensemble", rows(ensemble::KEYS, ensemble::WITHOUT_EFFECT)),
     ("Threads, caches and the JVM", rows(&[], jvm::WITHOUT_EFFECT)),
 ]);

@@ -11,7 +11,12 @@ fn sample_key_name(key: &ConfigKey) -> String {
 /// A text that differs from the default, if possible, and that does not contradict other keys.
 fn sample_value(key: &ConfigKey) -> String {
     match key.name {
-        "enforce.auth.enabled" => "false".to_owned(),
+        "enforce.auth.enabled"
+        | "sessionRequireClientSASLAuth"
+        | "admin.needClientAuth"
+        | "ssl.crl"
+        | "ssl.quorum.crl" => "false".to_owned(),
+        "security.auth_to_local" => "RULE:[1:$1]".to_owned(),
         // With `false`, the configuration would need lines `server.N`.
         "standaloneEnabled" => "true".to_owned(),
         _ => key.format.sample_text(),
@@ -67,7 +72,13 @@ fn changes_nothing_if_it_has_its_documented_default() {
 
 #[test]
 fn has_the_effect_of_its_status_from_every_source() {
-    for key in table::keys() {
+    // These keys are errors without another key or file, and have tests of their own.
+    let dependent = [
+        "secureClientPortAddress",
+        "java.security.auth.login.config",
+        "sasl.serverconfig",
+    ];
+    for key in table::keys().filter(|key| !dependent.contains(&key.name)) {
         let (name, text) = (sample_key_name(key), sample_value(key));
         let dynamic_file = Some("server.1=localhost:2888:3888\n");
         let line = format!("{name}={text}");

@@ -42,7 +42,8 @@ fn errors_contain_the_place_the_value_and_the_expected_form() {
         ),
         (
             "enforce.auth.enabled=true\nenforce.auth.schemes=sasl",
-            "zoo.cfg:4: enforce.auth.schemes names sasl: expected ip or digest",
+            "zoo.cfg:3: enforce.auth.enabled=true: no client could log in with sasl: expected a \
+             JAAS file with a section Server",
         ),
         (
             r"k=\u12",
@@ -73,8 +74,8 @@ fn malformed_overrides_and_flags_are_rejected() {
     let overrides: &[&str] = &["tickTime"];
     let given = TestSources::new(MINIMAL_CONFIG).overrides(overrides);
     assert_eq!(given.load_error(), "--set: \"tickTime\" is not key=value");
-    let given = TestSources::new(MINIMAL_CONFIG).jvm_flags("-Da='");
-    let expected = "SERVER_JVMFLAGS: a ' that is never closed";
+    let given = TestSources::new(MINIMAL_CONFIG).jvm_flags("@options");
+    let expected = "SERVER_JVMFLAGS: a file of options is not read: move its -D settings here";
     assert_eq!(given.load_error(), expected);
     let given = TestSources::new(MINIMAL_CONFIG).jvm_flags("-Dzookeeper.enforceQuota=on");
     let expected = "SERVER_JVMFLAGS: zookeeper.enforceQuota=on: expected true or false";
@@ -82,40 +83,83 @@ fn malformed_overrides_and_flags_are_rejected() {
 }
 
 #[test]
-fn missing_features_are_rejected() {
-    let client_tls = "the client port has no TLS";
-    let quorum_tls = "the quorum and election ports have no TLS";
-    let sasl = "there is no SASL authentication";
-    let quorum_sasl = "there is no SASL authentication between servers";
-    for (line, reason) in [
-        ("secureClientPort=2281", client_tls),
-        ("secureClientPortAddress=::1", client_tls),
-        ("client.portUnification=true", client_tls),
-        ("sslQuorum=true", quorum_tls),
-        ("portUnification=true", quorum_tls),
-        ("quorum.auth.enableSasl=true", quorum_sasl),
-        ("quorum.auth.learnerRequireSasl=true", quorum_sasl),
-        ("quorum.auth.serverRequireSasl=true", quorum_sasl),
+fn a_protection_that_cannot_work_is_rejected() {
+    for (line, remedy) in [
         (
             "emulate353TTLNodes=true",
             "TTL nodes in the layout of 3.5.3 are not read",
         ),
         (
-            "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
-            "Java classes cannot be loaded: the schemes are world, auth, digest and ip",
+            "authProvider.1=com.example.Provider",
+            "Java classes cannot be loaded",
         ),
-        ("java.security.auth.login.config=/etc/jaas.conf", sasl),
-        ("sessionRequireClientSASLAuth=true", sasl),
-        ("admin.forceHttps=true", "the admin server has no TLS"),
-        ("admin.needClientAuth=true", "the admin server has no TLS"),
+        ("secureClientPortAddress=::1", "expected a secureClientPort"),
+        ("ssl.ocsp=true", "use a file of revocation lists"),
         (
-            "metricsProvider.httpsPort=7443",
-            "the port for Prometheus has no TLS",
+            "ssl.quorum.crl=true",
+            "name a file in ssl.quorum.crl.location",
+        ),
+        ("ssl.keyStore.type=BCFKS", "keytool -importkeystore"),
+        (
+            "java.security.auth.login.config=/etc/jaas.conf",
+            "there is no such file",
+        ),
+        ("sasl.serverconfig=Other", "expected this section"),
+        ("security.auth_to_local=RULE", "is not a rule"),
+        ("sessionRequireClientSASLAuth=true", "a JAAS file"),
+        ("admin.needClientAuth=true", "needs admin.forceHttps=true"),
+    ] {
+        let error = load_error(line);
+        let start = format!("zoo.cfg:3: {line}");
+        assert!(
+            error.starts_with(&start) && error.contains(remedy),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn quorum_sasl_needs_its_keys_in_their_order_and_both_sections() {
+    let load = |lines: &str, jaas| {
+        let file = format!(
+            "{MINIMAL_CONFIG}initLimit=1\nsyncLimit=1\nserver.1=a:1:2\nserver.2=b:1:2\n\
+             java.security.auth.login.config=/jaas\n{}",
+            lines.replace('.', "quorum.auth.").replace(' ', "\n")
+        );
+        let mut sources = TestSources::new(&file).my_id(Some("1"));
+        sources.dynamic_file = Some(jaas);
+        sources.load().map_err(|error| error.to_string())
+    };
+    let server = "QuorumServer { M required user_zk=secret; };";
+    let both = format!("{server} QuorumLearner {{ M required username=zk password=secret; }};");
+    for (lines, jaas, expected) in [
+        (
+            ".serverRequireSasl=true",
+            &*both,
+            "needs quorum.auth.learnerRequireSasl",
+        ),
+        (
+            ".learnerRequireSasl=true",
+            &both,
+            "needs quorum.auth.enableSasl",
+        ),
+        (
+            ".enableSasl=true",
+            server,
+            "expected a section QuorumLearner",
+        ),
+        (".enableSasl=true", "\n#", "/jaas: line 2"),
+        (
+            ".enableSasl=true fips-mode=true",
+            &both,
+            "forbids DIGEST-MD5",
         ),
     ] {
-        let expected = format!("zoo.cfg:3: {line} is refused: {reason}");
-        assert_eq!(load_error(line), expected);
+        let error = load(lines, jaas).unwrap_err();
+        assert!(error.contains(expected), "{error}");
     }
-    let refused = table::keys().filter(|key| matches!(key.status, KeySupport::Refused { .. }));
-    assert_eq!(refused.count(), 15, "each refusal has its message above");
+    let loaded = load(".enableSasl=true .learnerRequireSasl=true", &both).unwrap();
+    let sasl = &loaded.config.sasl;
+    assert!(sasl.peers.is_some() && sasl.own_login.is_some() && !sasl.requires_peer_login);
+    assert!(!format!("{:?}", loaded.config).contains("secret"));
 }

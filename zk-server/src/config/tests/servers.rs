@@ -293,9 +293,8 @@ fn errors_name_the_invalid_part_of_a_server_line() {
             "zoo.cfg:3: server.1=a:1:70000: expected a port from 0 to 65535, not \"70000\"",
         ),
         (
-            "server.1=a:1:2;2181;2281",
-            "zoo.cfg:3: server.1=a:1:2;2181;2281: expected one client port, and no secure one, \
-             not \"2281\"",
+            "server.1=a:1:2;2181;x",
+            "zoo.cfg:3: server.1=a:1:2;2181;x: expected a port from 0 to 65535, not \"x\"",
         ),
     ] {
         assert_eq!(load_error(line), expected);
@@ -351,7 +350,7 @@ fn an_unreadable_myid_is_an_error() {
     let sources = ConfigSources {
         path: Path::new("zoo.cfg"),
         text: MINIMAL_CONFIG.as_bytes(),
-        jvm_flags: [""; 2],
+        jvm_flags: &[],
         overrides: &[],
     };
     let denied = |_: &Path| Err(io::Error::from(io::ErrorKind::PermissionDenied));

@@ -24,15 +24,15 @@ fn a_warning_about_an_unknown_key_suggests_a_spelling() {
 fn a_warning_names_each_key_without_effect() {
     assert_eq!(
         warnings(
-            "jvm.pause.monitor=true\nadmin.httpVersion=2\nssl.quorum.crl=true\n\
+            "jvm.pause.monitor=true\nadmin.httpVersion=2\nssl.quorum.keyStore.location=/a\n\
              snapshot.compression.method=gz"
         ),
         [
             "zoo.cfg:3: jvm.pause.monitor has no effect: this server does not run in a JVM",
             "zoo.cfg:4: admin.httpVersion has no effect: the admin server uses HTTP/1.1",
-            "zoo.cfg:5: ssl.quorum.crl has no effect: the quorum and election ports have no TLS",
             "zoo.cfg:6: snapshot.compression.method has no effect: snapshots are written without \
              compression, and read with it",
+            "zoo.cfg:5: ssl.quorum.keyStore.location is not used: set sslQuorum=true",
         ]
     );
     let accepted = "jvm.pause.monitor=false\nadmin.enableServer=False\nmaxResponseCacheSize=0";

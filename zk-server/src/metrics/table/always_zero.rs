@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use crate::metrics::{Metric, MetricValue};
+use crate::metrics::Metric;
 use crate::stats::Distribution;
 
 pub(super) static EMPTY_DISTRIBUTION: LazyLock<Distribution> = LazyLock::new(Distribution::default);
@@ -21,15 +21,6 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     counter("stale_requests", NO_THROTTLE_HELP),
     counter("stale_requests_dropped", NO_THROTTLE_HELP),
     counter("stale_replies", NO_THROTTLE_HELP),
-    gauge("outstanding_tls_handshake", NO_TLS_HELP),
-    counter("unsuccessful_handshake", NO_TLS_HELP),
-    counter("tls_handshake_exceeded", NO_TLS_HELP),
-    gauge("non_mtls_remote_conn_count", NO_TLS_HELP),
-    gauge("non_mtls_local_conn_count", NO_TLS_HELP),
-    counter("insecure_admin_count", NO_TLS_HELP),
-    counter("ensemble_auth_success", NO_ENSEMBLE_AUTH_HELP),
-    counter("ensemble_auth_fail", NO_ENSEMBLE_AUTH_HELP),
-    counter("ensemble_auth_skip", NO_ENSEMBLE_AUTH_HELP),
     counter(
         "quit_leading_due_to_disloyal_voter",
         NO_LEARNER_HANDLER_HELP,
@@ -93,17 +84,11 @@ const NO_WATCH_CLEANER_HELP: &str = "there is no cleaner thread for watches";
 const NO_COMMIT_PROCESSOR_HELP: &str =
     "there is no commit processor with its own threads and queues";
 const NO_THROTTLE_HELP: &str = "Apache's request throttle does not exist here";
-const NO_TLS_HELP: &str = "there is no TLS";
-const NO_ENSEMBLE_AUTH_HELP: &str = "servers do not authenticate to each other";
 const NO_LEARNER_HANDLER_HELP: &str =
     "belongs to the way in which Apache's leader serves its learners";
 
 const fn counter(name: &'static str, help: &'static str) -> Metric {
     super::core_counter(name, |_| 0).help(help)
-}
-
-const fn gauge(name: &'static str, help: &'static str) -> Metric {
-    super::gauge(name, |_| Some(MetricValue::Int(0))).help(help)
 }
 
 const fn summary(name: &'static str, help: &'static str) -> Metric {

@@ -5,6 +5,7 @@ pub(super) mod clients;
 pub(super) mod disk;
 pub(super) mod ensemble;
 pub(super) mod process;
+pub(super) mod security;
 pub(super) mod steps;
 pub(super) mod tree;
 
@@ -20,6 +21,7 @@ use crate::stats::{Distribution, ServerStats};
 pub(super) fn metrics() -> impl Iterator<Item = &'static Metric> {
     let areas = [
         clients::METRICS,
+        security::METRICS,
         tree::METRICS,
         disk::METRICS,
         ensemble::METRICS,
@@ -173,11 +175,17 @@ mod tests {
             .map(|metric| (metric.name, describe_type(metric)))
             .collect();
         assert_eq!(ours.len(), metrics().count(), "each name comes once");
-        // Apache's server has no set-aside copies, memory budget or scheduler.
+        // Apache's server has no set-aside copies, memory budget, scheduler or metrics of stores.
         let is_own = |name: &str| {
-            ["set_aside_", "client_mem", "scheduler_"]
-                .iter()
-                .any(|it| name.starts_with(it))
+            [
+                "set_aside_",
+                "client_mem",
+                "scheduler_",
+                "tls_cert",
+                "tls_reload",
+            ]
+            .iter()
+            .any(|it| name.starts_with(it))
         };
         let shared = ours.keys().filter(|name| !is_own(name));
         for name in shared.chain(of_apache.keys()) {

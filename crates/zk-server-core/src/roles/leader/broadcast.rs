@@ -358,7 +358,7 @@ impl Leader {
 
     fn begin_client_sync(&mut self, ctx: &mut RoleContext<'_>, origin: SyncOrigin) {
         if ctx.member.settings.sync_asks_quorum {
-            self.send_pings(ctx.replica);
+            self.send_pings(ctx);
         }
         let ping_round = self.ping_round;
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
@@ -401,17 +401,17 @@ impl Leader {
     }
 
     /// Sends a ping to every learner that has received NEWLEADER.
-    pub(super) fn send_pings(&mut self, replica: &mut Replica) {
+    pub(super) fn send_pings(&mut self, ctx: &mut RoleContext<'_>) {
         self.ping_round += 1;
         let zxid = (self.sequencer()).map_or(self.epoch_zxid(), TxnSequencer::last_zxid);
-        let ping = FromLeader::Ping { zxid }.to_bytes();
+        let ping = ctx.member.encode_ping(zxid);
         for (&link, learner) in &mut self.learners {
             if learner.stage >= LearnerStage::Syncing {
                 // Only active learners answer pings.
                 if learner.stage == LearnerStage::Active {
                     learner.on_ping_sent(self.ping_round);
                 }
-                send_packets(replica, link, ping.clone());
+                send_packets(ctx.replica, link, ping.clone());
             }
         }
     }
@@ -620,7 +620,7 @@ impl Leader {
             // A reconfig may have changed the voters.
             self.finalize_history_id(ctx);
         }
-        self.send_pings(ctx.replica);
+        self.send_pings(ctx);
         Ok(())
     }
 }

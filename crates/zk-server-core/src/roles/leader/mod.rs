@@ -489,7 +489,7 @@ impl Leader {
         }
         let learner = self.learners.get_mut(&link).expect("the link is open");
         learner.awaited_ping_round = Some(self.ping_round + 1);
-        self.send_pings(ctx.replica);
+        self.send_pings(ctx);
         self.send_confirmed_epochs(ctx);
     }
 
@@ -703,7 +703,7 @@ impl Leader {
             }
             // Only active learners answer the pings for which `offer_epoch` lets a learner wait.
             if (self.learners.values()).any(|learner| learner.awaited_ping_round.is_some()) {
-                self.send_pings(ctx.replica);
+                self.send_pings(ctx);
             }
         }
         Ok(())

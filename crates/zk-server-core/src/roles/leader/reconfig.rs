@@ -50,7 +50,9 @@ fn apply_incremental(
         let id = key.rsplit('.').next().unwrap_or(key).trim();
         let id = ServerId(id.parse().map_err(bad_arguments)?);
         let server: EnsembleServer = line.trim().parse().map_err(bad_arguments)?;
-        if server.client_address().is_none() || has_address_conflict(&servers, id, &server) {
+        if server.reachable_client_address(true).is_none()
+            || has_address_conflict(&servers, id, &server)
+        {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         servers.insert(id, server);
@@ -83,8 +85,8 @@ fn has_address_conflict(
 fn exclusive_addresses(server: &EnsembleServer) -> impl Iterator<Item = (String, u16)> + '_ {
     let peers = (server.addresses().iter())
         .flat_map(|address| [address.quorum_address(), address.election_address()]);
-    let client = server
-        .client_address()
+    let client = (server.client_address().into_iter())
+        .chain(server.secure_client_address())
         .filter(|address| !is_loopback(&address.host));
     let all = peers.chain(client.cloned());
     all.filter(|address: &Address| !address.host.is_wildcard())

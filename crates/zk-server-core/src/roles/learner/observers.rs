@@ -217,7 +217,7 @@ impl ObserverMaster {
         }
         self.next_ping_at = now + ctx.member.settings.tick / 2;
         let zxid = ctx.replica.tree.last_zxid();
-        let ping = FromLeader::Ping { zxid }.to_bytes();
+        let ping = ctx.member.encode_ping(zxid);
         self.links.retain(|&link, observer| {
             if observer.deadline <= now {
                 ctx.push_effect(QuorumEffect::Close(link));

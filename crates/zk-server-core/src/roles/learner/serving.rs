@@ -153,8 +153,12 @@ impl ServingPhase {
                 self.proposals.log_deferred(ctx, zxid, is_observer)?;
                 return result;
             }
-            PacketOutcome::Unhandled(FromLeader::Ping { zxid }) => {
-                self.send_touched_sessions(ctx, zxid)
+            PacketOutcome::Unhandled(FromLeader::Ping {
+                zxid,
+                has_only_our_members,
+            }) => {
+                ctx.member.set_only_our_members(has_only_our_members);
+                self.send_touched_sessions(ctx, zxid);
             }
             PacketOutcome::Unhandled(FromLeader::Revalidated { session, valid }) => {
                 self.on_revalidated(ctx, session, valid);

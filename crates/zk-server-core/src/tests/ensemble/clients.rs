@@ -75,6 +75,7 @@ impl CoreEnsemble {
         let input = Input::Connect {
             conn,
             peer,
+            subject: None,
             request,
         };
         self.handle_input(id, input);

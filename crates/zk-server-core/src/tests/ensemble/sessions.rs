@@ -168,3 +168,22 @@ fn an_observer_never_answers_with_the_result_of_a_request_to_another_server() {
         ensemble.assert_converged();
     }
 }
+
+#[test]
+fn passwords_are_random_only_while_every_member_is_known_to_be_ours() {
+    let mut ensemble = CoreEnsemble::new(3, 2);
+    ensemble.lose_power();
+    ensemble.core_config.session_passwords = crate::SessionPasswords::RANDOM;
+    let last = ServerId(5);
+    let is_open_to_strangers = |ensemble: &mut CoreEnsemble, id| {
+        let client = ensemble.connect(id);
+        ensemble.resume(ensemble.leader(), &client).session == client.session
+    };
+    ensemble.start_all(ensemble.ids_except(last));
+    ensemble.run_for(TICK * 3);
+    assert!(is_open_to_strangers(&mut ensemble, ServerId(1)));
+    ensemble.start_and_run(last, TICK * 3);
+    for id in ensemble.ids() {
+        assert!(!is_open_to_strangers(&mut ensemble, id), "{id}");
+    }
+}

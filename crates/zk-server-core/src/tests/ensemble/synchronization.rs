@@ -272,7 +272,10 @@ fn a_synchronizing_learner_sends_nothing_before_its_acknowledgement() {
     let zxid = Zxid::of_epoch(1);
     let ping = || QuorumInput::FromLeader {
         link,
-        packets: vec![FromLeader::Ping { zxid }],
+        packets: vec![FromLeader::Ping {
+            zxid,
+            has_only_our_members: true,
+        }],
     };
     assert!(!ensemble.core(late).is_serving(), "its disk is slow");
     ensemble.handle_quorum_input(late, ping());

@@ -1,0 +1,112 @@
+//! The options for TLS and SASL, and connections that are not sessions.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "it reads secrets, and opens sockets"
+)]
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use tokio::net::TcpStream;
+use zk_client::{ClientConfig, ClientLogin, StoreFile, TlsConfig};
+use zk_tls::{MaybeTlsStream, TlsContext};
+
+use crate::error::{CliError, Result};
+
+/// Passwords are not options, because other users can read the command line of a process.
+const TLS_PASSWORD_VARIABLE: &str = "ZK_TLS_PASSWORD";
+const SASL_PASSWORD_VARIABLE: &str = "ZK_SASL_PASSWORD";
+
+#[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "TLS and SASL")]
+pub(crate) struct SecurityOptions {
+    /// Connect with TLS, and trust the CAs of the system. Each other --tls option implies this
+    #[arg(long, global = true)]
+    tls: bool,
+    /// Trust only the CAs in this file: PEM, PKCS12 or JKS
+    #[arg(long, global = true, env = "ZK_TLS_CA", value_name = "FILE")]
+    tls_ca: Option<PathBuf>,
+    /// Show the certificate in this file. ZK_TLS_PASSWORD has the password of all files
+    #[arg(long, global = true, env = "ZK_TLS_CERT", value_name = "FILE")]
+    tls_cert: Option<PathBuf>,
+    /// The private key, if it is not in the file of the certificate
+    #[arg(
+        long,
+        global = true,
+        env = "ZK_TLS_KEY",
+        requires = "tls_cert",
+        value_name = "FILE"
+    )]
+    tls_key: Option<PathBuf>,
+    /// Expect this name in the certificates of the servers, instead of their hosts
+    #[arg(long, global = true, value_name = "NAME")]
+    tls_server_name: Option<String>,
+    /// Log in with DIGEST-MD5. ZK_SASL_PASSWORD has the password
+    #[arg(long, global = true, env = "ZK_SASL_USER", value_name = "USER")]
+    sasl_user: Option<String>,
+    /// Log in with the tickets of kinit
+    #[arg(long, global = true, conflicts_with = "sasl_user")]
+    kerberos: bool,
+    /// Log in as the section Client of this JAAS file describes
+    #[arg(long, global = true, conflicts_with_all = ["sasl_user", "kerberos"], value_name = "FILE")]
+    pub(crate) jaas: Option<PathBuf>,
+}
+
+impl SecurityOptions {
+    /// Applies the options on top of the settings for zkCli.
+    pub(crate) fn apply(&self, config: &mut ClientConfig) -> Result {
+        let has_file = self.tls_ca.is_some() || self.tls_cert.is_some();
+        if self.tls || has_file || self.tls_server_name.is_some() {
+            let tls = config.tls.get_or_insert_default();
+            let password = std::env::var(TLS_PASSWORD_VARIABLE).unwrap_or_default();
+            let store = |path: &PathBuf| StoreFile::new(path).password(&password);
+            if let Some(path) = &self.tls_ca {
+                tls.trust_store = Some(store(path));
+            }
+            if let Some(path) = &self.tls_cert {
+                (tls.key_store.insert(store(path)).key_file).clone_from(&self.tls_key);
+            }
+            tls.server_name.clone_from(&self.tls_server_name);
+        }
+        if let Some(user) = &self.sasl_user {
+            let missing = format!("--sasl-user needs a password in {SASL_PASSWORD_VARIABLE}");
+            let password = std::env::var(SASL_PASSWORD_VARIABLE).or(Err(CliError::Usage(missing)));
+            config.sasl = Some(ClientLogin::digest_md5(user, password?));
+        } else if self.kerberos {
+            config.sasl = Some(ClientLogin::kerberos_ticket_cache());
+        }
+        Ok(())
+    }
+}
+
+/// Opens connections for four-letter words, HTTP and benchmarks.
+#[derive(Debug, Clone)]
+pub(crate) struct Connector(Option<Arc<TlsContext>>);
+
+impl Connector {
+    pub(crate) fn new(tls: Option<TlsConfig>) -> Result<Self> {
+        let tls = tls.map(TlsContext::load).transpose();
+        let tls = tls.map_err(|error| CliError::Usage(error.to_string()))?;
+        Ok(Self(tls.map(Arc::new)))
+    }
+
+    pub(crate) const fn has_tls(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<MaybeTlsStream> {
+        self.secure(TcpStream::connect((host, port)).await?, host)
+            .await
+    }
+
+    /// Makes the TLS handshake, if the options ask for it.
+    pub(crate) async fn secure(&self, stream: TcpStream, host: &str) -> io::Result<MaybeTlsStream> {
+        stream.set_nodelay(true)?;
+        match &self.0 {
+            Some(tls) => Ok(tls.connect(host, stream).await?.into()),
+            None => Ok(MaybeTlsStream::Plain(stream)),
+        }
+    }
+}

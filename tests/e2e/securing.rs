@@ -1,0 +1,127 @@
+//! The procedures of `docs/operators/tls-and-sasl.md` work, and so does `zk-server dev --tls`.
+#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
+
+use std::fs;
+use std::process::Command;
+
+use zk_tests::ServerKind::Ours;
+use zk_tests::{Ensemble, EnsembleSettings, GuidePage, program_path};
+
+use crate::common::{
+    WAIT_MAX, connect, create_persistent, run_program, spawn_piped, wait_for_value,
+};
+
+/// Starts three members without TLS, and gives them their files.
+fn prepare() -> (GuidePage, Ensemble) {
+    let mut page = GuidePage::read("docs/operators/tls-and-sasl.md").replace("DNS:", "IP:");
+    let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
+    let mut ensemble = Ensemble::start(&settings.with_joining_member(Ours));
+    page.follow("Create a CA", &mut ensemble);
+    for sid in [1, 2, 3] {
+        follow_at(sid, "Give each server its files", &mut page, &mut ensemble);
+    }
+    (page, ensemble)
+}
+
+/// Follows a section, whose commands are for `zk1`, at another member.
+fn follow_at(sid: u8, heading: &str, page: &mut GuidePage, ensemble: &mut Ensemble) -> String {
+    let commands = page.commands(heading).into_iter();
+    let commands = commands.map(|command| command.replace("zk1", &format!("zk{sid}")));
+    commands
+        .map(|command| page.run(&command, ensemble))
+        .collect()
+}
+
+fn assert_secured(page: &mut GuidePage, ensemble: &mut Ensemble) {
+    let printed = page.follow("Connect", ensemble);
+    assert!(printed.contains("x509: CN=admin"), "{printed}");
+    assert_eq!(printed.matches(" follower ").count(), 2, "{printed}");
+}
+
+#[test]
+fn a_new_ensemble_is_secured_and_its_certificates_are_renewed() {
+    let (mut page, mut ensemble) = prepare();
+    for sid in [1, 2, 3] {
+        ensemble.stop(sid);
+    }
+    for sid in [1, 2, 3] {
+        ensemble.wipe_data(sid);
+        let checked = follow_at(sid, "Secure a new ensemble", &mut page, &mut ensemble);
+        assert!(checked.contains("keyStore: CN="), "{checked}");
+        assert!(!checked.contains("refuse this"), "{checked}");
+    }
+    ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
+    assert_secured(&mut page, &mut ensemble);
+
+    follow_at(1, "Renew a certificate", &mut page, &mut ensemble);
+    let count_reloads = || {
+        ensemble
+            .output(1)
+            .matches("reloaded the TLS stores")
+            .count()
+            .min(1)
+    };
+    wait_for_value("reloads", &1, count_reloads);
+    assert_secured(&mut page, &mut ensemble);
+}
+
+#[test]
+fn a_running_ensemble_is_secured_without_losing_a_session_and_then_grows() {
+    let (mut page, mut ensemble) = prepare();
+    let mut client = connect(ensemble.address(1));
+    for round in ["Round 1: accept", "Round 2: use", "Round 3: require"] {
+        for sid in [1, 2, 3] {
+            follow_at(sid, round, &mut page, &mut ensemble);
+            ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
+            client = ensemble.move_session(&client, sid);
+            create_persistent(&mut client, &format!("/{round} {sid}"), None);
+        }
+    }
+    assert_secured(&mut page, &mut ensemble);
+
+    // The first start writes the `zoo.cfg`.
+    ensemble.spawn(4);
+    ensemble.kill(4);
+    for heading in ["Give each server its files", "Secure a new ensemble"] {
+        follow_at(4, heading, &mut page, &mut ensemble);
+    }
+    let mut page = page.replace("SUPER_PASSWORD", "golden");
+    let printed = page.follow("Add a server", &mut ensemble);
+    assert!(
+        printed.contains("without loss of the quorum: 1"),
+        "{printed}"
+    );
+}
+
+#[test]
+fn the_command_that_dev_tls_prints_works() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut dev = Command::new(program_path("zk-server"));
+    dev.args(["dev", "--tls", "--port", "0", "--data"])
+        .arg(folder.path());
+    let (mut server, mut lines) = spawn_piped(&mut dev);
+    let line = lines.find_map(|line| Some(line.ok()?.strip_prefix("  zk ")?.to_owned()));
+    let zk = Command::new(program_path("zk"))
+        .args(line.unwrap_or_default().split(' '))
+        .output();
+    server.kill().unwrap();
+    server.wait().unwrap();
+    assert!(zk.as_ref().unwrap().status.success(), "{zk:?}");
+}
+
+#[test]
+fn a_protection_in_any_variable_of_java_is_not_ignored() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("zoo.cfg");
+    fs::write(&config, "dataDir=/data\nclientPort=2181\n").unwrap();
+    let mut check = Command::new(program_path("zk-server"));
+    run_program(check.arg("check").arg(config), "");
+    for variable in zk_server::config::JVM_VARIABLES {
+        check.env(variable, "-Dzookeeper.sessionRequireClientSASLAuth=true");
+        let errors = String::from_utf8(check.output().unwrap().stderr).unwrap();
+        assert!(
+            errors.contains(&format!(" {variable}: sessionRequire")),
+            "{errors}"
+        );
+    }
+}

@@ -1,0 +1,175 @@
+//! The rules between the keys that protect a server. The server honours each of them, or refuses
+//! to start.
+
+use zk_proto::Id;
+use zk_server_core::SessionPasswords;
+use zk_tls::ClientAuth;
+
+use super::error::{ConfigError, invalid};
+use super::resolve::SettingsResolver;
+use super::table::{ENSEMBLE_PROVIDER, SASL_PROVIDER, X509_PROVIDER};
+use super::{Config, ListenAddress, SecurePortConfig, TlsConfig};
+
+impl Config {
+    /// Adds a secure client port on the address of the ordinary one, and uses TLS between servers.
+    /// All peers need a certificate that `files` trusts. If `secure_port` is 0, the system chooses
+    /// one.
+    pub fn use_tls(&mut self, files: &TlsConfig, secure_port: u16) {
+        self.client_port.secure = Some(SecurePortConfig {
+            address: self.client_port.address.clone(),
+            port: secure_port,
+        });
+        self.client_port.tls.files = files.clone();
+        self.quorum.tls.files = files.clone();
+        (self.quorum.dials_tls, self.core.auth.x509_enabled) = (true, true);
+    }
+
+    /// Whether no client can connect without a certificate.
+    #[cfg(feature = "console")]
+    pub(crate) fn requires_client_certificates(&self) -> bool {
+        let port = &self.client_port;
+        let has_only_tls = port.address == ListenAddress::Nowhere && port.secure.is_some();
+        has_only_tls && port.tls.client_auth == ClientAuth::Need
+    }
+
+    /// The passwords of sessions: random ones if the members authenticate each other, or if a
+    /// server that runs alone authenticates its clients (ADR 1).
+    pub(crate) fn effective_session_passwords(&self) -> SessionPasswords {
+        let quorum = &self.quorum;
+        let is_secured = if self.membership.is_some() {
+            let has_only_tls = quorum.dials_tls && !quorum.accepts_tls_and_plain;
+            self.sasl.requires_peer_login
+                || has_only_tls && quorum.tls.client_auth == ClientAuth::Need
+        } else {
+            self.client_port.has_tls() || self.sasl.clients.is_some()
+        };
+        match self.core.session_passwords {
+            SessionPasswords::APACHE if is_secured => SessionPasswords::RANDOM,
+            chosen => chosen,
+        }
+    }
+}
+
+impl SettingsResolver<'_> {
+    pub(super) fn apply_protection(
+        &self,
+        config: &mut Config,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), ConfigError> {
+        self.apply_providers(config);
+        self.apply_sasl(config, warnings)?;
+        self.apply_enforced_auth(config)?;
+        self.check_tls(config)?;
+        self.warn_of_open_ports(config, warnings);
+        Ok(())
+    }
+
+    fn apply_providers(&self, config: &mut Config) {
+        let providers = || self.list.iter().filter(|it| it.key.name == "authProvider.");
+        let has = |class| providers().any(|provider| provider.text == class);
+        let auth = &mut config.core.auth;
+        auth.sasl_enabled = has(SASL_PROVIDER);
+        auth.x509_enabled = has(X509_PROVIDER);
+        auth.ensemble_enabled = has(ENSEMBLE_PROVIDER);
+        auth.x509_enabled |= config.client_port.has_tls();
+        let further = self.list.iter().filter(|it| it.key.name == "superUser.");
+        (auth.super_users).extend(further.map(|user| Id::new("sasl", &*user.text)));
+    }
+
+    fn apply_enforced_auth(&self, config: &mut Config) -> Result<(), ConfigError> {
+        let auth = &mut config.core.auth;
+        let only_sasl = self.switched_on("sessionRequireClientSASLAuth");
+        if only_sasl.is_some() {
+            auth.enforced_schemes = vec!["sasl".to_owned()];
+        }
+        let Some(enabled) = only_sasl.or(self.switched_on("enforce.auth.enabled")) else {
+            return Ok(());
+        };
+        if auth.enforced_schemes.is_empty() {
+            return Err(enabled.conflict("expected schemes in enforce.auth.schemes"));
+        }
+        for scheme in &auth.enforced_schemes {
+            let (is_known, remedy) = match scheme.as_str() {
+                "digest" => (
+                    auth.digest_enabled,
+                    "DigestAuthenticationProvider.enabled=true",
+                ),
+                "sasl" if config.sasl.clients.is_none() => {
+                    (false, "a JAAS file with a section Server")
+                }
+                "sasl" => (
+                    auth.sasl_enabled,
+                    "SASLAuthenticationProvider as an authProvider.N",
+                ),
+                "x509" => (config.client_port.has_tls(), "a secureClientPort"),
+                other => (
+                    other == "ip",
+                    "one of the schemes ip, digest, sasl and x509",
+                ),
+            };
+            if !is_known {
+                let message = format!("no client could log in with {scheme}: expected {remedy}");
+                return Err(enabled.conflict(&message));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_tls(&self, config: &Config) -> Result<(), ConfigError> {
+        for prefix in ["ssl.", "ssl.quorum."] {
+            let location = format!("{prefix}crl.location");
+            let checks = self.switched_on(&format!("{prefix}crl"));
+            if let Some(checks) = checks.filter(|_| self.get(&location).is_none()) {
+                let message = format!("this server downloads no lists: name a file in {location}");
+                return Err(checks.conflict(&message));
+            }
+        }
+        let has_secure_port = config.client_port.secure.is_some();
+        if let Some(address) = self
+            .get("secureClientPortAddress")
+            .filter(|_| !has_secure_port)
+        {
+            return Err(address.conflict("expected a secureClientPort"));
+        }
+        if config.admin.needs_client_auth && !config.admin.forces_https {
+            let message = "admin.needClientAuth=true needs admin.forceHttps=true, because a \
+                           client without TLS shows no certificate";
+            return Err(invalid(self.origin("admin.needClientAuth"), message));
+        }
+        Ok(())
+    }
+
+    /// Warns where the operator may believe that a port is protected.
+    fn warn_of_open_ports(&self, config: &Config, warnings: &mut Vec<String>) {
+        let (quorum, admin) = (&config.quorum, &config.admin);
+        let uses_quorum_stores =
+            quorum.dials_tls || quorum.accepts_tls_and_plain || admin.has_tls();
+        for (key, is_used, remedy) in [
+            (
+                "ssl.keyStore.location",
+                config.client_port.has_tls(),
+                "set secureClientPort",
+            ),
+            (
+                "ssl.quorum.keyStore.location",
+                uses_quorum_stores,
+                "set sslQuorum=true",
+            ),
+            (
+                "ensembleAuthName",
+                config.core.auth.ensemble_enabled,
+                "set its authProvider.N",
+            ),
+        ] {
+            if let Some(setting) = self.get(key).filter(|_| !is_used) {
+                warnings.push(format!("{}: {key} is not used: {remedy}", setting.origin));
+            }
+        }
+        let has_anonymous_peers = quorum.tls.client_auth != ClientAuth::Need;
+        if quorum.dials_tls && has_anonymous_peers && !config.sasl.requires_peer_login {
+            let warning = "anybody can join the ensemble: set ssl.quorum.clientAuth=need or \
+                           quorum.auth.serverRequireSasl=true";
+            warnings.push(warning.to_owned());
+        }
+    }
+}

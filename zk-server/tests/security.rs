@@ -1,0 +1,530 @@
+//! TLS and SASL on each port of a server. zk-tls and zk-sasl test the files and the mechanisms.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tempfile::{TempDir, tempdir};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use zk_client::{
+    Acl, Client, ClientBuilder, ClientLogin, ErrorCode, ErrorKind, Id, Perms, TlsConfig,
+};
+use zk_proto::quorum::{FromLearner, InitialMessage, InitialMessageFormat};
+use zk_proto::{Record as _, ServerId, Zxid};
+use zk_server::config::ConfigSources;
+use zk_server::{Config, RunningServer, Server, ServerError, describe_security, query_role};
+use zk_testkit::Ensemble;
+use zk_testkit::raw::AsyncRawClient;
+use zk_tls::TlsContext;
+
+use crate::common::{WAIT_MAX, assert_contains, send_four_letter_word, wait_until};
+
+const TLS_LINES: &str = "secureClientPort=0 secureClientPortAddress=127.0.0.1 \
+    ssl.keyStore.location=@server.jks ssl.keyStore.password=secret ssl.trustStore.location=@ca.pem";
+const SASL_LINES: &str = "java.security.auth.login.config=jaas \
+    authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+const ADMIN_LINES: &str = "admin.enableServer=true admin.serverPort=0 \
+    ssl.quorum.keyStore.location=@server.pem ssl.quorum.trustStore.location=@ca.pem";
+const JAAS: &str = "Server { M required user_bob=secret user_admin=secret; };";
+
+fn golden(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../tests/golden/tls")
+        .join(name)
+}
+
+/// Blanks separate the lines, and `@` stands for the folder of the certificates.
+fn parse_config(dir: &Path, lines: &str) -> Config {
+    let lines = lines
+        .replace(' ', "\n")
+        .replace('@', golden("").to_str().unwrap());
+    let text = format!(
+        "dataDir={}\nforceSync=no\n4lw.commands.whitelist=*\nadmin.enableServer=false\n{lines}",
+        dir.display()
+    );
+    let sources = ConfigSources {
+        path: Path::new("zoo.cfg"),
+        text: text.as_bytes(),
+        jvm_flags: &[],
+        overrides: &[],
+    };
+    let read = |path: &Path| Ok(path.ends_with("jaas").then(|| JAAS.to_owned()));
+    Config::parse(&sources, read).unwrap().config
+}
+
+async fn try_start(lines: &str) -> Result<(TempDir, RunningServer), ServerError> {
+    let dir = tempdir().unwrap();
+    let config = parse_config(dir.path(), lines);
+    Ok((dir, Server::builder().config(config).start().await?))
+}
+
+/// Also returns the address of the ordinary client port.
+async fn start(lines: &str) -> (TempDir, RunningServer, SocketAddr) {
+    let lines = format!("clientPort=0 clientPortAddress=127.0.0.1 {lines}");
+    let (dir, server) = try_start(&lines).await.unwrap();
+    let address = server.local_addr();
+    (dir, server, address)
+}
+
+fn tls(key_store: Option<&str>) -> TlsConfig {
+    let mut config = TlsConfig::default().trust_store(golden("ca.pem"));
+    config.key_store = key_store.map(|name| golden(name).into());
+    config
+}
+
+fn client(address: SocketAddr) -> ClientBuilder {
+    Client::builder().servers(address.to_string())
+}
+
+/// Connects with more and more time until an attempt has its result, and returns the error.
+async fn refusal(builder: ClientBuilder) -> String {
+    for time_ms in (0..7).map(|round| 200 << round) {
+        let builder = builder
+            .clone()
+            .connect_timeout(Duration::from_millis(time_ms));
+        let error = builder.connect().await.unwrap_err().to_string();
+        if !error.contains("does not open a session") && !error.contains("no attempt") {
+            return error;
+        }
+    }
+    panic!("no attempt has ended")
+}
+
+async fn identities(builder: ClientBuilder) -> Vec<String> {
+    let ids = builder.connect().await.unwrap().who_am_i().await.unwrap();
+    let proved = ids.iter().filter(|id| id.scheme != "ip");
+    proved
+        .map(|id| format!("{}:{}", id.scheme, id.id))
+        .collect()
+}
+
+/// Sends bytes, and returns all that the server sends until it closes the connection.
+async fn exchange(address: SocketAddr, tls: Option<TlsConfig>, bytes: &[u8]) -> String {
+    let socket = TcpStream::connect(address).await.unwrap();
+    let mut stream: Box<dyn zk_client::Transport> = match tls.map(TlsContext::load) {
+        Some(tls) => Box::new(tls.unwrap().connect("localhost", socket).await.unwrap()),
+        None => Box::new(socket),
+    };
+    let mut answer = Vec::new();
+    let talk = async {
+        stream.write_all(bytes).await?;
+        stream.flush().await?;
+        stream.read_to_end(&mut answer).await
+    };
+    _ = timeout(WAIT_MAX, talk)
+        .await
+        .expect("the server closes the connection");
+    String::from_utf8_lossy(&answer).into_owned()
+}
+
+async fn http_get(address: SocketAddr, tls: Option<TlsConfig>, path: &str, header: &str) -> String {
+    let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n{header}\r\n\r\n");
+    exchange(address, tls, request.as_bytes()).await
+}
+
+#[tokio::test]
+async fn the_secure_port_serves_only_clients_with_a_valid_certificate() {
+    let (_dir, server, plain) = start(TLS_LINES).await;
+    let secure = client(server.secure_addr().unwrap());
+    let valid = secure.clone().tls(tls(Some("client.pem")));
+    assert_eq!(identities(valid).await, ["x509:CN=client"]);
+    let mut misnamed = tls(Some("client.pem"));
+    misnamed.server_name = Some("zk9".into());
+    let distrusting = TlsConfig::default().trust_store(golden("other-ca.pem"));
+    for (config, cause) in [
+        (tls(None), "requires a client certificate"),
+        (tls(Some("other-client.pem")), "unknown CA"),
+        (tls(Some("expired.pem")), "has expired"),
+        (misnamed, "wrong name"),
+        (distrusting, "add its CA to the trust store"),
+    ] {
+        assert_contains(&refusal(secure.clone().tls(config)).await, cause);
+    }
+    assert_contains(&refusal(secure).await, "expects TLS on this port");
+    assert_contains(
+        &refusal(client(plain).tls(tls(None))).await,
+        "may not speak TLS",
+    );
+    let metrics = send_four_letter_word(plain, "mntr").await;
+    assert!(!metrics.contains("zk_unsuccessful_handshake\t0\n"));
+    assert_contains(&metrics, "zk_tls_certificate_expiry_seconds\t4");
+}
+
+#[tokio::test]
+async fn a_unified_port_serves_clients_with_and_without_tls() {
+    let (_dir, _server, port) = start(&format!(
+        "{TLS_LINES} client.portUnification=true ssl.clientAuth=want"
+    ))
+    .await;
+    assert!(identities(client(port)).await.is_empty());
+    assert!(identities(client(port).tls(tls(None))).await.is_empty());
+    let valid = client(port).tls(tls(Some("client.pem")));
+    assert_eq!(identities(valid).await, ["x509:CN=client"]);
+    assert_contains(
+        &refusal(client(port).tls(tls(Some("expired.pem")))).await,
+        "expired",
+    );
+    assert_eq!(exchange(port, Some(tls(None)), b"ruok").await, "imok");
+}
+
+#[tokio::test]
+async fn long_messages_pass_tls_in_both_directions() {
+    let (_dir, server, _) = start(TLS_LINES).await;
+    let builder = client(server.secure_addr().unwrap()).tls(tls(Some("client.pem")));
+    let (zk, data) = (builder.connect().await.unwrap(), vec![7; 1_000_000]);
+    zk.create("/long", data.clone()).await.unwrap();
+    let reads: Vec<_> = (0..20).map(|_| zk.get("/long").submit()).collect();
+    for read in reads {
+        assert!(read.await.unwrap().data == data);
+    }
+}
+
+#[tokio::test]
+async fn a_server_does_not_start_with_stores_that_it_cannot_use() {
+    for (line, expected) in [
+        (
+            "ssl.keyStore.password=wrong",
+            "server.jks: the password is wrong",
+        ),
+        ("ssl.keyStore.location=", "needs ssl.keyStore.location"),
+        ("ssl.trustStore.location=", "needs ssl.trustStore.location"),
+        (
+            "ssl.ciphersuites=TLS_RSA_WITH_AES_128_CBC_SHA",
+            "allow no connection",
+        ),
+    ] {
+        let error = try_start(&format!("{TLS_LINES} {line}")).await.unwrap_err();
+        assert_contains(&error.to_string(), expected);
+        assert_eq!(error.exit_code(), 2);
+    }
+}
+
+#[tokio::test]
+async fn the_server_reloads_its_stores_and_keeps_them_while_a_file_is_broken() {
+    let files = tempdir().unwrap();
+    let ca = files.path().join("ca.pem");
+    fs::copy(golden("ca.pem"), &ca).unwrap();
+    let lines = format!("{TLS_LINES} ssl.trustStore.location={}", ca.display());
+    let (_dir, server, plain) = start(&lines).await;
+    let secure = client(server.secure_addr().unwrap());
+    let shows = async |line: &str| send_four_letter_word(plain, "mntr").await.contains(line);
+    fs::write(&ca, "broken").unwrap();
+    wait_until("a failed reload", async || {
+        shows("tls_reload_failed\t1").await
+    })
+    .await;
+    let old = secure.clone().tls(tls(Some("client.pem")));
+    let connected = old.clone().connect().await.unwrap();
+    fs::copy(golden("other-ca.pem"), &ca).unwrap();
+    wait_until("a reload", async || shows("tls_reload_failed\t0").await).await;
+    assert_eq!(
+        identities(secure.tls(tls(Some("other-client.pem"))))
+            .await
+            .len(),
+        1
+    );
+    assert_contains(&refusal(old).await, "unknown CA");
+    connected.get("/").await.unwrap();
+}
+
+#[tokio::test]
+async fn handshakes_beyond_the_limit_are_closed() {
+    let lines = format!("{TLS_LINES} netty.server.outstandingHandshake.limit=1");
+    let (_dir, server, plain) = start(&lines).await;
+    let shows = async |line: &str| send_four_letter_word(plain, "mntr").await.contains(line);
+    let mut stalled = TcpStream::connect(server.secure_addr().unwrap())
+        .await
+        .unwrap();
+    stalled.write_all(&[0x16]).await.unwrap();
+    wait_until("a handshake", async || {
+        shows("outstanding_tls_handshake\t1").await
+    })
+    .await;
+    assert_eq!(
+        exchange(server.secure_addr().unwrap(), None, &[0x16]).await,
+        ""
+    );
+    assert!(shows("tls_handshake_exceeded\t1").await);
+}
+
+#[tokio::test]
+async fn a_server_with_only_a_secure_port_reports_its_role_and_hides_its_console() {
+    let lines = format!("{TLS_LINES} {ADMIN_LINES} admin.serverAddress=127.0.0.2");
+    let (dir, server) = try_start(&lines).await.unwrap();
+    let mut config = parse_config(dir.path(), &lines);
+    config.client_port.secure.as_mut().unwrap().port = server.secure_addr().unwrap().port();
+    assert_eq!(query_role(&config).await.unwrap(), "standalone");
+    assert_contains(
+        &http_get(server.admin_addr().unwrap(), None, "/", "A: b").await,
+        " 404 ",
+    );
+    let report = describe_security(&config).unwrap().join("\n");
+    assert_contains(&report, "hosts: localhost, 127.0.0.1; expires 21");
+    assert!(!format!("{report}{config:?}").contains("secret"));
+}
+
+#[tokio::test]
+async fn a_sasl_login_gives_an_identity_on_every_connection() {
+    let (dir, server, port) = start(&format!("{SASL_LINES} superUser=admin")).await;
+    let login = |user, password| client(port).sasl(ClientLogin::digest_md5(user, password));
+    let bob = login("bob", "secret").connect().await.unwrap();
+    let acl = [Acl::new(Perms::ALL, Id::new("auth", ""))];
+    bob.create("/own", "").acl(acl).ephemeral().await.unwrap();
+    let stranger = client(port).connect().await.unwrap();
+    assert_eq!(
+        stranger.get("/own").await.unwrap_err().kind().code(),
+        ErrorCode::NO_AUTH
+    );
+    let admin = login("admin", "secret").connect().await.unwrap();
+    admin.get("/own").await.unwrap();
+    let error = login("bob", "wrong").connect().await.unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::AuthFailed), "{error}");
+
+    let hijacked = AsyncRawClient::resume(port, bob.session().id())
+        .await
+        .unwrap();
+    assert!(hijacked.is_none(), "the password follows from the id");
+    server.shutdown().await.unwrap();
+    let lines = format!(
+        "clientPort={} clientPortAddress=127.0.0.1 {SASL_LINES}",
+        port.port()
+    );
+    let config = parse_config(dir.path(), &lines);
+    let _server = crate::common::start_when_unlocked(config).await.unwrap();
+    bob.with_retry(Default::default())
+        .get("/own")
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn a_client_with_a_login_does_not_use_a_server_without_sasl() {
+    let (_dir, _server, port) = start("").await;
+    let login = ClientLogin::digest_md5("bob", "secret");
+    let error = client(port).sasl(login).connect().await.unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::AuthFailed), "{error}");
+}
+
+#[tokio::test]
+async fn a_server_that_requires_sasl_serves_nobody_else() {
+    let lines = format!("{SASL_LINES} {ADMIN_LINES} sessionRequireClientSASLAuth=true");
+    let (_dir, server, port) = start(&lines).await;
+    let login = ClientLogin::digest_md5("bob", "secret");
+    assert_eq!(identities(client(port).sasl(login)).await, ["sasl:bob"]);
+    let stranger = client(port).auth("digest", "a:b").connect().await.unwrap();
+    let code = stranger.get("/").await.unwrap_err().kind().code();
+    assert_eq!(code, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
+    let admin = server.admin_addr().unwrap();
+    let answer = http_get(admin, None, "/commands/snapshot", "Authorization: ip").await;
+    assert_contains(&answer, " 401 ");
+}
+
+#[tokio::test]
+async fn a_client_that_expects_another_ensemble_is_disconnected() {
+    let provider = "org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider";
+    let (_dir, _server, port) =
+        start(&format!("authProvider.1={provider} ensembleAuthName=a,b")).await;
+    assert!(
+        identities(client(port).auth("ensemble", "b"))
+            .await
+            .is_empty()
+    );
+    assert_contains(
+        &refusal(client(port).auth("ensemble", "c\nforged")).await,
+        "closed",
+    );
+}
+
+#[tokio::test]
+async fn an_admin_command_accepts_the_certificate_of_an_administrator() {
+    let lines = format!(
+        "{TLS_LINES} {ADMIN_LINES} admin.forceHttps=true admin.needClientAuth=true \
+         admin.rateLimiterIntervalInMS=0"
+    );
+    let (_dir, server, plain) = start(&lines).await;
+    let acl = [("x509", "CN=client"), ("ip", "10.0.0.1")];
+    let acl = acl.map(|(scheme, id)| Acl::new(Perms::ALL, Id::new(scheme, id)));
+    client(plain)
+        .connect()
+        .await
+        .unwrap()
+        .set_acl("/", acl)
+        .await
+        .unwrap();
+    let admin = server.admin_addr().unwrap();
+    for (key_store, header, status) in [
+        ("client.pem", "Authorization: x509", " 200 "),
+        ("server.pem", "Authorization: x509", " 403 "),
+        (
+            "server.pem",
+            "Authorization: ip\r\nX-Forwarded-For: 10.0.0.1",
+            " 403 ",
+        ),
+    ] {
+        let answer = http_get(
+            admin,
+            Some(tls(Some(key_store))),
+            "/commands/snapshot",
+            header,
+        )
+        .await;
+        assert_contains(&answer, status);
+    }
+    for tls in [None, Some(tls(None))] {
+        assert!(
+            !http_get(admin, tls, "/livez", "A: b")
+                .await
+                .contains("HTTP")
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_http_ports_speak_https() {
+    let lines = format!(
+        "{ADMIN_LINES} admin.portUnification=true metricsProvider.httpsPort=0 \
+         metricsProvider.className=\
+         org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider \
+         metricsProvider.httpHost=127.0.0.1 metricsProvider.ssl.keyStore.location=@server.pem \
+         metricsProvider.ssl.trustStore.location=@ca.pem"
+    );
+    let (_dir, server, _) = start(&lines).await;
+    for tls in [None, Some(tls(None))] {
+        assert_contains(
+            &http_get(server.admin_addr().unwrap(), tls, "/livez", "A: b").await,
+            " 200 ",
+        );
+    }
+    let get = async |tls| {
+        http_get(
+            server.metrics_addr().unwrap(),
+            Some(tls),
+            "/metrics",
+            "A: b",
+        )
+        .await
+    };
+    assert_contains(
+        &get(tls(Some("client.pem"))).await,
+        "\ninsecure_admin_count 1",
+    );
+    assert_eq!(get(tls(None)).await, "");
+}
+
+/// Claims to be the voter 3 on both ports of member 1. A server would keep such connections open.
+async fn assert_stranger_is_refused(ensemble: &Ensemble, tls: Option<TlsConfig>) {
+    let (accepted, info) = (Zxid::ZERO, None);
+    let learner = FromLearner::FollowerInfo { accepted, info }.to_bytes();
+    let mut voter = bytes::BytesMut::new();
+    let message = InitialMessage {
+        form: InitialMessageFormat::V1,
+        server: ServerId(3),
+        addresses: zk_proto::quorum::Address::parse("127.0.0.1:1")
+            .into_iter()
+            .collect(),
+    };
+    message.encode(&mut voter);
+    voter.extend([0; 64]);
+    let member = &ensemble[1];
+    for (address, bytes) in [
+        (member.quorum_address(), &*learner),
+        (member.election_address(), &voter),
+    ] {
+        let answer = exchange(address, tls.clone(), bytes).await;
+        assert!(
+            answer.is_empty() || answer.starts_with('\x15'),
+            "{answer:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn quorum_tls_refuses_every_certificate_that_names_no_member() {
+    // One certificate can have only one extended key usage.
+    let change = |config: &mut Config| {
+        config.use_tls(&tls(Some("server-only.pem")), 0);
+        config.client_port.secure = None;
+        config.quorum.tls.dial_key_store = Some(golden("client-only.pem").into());
+        config.quorum.always_sends_state = true;
+    };
+    let ensemble = Ensemble::builder(3).settings(change).start().await.unwrap();
+    assert_stranger_is_refused(&ensemble, None).await;
+    for key_store in [
+        None,
+        Some("client.pem"),
+        Some("other-name.pem"),
+        Some("by-other-ca.pem"),
+    ] {
+        assert_stranger_is_refused(&ensemble, Some(tls(key_store))).await;
+    }
+    ensemble
+        .client()
+        .await
+        .unwrap()
+        .create("/a", vec![0; 500_000])
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn quorum_sasl_refuses_strangers_and_the_users_of_the_client_port() {
+    let mut ensemble = Ensemble::builder(3).secured().build().await.unwrap();
+    for id in ensemble.ids() {
+        let config = ensemble.member(id).config_mut();
+        config.quorum.dials_tls = false;
+        if id == 3 {
+            config.sasl.own_login = Some(ClientLogin::digest_md5("client", "client-password"));
+        }
+        ensemble.member(id).start().await.unwrap();
+    }
+    ensemble
+        .client()
+        .await
+        .unwrap()
+        .create("/a", "")
+        .await
+        .unwrap();
+    assert_stranger_is_refused(&ensemble, None).await;
+    assert!(!ensemble[3].server().status().is_serving);
+}
+
+#[tokio::test]
+async fn a_secured_ensemble_keeps_sessions_and_acls_when_its_leader_dies() {
+    let mut ensemble = Ensemble::builder(3).secured().start().await.unwrap();
+    let leader = ensemble.leader().await.unwrap();
+    let zk = ensemble
+        .client()
+        .await
+        .unwrap()
+        .with_retry(Default::default());
+    for (path, id) in [
+        ("/x509", Id::new("x509", "CN=client")),
+        ("/sasl", Id::new("sasl", "client")),
+    ] {
+        let acl = [Acl::new(Perms::ALL, id)];
+        zk.create(path, "").acl(acl).ephemeral().await.unwrap();
+    }
+    // Followers forward these identities with each write.
+    for id in ensemble.ids() {
+        let builder = ClientBuilder::from_config(ensemble.client_config());
+        let owner = builder
+            .servers(ensemble[id].address().to_string())
+            .connect()
+            .await
+            .unwrap();
+        let stranger = client(ensemble[id].server().local_addr())
+            .connect()
+            .await
+            .unwrap();
+        for path in ["/x509", "/sasl"] {
+            owner.set(path, "1").await.unwrap();
+            let refused = stranger.set(path, "2").await.unwrap_err();
+            assert_eq!(refused.kind().code(), ErrorCode::NO_AUTH);
+        }
+    }
+    ensemble.member(leader).kill().await;
+    assert_eq!(zk.get("/sasl").await.unwrap().data, "1");
+}
