@@ -1,5 +1,5 @@
 //! The procedures of `docs/operators/tls-and-sasl.md` work, and so does `zk-server dev --tls`.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
+#![expect(clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::process::Command;

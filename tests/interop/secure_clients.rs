@@ -109,7 +109,7 @@ fn use_tls(kind: ServerKind) {
          -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
         golden("ca.pem")
     );
-    let mut options = json!({ "use_ssl": true, "ca": golden("ca.pem") });
+    let options = json!({ "use_ssl": true, "ca": golden("ca.pem") });
     assert_identity(&secure.to_string(), &flags, "anonymous");
     assert_kazoo_identity(secure, &options, "anonymous");
     let ids = fs::read_to_string(golden("ids.txt")).unwrap();
@@ -121,7 +121,8 @@ fn use_tls(kind: ServerKind) {
         let (file, expected) = (golden(file), format!("x509: {id}"));
         let flags = format!("{flags} -Dzookeeper.ssl.keyStore.location={file}");
         assert_identity(&secure.to_string(), &flags, &expected);
-        (options["certfile"], options["keyfile"]) = (json!(file), json!(file));
+        let options =
+            json!({ "use_ssl": true, "ca": golden("ca.pem"), "certfile": file, "keyfile": file });
         assert_kazoo_identity(secure, &options, &expected);
     }
     let distrusting = flags.replace("ca.pem", "other-ca.pem");

@@ -23,7 +23,7 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    pub(crate) fn file(path: &Path, problem: impl ToString) -> Self {
+    pub(crate) fn file(path: &Path, problem: impl std::fmt::Display) -> Self {
         let (path, problem) = (path.to_owned(), problem.to_string());
         Self::File { path, problem }
     }

@@ -840,7 +840,7 @@ impl Driver {
         if let Some(connection) = &mut self.connection
             && let Some(login) = &mut connection.login
         {
-            match login.on_frame(frame.clone(), self.session.output_buffer()) {
+            match login.on_frame(frame, self.session.output_buffer()) {
                 Ok(None) => {}
                 Ok(Some(frames)) => {
                     connection.login = None;

@@ -35,10 +35,10 @@ impl PendingLogin {
     /// login, it returns the frames for the session. An error says why the login has failed.
     pub(crate) fn on_frame(
         &mut self,
-        frame: Bytes,
+        frame: &Bytes,
         output: &mut BytesMut,
     ) -> Result<Option<Vec<Bytes>>, String> {
-        let mut reader = Reader::new(&frame);
+        let mut reader = Reader::new(frame);
         let token = if let Some(token) = self.first_token.take() {
             let response = ConnectResponse::decode(&mut reader);
             self.held_frames.push(frame.clone());

@@ -38,6 +38,7 @@ pub(crate) struct KerberosClient {
 }
 
 impl KerberosClient {
+    #[expect(clippy::disallowed_methods, reason = "GSSAPI reads this file too")]
     pub(crate) fn check(login: &KerberosLogin) -> Result<(), SaslError> {
         let Some(path) = &login.keytab else {
             return Ok(());
