@@ -63,13 +63,21 @@ impl TlsContext {
     /// connections are not affected.
     ///
     /// # Errors
-    /// As [`load`](Self::load). The context then keeps the old content of all files.
+    /// As [`load`](Self::load), and if an invalid own certificate would replace a valid one. The
+    /// context then keeps the old content of all files.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let contents = read_files(&self.config)?;
         if contents == self.stores().contents {
             return Ok(false);
         }
         let stores = Arc::new(parse_files(&self.config, contents)?);
+        if let Some(store) = &self.config.key_store
+            && self.stores().keys.has_valid_certificate()
+            && !stores.keys.has_valid_certificate()
+        {
+            let problem = "its certificate has expired or is not valid yet";
+            return Err(TlsError::file(&store.path, problem));
+        }
         *self.stores.lock().unwrap_or_else(PoisonError::into_inner) = stores;
         Ok(true)
     }
@@ -168,6 +176,21 @@ impl TlsContext {
         }
     }
 
+    /// Checks that [`accept`](Self::accept) has a cipher suite for one of the own keys.
+    ///
+    /// # Errors
+    /// [`TlsError::Settings`] names the remedy.
+    pub fn check_key_type(&self) -> Result<(), TlsError> {
+        let suites = &self.provider.cipher_suites;
+        let key = self.stores().keys.choose(|own| {
+            (suites.iter()).any(|suite| suite.usable_for_signature_algorithm(own.key.algorithm()))
+        });
+        let text = "no cipher suite fits the type of the key: in TLS 1.2, an RSA key needs a suite \
+                    with ECDHE_RSA, and other keys need ECDHE_ECDSA";
+        key.map(drop)
+            .ok_or_else(|| TlsError::Settings(text.to_owned()))
+    }
+
     /// Checks whether [`accept`](Self::accept) would trust a client with this chain.
     ///
     /// # Errors
@@ -214,11 +237,19 @@ impl TlsContext {
     /// When the first own certificate or revocation list expires, in seconds since the Unix epoch.
     #[must_use]
     pub fn first_expiry_s(&self) -> Option<i64> {
-        let (stores, chain) = (self.stores(), self.own_chain());
+        let chain = self.own_chain();
         let own = chain.iter().filter_map(|it| CertificateInfo::parse(it));
+        own.map(|info| info.not_after_s)
+            .chain(self.first_list_expiry_s())
+            .min()
+    }
+
+    /// When the first revocation list expires, in seconds since the Unix epoch.
+    #[must_use]
+    pub fn first_list_expiry_s(&self) -> Option<i64> {
+        let stores = self.stores();
         let lists = stores.revocation_lists.iter().flat_map(|lists| &**lists);
-        let lists = lists.filter_map(RevocationList::next_update_s);
-        own.map(|info| info.not_after_s).chain(lists).min()
+        lists.filter_map(RevocationList::next_update_s).min()
     }
 
     /// The settings.

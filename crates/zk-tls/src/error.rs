@@ -84,7 +84,9 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::CertificateRequired => "it requires a client certificate",
         AlertDescription::CertificateExpired => "our certificate has expired or is not valid yet",
         AlertDescription::CertificateRevoked => "our certificate is revoked",
-        AlertDescription::UnknownCA => "our certificate has an unknown CA",
+        AlertDescription::UnknownCA => {
+            "our certificate has an unknown CA, or the peer's revocation list has expired"
+        }
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate

@@ -51,15 +51,21 @@ impl OwnKeys {
         self.0.iter().map(|(key, _)| key.cert.as_slice())
     }
 
+    pub(crate) fn has_valid_certificate(&self) -> bool {
+        self.0.iter().any(|(_, info)| is_valid_now(info))
+    }
+
     /// The key that is valid longest among those that are valid now and `fit`. If none is valid, it
     /// is an invalid one, so that the peer can name the problem.
     pub(crate) fn choose(&self, fit: impl Fn(&CertifiedKey) -> bool) -> Option<Arc<CertifiedKey>> {
-        let now_s = to_seconds(UnixTime::now());
         let fitting = self.0.iter().filter(|(key, _)| fit(key));
-        let is_valid = |it: &CertificateInfo| (it.not_before_s..=it.not_after_s).contains(&now_s);
-        let (key, _) = fitting.min_by_key(|(_, info)| !is_valid(info))?;
+        let (key, _) = fitting.min_by_key(|(_, info)| !is_valid_now(info))?;
         Some(Arc::clone(key))
     }
+}
+
+fn is_valid_now(info: &CertificateInfo) -> bool {
+    (info.not_before_s..=info.not_after_s).contains(&to_seconds(UnixTime::now()))
 }
 
 fn build_chain(

@@ -70,6 +70,8 @@ async fn the_old_files_stay_while_one_file_is_broken() {
         (&Vec::new(), &ca),
         (&other_key, &ca),
         (&cut_keys, &ca),
+        (&read("expired"), &ca),
+        (&read("future"), &ca),
         (&new_keys, &Vec::new()),
         (&new_keys, &cut_cas),
     ] {
@@ -81,4 +83,12 @@ async fn the_old_files_stay_while_one_file_is_broken() {
     fs::write(&trusted, ca).unwrap();
     assert!(server.reload().unwrap());
     assert_eq!(subject_of(&server).await, "CN=p384");
+}
+
+#[test]
+fn an_expired_certificate_can_be_replaced_by_any_other() {
+    let keys = join("expired");
+    let server = load(config("server").key_store(keys.path()));
+    fs::write(&keys, read("future")).unwrap();
+    assert!(server.reload().unwrap());
 }
