@@ -37,7 +37,9 @@ impl JvmFlags {
             if name.starts_with('@') || name == "-XX:VMOptionsFile" {
                 return Err("a file of options is not read: move its -D settings here");
             } else if let Some(key) = name.strip_prefix("-D") {
-                flags.properties.push((key.to_owned(), value.to_owned()));
+                flags
+                    .properties
+                    .push((hide_value_in_key(key), value.to_owned()));
             } else if name.starts_with('-') {
                 flags.options.push(name.to_owned());
             } else if name.trim_start_matches(['"', '\'']).starts_with("-D") {
@@ -45,6 +47,15 @@ impl JvmFlags {
             }
         }
         Ok(flags)
+    }
+}
+
+/// Hides the text after a `:` or a blank. No key has these, so the operator has probably meant `=`,
+/// and the rest may be a secret.
+pub(super) fn hide_value_in_key(key: &str) -> String {
+    match key.trim().split_once([':', ' ']) {
+        Some((start, _)) => format!("{start}:(hidden)"),
+        None => key.to_owned(),
     }
 }
 

@@ -234,9 +234,11 @@ impl ConfigKey {
         }
     }
 
-    /// Whether every output must hide the value of `name`. A family can also contain passwords.
+    /// Whether every output must hide the value of `name`. The server does not know the keys of a
+    /// family without effect, so each of them may be a secret.
     pub(super) fn is_secret(&self, name: &str) -> bool {
-        self.format.is_secret() || name.to_ascii_lowercase().ends_with("password")
+        let is_unknown = self.is_prefix() && matches!(self.status, KeySupport::NoEffect(_));
+        is_unknown || self.format.is_secret() || name.to_ascii_lowercase().ends_with("password")
     }
 
     /// Whether Apache ZooKeeper reads this key from `origin`, with or without the prefix of system

@@ -76,7 +76,7 @@ pub use membership_files::MembershipFiles;
 pub use metrics::MetricsConfig;
 pub use properties::{InvalidEscapeError, Property, parse as parse_properties};
 pub use quorum::{Membership, QuorumConfig};
-pub use sasl::SaslConfig;
+pub use sasl::{SaslConfig, parse_jaas_path};
 pub use storage::StorageConfig;
 pub use tls::TlsSettings;
 pub use zk_proto::ServerId;

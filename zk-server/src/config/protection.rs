@@ -35,11 +35,8 @@ impl Config {
     /// The passwords of sessions: random ones if the members authenticate each other, or if a
     /// server that runs alone authenticates its clients (ADR 1).
     pub(crate) fn effective_session_passwords(&self) -> SessionPasswords {
-        let quorum = &self.quorum;
         let is_secured = if self.membership.is_some() {
-            let has_only_tls = quorum.dials_tls && !quorum.accepts_tls_and_plain;
-            self.sasl.requires_peer_login
-                || has_only_tls && quorum.tls.client_auth == ClientAuth::Need
+            self.authenticates_members()
         } else {
             self.client_port.has_tls() || self.sasl.clients.is_some()
         };
@@ -47,6 +44,13 @@ impl Config {
             SessionPasswords::APACHE if is_secured => SessionPasswords::RANDOM,
             chosen => chosen,
         }
+    }
+
+    /// Whether every other server must show a certificate or log in.
+    fn authenticates_members(&self) -> bool {
+        let quorum = &self.quorum;
+        let has_only_tls = quorum.dials_tls && !quorum.accepts_tls_and_plain;
+        self.sasl.requires_peer_login || has_only_tls && quorum.tls.client_auth == ClientAuth::Need
     }
 }
 
@@ -60,7 +64,8 @@ impl SettingsResolver<'_> {
         self.apply_sasl(config, warnings)?;
         self.apply_enforced_auth(config)?;
         self.check_tls(config)?;
-        self.warn_of_open_ports(config, warnings);
+        self.warn_of_unused_protections(config, warnings);
+        warn_of_open_ensemble(config, warnings);
         Ok(())
     }
 
@@ -88,6 +93,8 @@ impl SettingsResolver<'_> {
         if auth.enforced_schemes.is_empty() {
             return Err(enabled.conflict("expected schemes in enforce.auth.schemes"));
         }
+        // One scheme is enough for a client.
+        let needs_certificate = auth.enforced_schemes.iter().all(|scheme| scheme == "x509");
         for scheme in &auth.enforced_schemes {
             let (is_known, remedy) = match scheme.as_str() {
                 "digest" => (
@@ -101,7 +108,11 @@ impl SettingsResolver<'_> {
                     auth.sasl_enabled,
                     "SASLAuthenticationProvider as an authProvider.N",
                 ),
-                "x509" => (config.client_port.has_tls(), "a secureClientPort"),
+                "x509" if !config.client_port.has_tls() => (false, "a secureClientPort"),
+                "x509" => (
+                    !needs_certificate || config.client_port.tls.requests_certificates(),
+                    "a trust store, and ssl.clientAuth=need or want",
+                ),
                 other => (
                     other == "ip",
                     "one of the schemes ip, digest, sasl and x509",
@@ -140,11 +151,23 @@ impl SettingsResolver<'_> {
     }
 
     /// Warns where the operator may believe that a port is protected.
-    fn warn_of_open_ports(&self, config: &Config, warnings: &mut Vec<String>) {
+    fn warn_of_unused_protections(&self, config: &Config, warnings: &mut Vec<String>) {
         let (quorum, admin) = (&config.quorum, &config.admin);
         let uses_quorum_stores =
             quorum.dials_tls || quorum.accepts_tls_and_plain || admin.has_tls();
+        let has_https = config.metrics.is_enabled && config.metrics.https_port.is_some();
+        let https_remedy = "set metricsProvider.httpsPort and metricsProvider.className";
         for (key, is_used, remedy) in [
+            (
+                "metricsProvider.ssl.keyStore.location",
+                has_https,
+                https_remedy,
+            ),
+            (
+                "metricsProvider.ssl.trustStore.location",
+                has_https,
+                https_remedy,
+            ),
             (
                 "ssl.keyStore.location",
                 config.client_port.has_tls(),
@@ -165,11 +188,41 @@ impl SettingsResolver<'_> {
                 warnings.push(format!("{}: {key} is not used: {remedy}", setting.origin));
             }
         }
-        let has_anonymous_peers = quorum.tls.client_auth != ClientAuth::Need;
-        if quorum.dials_tls && has_anonymous_peers && !config.sasl.requires_peer_login {
-            let warning = "anybody can join the ensemble: set ssl.quorum.clientAuth=need or \
-                           quorum.auth.serverRequireSasl=true";
-            warnings.push(warning.to_owned());
+        for (prefix, tls) in [
+            ("ssl", &config.client_port.tls),
+            ("ssl.quorum", &quorum.tls),
+        ] {
+            for (key, is_unused, remedy) in [
+                (
+                    "clientAuth",
+                    tls.client_auth == ClientAuth::Want && !tls.requests_certificates(),
+                    "trustStore.location",
+                ),
+                (
+                    "clientHostnameVerification",
+                    tls.verifies_client_host && !tls.checks_client_host(),
+                    "hostnameVerification=true",
+                ),
+            ] {
+                if let Some(setting) = self.get(&format!("{prefix}.{key}")).filter(|_| is_unused) {
+                    let (origin, key) = (&setting.origin, &setting.name);
+                    warnings.push(format!(
+                        "{origin}: {key} is not used: set {prefix}.{remedy}"
+                    ));
+                }
+            }
         }
+    }
+}
+
+/// Warns if the members have TLS or SASL, and still accept strangers.
+fn warn_of_open_ensemble(config: &Config, warnings: &mut Vec<String>) {
+    let quorum = &config.quorum;
+    let has_tls = quorum.dials_tls || quorum.accepts_tls_and_plain;
+    let has_protection = config.membership.is_some() && has_tls || config.sasl.peers.is_some();
+    if has_protection && !config.authenticates_members() {
+        let warning = "anybody can join the ensemble: set quorum.auth.serverRequireSasl=true, or \
+                       sslQuorum=true with ssl.quorum.clientAuth=need and without portUnification";
+        warnings.push(warning.to_owned());
     }
 }

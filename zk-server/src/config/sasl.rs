@@ -35,6 +35,14 @@ pub struct SaslConfig {
     pub krb5_conf: Option<PathBuf>,
 }
 
+/// The file in a value of `java.security.auth.login.config`. Java also accepts a URL, and a further
+/// `=` that excludes its default files.
+#[must_use]
+pub fn parse_jaas_path(value: &str) -> &Path {
+    let path = value.trim_start_matches('=');
+    Path::new(path.strip_prefix("file:").unwrap_or(path))
+}
+
 impl SettingsResolver<'_> {
     /// Reads the JAAS file, and checks the keys that depend on it.
     pub(super) fn apply_sasl(
@@ -119,9 +127,7 @@ impl SettingsResolver<'_> {
         let Some(setting) = self.get(JAAS_KEY) else {
             return Ok(JaasFile::default());
         };
-        // Java also accepts a URL, and a further `=` that excludes its default files.
-        let path = setting.text.trim_start_matches('=');
-        let text = self.read(Path::new(path.strip_prefix("file:").unwrap_or(path)))?;
+        let text = self.read(parse_jaas_path(&setting.text))?;
         let text = text.ok_or_else(|| setting.conflict("there is no such file"))?;
         JaasFile::parse(&text, |name| self.system_property(name)).map_err(|it| self.jaas_error(&it))
     }

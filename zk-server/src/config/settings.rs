@@ -5,7 +5,7 @@
 
 use super::error::{ConfigError, invalid};
 use super::format::{ANY_INT, SettingValue, ValueFormat};
-use super::jvm_flags::JvmFlags;
+use super::jvm_flags::{JvmFlags, hide_value_in_key};
 use super::key::{ConfigKey, KeySupport, PROPERTY_PREFIX};
 use super::load::ConfigSources;
 use super::origin::SettingOrigin;
@@ -134,9 +134,12 @@ fn read_sources(
         let origin = SettingOrigin::CommandLine;
         match text.split_once('=') {
             Some((key, value)) if !key.trim().is_empty() => {
-                all.push((key.to_owned(), value.to_owned(), origin));
+                all.push((hide_value_in_key(key), value.to_owned(), origin));
             }
-            _ => return Err(invalid(origin, format!("{text:?} is not key=value"))),
+            _ => {
+                let text = hide_value_in_key(text);
+                return Err(invalid(origin, format!("{text:?} is not key=value")));
+            }
         }
     }
     Ok(all)

@@ -2,6 +2,7 @@
 
 mod every_key;
 mod precedence;
+mod protection;
 mod refusals;
 mod servers;
 mod warnings;

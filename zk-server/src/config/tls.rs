@@ -32,6 +32,11 @@ impl TlsSettings {
         config
     }
 
+    /// Whether this server requests a certificate when it accepts a connection.
+    pub(crate) fn requests_certificates(&self) -> bool {
+        self.client_auth != ClientAuth::None && self.for_accepting().trust_store.is_some()
+    }
+
     pub(crate) const fn checks_client_host(&self) -> bool {
         self.verifies_client_host && self.files.verifies_host_name
     }

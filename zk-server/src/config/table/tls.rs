@@ -184,6 +184,8 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
         ("ssl.handshakeDetectionTimeoutMillis", Property, ANY_INT, &[]),
         ("ssl.quorum.handshakeDetectionTimeoutMillis", Property, ANY_INT, &[]),
     ]),
+    ("Java ignores it too, because it is a security property: use the keys enabledProtocols and \
+      ciphersuites of ssl and ssl.quorum", &[("jdk.tls.disabledAlgorithms", Flag, Text, &[])]),
     ("the server has one implementation of TLS", &[("ssl.sslProvider", Property, Text, &[])]),
     ("only clients read it", &[("ssl.client.keyStore.", Property, Text, &[])]),
 ];
