@@ -130,8 +130,7 @@ impl GlobalOptions {
         config.request_timeout = Some(self.timeout);
         config.read_only = self.read_only;
         let properties = ClientProperties::read(self.client_configuration.as_deref())?;
-        properties.apply(self.security.jaas.as_deref(), &mut config)?;
-        self.security.apply(&mut config)?;
+        self.security.apply(properties, &mut config)?;
         Ok(config)
     }
 

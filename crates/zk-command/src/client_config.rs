@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use zk_client::{ClientConfig, ClientLogin, StoreFile, TlsConfig};
 use zk_sasl::JaasFile;
-use zk_server::config::{JVM_VARIABLES, JvmFlags, parse_properties};
+use zk_server::config::{JVM_VARIABLES, JvmFlags, parse_jaas_path, parse_properties};
 
 use crate::error::{CliError, Result};
 
@@ -25,7 +25,10 @@ const IGNORED_KEYS: [&str; 4] = [
     "zookeeper.ssl.sslProvider",
 ];
 /// zk cannot honour these keys, unless their value is `false`.
-const REFUSED_TLS_KEYS: [&str; 3] = [
+const REFUSED_TLS_KEYS: [&str; 6] = [
+    "com.sun.net.ssl.checkRevocation",
+    "jdk.tls.client.cipherSuites",
+    "jdk.tls.client.protocols",
     "zookeeper.ssl.crl",
     "zookeeper.ssl.ocsp",
     "zookeeper.ssl.context.supplier.class",
@@ -65,12 +68,15 @@ impl ClientProperties {
         Ok(properties)
     }
 
-    /// Applies the properties, and warns once about unknown ones in the file. `jaas` replaces the
-    /// JAAS file that they name.
+    /// Applies the properties, and warns once about unused ones. `jaas` replaces the JAAS file
+    /// that they name. If `config` already has TLS, its properties count without `client.secure`.
     pub(crate) fn apply(mut self, jaas: Option<&Path>, config: &mut ClientConfig) -> Result {
         static WARNINGS: Once = Once::new();
         config.sasl = self.take_login(jaas)?;
-        config.tls = self.take_tls()?;
+        let is_secure = self.take_parsed("zookeeper.client.secure")?;
+        if is_secure == Some(true) || config.tls.is_some() {
+            config.tls = Some(self.take_tls()?);
+        }
         if let Some(timeout_ms) = self.take_parsed::<u32>("zookeeper.request.timeout")? {
             let timeout = Duration::from_millis(timeout_ms.into());
             config.request_timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
@@ -81,8 +87,11 @@ impl ClientProperties {
             // the limit.
             config.request_bytes_max = config.request_bytes_max.max(bytes);
         }
-        self.0
-            .retain(|key, value| value.is_from_file && !IGNORED_KEYS.contains(&&**key));
+        // The other variables may also have the settings of a server.
+        self.0.retain(|key, value| {
+            let is_tls_flag = value.origin == "CLIENT_JVMFLAGS" && key.contains(".ssl.");
+            (value.is_from_file || is_tls_flag) && !IGNORED_KEYS.contains(&&**key)
+        });
         WARNINGS.call_once(|| {
             for (key, PropertyValue { origin, .. }) in self.0 {
                 eprintln!("zk: {origin}: ignoring {key}, which has no effect here");
@@ -91,22 +100,29 @@ impl ClientProperties {
         Ok(())
     }
 
-    fn take_tls(&mut self) -> Result<Option<TlsConfig>> {
-        if !self
-            .take_parsed("zookeeper.client.secure")?
-            .unwrap_or(false)
-        {
-            return Ok(None);
+    fn take_tls(&mut self) -> Result<TlsConfig> {
+        let mut tls = TlsConfig::default();
+        tls.crl_file = self.take("zookeeper.ssl.crl.location").map(Into::into);
+        if tls.crl_file.is_some() {
+            self.take("zookeeper.ssl.crl");
         }
         for key in REFUSED_TLS_KEYS {
-            if let Some(value) = self.0.remove(key).filter(|value| value.text != "false") {
+            let is_on = |value: &PropertyValue| !value.text.eq_ignore_ascii_case("false");
+            if let Some(value) = self.0.remove(key).filter(is_on) {
                 return Err(usage(value.origin, format!("{key} is not supported")));
             }
         }
-        let mut tls = TlsConfig::default();
         let shared = self.take_store("zookeeper.ssl.keyStore");
         tls.key_store = self.take_store("zookeeper.ssl.client.keyStore").or(shared);
-        tls.trust_store = self.take_store("zookeeper.ssl.trustStore");
+        tls.trust_store = self.take_store("zookeeper.ssl.trustStore").or_else(|| {
+            let store = StoreFile::new(self.take("javax.net.ssl.trustStore")?);
+            Some(
+                store.password(
+                    self.take("javax.net.ssl.trustStorePassword")
+                        .unwrap_or_default(),
+                ),
+            )
+        });
         let split = |list: String| list.split(',').map(|it| it.trim().to_owned()).collect();
         let highest = self.take("zookeeper.ssl.protocol");
         let protocols = self.take("zookeeper.ssl.enabledProtocols");
@@ -119,7 +135,7 @@ impl ClientProperties {
         tls.verifies_host_name = self
             .take_parsed("zookeeper.ssl.hostnameVerification")?
             .unwrap_or(true);
-        Ok(Some(tls))
+        Ok(tls)
     }
 
     fn take_store(&mut self, prefix: &str) -> Option<StoreFile> {
@@ -134,7 +150,7 @@ impl ClientProperties {
         let all = self.0.clone();
         let is_enabled = self.take_parsed("zookeeper.sasl.client")?.unwrap_or(true);
         let named = self.take("java.security.auth.login.config");
-        let named = named.as_deref().filter(|_| is_enabled).map(Path::new);
+        let named = named.as_deref().filter(|_| is_enabled).map(parse_jaas_path);
         let Some(path) = jaas.or(named) else {
             return Ok(None);
         };
@@ -267,6 +283,14 @@ mod tests {
             (
                 "zookeeper.client.secure=true\nzookeeper.ssl.ocsp=true",
                 ":2: zookeeper.ssl.ocsp is not supported",
+            ),
+            (
+                "zookeeper.client.secure=true\ncom.sun.net.ssl.checkRevocation=true",
+                ":2: com.sun.net.ssl.checkRevocation is not supported",
+            ),
+            (
+                "zookeeper.client.secure=true\nzookeeper.ssl.crl=true",
+                ":2: zookeeper.ssl.crl is not supported",
             ),
             (
                 "zookeeper.client.secure=yes",

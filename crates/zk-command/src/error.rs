@@ -31,6 +31,9 @@ pub(crate) enum CliError {
     /// No server accepts connections. The text contains the result of each attempt.
     #[error("no server reached: {0}")]
     Unreachable(String),
+    /// No server accepts connections, and TLS is a cause. The text is as for `Unreachable`.
+    #[error("no server reached: {0}")]
+    TlsFailed(String),
     /// A watch ended.
     #[error(transparent)]
     WatchEnd(#[from] zk_client::WatchEnd),
@@ -78,7 +81,10 @@ impl CliError {
             Self::Usage(_) => 2,
             Self::Client(error) if is_usage_error(error.kind()) => 2,
             Self::Client(error) if is_connection_error(error.kind()) => 3,
-            Self::WatchEnd(_) | Self::NoServingServer | Self::Unreachable(_) => 3,
+            Self::WatchEnd(_)
+            | Self::NoServingServer
+            | Self::Unreachable(_)
+            | Self::TlsFailed(_) => 3,
             Self::Other(error) if is_socket_error(error) => 3,
             Self::Interrupted => 130,
             Self::Client(_)
@@ -118,6 +124,9 @@ impl CliError {
                 "start a server, name another one with --server, or wait for one with \
                  --waitforconnection"
                     .to_owned(),
+            ),
+            Self::TlsFailed(_) => Some(
+                "check the port in --server, and the files in --tls-ca and --tls-cert".to_owned(),
             ),
             Self::WatchEnd(_) => {
                 Some("run the command again, and read the znodes again".to_owned())
@@ -271,8 +280,13 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
             "write scheme:id:perms, such as digest:user:hash:cdrwa; the scheme auth needs --auth"
                 .to_owned()
         }
-        ErrorKind::AuthFailed => {
+        ErrorKind::AuthFailed if error.op() == OpCode::AUTH => {
             "check the scheme and the password in --auth or addauth".to_owned()
+        }
+        ErrorKind::AuthFailed => {
+            "check the SASL login (ZK_SASL_PASSWORD, the JAAS file or kinit), or the scheme and \
+             the password in --auth"
+                .to_owned()
         }
         ErrorKind::NotReadOnly => {
             "this server has lost its quorum and is read-only; connect to another server to write"

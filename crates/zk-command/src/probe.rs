@@ -8,6 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use zk_client::HostPort;
 
+use crate::error::CliError;
 use crate::security::Connector;
 
 /// The first bytes with which a TLS server refuses a client.
@@ -25,6 +26,33 @@ pub(crate) struct ProbeResult {
     /// Whether every attempt failed immediately, because no program listens there, the name is
     /// unknown, or TLS fails.
     pub(crate) is_every_server_down: bool,
+    has_tls_failure: bool,
+}
+
+impl ProbeResult {
+    fn new(tried: &[(String, Option<ProbeFailure>)]) -> Self {
+        let texts: Vec<_> = tried.iter().map(|(text, _)| text.as_str()).collect();
+        Self {
+            text: texts.join("; "),
+            is_every_server_down: tried.iter().all(|(_, failure)| failure.is_some()),
+            has_tls_failure: tried.iter().any(|it| it.1 == Some(ProbeFailure::Tls)),
+        }
+    }
+
+    pub(crate) fn into_error(self) -> CliError {
+        if self.has_tls_failure {
+            CliError::TlsFailed(self.text)
+        } else {
+            CliError::Unreachable(self.text)
+        }
+    }
+}
+
+/// The reason why an attempt has failed immediately.
+#[derive(PartialEq)]
+enum ProbeFailure {
+    Socket,
+    Tls,
 }
 
 /// Connects to all servers at the same time.
@@ -33,11 +61,8 @@ pub(crate) async fn probe_servers(connector: &Connector, hosts: &[HostPort]) -> 
         let (what, failed) =
             match timeout(CONNECT_TIMEOUT, connector.connect(&host.host, host.port)).await {
                 Ok(Ok(stream)) => match timeout(CONNECT_TIMEOUT, find_tls_refusal(stream)).await {
-                    Ok(Some(refusal)) => (refusal, true),
-                    _ => (
-                        "accepts connections, but opens no session".to_owned(),
-                        false,
-                    ),
+                    Ok(Some(refusal)) => (refusal, Some(ProbeFailure::Tls)),
+                    _ => ("accepts connections, but opens no session".to_owned(), None),
                 },
                 // A server that starts closes connections during the handshake.
                 Ok(Err(error))
@@ -46,22 +71,14 @@ pub(crate) async fn probe_servers(connector: &Connector, hosts: &[HostPort]) -> 
                         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset
                     ) =>
                 {
-                    (error.to_string(), false)
+                    (error.to_string(), None)
                 }
-                Ok(Err(error)) => (describe_connect_error(&error), true),
-                Err(_) => ("does not answer".to_owned(), false),
+                Ok(Err(error)) => describe_connect_error(&error),
+                Err(_) => ("does not answer".to_owned(), None),
             };
         (format!("{host}: {what}"), failed)
     });
-    let tried = join_all(tries).await;
-    ProbeResult {
-        is_every_server_down: tried.iter().all(|(_, failed)| *failed),
-        text: tried
-            .into_iter()
-            .map(|(text, _)| text)
-            .collect::<Vec<_>>()
-            .join("; "),
-    }
+    ProbeResult::new(&join_all(tries).await)
 }
 
 /// Sends a four-letter word, because a server refuses a client only after its first bytes.
@@ -78,9 +95,27 @@ async fn find_tls_refusal(mut stream: zk_tls::MaybeTlsStream) -> Option<String> 
     }
 }
 
-fn describe_connect_error(error: &io::Error) -> String {
-    match error.kind() {
-        ErrorKind::ConnectionRefused => "Connection refused".to_owned(),
-        _ => error.to_string(),
+fn describe_connect_error(error: &io::Error) -> (String, Option<ProbeFailure>) {
+    let (text, failure) = match error.kind() {
+        ErrorKind::ConnectionRefused => ("Connection refused".to_owned(), ProbeFailure::Socket),
+        ErrorKind::InvalidData => (error.to_string(), ProbeFailure::Tls),
+        _ => (error.to_string(), ProbeFailure::Socket),
+    };
+    (text, Some(failure))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_fits_the_cause_of_the_failure() {
+        for (kind, advice) in [
+            (ErrorKind::ConnectionRefused, "start a server"),
+            (ErrorKind::InvalidData, "--tls-ca"),
+        ] {
+            let error = ProbeResult::new(&[describe_connect_error(&kind.into())]).into_error();
+            assert!(error.to_json().to_string().contains(advice), "{kind}");
+        }
     }
 }

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use zk_client::{ClientConfig, ClientLogin, StoreFile, TlsConfig};
 use zk_tls::{MaybeTlsStream, TlsContext};
 
+use crate::client_config::ClientProperties;
 use crate::error::{CliError, Result};
 
 /// Passwords are not options, because other users can read the command line of a process.
@@ -32,13 +33,7 @@ pub(crate) struct SecurityOptions {
     #[arg(long, global = true, env = "ZK_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// The private key, if it is not in the file of the certificate
-    #[arg(
-        long,
-        global = true,
-        env = "ZK_TLS_KEY",
-        requires = "tls_cert",
-        value_name = "FILE"
-    )]
+    #[arg(long, global = true, env = "ZK_TLS_KEY", value_name = "FILE")]
     tls_key: Option<PathBuf>,
     /// Expect this name in the certificates of the servers, instead of their hosts
     #[arg(long, global = true, value_name = "NAME")]
@@ -51,15 +46,22 @@ pub(crate) struct SecurityOptions {
     kerberos: bool,
     /// Log in as the section Client of this JAAS file describes
     #[arg(long, global = true, conflicts_with_all = ["sasl_user", "kerberos"], value_name = "FILE")]
-    pub(crate) jaas: Option<PathBuf>,
+    jaas: Option<PathBuf>,
 }
 
 impl SecurityOptions {
-    /// Applies the options on top of the settings for zkCli.
-    pub(crate) fn apply(&self, config: &mut ClientConfig) -> Result {
+    /// Applies the settings for zkCli, and the options on top of them.
+    pub(crate) fn apply(&self, properties: ClientProperties, config: &mut ClientConfig) -> Result {
+        // clap cannot check this, because the two options may be on different sides of the command.
+        if self.tls_key.is_some() && self.tls_cert.is_none() {
+            return Err(CliError::Usage("--tls-key needs --tls-cert".to_owned()));
+        }
         let has_file = self.tls_ca.is_some() || self.tls_cert.is_some();
         if self.tls || has_file || self.tls_server_name.is_some() {
-            let tls = config.tls.get_or_insert_default();
+            config.tls = Some(TlsConfig::default());
+        }
+        properties.apply(self.jaas.as_deref(), config)?;
+        if let Some(tls) = &mut config.tls {
             let password = std::env::var(TLS_PASSWORD_VARIABLE).unwrap_or_default();
             let store = |path: &PathBuf| StoreFile::new(path).password(&password);
             if let Some(path) = &self.tls_ca {

@@ -67,7 +67,7 @@ impl CliSession {
             probed = probed => {
                 let probed = probed?;
                 if probed.is_every_server_down && !options.waitforconnection {
-                    return Err(CliError::Unreachable(probed.text));
+                    return Err(probed.into_error());
                 }
                 let timeout = humantime::format_duration(options.timeout);
                 let what = format_args!("{}; trying for {timeout}", probed.text);

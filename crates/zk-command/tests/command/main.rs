@@ -8,6 +8,7 @@ mod file_tools;
 mod inspect;
 mod lost_data;
 mod recipes;
+mod security;
 mod set_aside;
 mod shell;
 mod terminal;

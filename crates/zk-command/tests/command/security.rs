@@ -1,0 +1,80 @@
+//! zk honours the options and the flags for TLS and SASL, and its advice fits the error.
+
+use zk_server::config::{ServerLogin, TlsConfig};
+use zk_testkit::Ensemble;
+
+use super::*;
+
+/// `@` stands for the folder of the certificates.
+fn expand(text: &str) -> String {
+    text.replace('@', "../../tests/golden/tls/")
+}
+
+#[tokio::test]
+async fn the_settings_for_tls_and_sasl_have_their_effect() {
+    let files = TlsConfig::default().key_store(expand("@server.pem"));
+    let ensemble = Ensemble::builder(2).settings(|config| {
+        config.use_tls(&files.trust_store(expand("@ca.pem")), 0);
+        config.sasl.clients = Some(ServerLogin::digest_md5([("bob", "secret")]));
+    });
+    let ensemble = ensemble.start().await.unwrap();
+    let server = ensemble[1].server().secure_addr().unwrap().to_string();
+    let jaas = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&jaas, "Client { M required username=bob password=wrong; };").unwrap();
+    let login = |start| {
+        format!(
+            "-Djava.security.auth.login.config={start}{}",
+            jaas.path().display()
+        )
+    };
+    let whoami = "--tls-cert=@client.pem whoami";
+    let trusting = "--tls-ca=@ca.pem --tls-cert=@client.pem whoami";
+    for (args, flags, code, message) in [
+        (whoami, "-Dzookeeper.ssl.trustStore.location=@ca.pem", 0, ""),
+        (whoami, "-Djavax.net.ssl.trustStore=@ca.pem", 0, ""),
+        (
+            whoami,
+            "-Djavax.net.ssl.trustStore=@other-ca.pem",
+            3,
+            "unknown CA",
+        ),
+        (
+            trusting,
+            "-Dzookeeper.ssl.crl.location=@revokes-server.crl",
+            3,
+            "is revoked",
+        ),
+        (
+            trusting,
+            "-Dcom.sun.net.ssl.checkRevocation=true",
+            2,
+            "not supported",
+        ),
+        (trusting, "-Dzookeeper.ssl.crl=FALSE", 0, ""),
+        (
+            trusting,
+            "-Dzookeeper.ssl.typo=1",
+            0,
+            "ignoring zookeeper.ssl.typo",
+        ),
+        (trusting, &login("file:"), 1, "check the SASL login"),
+        (trusting, &login("="), 1, "check the SASL login"),
+        (
+            "--tls-ca=@ca.pem --tls-cert=@server.crt whoami --tls-key=@server.key",
+            "",
+            0,
+            "",
+        ),
+        ("whoami --tls-key=@server.key", "", 2, "needs --tls-cert"),
+    ] {
+        let mut zk = Command::new(env!("CARGO_BIN_EXE_zk"));
+        zk.args(["--server", &server]).args(expand(args).split(' '));
+        zk.env("CLIENT_JVMFLAGS", expand(flags));
+        zk.stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true);
+        wait_for_output(zk.spawn().unwrap())
+            .await
+            .assert_exit(code, message);
+    }
+}
