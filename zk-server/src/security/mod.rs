@@ -110,8 +110,10 @@ impl Security {
         client_auth: ClientAuth,
     ) -> Result<PortTls, ConfigError> {
         let has_trust_store = files.trust_store.is_some();
+        let context = self.load_context(prefix, files, client_auth == ClientAuth::Need)?;
+        (context.check_key_type()).map_err(|error| invalid(prefix, error))?;
         Ok(PortTls {
-            context: self.load_context(prefix, files, client_auth == ClientAuth::Need)?,
+            context,
             client_auth: if has_trust_store {
                 client_auth
             } else {

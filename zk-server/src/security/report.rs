@@ -1,6 +1,11 @@
 //! What `zk-server check` prints about stores and logins.
 
+use std::ffi::OsString;
+use std::path::PathBuf;
+
 use jiff::Timestamp;
+use rustix::fs::{Access, access};
+use zk_sasl::ServerLogin;
 use zk_tls::{CertificateInfo, ClientAuth, TlsContext};
 
 use super::Security;
@@ -11,7 +16,7 @@ use crate::config::{Config, ConfigError};
 const EXPIRY_WARNING_S: i64 = 30 * 24 * 60 * 60;
 
 /// Opens all stores and keytabs. Returns lines with the names and dates of the certificates, and
-/// warnings about certificates that other servers would refuse.
+/// warnings about files with which clients or other servers cannot connect.
 ///
 /// # Errors
 /// If the server would not start with these files.
@@ -28,6 +33,16 @@ pub fn describe_security(config: &Config) -> Result<Vec<String>, ConfigError> {
                 &trusted,
             ));
         }
+        if (context.first_list_expiry_s()).is_some_and(|end_s| end_s < wall_ms() / 1000) {
+            lines.push(format!(
+                "warning: {prefix}.crl.location: a revocation list has expired: without a current \
+                 list, the server refuses all certificates of that CA"
+            ));
+        }
+    }
+    let mut logins = config.sasl.clients.iter().chain(&config.sasl.peers);
+    if logins.any(|login| matches!(login, ServerLogin::Kerberos { .. })) {
+        lines.extend(describe_replay_cache(|name| std::env::var_os(name)));
     }
     if let Some((peers, dialling)) = security.peers.as_ref().zip(security.dialling.as_ref()) {
         let mut problems = Vec::new();
@@ -63,6 +78,23 @@ fn describe_certificate(store: &str, info: &CertificateInfo) -> Vec<String> {
     lines
 }
 
+/// Warns if MIT Kerberos cannot write its replay cache. `krb5.conf` can name another place, so the
+/// server still starts.
+fn describe_replay_cache(variable: impl Fn(&str) -> Option<OsString>) -> Option<String> {
+    let is_off = variable("KRB5RCACHETYPE").is_some_and(|kind| kind == "none");
+    if is_off || variable("KRB5RCACHENAME").is_some() {
+        return None;
+    }
+    let dir = variable("KRB5RCACHEDIR").or_else(|| variable("TMPDIR"));
+    let dir = PathBuf::from(dir.unwrap_or_else(|| "/var/tmp".into()));
+    let error = access(&dir, Access::WRITE_OK | Access::EXEC_OK).err()?;
+    Some(format!(
+        "warning: Kerberos logins fail without a replay cache in {}: {error}: name a writable \
+         folder in KRB5RCACHEDIR",
+        dir.display()
+    ))
+}
+
 /// Describes a host of this server's own line that its certificate does not name.
 fn missing_host(config: &Config, context: &TlsContext) -> Option<String> {
     let membership = config.membership.as_ref()?;
@@ -78,4 +110,18 @@ fn missing_host(config: &Config, context: &TlsContext) -> Option<String> {
         "does not name {missing}, the host of server.{}",
         membership.id
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unwritable_replay_cache_causes_a_warning() {
+        let dir = tempfile::tempdir().unwrap();
+        for (folder, warns) in [(dir.path().to_owned(), false), (dir.path().join("a"), true)] {
+            let variable = |name: &str| (name == "KRB5RCACHEDIR").then(|| folder.clone().into());
+            assert_eq!(describe_replay_cache(variable).is_some(), warns);
+        }
+    }
 }
