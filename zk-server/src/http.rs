@@ -61,13 +61,13 @@ pub(crate) async fn serve(
     let places = PlacePool::new("connections of an HTTP port", CONNECTIONS_MAX);
     let (mut connections, turns) = (JoinSet::new(), Arc::new(FairMutex::default()));
     loop {
-        let (stream, peer, place) = net::accept(&listener, &places).await;
+        let (stream, peer, place) = net::accept(&listener, &places, |_| false).await;
         while connections.try_join_next().is_some() {}
         let (routes, turns, tls) = (routes.clone(), Arc::clone(&turns), tls.clone());
         connections.spawn(async move {
             let client = &place.owner;
             let serving = async {
-                let handshake = accept_with(tls.as_ref(), stream, peer.ip());
+                let handshake = accept_with(tls.as_ref(), stream, client);
                 let stream = timeout(idle_timeout, handshake).await??;
                 if let Some(tls) = tls.as_ref().filter(|_| !stream.is_tls()) {
                     tls.count_plain_http();

@@ -1,7 +1,8 @@
 //! Limited places that strangers can occupy: connections, logins and unread answers.
 //!
 //! A newcomer always gets a place. The address that holds most makes room, with the place that has
-//! been idle longest. So one address cannot take the places of others.
+//! been idle longest. So one address cannot take the places of others. Among addresses with equal
+//! shares, those of members make room last.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,8 @@ static USE_COUNT: AtomicU64 = AtomicU64::new(0);
 #[derive(Debug)]
 pub(crate) struct PlaceOwner {
     pub(crate) address: IpAddr,
+    /// Whether `address` belongs to a member of the ensemble. This proves no identity.
+    pub(crate) has_member_address: bool,
     /// Cancelled when a newcomer needs a place. It must then drop all its places.
     pub(crate) displaced: CancellationToken,
     last_use: AtomicU64,
@@ -35,8 +38,14 @@ pub(crate) struct PlaceOwner {
 
 impl PlaceOwner {
     pub(crate) fn new(address: IpAddr) -> Arc<Self> {
+        Self::for_peer(address, false)
+    }
+
+    /// The owner for a connection between servers.
+    pub(crate) fn for_peer(address: IpAddr, has_member_address: bool) -> Arc<Self> {
         Arc::new(Self {
             address,
+            has_member_address,
             displaced: CancellationToken::new(),
             last_use: USE_COUNT.fetch_add(1, Relaxed).into(),
         })
@@ -105,6 +114,11 @@ impl PlacePool {
         }
     }
 
+    /// Whether a newcomer would displace another owner.
+    pub(crate) fn is_full(&self) -> bool {
+        self.size(None) >= self.capacity
+    }
+
     /// The total size of the places of one address, or of all.
     pub(crate) fn size(&self, of: Option<IpAddr>) -> usize {
         let table = self.lock();
@@ -142,7 +156,8 @@ impl PlaceTable {
             let (owner, ..) = self.places.get(id)?;
             let share = self.size_of(owner.address);
             let share = share.max(self.size / SMALL_SHARE_DIVISOR);
-            Some((share, Reverse(owner.last_use.load(Relaxed))))
+            let last_use = owner.last_use.load(Relaxed);
+            Some((share, !owner.has_member_address, Reverse(last_use)))
         })
     }
 
@@ -180,5 +195,14 @@ mod tests {
         assert_eq!(displaced(), [false, false, true, false]);
         let _large = take(3, 3);
         assert_eq!(displaced(), [true, false, true, true]);
+    }
+
+    #[test]
+    fn a_flood_from_many_addresses_does_not_displace_a_member() {
+        let places = PlacePool::new("test", 4);
+        let member = places.take(PlaceOwner::for_peer([10, 0, 1, 1].into(), true), 1);
+        let take = |host| places.take(PlaceOwner::new([10, 0, 0, host].into()), 1);
+        let _flood: Vec<_> = (0..100).map(take).collect();
+        assert!(!member.owner.displaced.is_cancelled());
     }
 }

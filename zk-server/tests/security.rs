@@ -195,6 +195,11 @@ async fn a_server_does_not_start_with_stores_that_it_cannot_use() {
             "ssl.ciphersuites=TLS_RSA_WITH_AES_128_CBC_SHA",
             "allow no connection",
         ),
+        (
+            "ssl.keyStore.location=@p384.pem \
+             ssl.ciphersuites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+            "no cipher suite fits",
+        ),
     ] {
         let error = try_start(&format!("{TLS_LINES} {line}")).await.unwrap_err();
         assert_contains(&error.to_string(), expected);
@@ -231,23 +236,40 @@ async fn the_server_reloads_its_stores_and_keeps_them_while_a_file_is_broken() {
 }
 
 #[tokio::test]
-async fn handshakes_beyond_the_limit_are_closed() {
+async fn a_stalled_handshake_makes_room_and_a_part_of_a_record_needs_none() {
     let lines = format!("{TLS_LINES} netty.server.outstandingHandshake.limit=1");
     let (_dir, server, plain) = start(&lines).await;
+    let secure = server.secure_addr().unwrap();
     let shows = async |line: &str| send_four_letter_word(plain, "mntr").await.contains(line);
-    let mut stalled = TcpStream::connect(server.secure_addr().unwrap())
-        .await
-        .unwrap();
-    stalled.write_all(&[0x16]).await.unwrap();
+    let (record, mut stalled) = ([0x16, 3, 1, 0, 1, 1], Vec::new());
+    for length in 1..=record.len() {
+        let mut stream = TcpStream::connect(secure).await.unwrap();
+        stream.write_all(&record[..length]).await.unwrap();
+        stalled.push(stream);
+    }
     wait_until("a handshake", async || {
         shows("outstanding_tls_handshake\t1").await
     })
     .await;
     assert_eq!(
-        exchange(server.secure_addr().unwrap(), None, &[0x16]).await,
-        ""
+        exchange(secure, Some(tls(Some("client.pem"))), b"ruok").await,
+        "imok"
     );
-    assert!(shows("tls_handshake_exceeded\t1").await);
+    assert!(shows("tls_handshake_exceeded\t1\n").await);
+    stalled[0].write_all(&record[1..]).await.unwrap();
+    wait_until("the rest", async || {
+        shows("outstanding_tls_handshake\t1").await
+    })
+    .await;
+}
+
+#[test]
+fn the_check_reports_an_expired_revocation_list() {
+    for (list, warns) in [("current.crl", false), ("expired.crl", true)] {
+        let lines = format!("{TLS_LINES} ssl.crl.location=@{list}");
+        let report = describe_security(&parse_config(Path::new("/data"), &lines)).unwrap();
+        assert_eq!(report.concat().contains("list has expired"), warns);
+    }
 }
 
 #[tokio::test]
@@ -467,6 +489,47 @@ async fn quorum_tls_refuses_every_certificate_that_names_no_member() {
         .create("/a", vec![0; 500_000])
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn an_ensemble_forms_with_each_variant_of_quorum_tls() {
+    let (ip, name) = ("127.0.0.1", "localhost");
+    let separate = "client.keyStore.location=@by-other-ca.pem \
+        server.trustStore.location=@other-ca.pem";
+    // The host in the own line, the host in the other lines, and the keys below `ssl.quorum`.
+    for (own_host, host, keys) in [
+        ("0.0.0.0", ip, "clientAuth=need"),
+        (name, name, "keyStore.location=@v1.pem"),
+        (
+            ip,
+            ip,
+            "keyStore.location=@other-name.pem hostnameVerification=false",
+        ),
+        (
+            ip,
+            ip,
+            "client.keyStore.location=@other-client.pem clientAuth=none",
+        ),
+        (ip, ip, separate),
+    ] {
+        let lines = format!(
+            "clientPort=0 {ADMIN_LINES} ssl.quorum.{}",
+            keys.replace(' ', " ssl.quorum.")
+        );
+        let tls = parse_config(Path::new("/data"), &lines).quorum.tls;
+        let mut ensemble = Ensemble::builder(2).secured().build().await.unwrap();
+        for id in ensemble.ids() {
+            let config = ensemble.member(id).config_mut();
+            config.quorum.tls = tls.clone();
+            let members = &mut config.membership.as_mut().unwrap().ensemble;
+            let text = members.to_string().replace(ip, host);
+            let [old, new] = [host, own_host].map(|host| format!("server.{id}={host}"));
+            assert_contains(&text, &old);
+            *members = text.replace(&old, &new).parse().unwrap();
+            ensemble.member(id).start().await.unwrap();
+        }
+        ensemble.leader().await.expect(keys);
+    }
 }
 
 #[tokio::test]

@@ -103,7 +103,7 @@ async fn secure(
 ) -> Result<MaybeTlsStream, DisconnectReason> {
     let peer = link.peer.ip();
     let _charge = tls.map(|_| server.charge_buffer(client, TLS_HANDSHAKE_BYTES));
-    let stream = accept_with(tls, stream, peer).await?;
+    let stream = accept_with(tls, stream, client).await?;
     let certificate = stream.peer_certificate();
     if let Some(certificate) = &certificate {
         let needs_address = server.config.client_port.tls.checks_client_host();

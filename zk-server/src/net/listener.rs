@@ -125,6 +125,7 @@ pub(crate) fn is_ipv6_unavailable(error: &io::Error) -> bool {
 pub(crate) async fn accept(
     listener: &TcpListener,
     places: &Arc<PlacePool>,
+    has_member_address: impl Fn(IpAddr) -> bool,
 ) -> (TcpStream, SocketAddr, PlaceGuard) {
     let (stream, peer) = accept_socket(listener).await;
     while check_open_files(&stream).is_err()
@@ -133,7 +134,8 @@ pub(crate) async fn accept(
     {
         _ = closed.await;
     }
-    (stream, peer, places.take(PlaceOwner::new(peer.ip()), 1))
+    let owner = PlaceOwner::for_peer(peer.ip(), has_member_address(peer.ip()));
+    (stream, peer, places.take(owner, 1))
 }
 
 async fn accept_socket(listener: &TcpListener) -> (TcpStream, SocketAddr) {

@@ -8,6 +8,7 @@ use zk_server_core::{IncomingRequest, SaslOutcome};
 use crate::clients::ClientLink;
 use crate::context::ServerContext;
 use crate::log_limit::warn_limited;
+use crate::places::PlaceOwner;
 
 /// A connection has one login. After it, each further token fails without any work.
 #[derive(Debug, Default)]
@@ -61,7 +62,7 @@ impl ConnectionLogin {
         let (step, exchange) = server
             .security
             .client_worker
-            .run(link.peer.ip(), work)
+            .run(&PlaceOwner::new(link.peer.ip()), work)
             .await;
         if step.as_ref().is_ok_and(|step| step.name.is_none()) {
             *self = Self::InProgress(exchange);

@@ -10,7 +10,7 @@
 )]
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -101,6 +101,21 @@ impl AddressChecker {
 }
 
 impl PeerContext {
+    /// Whether a `server.N` line or the last look-up has this address. A new connection does not
+    /// wait for DNS, so a look-up of an unknown address only helps later connections.
+    pub(super) fn is_known_member_address(self: &Arc<Self>, address: IpAddr) -> bool {
+        let check = &self.address_check;
+        let is_resolved = lock(&check.members).contains(address);
+        if is_resolved || self.hosts().iter().any(|host| host.parse() == Ok(address)) {
+            return true;
+        }
+        if check.is_dns_lookup_allowed() && check.lookup_permit.available_permits() > 0 {
+            let peers = Arc::clone(self);
+            self.spawn(async move { _ = peers.is_address_of_member(address).await });
+        }
+        false
+    }
+
     /// Whether a `server.N` line contains this address, or a name that has it.
     async fn is_address_of_member(&self, address: IpAddr) -> bool {
         if self.address_check.is_cached_member_address(address) {
@@ -151,5 +166,31 @@ impl PeerContext {
                 "a learner reconnected from an address that matches no server.N line"
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::ServerClock;
+    use crate::config::{Config, Membership};
+
+    #[tokio::test]
+    async fn the_address_of_a_name_is_known_after_its_first_connection() {
+        let lines = "server.1=10.0.0.1:1:2\nserver.2=localhost:3:4";
+        let membership = Membership::new(ServerId(1), lines.parse().unwrap()).unwrap();
+        let (config, clock) = (Config::default(), ServerClock::start());
+        let (peers, _) = PeerContext::new(
+            &config,
+            &membership,
+            &Arc::default(),
+            &Arc::default(),
+            clock,
+        );
+        let is_known = |address: &str| peers.is_known_member_address(address.parse().unwrap());
+        assert!(is_known("10.0.0.1") && !is_known("127.0.0.1"));
+        peers.tasks.close();
+        peers.tasks.wait().await;
+        assert!(is_known("127.0.0.1") && !is_known("10.0.0.2"));
     }
 }

@@ -9,6 +9,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -23,6 +24,7 @@ use zk_tls::{MaybeTlsStream, explain};
 
 use super::PeerContext;
 use crate::log_limit::warn_limited;
+use crate::places::PlaceOwner;
 use crate::security::accept_with;
 
 /// The time limit for a TLS handshake, and for a login. A JVM that has just started is slow, and so
@@ -38,8 +40,9 @@ impl PeerContext {
         &self,
         stream: TcpStream,
         peer: SocketAddr,
+        owner: &Arc<PlaceOwner>,
     ) -> Option<MaybeTlsStream> {
-        let handshake = accept_with(self.security.peers.as_ref(), stream, peer.ip());
+        let handshake = accept_with(self.security.peers.as_ref(), stream, owner);
         let stream = timeout(AUTHENTICATION_TIMEOUT, handshake)
             .await
             .ok()?
@@ -66,9 +69,10 @@ impl PeerContext {
         let Some(context) = self.security.dialling.clone() else {
             return Ok(MaybeTlsStream::Plain(stream));
         };
-        let (address, name) = (stream.peer_addr()?.ip(), host.to_owned());
+        let owner = PlaceOwner::for_peer(stream.peer_addr()?.ip(), true);
+        let name = host.to_owned();
         let handshake = async move { context.connect(&name, stream).await };
-        let handshake = self.security.peer_worker.run(address, handshake);
+        let handshake = self.security.peer_worker.run(&owner, handshake);
         let stream = timeout(AUTHENTICATION_TIMEOUT, handshake).await?;
         let stream = stream.inspect_err(|error| {
             warn_limited!(host, %error, "the TLS handshake with another server has failed");
@@ -83,6 +87,7 @@ impl PeerContext {
         stream: &mut MaybeTlsStream,
         input: &mut BytesMut,
         peer: SocketAddr,
+        owner: &PlaceOwner,
     ) -> Option<()> {
         let Some(login) = &self.sasl.peers else {
             return Some(());
@@ -95,7 +100,7 @@ impl PeerContext {
         };
         let result = match timeout(wait, begins_with_login(stream, input)).await {
             Ok(Ok(true)) => {
-                let checking = self.check_login(login, stream, input, peer);
+                let checking = self.check_login(login, stream, input, owner);
                 timeout(AUTHENTICATION_TIMEOUT, checking)
                     .await
                     .unwrap_or_else(|late| Err(late.into()))
@@ -114,14 +119,14 @@ impl PeerContext {
         login: &ServerLogin,
         stream: &mut MaybeTlsStream,
         input: &mut BytesMut,
-        peer: SocketAddr,
+        owner: &PlaceOwner,
     ) -> io::Result<()> {
         let mut exchange = login.begin(SaslService::Quorum);
         let refusal = loop {
             let token = read_packet(stream, input).await?.token.unwrap_or_default();
             let work = async move { (exchange.step(&token), exchange) };
             let step;
-            (step, exchange) = self.security.peer_worker.run(peer.ip(), work).await;
+            (step, exchange) = self.security.peer_worker.run(owner, work).await;
             let step = match step {
                 Ok(step) => step,
                 Err(error) => break error.to_string(),

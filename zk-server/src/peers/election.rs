@@ -30,7 +30,7 @@ use super::unreachable::UnreachableVoters;
 use super::{FromPeer, PeerContext, PeerPort, socket};
 use crate::log_limit::warn_limited;
 use crate::net;
-use crate::places::{PlaceGuard, PlacePool};
+use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
 
 /// Maximum size of one read.
 const READ_BUFFER_BYTES: usize = 4 << 10;
@@ -283,7 +283,8 @@ fn send_to_task(to_task: &VoterSender, message: Bytes) {
 pub(super) async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>) {
     let places = PlacePool::new("connections without a server id", socket::UNIDENTIFIED_MAX);
     loop {
-        let (stream, peer, place) = net::accept(&listener, &places).await;
+        let is_member = |address| peers.is_known_member_address(address);
+        let (stream, peer, place) = net::accept(&listener, &places, is_member).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
         let serving = Arc::clone(&peers);
         peers.spawn(async move { serve_accepted(&serving, stream, peer, place).await });
@@ -298,7 +299,7 @@ async fn serve_accepted(
     peer: SocketAddr,
     place: PlaceGuard,
 ) {
-    let introduced = read_peer_identity(peers, stream, peer);
+    let introduced = read_peer_identity(peers, stream, peer, &place.owner);
     let introduced = place.owner.displaced.run_until_cancelled(introduced);
     if let Some((link, stream, input, orders)) = introduced.await.flatten() {
         drop(place);
@@ -312,6 +313,7 @@ async fn read_peer_identity(
     peers: &PeerContext,
     stream: TcpStream,
     peer: SocketAddr,
+    owner: &Arc<PlaceOwner>,
 ) -> Option<(
     LinkId,
     MaybeTlsStream,
@@ -321,7 +323,7 @@ async fn read_peer_identity(
     if !peers.admits_address(peer).await {
         return None;
     }
-    let mut stream = peers.accept_tls(stream, peer).await?;
+    let mut stream = peers.accept_tls(stream, peer, owner).await?;
     let mut input = BytesMut::new();
     let within = peers.config.election_connect_timeout;
     let initial_bytes = timeout(within, read_initial_message(&mut stream, &mut input)).await;
@@ -336,7 +338,9 @@ async fn read_peer_identity(
             return None;
         }
     };
-    peers.accept_login(&mut stream, &mut input, peer).await?;
+    peers
+        .accept_login(&mut stream, &mut input, peer, owner)
+        .await?;
     let link = peers.next_election_link_id();
     let (to_task, orders) = mpsc::unbounded_channel();
     let event = ElectionEvent::Accepted {

@@ -136,7 +136,8 @@ pub(super) async fn accept(listener: TcpListener, peers: Arc<PeerContext>, port:
     // Members have their own limit, so that unknown servers cannot take their places.
     let slots = ["members", "other learners"].map(|name| PlacePool::new(name, LEARNERS_MAX));
     loop {
-        let (stream, peer, place) = net::accept(&listener, &places).await;
+        let is_member = |address| peers.is_known_member_address(address);
+        let (stream, peer, place) = net::accept(&listener, &places, is_member).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
         let (serving, slots) = (Arc::clone(&peers), slots.clone());
         peers.spawn(async move {
@@ -156,7 +157,7 @@ async fn serve_accepted(
     place: PlaceGuard,
 ) {
     let mut input = BytesMut::new();
-    let introduced = read_peer_identity(peers, stream, peer, &mut input);
+    let introduced = read_peer_identity(peers, stream, peer, &place.owner, &mut input);
     let introduced = place.owner.displaced.run_until_cancelled(introduced);
     let Some((stream, introduced)) = introduced.await.flatten() else {
         return;
@@ -209,13 +210,14 @@ async fn read_peer_identity(
     peers: &PeerContext,
     stream: TcpStream,
     peer: SocketAddr,
+    owner: &Arc<PlaceOwner>,
     input: &mut BytesMut,
 ) -> Option<(MaybeTlsStream, FromLearner)> {
     if !peers.admits_address(peer).await {
         return None;
     }
-    let mut stream = peers.accept_tls(stream, peer).await?;
-    peers.accept_login(&mut stream, input, peer).await?;
+    let mut stream = peers.accept_tls(stream, peer, owner).await?;
+    peers.accept_login(&mut stream, input, peer, owner).await?;
     let read = async {
         loop {
             if let Some(packet) = split_packet::<FromLearner>(input, FIRST_PACKET_BYTES_MAX)? {

@@ -3,7 +3,6 @@
 //! A stranger can request a signature, which takes up to milliseconds. On the main loop, all
 //! clients would wait for it.
 
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -11,10 +10,15 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::sync::Notify;
 
 use crate::fair_mutex::FairMutex;
+use crate::places::PlaceOwner;
 
-/// Does one step at a time, so handshakes use at most one processor. Addresses take turns.
+/// Each queue does one step at a time, so it uses at most one processor. Addresses take turns.
 #[derive(Debug, Default)]
-pub(crate) struct HandshakeWorker(FairMutex);
+pub(crate) struct HandshakeWorker {
+    /// The addresses of members. Behind many strangers, their connections would time out.
+    members: FairMutex,
+    others: FairMutex,
+}
 
 struct WakeSignal(Notify);
 
@@ -25,18 +29,25 @@ impl Wake for WakeSignal {
 }
 
 impl HandshakeWorker {
-    /// Polls `work` in the turns of `address`. Others have their turns while it waits for its peer.
+    /// Polls `work` in the turns of the owner's address. Others have their turns while it waits
+    /// for its peer.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        address: IpAddr,
+        owner: &PlaceOwner,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
         let mut work: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(work);
         let signal = Arc::new(WakeSignal(Notify::new()));
+        let queue = if owner.has_member_address {
+            &self.members
+        } else {
+            &self.others
+        };
         loop {
+            owner.touch();
             let waker = Waker::from(Arc::clone(&signal));
             let step = async move { (work.as_mut().poll(&mut Context::from_waker(&waker)), work) };
-            match self.0.run(address, step).await {
+            match queue.run(owner.address, step).await {
                 (Poll::Ready(result), _) => return result,
                 (Poll::Pending, unfinished) => work = unfinished,
             }
@@ -58,18 +69,34 @@ mod tests {
     async fn addresses_take_turns_on_another_thread_and_a_waiting_peer_delays_nobody() {
         let (worker, order) = (HandshakeWorker::default(), Arc::new(Mutex::new(Vec::new())));
         let main = thread::current().id();
-        let step = |host: u8| {
+        let owner = |host: u8| PlaceOwner::new([10, 0, 0, host].into());
+        let waiting = owner(9);
+        let step = async |host: u8| {
             let order = Arc::clone(&order);
-            worker.run([10, 0, 0, host].into(), async move {
-                assert_ne!(thread::current().id(), main);
-                order.lock().unwrap().push(host);
-            })
+            worker
+                .run(&owner(host), async move {
+                    assert_ne!(thread::current().id(), main);
+                    order.lock().unwrap().push(host);
+                })
+                .await;
         };
         tokio::select! {
             biased;
-            () = worker.run([10, 0, 0, 9].into(), pending()) => {}
+            () = worker.run(&waiting, pending()) => {}
             _ = join_all([1, 1, 1, 2].map(step)) => {}
         }
         assert_eq!(*order.lock().unwrap(), [1, 2, 1, 1]);
+    }
+
+    #[tokio::test]
+    async fn a_member_does_not_wait_for_the_turn_of_a_stranger() {
+        let worker = HandshakeWorker::default();
+        let _turn = worker.others.lock([10, 0, 0, 1].into()).await;
+        let member = PlaceOwner::for_peer([10, 0, 0, 2].into(), true);
+        let step = tokio::time::timeout(
+            std::time::Duration::from_secs(60),
+            worker.run(&member, async {}),
+        );
+        step.await.unwrap();
     }
 }

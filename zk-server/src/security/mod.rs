@@ -23,6 +23,7 @@ use zk_sasl::{ClientLogin, NameRules, ServerLogin};
 use zk_tls::{ClientAuth, TlsConfig, TlsContext};
 
 use crate::config::{Config, ConfigError, SaslConfig, invalid};
+use crate::places::PlacePool;
 pub(crate) use handshake_worker::HandshakeWorker;
 pub(crate) use port_tls::{PortTls, TlsStats, accept_with};
 pub use report::describe_security;
@@ -68,7 +69,10 @@ impl Security {
         if client.has_tls() {
             let mut tls =
                 this.load_port("ssl", client.tls.for_accepting(), client.tls.client_auth)?;
-            tls.handshakes_max = client.handshakes_max;
+            if let Some(max) = client.handshakes_max {
+                let name = "netty.server.outstandingHandshake.limit";
+                tls.handshakes = PlacePool::new(name, max.get() as usize);
+            }
             this.clients = Some(tls);
         }
         if config.membership.is_some() && (quorum.dials_tls || quorum.accepts_tls_and_plain) {
@@ -120,8 +124,7 @@ impl Security {
                 ClientAuth::None
             },
             accepts_plain: false,
-            handshakes_max: None,
-            handshakes: Arc::default(),
+            handshakes: PlacePool::new("TLS handshakes", usize::MAX),
             worker: Arc::clone(&self.client_worker),
             stats: Arc::clone(&self.stats),
         })

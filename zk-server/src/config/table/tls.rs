@@ -128,8 +128,9 @@ const CLIENT_KEYS: &[ConfigKey] = &[
     ),
     key("netty.server.outstandingHandshake.limit", Property, ANY_INT).field(
         |c| OptionalCount(&mut c.client_port.handshakes_max),
-        "Most TLS handshakes of clients in progress. The server closes further connections. 0 or \
-         less leaves only the limits for connections and memory.",
+        "Most TLS handshakes of clients in progress. At the limit, the address with most \
+         handshakes loses its idlest one. 0 or less leaves only the limits for connections and \
+         memory.",
     ),
     key("ssl.authProvider", Property, Text).refused(&["x509"], CLASS_REASON),
     key("fips-mode", Property, Bool).combined(
