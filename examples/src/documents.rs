@@ -49,6 +49,9 @@ mod queues {}
 #[doc = include_str!("../../docs/applications/tasks.md")]
 mod tasks {}
 
+#[doc = include_str!("../../docs/applications/extensions.md")]
+mod extensions {}
+
 #[doc = include_str!("../../docs/applications/testing.md")]
 mod testing {}
 

@@ -398,7 +398,8 @@ async fn a_change_costs_one_read_and_bookkeeping_znodes_are_hidden() {
     let stat = zk.set("/a/2", "2").await.unwrap();
     let snapshot = or_timeout(cache.reached(stat.mzxid)).await.unwrap();
     assert_eq!(paths(&snapshot), ["/a", "/a/1", "/a/2"]);
-    assert_eq!(client.count_requests(OpCode::GET_DATA), 3 + 1);
+    assert_eq!(client.count_requests(OpCode::PAGE), 1);
+    assert_eq!(client.count_requests(OpCode::GET_DATA), 1 + 1);
 }
 
 #[tokio::test]
@@ -414,5 +415,15 @@ async fn a_poll_reads_only_the_children_that_the_cache_lacks() {
     zk.set_acl("/a/new", [Acl::open()]).await.unwrap();
     skip_time(Duration::from_secs(30));
     wait_for_condition(|| cache.current().len() == 4).await;
-    assert_eq!(client.count_requests(OpCode::GET_DATA), 3 + 2);
+    let replies = client
+        .proxy
+        .frames()
+        .into_iter()
+        .filter(|it| it.is_reply(OpCode::PAGE));
+    assert_eq!(
+        replies
+            .filter(|it| format!("{it:?}").contains("Entry { name: \"below"))
+            .count(),
+        1
+    );
 }

@@ -8,6 +8,7 @@ mod conformance;
 mod discovery;
 mod edges;
 mod ensemble;
+mod extensions;
 mod faults;
 mod group;
 mod guards;

@@ -573,7 +573,8 @@ async fn an_item_wakes_only_a_few_of_many_idle_consumers() {
 #[tokio::test]
 async fn an_idle_consumer_gets_the_item_that_those_before_it_do_not_take() {
     let (server, zk) = start_with_client().await;
-    let [a, b, c] = ProxiedClient::connect_many(&server).await;
+    let connect = || ProxiedClient::connect_without_extensions(&server);
+    let (a, b, c) = (connect().await, connect().await, connect().await);
     let queue = Queue::new(&zk, "/q");
     queue.put("lost").await.unwrap();
     // This znode keeps all consumers in the line until the item is gone.
@@ -624,7 +625,8 @@ fn an_acknowledgement_can_be_spawned_although_its_item_is_not_sync() {
 
 #[tokio::test]
 async fn a_consumer_behind_a_paused_consumer_gets_an_item() {
-    let (_server, [client]) = start_with_proxied_clients().await;
+    let (server, _zk) = start_with_client().await;
+    let client = ProxiedClient::connect_without_extensions(&server).await;
     Queue::new(&client.zk, "/q").put("1").await.unwrap();
     add_fake_waiter(&client.zk).await;
     let _race = client
@@ -947,7 +949,8 @@ async fn an_acknowledgement_spares_a_new_item_with_the_same_name() {
 #[tokio::test]
 async fn a_consumer_that_has_read_an_old_item_spares_the_new_one() {
     for old in ["1", "not a number"] {
-        let (_server, zk, client) = start_direct_and_proxied().await;
+        let (server, zk) = start_with_client().await;
+        let client = ProxiedClient::connect_without_extensions(&server).await;
         replace_queue(&zk, old).await;
         let mut items = Queue::<u32, _>::with_codec(&client.zk, "/q", Json).items();
         while client.count_requests(OpCode::GET_DATA) == 0 {

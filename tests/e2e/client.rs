@@ -71,7 +71,7 @@ async fn check_operations(zk: &Client) {
     assert_eq!((created.path(), created.seq()), ("/a", None));
     let node = zk.get("/a").await.unwrap();
     assert_eq!((&node.data[..], &node.stat), (&b"1"[..], created.stat()));
-    assert_eq!(zk.get_latest("/a").await.unwrap(), node);
+    assert_eq!(zk.get("/a").linearizable().await.unwrap(), node);
     let stat = zk.set("/a", "22").version(0).await.unwrap();
     assert_eq!((stat.version, stat.data_length), (1, 2));
     assert_eq!(zk.exists("/a").await.unwrap(), Some(stat));

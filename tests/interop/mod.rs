@@ -8,6 +8,7 @@ mod conformance;
 mod console;
 mod curator;
 mod differential;
+mod extensions;
 mod four_letter;
 mod four_letter_members;
 mod harness;

@@ -78,6 +78,9 @@ impl SessionNames {
             | Response::Number(_)
             | Response::Code(_)
             | Response::Token(_)
+            | Response::Receipt(_)
+            | Response::ListWithData(_)
+            | Response::Page(_)
             | Response::Encoded(_) => format!("{response:?}"),
         }
     }
@@ -95,6 +98,7 @@ impl SessionNames {
             MultiResult::Create(_)
             | MultiResult::Delete
             | MultiResult::Check
+            | MultiResult::Extended(..)
             | MultiResult::Error(_) => format!("{result:?}"),
         }
     }

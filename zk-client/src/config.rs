@@ -81,6 +81,9 @@ pub struct ClientConfig {
     /// Whether the client also uses servers that join the ensemble later. It follows
     /// `/zookeeper/config`, which lists them with their client ports since 3.5. Default: `false`.
     pub follow_members: bool,
+    /// Whether the client uses the further requests of `zk-server` where a server has them. Turn it
+    /// off for ClickHouse Keeper, which refuses such a handshake. Default: `true`.
+    pub extensions: bool,
     /// Identities to prove on every connection. Default: none.
     pub auth: Vec<Credentials>,
     /// The files and rules of TLS. The client reads the files again before each connection.
@@ -110,6 +113,7 @@ impl Default for ClientConfig {
             watch_events_max: 4096,
             read_only: false,
             follow_members: false,
+            extensions: true,
             auth: Vec::new(),
             #[cfg(feature = "tls")]
             tls: None,

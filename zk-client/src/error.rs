@@ -326,6 +326,11 @@ impl Error {
         self.0.kind.is_transient()
     }
 
+    /// Whether the server lacks a request, so that the caller can use others instead.
+    pub(crate) fn is_unimplemented(&self) -> bool {
+        self.kind() == ErrorKind::Unimplemented && self.outcome() == Outcome::NotApplied
+    }
+
     pub(crate) fn request_bytes(&self) -> usize {
         self.0.request_bytes
     }

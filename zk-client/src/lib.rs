@@ -30,7 +30,7 @@
 //! |---|---|
 //! | `blocking` | `Wait`, to use the client without `async`: `zk.get("/a").wait()?` |
 //! | `metrics` | the metrics [below](#metrics), through the crate `metrics` |
-//! | `srv` | names of SRV records in connect strings, such as `_zookeeper._tcp.example.com` |
+//! | `srv` | SRV records in connect strings: `dns-srv://example.com`, `_zk._tcp.example.com` |
 //!
 //! # Metrics
 //!

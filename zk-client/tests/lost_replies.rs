@@ -306,34 +306,35 @@ async fn requests_are_sent_in_the_order_of_their_calls() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn get_latest_sends_a_sync_before_the_read() {
+async fn a_linearizable_read_follows_a_write_if_the_server_has_no_extensions() {
     let (_fake, zk, mut link) = connect().await;
     let server = async {
         // The client sends both requests before it receives a reply.
-        let (sync, _) = link.expect_request(OpCode::SYNC).await;
+        let (sync, _) = link.expect_request(OpCode::MULTI).await;
         let (get, _) = link.expect_request(OpCode::GET_DATA).await;
-        link.reply(sync, Ok(Response::Path("/a".to_owned()))).await;
+        link.reply(sync, Ok(Response::Multi(Vec::new()))).await;
         let data = Some(Bytes::from_static(b"x"));
         link.reply(get, Ok(Response::Data(data, Stat::default())))
             .await;
     };
-    let (node, ()) = tokio::join!(zk.get_latest("/a"), server);
+    let (node, ()) = tokio::join!(async { zk.get("/a").linearizable().await }, server);
     assert_eq!(&node.unwrap().data[..], b"x");
 }
 
 /// If there is space for only one of them, the read must not be sent first and return old data.
 #[tokio::test(start_paused = true)]
-async fn get_latest_keeps_its_order_when_requests_must_wait() {
+async fn a_linearizable_read_keeps_its_order_when_requests_must_wait() {
     let (_fake, zk, mut link) = connect_with(|builder| builder.in_flight(1, 1 << 20)).await;
     let before = zk.exists("/").submit();
     let server = async {
         link.reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
             .await;
-        link.answer_sync("/a").await;
+        link.answer_request(OpCode::MULTI, Response::Multi(Vec::new()))
+            .await;
         link.answer_request(OpCode::GET_DATA, empty_data_response())
             .await;
     };
-    let (node, _, ()) = tokio::join!(zk.get_latest("/a"), before, server);
+    let (node, _, ()) = tokio::join!(async { zk.get("/a").linearizable().await }, before, server);
     node.unwrap();
 }
 

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use zk_proto::{ErrorCode, Request};
+use zk_proto::{ErrorCode, MultiOp, Request};
 use zk_server::FULL_VERSION;
 use zk_server::config::FourLetterWords;
 use zk_testkit::raw::get_data;
 
 use crate::common::{
     assert_answer, assert_contains, assert_no_node, clear_data_request, create_ephemeral,
-    create_request, exists_watch_request, open_session, reply_code, send_four_letter_word,
-    start_temp_server, start_with_session,
+    create_request, create_ttl_request, digest_auth_request, exists_watch_request, open_session,
+    reply_code, send_four_letter_word, start_temp_server, start_with_session,
 };
 
 /// Replaces each run of digits in `text` by `N`, and each hexadecimal number by `X`.
@@ -151,7 +151,41 @@ async fn mntr_has_all_series_of_apache() {
     for name in ["committed_copies", "damaged_copies", "bytes"] {
         assert!(more.remove(&*format!("set_aside_{name}")));
     }
+    // Apache's server has these counters from version 3.10.
+    more.retain(|name| !name.starts_with("op_count_") && !name.starts_with("ttl_node_"));
     assert_eq!(more, SERIES_SINCE_3_9.into());
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn mntr_counts_operations_and_ttl_nodes() {
+    let (_dir, server) = start_temp_server(|config| config.core.extended_types = true).await;
+    let mut client = open_session(server.local_addr()).await;
+    let (path, version) = ("/a".to_owned(), -1);
+    for request in [
+        create_request("/plain", b""),
+        create_ttl_request("/a", 600_000),
+        create_ttl_request("/b", 600_000),
+        create_ttl_request("/b", 600_000),
+        Request::Multi(vec![MultiOp::Delete { path, version }]),
+        get_data("/missing"),
+        digest_auth_request("user:pw"),
+    ] {
+        client.call(request).await.unwrap();
+    }
+    let mntr = send_four_letter_word(server.local_addr(), "mntr").await;
+    let is_counter = |line: &&str| line.starts_with("zk_op_count_") || line.starts_with("zk_ttl_");
+    let counted = (mntr.lines().filter(is_counter)).filter(|line| !line.ends_with("\t0"));
+    let expected = [
+        "zk_op_count_total\t7",
+        "zk_op_count_create_session\t1",
+        "zk_op_count_create\t4",
+        "zk_op_count_multi\t1",
+        "zk_op_count_get_data\t1",
+        "zk_ttl_node_created_count\t2",
+        "zk_ttl_node_deleted_count\t1",
+    ];
+    assert_eq!(counted.collect::<BTreeSet<_>>(), expected.into());
     server.shutdown().await.unwrap();
 }
 
@@ -247,6 +281,8 @@ async fn mntr_measures_what_clients_do() {
         "cnt_write_commitproc_time_ms",
         "outstanding_changes_queued",
         "cnt_dbinittime",
+        "op_count_total",
+        "op_count_create",
     ] {
         assert_eq!(value_of(&mntr, name), 0.0, "{name}");
     }

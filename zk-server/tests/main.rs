@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 
 mod admin;
+mod admin_shed;
 mod admin_snapshot;
 mod audit;
 mod common;

@@ -330,11 +330,11 @@ pub(crate) enum Verb {
         /// The znode
         path: String,
     },
-    /// Delete a znode and everything below it
+    /// Delete a znode and everything below it, with zk-server in one transaction if it fits
     Deleteall {
-        /// How many deletions to send before waiting for replies
-        #[arg(short, default_value = "1000", value_name = "SIZE")]
-        batch: BatchSize,
+        /// No effect. zkCli has this option
+        #[arg(short, value_name = "SIZE", hide = true)]
+        batch: Option<usize>,
         /// The znode
         path: String,
     },
@@ -785,26 +785,6 @@ fn parse_acl_argument(text: &str) -> Result<AclArgument, String> {
     parse_acl(text).map(AclArgument)
 }
 
-/// How many requests to send before waiting for replies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct BatchSize(pub(crate) usize);
-
-impl std::str::FromStr for BatchSize {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        match text.parse() {
-            Ok(size @ 1..=Self::MAX) => Ok(Self(size)),
-            _ => Err(format!("expected a number from 1 to {}", Self::MAX)),
-        }
-    }
-}
-
-impl BatchSize {
-    /// Below the client's limit for requests in flight.
-    const MAX: usize = 1000;
-}
-
 /// Reads a duration such as `10s`. A number without a unit is in milliseconds, as in zkCli.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     if let Ok(ms) = text.parse() {
@@ -974,8 +954,7 @@ mod tests {
             "zk create -e -t 5 /a",
             "zk create -c -t 5 /a",
             "zk create /a data world:anyone",
-            "zk deleteall -b 0 /a",
-            "zk deleteall -b 100000 /a",
+            "zk deleteall -b x /a",
             "zk delquota -n -b /a",
             "zk setquota /a",
             "zk setquota -n 5 -b 5 /a",
@@ -1046,9 +1025,9 @@ mod tests {
             Verb::Reconfig { version: Some(0x1f), remove: Some(ids), add: None, .. } if ids == "2"
         ));
         assert!(matches!(
-            parse_verb("zk deleteall /a"),
+            parse_verb("zk deleteall /a -b 10"),
             Verb::Deleteall {
-                batch: BatchSize(1000),
+                batch: Some(10),
                 ..
             }
         ));

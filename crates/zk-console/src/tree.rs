@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use zk_client::Stat;
+use zk_client::{ErrorKind, Stat};
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
 
@@ -23,6 +23,8 @@ const CHILDREN_PER_PAGE: usize = 100;
 /// are shown for each.
 const SEARCH_PARENTS_MAX: usize = 50;
 const MATCHES_PER_PARENT_MAX: usize = 20;
+/// Limits the paths that the server holds for a recursive delete.
+const DELETED_NODES_MAX: usize = 10_000;
 
 #[derive(Deserialize)]
 pub(crate) struct PathQuery {
@@ -224,10 +226,34 @@ pub(crate) async fn create(
     Ok(Json(json!({ "path": created.path() })))
 }
 
+#[derive(Deserialize)]
+pub(crate) struct DeleteRequest {
+    path: String,
+    /// The version that the user has seen.
+    version: i32,
+    /// Whether to delete the znodes below it too.
+    #[serde(default)]
+    recursive: bool,
+}
+
 pub(crate) async fn delete(
     zk: UserHandle,
-    Json(change): Json<WriteNodeRequest>,
+    Json(DeleteRequest {
+        path,
+        version,
+        recursive,
+    }): Json<DeleteRequest>,
 ) -> Result<Json<Value>> {
-    zk.delete(change.path).version(change.version).await?;
+    match zk.delete(&path).version(version).await {
+        Err(error) if recursive && error.kind() == ErrorKind::NotEmpty => {}
+        deleted => return Ok(deleted.map(|()| Json(Value::Null))?),
+    }
+    if zk.all_children_number(&path).await? > DELETED_NODES_MAX {
+        let text = format!(
+            "{path} has more than {DELETED_NODES_MAX} znodes below it. Use `zk deleteall`."
+        );
+        return Err(ApiError(StatusCode::BAD_REQUEST, text));
+    }
+    zk.delete_all(path).await?;
     Ok(Json(Value::Null))
 }

@@ -342,6 +342,31 @@ async fn an_edit_does_not_replace_the_edit_of_another_user() {
 }
 
 #[tokio::test]
+async fn a_subtree_is_deleted_only_on_request_and_up_to_a_limit() {
+    let (zk, mut browser) = start_console().await;
+    zk.ensure("/a/b/c").await.unwrap();
+    let paths = (0..10_000).map(|n| format!("/a/{n}"));
+    paths
+        .fold(zk.txn(), |txn, path| txn.create(path, ""))
+        .await
+        .unwrap();
+    for (path, version, recursive, is_deleted) in [
+        ("/a", 0, true, false),
+        ("/a/b", 0, false, false),
+        ("/a/b", 1, true, false),
+        ("/a/b", 0, true, true),
+        ("/a", 0, true, true),
+    ] {
+        let delete = json!({ "path": path, "version": version, "recursive": recursive });
+        assert_eq!(
+            browser.post("delete", delete).await.0.is_success(),
+            is_deleted
+        );
+        assert_eq!(zk.exists(path).await.unwrap().is_none(), is_deleted);
+    }
+}
+
+#[tokio::test]
 async fn recipes_are_found_with_their_state() {
     let (zk, mut browser) = start_console().await;
     let _lock = Mutex::new(&zk, "/app/lock").lock().await.unwrap();

@@ -8,6 +8,8 @@ use crate::{DecodeError, Reader, Record, SessionId, Writer, Zxid};
 
 /// Length of a session password.
 pub const PASSWORD_BYTES: usize = 16;
+/// The letters `ZK`, and a flag for the extensions.
+const EXTENSIONS: i32 = 0x5a4b_0001;
 
 /// How long a session lives after its client has closed the connection. It can follow a handshake
 /// in both directions. Apache's servers neither read nor send it. Layout: int timeOut, int epoch.
@@ -37,7 +39,7 @@ impl Record for DisconnectTimeout {
 
 /// The first frame of a client. Layout: int protocolVersion, long lastZxidSeen, int timeOut, long
 /// sessionId, buffer passwd, and, since ZooKeeper 3.4, bool readOnly. A [`DisconnectTimeout`] can
-/// follow.
+/// follow, and then an int that requests the extensions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectRequest {
     /// Always zero.
@@ -56,6 +58,8 @@ pub struct ConnectRequest {
     pub read_only: Option<bool>,
     /// The requested disconnect timeout. It is encoded only after [`read_only`](Self::read_only).
     pub disconnect: Option<DisconnectTimeout>,
+    /// Whether the client wants to use the [extensions](crate::Request::is_extension).
+    pub has_extensions: bool,
 }
 
 impl ConnectRequest {
@@ -70,6 +74,7 @@ impl ConnectRequest {
             password: Bytes::from_static(&[0; PASSWORD_BYTES]),
             read_only: Some(false),
             disconnect: None,
+            has_extensions: false,
         }
     }
 
@@ -91,6 +96,7 @@ impl Record for ConnectRequest {
             password: reader.buffer()?.unwrap_or_default(),
             read_only: decode_read_only(reader)?,
             disconnect: decode_disconnect_timeout(reader)?,
+            has_extensions: reader.remaining() == 4 && reader.i32()? == EXTENSIONS,
         })
     }
 
@@ -100,13 +106,13 @@ impl Record for ConnectRequest {
         out.put_int(self.timeout_ms);
         out.put_long(self.session_id.0);
         out.put_buffer(Some(&self.password));
-        encode_options(self.read_only, self.disconnect, out);
+        encode_options(self.read_only, self.disconnect, self.has_extensions, out);
     }
 }
 
 /// The first frame of a server, without a reply header. Layout: int protocolVersion, int timeOut,
-/// long sessionId, buffer passwd, bool readOnly, and a [`DisconnectTimeout`] if the server grants
-/// one.
+/// long sessionId, buffer passwd, bool readOnly, and the options of the request that the server
+/// grants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectResponse {
     /// Always zero.
@@ -121,6 +127,8 @@ pub struct ConnectResponse {
     pub read_only: Option<bool>,
     /// The granted disconnect timeout. `None` if only the session timeout applies.
     pub disconnect: Option<DisconnectTimeout>,
+    /// Whether the client has requested the extensions, and may use them on this connection.
+    pub has_extensions: bool,
 }
 
 impl ConnectResponse {
@@ -134,6 +142,7 @@ impl ConnectResponse {
             password: Bytes::from_static(&[0; PASSWORD_BYTES]),
             read_only,
             disconnect: None,
+            has_extensions: false,
         }
     }
 }
@@ -147,6 +156,7 @@ impl Record for ConnectResponse {
             password: reader.buffer()?.unwrap_or_default(),
             read_only: decode_read_only(reader)?,
             disconnect: decode_disconnect_timeout(reader)?,
+            has_extensions: reader.remaining() == 4 && reader.i32()? == EXTENSIONS,
         })
     }
 
@@ -155,7 +165,7 @@ impl Record for ConnectResponse {
         out.put_int(self.timeout_ms);
         out.put_long(self.session_id.0);
         out.put_buffer(Some(&self.password));
-        encode_options(self.read_only, self.disconnect, out);
+        encode_options(self.read_only, self.disconnect, self.has_extensions, out);
     }
 }
 
@@ -171,7 +181,7 @@ fn decode_read_only(reader: &mut Reader<'_>) -> Result<Option<bool>, DecodeError
 fn decode_disconnect_timeout(
     reader: &mut Reader<'_>,
 ) -> Result<Option<DisconnectTimeout>, DecodeError> {
-    if reader.remaining() == 8 {
+    if matches!(reader.remaining(), 8 | 12) {
         DisconnectTimeout::decode(reader).map(Some)
     } else {
         Ok(None)
@@ -181,12 +191,16 @@ fn decode_disconnect_timeout(
 fn encode_options(
     read_only: Option<bool>,
     disconnect: Option<DisconnectTimeout>,
+    has_extensions: bool,
     out: &mut impl Writer,
 ) {
     if let Some(read_only) = read_only {
         out.put_bool(read_only);
         if let Some(disconnect) = disconnect {
             disconnect.encode(out);
+        }
+        if has_extensions {
+            out.put_int(EXTENSIONS);
         }
     }
 }

@@ -19,6 +19,7 @@ mod client_codec;
 mod codec;
 mod connect;
 mod error_code;
+mod extension;
 mod frame;
 mod ids;
 mod op;
@@ -40,6 +41,10 @@ pub use connect::{
     ConnectRequest, ConnectResponse, DisconnectTimeout, PASSWORD_BYTES, session_password,
 };
 pub use error_code::ErrorCode;
+pub use extension::{
+    Add, ChildEntry, ChildFilter, ExtendedOp, List, ListWithData, Page, PageCursor, PageRequest,
+    Take, unchanged_child_digest,
+};
 pub use frame::{FrameError, split_frame, write_frame};
 pub use ids::{ServerId, SessionId, Xid, Zxid};
 pub use op::OpCode;

@@ -11,7 +11,7 @@ macro_rules! ops {
         impl OpCode {
             $($(#[$doc])* pub const $name: Self = Self($value);)*
 
-            /// The operation's name in Apache ZooKeeper, or `unknown`.
+            /// The operation's name, as in Apache ZooKeeper, or `unknown`.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self.0 { $($value => $text,)* _ => "unknown" }
@@ -84,6 +84,28 @@ ops! {
     ADD_WATCH = 106, "addWatch";
     /// Get the identities of the connection.
     WHO_AM_I = 107, "whoAmI";
+    /// Get the names of a znode's ephemeral or other children. It is ClickHouse Keeper's.
+    FILTERED_LIST = 500, "filteredList";
+    /// Check that a znode does not exist. It is ClickHouse Keeper's.
+    CHECK_NOT_EXISTS = 501, "checkNotExists";
+    /// Create a znode unless it exists. It is ClickHouse Keeper's.
+    CREATE_IF_NOT_EXISTS = 502, "createIfNotExists";
+    /// Delete a subtree. It is ClickHouse Keeper's.
+    REMOVE_RECURSIVE = 503, "removeRecursive";
+    /// Check the Stat of a znode. It is ClickHouse Keeper's.
+    CHECK_STAT = 504, "checkStat";
+    /// Delete a znode if that is possible. It is ClickHouse Keeper's.
+    TRY_REMOVE = 505, "tryRemove";
+    /// Get a znode's children with their data. It is ClickHouse Keeper's.
+    LIST_WITH_DATA = 506, "listWithData";
+    /// Add to a counter. It is ours.
+    ADD = 2001, "add";
+    /// Remove or claim the oldest children. It is ours.
+    TAKE = 2002, "take";
+    /// Get a part of a znode's children. It is ours.
+    PAGE = 2003, "page";
+    /// A sync that a quorum confirms. It is ours.
+    QUORUM_SYNC = 2004, "quorumSync";
     /// Create a session. Only the server itself creates this request.
     CREATE_SESSION = -10, "createSession";
     /// Close the session.

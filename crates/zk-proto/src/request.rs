@@ -1,12 +1,15 @@
 //! The requests of clients.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use crate::acl::decode_acls;
-use crate::{Acl, DecodeError, OpCode, Reader, Record, Writer, Xid, Zxid};
+use crate::{
+    Acl, DecodeError, ExtendedOp, List, OpCode, PageRequest, Reader, Record, Writer, Xid, Zxid,
+};
 
 /// The header of every request except the handshake. Layout: int xid, int type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,6 +107,13 @@ pub enum Request {
     AddWatch(AddWatch),
     WhoAmI,
     CloseSession,
+    Extended(Box<ExtendedOp>),
+    List(List),
+    Page(Box<PageRequest>),
+    /// A sync that a quorum confirms, so a replaced leader cannot answer it.
+    QuorumSync {
+        path: String,
+    },
     /// An operation that does not exist or that clients cannot request. Its content is not decoded.
     Unsupported(OpCode),
 }
@@ -230,9 +240,28 @@ pub enum MultiOp {
         path: String,
         version: i32,
     },
+    Extended(Box<ExtendedOp>),
+}
+
+impl From<ExtendedOp> for MultiOp {
+    fn from(op: ExtendedOp) -> Self {
+        Self::Extended(Box::new(op))
+    }
 }
 
 impl MultiOp {
+    /// The operation.
+    #[must_use]
+    pub const fn op_code(&self) -> OpCode {
+        match self {
+            Self::Create(create) => create.op,
+            Self::Delete { .. } => OpCode::DELETE,
+            Self::SetData { .. } => OpCode::SET_DATA,
+            Self::Check { .. } => OpCode::CHECK,
+            Self::Extended(op) => op.op_code(),
+        }
+    }
+
     /// The path of the znode to change or to check.
     #[must_use]
     pub fn path(&self) -> &str {
@@ -241,19 +270,28 @@ impl MultiOp {
             | Self::Delete { path, .. }
             | Self::SetData { path, .. }
             | Self::Check { path, .. } => path,
+            Self::Extended(op) => op.path(),
         }
     }
 }
 
-/// An operation of a multiRead. The encoding contains a watch flag, which the server ignores.
+/// An operation of a multiRead. Only ClickHouse Keeper's form of multiRead sets watches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(
     missing_docs,
     reason = "the fields are those of the operations outside multiRead"
 )]
 pub enum ReadOp {
-    GetData { path: String, watch: bool },
-    GetChildren { path: String, watch: bool },
+    GetData {
+        path: String,
+        watch: bool,
+    },
+    GetChildren {
+        path: String,
+        watch: bool,
+    },
+    /// An exists, a getChildren2 or a [`List`]. Only ClickHouse Keeper's form allows them.
+    Keeper(Box<Request>),
 }
 
 impl ReadOp {
@@ -262,14 +300,17 @@ impl ReadOp {
     pub fn path(&self) -> &str {
         match self {
             Self::GetData { path, .. } | Self::GetChildren { path, .. } => path,
+            Self::Keeper(request) => request.path().unwrap_or_default(),
         }
     }
 
-    /// Reads only the path.
+    /// The same read outside a multiRead.
     #[must_use]
-    pub fn into_path(self) -> String {
+    pub fn into_request(self) -> Request {
         match self {
-            Self::GetData { path, .. } | Self::GetChildren { path, .. } => path,
+            Self::GetData { path, watch } => Request::GetData { path, watch },
+            Self::GetChildren { path, watch } => Request::GetChildren { path, watch },
+            Self::Keeper(request) => *request,
         }
     }
 }
@@ -417,6 +458,14 @@ impl Request {
             }),
             OpCode::WHO_AM_I => Self::WhoAmI,
             OpCode::CLOSE_SESSION => Self::CloseSession,
+            OpCode::FILTERED_LIST | OpCode::LIST_WITH_DATA => Self::List(List::decode(op, reader)?),
+            OpCode::PAGE => Self::Page(Box::new(PageRequest::decode(reader)?)),
+            OpCode::QUORUM_SYNC => Self::QuorumSync {
+                path: reader.string()?,
+            },
+            op if ExtendedOp::has_op_code(op) => {
+                Self::Extended(Box::new(ExtendedOp::decode(op, reader)?))
+            }
             _ => Self::Unsupported(op),
         })
     }
@@ -434,12 +483,16 @@ impl Request {
             | Self::SetAcl { path, .. }
             | Self::GetChildren { path, .. }
             | Self::Sync { path }
+            | Self::QuorumSync { path }
+            | Self::List(List { path, .. })
             | Self::GetChildren2 { path, .. }
             | Self::CheckWatches { path, .. }
             | Self::RemoveWatches { path, .. }
             | Self::GetEphemerals { prefix: path }
             | Self::GetAllChildrenNumber { path } => Some(path),
             Self::AddWatch(watch) => Some(&watch.path),
+            Self::Extended(op) => Some(op.path()),
+            Self::Page(page) => Some(&page.path),
             Self::Ping
             | Self::Multi(_)
             | Self::Reconfig(_)
@@ -465,7 +518,39 @@ impl Request {
                 | Self::Multi(_)
                 | Self::Reconfig(_)
                 | Self::CloseSession
+                | Self::Extended(_)
         )
+    }
+
+    /// Whether the leader answers the request without a transaction.
+    #[must_use]
+    pub const fn is_sync(&self) -> bool {
+        matches!(self, Self::Sync { .. } | Self::QuorumSync { .. })
+    }
+
+    /// The extended operation, or those of the multi.
+    pub fn extended_ops(&self) -> impl Iterator<Item = &ExtendedOp> {
+        let (single, ops) = match self {
+            Self::Extended(op) => (Some(&**op), &[][..]),
+            Self::Multi(ops) => (None, &ops[..]),
+            _ => (None, &[][..]),
+        };
+        single
+            .into_iter()
+            .chain(ops.iter().filter_map(|op| match op {
+                MultiOp::Extended(op) => Some(&**op),
+                _ => None,
+            }))
+    }
+
+    /// Whether Apache's server lacks the request, or an operation of the multi.
+    #[must_use]
+    pub fn is_extension(&self) -> bool {
+        match self {
+            Self::Multi(ops) => ops.iter().any(|op| matches!(op, MultiOp::Extended(_))),
+            Self::Extended(_) | Self::List(_) | Self::Page(_) | Self::QuorumSync { .. } => true,
+            _ => false,
+        }
     }
 
     /// The operation of this request.
@@ -497,6 +582,10 @@ impl Request {
             Self::AddWatch(_) => OpCode::ADD_WATCH,
             Self::WhoAmI => OpCode::WHO_AM_I,
             Self::CloseSession => OpCode::CLOSE_SESSION,
+            Self::Extended(op) => op.op_code(),
+            Self::List(list) => list.op(),
+            Self::Page(_) => OpCode::PAGE,
+            Self::QuorumSync { .. } => OpCode::QUORUM_SYNC,
             Self::Unsupported(op) => *op,
         }
     }
@@ -519,6 +608,7 @@ impl Request {
             }
             Self::GetAcl { path }
             | Self::Sync { path }
+            | Self::QuorumSync { path }
             | Self::GetEphemerals { prefix: path }
             | Self::GetAllChildrenNumber { path } => out.put_string(path),
             Self::SetAcl { path, acl, version } => {
@@ -546,11 +636,14 @@ impl Request {
             Self::SetWatches(watches) => encode_set_watches(watches, out),
             Self::Sasl { token } => out.put_buffer(token.as_deref()),
             Self::AddWatch(add) => encode_path_and_version(&add.path, add.mode, out),
+            Self::Extended(op) => op.encode(out),
+            Self::List(list) => list.encode(out),
+            Self::Page(page) => page.encode(out),
         }
     }
 }
 
-fn decode_create(op: OpCode, reader: &mut Reader<'_>) -> Result<Create, DecodeError> {
+pub(crate) fn decode_create(op: OpCode, reader: &mut Reader<'_>) -> Result<Create, DecodeError> {
     Ok(Create {
         op,
         path: reader.string()?,
@@ -565,7 +658,7 @@ fn decode_create(op: OpCode, reader: &mut Reader<'_>) -> Result<Create, DecodeEr
     })
 }
 
-fn encode_create(create: &Create, out: &mut impl Writer) {
+pub(crate) fn encode_create(create: &Create, out: &mut impl Writer) {
     out.put_string(&create.path);
     out.put_buffer(create.data.as_deref());
     out.put_records(&create.acl);
@@ -694,41 +787,30 @@ fn decode_multi_op(op: OpCode, reader: &mut Reader<'_>) -> Result<MultiOp, Decod
             path: reader.string()?,
             version: reader.i32()?,
         },
+        op if ExtendedOp::has_op_code(op) => ExtendedOp::decode(op, reader)?.into(),
         OpCode(seen) => return Err(invalid_multi_op_error(seen)),
     })
 }
 
 fn encode_multi_op<W: Writer>(op: &MultiOp, out: &mut W) {
-    let mut header = |op| {
-        MultiHeader {
-            op,
-            done: false,
-            err: -1,
-        }
-        .encode(out)
-    };
+    encode_op_header(op.op_code(), out);
     match op {
-        MultiOp::Create(create) => {
-            header(create.op);
-            encode_create(create, out);
-        }
-        MultiOp::Delete { path, version } => {
-            header(OpCode::DELETE);
+        MultiOp::Create(create) => encode_create(create, out),
+        MultiOp::Delete { path, version } | MultiOp::Check { path, version } => {
             encode_path_and_version(path, *version, out);
         }
         MultiOp::SetData {
             path,
             data,
             version,
-        } => {
-            header(OpCode::SET_DATA);
-            encode_set_data(path, data.as_ref(), *version, out);
-        }
-        MultiOp::Check { path, version } => {
-            header(OpCode::CHECK);
-            encode_path_and_version(path, *version, out);
-        }
+        } => encode_set_data(path, data.as_ref(), *version, out),
+        MultiOp::Extended(op) => op.encode(out),
     }
+}
+
+fn encode_op_header(op: OpCode, out: &mut impl Writer) {
+    let (done, err) = (false, -1);
+    MultiHeader { op, done, err }.encode(out);
 }
 
 fn decode_read_op(op: OpCode, reader: &mut Reader<'_>) -> Result<ReadOp, DecodeError> {
@@ -741,6 +823,9 @@ fn decode_read_op(op: OpCode, reader: &mut Reader<'_>) -> Result<ReadOp, DecodeE
             path: reader.string()?,
             watch: reader.bool()?,
         },
+        OpCode::EXISTS | OpCode::GET_CHILDREN2 | OpCode::FILTERED_LIST | OpCode::LIST_WITH_DATA => {
+            ReadOp::Keeper(Box::new(Request::decode(op, reader, 0)?))
+        }
         OpCode(seen) => return Err(invalid_multi_op_error(seen)),
     })
 }
@@ -749,13 +834,12 @@ fn encode_read_op<W: Writer>(op: &ReadOp, out: &mut W) {
     let (code, path, watch) = match op {
         ReadOp::GetData { path, watch } => (OpCode::GET_DATA, path, *watch),
         ReadOp::GetChildren { path, watch } => (OpCode::GET_CHILDREN, path, *watch),
+        ReadOp::Keeper(request) => {
+            encode_op_header(request.op(), out);
+            return request.encode(out);
+        }
     };
-    MultiHeader {
-        op: code,
-        done: false,
-        err: -1,
-    }
-    .encode(out);
+    encode_op_header(code, out);
     encode_path_and_watch(path, watch, out);
 }
 

@@ -1,5 +1,6 @@
 //! The replies of servers.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -9,7 +10,10 @@ use smol_str::SmolStr;
 use crate::acl::decode_acls;
 use crate::codec::put_fixed;
 use crate::request::MultiHeader;
-use crate::{Acl, DecodeError, ErrorCode, Id, OpCode, Reader, Record, Stat, Writer, Xid, Zxid};
+use crate::{
+    Acl, ChildEntry, DecodeError, ErrorCode, Id, ListWithData, OpCode, Page, Reader, Record, Stat,
+    Writer, Xid, Zxid,
+};
 
 /// The header of every reply except the handshake. Layout: int xid, long zxid, int err. Content
 /// follows only if `err` is [`ErrorCode::OK`].
@@ -72,6 +76,12 @@ pub enum Response {
     Identities(Vec<Id>),
     /// sasl.
     Token(Option<Bytes>),
+    /// add and take: the data of the receipt.
+    Receipt(Bytes),
+    /// listWithData.
+    ListWithData(Box<ListWithData>),
+    /// page.
+    Page(Box<Page>),
     /// The encoded content of any reply, in pieces. Servers use it for large content.
     /// [`decode`](Self::decode) never returns it.
     Encoded(Vec<Bytes>),
@@ -97,6 +107,9 @@ pub enum MultiResult {
     /// The result of an operation that failed or was not executed. Operations before the failed one
     /// have [`ErrorCode::OK`].
     Error(ErrorCode),
+    /// The result of an extended operation, or of a read in ClickHouse Keeper's form of multiRead.
+    /// Its header has the operation and the error code. Content follows only after a success.
+    Extended(OpCode, Result<Box<Response>, ErrorCode>),
 }
 
 impl Response {
@@ -114,6 +127,15 @@ impl Response {
                 Self::Children(names) | Self::ChildrenAndStat(names, _) => list_bytes(names),
                 Self::Ephemerals(paths) => list_bytes(paths),
                 Self::Multi(results) => results.iter().map(result_bytes).sum(),
+                Self::Receipt(data) => data.len(),
+                Self::ListWithData(list) => {
+                    let data = list.data.iter().map(Bytes::len).sum::<usize>();
+                    list_bytes(&list.names) + size_of_val(&*list.stats) + data
+                }
+                Self::Page(page) => {
+                    let content = page.children.iter().map(ChildEntry::encoded_bytes);
+                    size_of_val(&*page.children) + content.sum::<usize>()
+                }
                 Self::Encoded(pieces) => pieces.iter().map(Bytes::len).sum(),
             }
     }
@@ -131,8 +153,14 @@ impl Response {
             | OpCode::SET_WATCHES2
             | OpCode::CHECK_WATCHES
             | OpCode::REMOVE_WATCHES
+            | OpCode::CHECK_NOT_EXISTS
+            | OpCode::REMOVE_RECURSIVE
+            | OpCode::CHECK_STAT
+            | OpCode::TRY_REMOVE
             | OpCode::CLOSE_SESSION => Self::Empty,
-            OpCode::CREATE | OpCode::SYNC => Self::Path(reader.string()?),
+            OpCode::CREATE | OpCode::CREATE_IF_NOT_EXISTS | OpCode::SYNC | OpCode::QUORUM_SYNC => {
+                Self::Path(reader.string()?)
+            }
             OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
                 Self::PathAndStat(reader.string()?, Stat::decode(reader)?)
             }
@@ -144,7 +172,7 @@ impl Response {
             }
             OpCode::GET_ACL => Self::Acl(decode_acls(reader)?, Stat::decode(reader)?),
             OpCode::GET_CHILDREN => Self::Children(decode_child_names(reader)?),
-            OpCode::GET_CHILDREN2 => {
+            OpCode::GET_CHILDREN2 | OpCode::FILTERED_LIST => {
                 Self::ChildrenAndStat(decode_child_names(reader)?, Stat::decode(reader)?)
             }
             OpCode::MULTI | OpCode::MULTI_READ => Self::Multi(decode_multi_results(reader)?),
@@ -153,6 +181,9 @@ impl Response {
             OpCode::ADD_WATCH => Self::Code(ErrorCode(reader.i32()?)),
             OpCode::WHO_AM_I => Self::Identities(reader.vec(8, Id::decode)?),
             OpCode::SASL => Self::Token(reader.buffer()?),
+            OpCode::ADD | OpCode::TAKE => Self::Receipt(reader.buffer()?.unwrap_or_default()),
+            OpCode::LIST_WITH_DATA => Self::ListWithData(Box::new(ListWithData::decode(reader)?)),
+            OpCode::PAGE => Self::Page(Box::new(Page::decode(reader)?)),
             OpCode(seen) => {
                 return Err(DecodeError::BadValue {
                     what: "reply's op",
@@ -196,12 +227,15 @@ impl Response {
             Self::Code(code) => out.put_int(code.0),
             Self::Identities(ids) => out.put_records(ids),
             Self::Token(token) => out.put_buffer(token.as_deref()),
+            Self::Receipt(data) => out.put_shared_buffer(Some(data)),
+            Self::ListWithData(list) => list.encode(out),
+            Self::Page(page) => page.encode(out),
             Self::Encoded(pieces) => pieces.iter().for_each(|piece| out.put_shared(piece)),
         }
     }
 }
 
-fn decode_child_names(reader: &mut Reader<'_>) -> Result<Vec<SmolStr>, DecodeError> {
+pub(crate) fn decode_child_names(reader: &mut Reader<'_>) -> Result<Vec<SmolStr>, DecodeError> {
     reader.vec(4, |reader| Ok(SmolStr::new(reader.str()?)))
 }
 
@@ -213,6 +247,9 @@ fn decode_multi_results(reader: &mut Reader<'_>) -> Result<Vec<MultiResult>, Dec
             return Ok(results);
         }
         results.push(match header.op {
+            op if op != OpCode::ERROR && header.err != 0 => {
+                MultiResult::Extended(op, Err(ErrorCode(header.err)))
+            }
             OpCode::CREATE => MultiResult::Create(reader.string()?),
             OpCode::CREATE2 => MultiResult::Create2(reader.string()?, Stat::decode(reader)?),
             OpCode::DELETE => MultiResult::Delete,
@@ -221,6 +258,9 @@ fn decode_multi_results(reader: &mut Reader<'_>) -> Result<Vec<MultiResult>, Dec
             OpCode::GET_DATA => MultiResult::GetData(reader.buffer()?, Stat::decode(reader)?),
             OpCode::GET_CHILDREN => MultiResult::GetChildren(decode_child_names(reader)?),
             OpCode::ERROR => MultiResult::Error(ErrorCode(reader.i32()?)),
+            op @ (OpCode::EXISTS | OpCode::GET_CHILDREN2 | OpCode(500..)) => {
+                MultiResult::Extended(op, Ok(Box::new(Response::decode(op, reader)?)))
+            }
             OpCode(seen) => {
                 let seen = i64::from(seen);
                 return Err(DecodeError::BadValue {
@@ -266,6 +306,11 @@ impl MultiResult {
                 header(OpCode::ERROR, code.0);
                 out.put_int(code.0);
             }
+            Self::Extended(op, Ok(response)) => {
+                header(*op, 0);
+                response.encode(out);
+            }
+            Self::Extended(op, Err(code)) => header(*op, code.0),
         }
     }
 
@@ -297,6 +342,7 @@ fn result_bytes(result: &MultiResult) -> usize {
             MultiResult::Create(path) | MultiResult::Create2(path, _) => path.len(),
             MultiResult::GetData(data, _) => data.as_ref().map_or(0, Bytes::len),
             MultiResult::GetChildren(names) => list_bytes(names),
+            MultiResult::Extended(_, result) => result.as_ref().map_or(0, |it| it.size_bytes()),
             MultiResult::Delete
             | MultiResult::SetData(_)
             | MultiResult::Check

@@ -159,8 +159,10 @@ fn every_recorded_frame_is_decoded_and_encoded_to_the_same_bytes() {
         }
     }
     assert!(frames > 300, "only {frames} frames were compared");
+    // Apache's server has no operation with a higher number.
     let missing: Vec<_> = OpCode::ALL
         .iter()
+        .filter(|op| **op < OpCode::FILTERED_LIST)
         .filter(|op| !ops.contains_key(op) && **op != OpCode::CREATE_SESSION)
         .collect();
     assert!(missing.is_empty(), "no recording of {missing:?}");

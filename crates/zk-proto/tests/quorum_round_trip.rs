@@ -109,12 +109,12 @@ fn any_leader_packet() -> impl Strategy<Value = FromLeader> {
     prop_oneof![
         any_history_tag().prop_map(FromLeader::History),
         (any_zxid(), any::<(i32, bool, bool, Option<i64>)>()).prop_map(
-            |(zxid, (protocol_version, without_vote, accepts_disconnects, leader))| {
+            |(zxid, (protocol_version, without_vote, has_extensions, leader))| {
                 FromLeader::LeaderInfo {
                     zxid,
                     protocol_version,
                     without_vote,
-                    accepts_disconnects,
+                    has_extensions,
                     leader: leader.map(ServerId),
                 }
             }

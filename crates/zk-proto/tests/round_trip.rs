@@ -386,7 +386,7 @@ proptest! {
         ids in any::<(i32, i64, i32, i64)>(), password in vec(any::<u8>(), 0..20),
         read_only in option::of(any::<bool>()), disconnect in option::of(any::<(i32, u32)>()),
     ) {
-        let password = Bytes::from(password);
+        let (password, has_extensions) = (Bytes::from(password), read_only.is_some() && ids.0 > 0);
         let disconnect = read_only.and(disconnect);
         let disconnect = disconnect.map(
             |(timeout_ms, epoch)| DisconnectTimeout { timeout_ms, epoch }
@@ -394,12 +394,12 @@ proptest! {
         assert_round_trip(&ConnectRequest {
             protocol_version: ids.0, last_zxid_seen: Zxid(ids.1), timeout_ms: ids.2,
             session_id: SessionId(ids.3), password: password.clone(), read_only,
-            disconnect,
+            disconnect, has_extensions,
         });
         assert_round_trip(&ConnectResponse {
             protocol_version: ids.0, timeout_ms: ids.2, session_id: SessionId(ids.3), password,
             read_only,
-            disconnect,
+            disconnect, has_extensions,
         });
     }
 

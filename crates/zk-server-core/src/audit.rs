@@ -5,8 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use zk_proto::{
-    Acl, Create, CreateMode, ErrorCode, Id, MultiOp, MultiResult, OpCode, Request, Response,
-    SessionId,
+    Acl, Create, CreateMode, ErrorCode, ExtendedOp, Id, MultiOp, MultiResult, OpCode, Request,
+    Response, SessionId, Txn,
 };
 
 use crate::auth::Identities;
@@ -56,6 +56,7 @@ impl AuditedWrite {
             .into(),
             Request::Reconfig(_) => [AuditedChange::new(OpCode::RECONFIG, CONFIG_PATH)].into(),
             Request::Multi(ops) => ops.iter().filter_map(AuditedChange::of_multi_op).collect(),
+            Request::Extended(op) => [AuditedChange::of_extended_op(op)?].into(),
             _ => return None,
         };
         Some(Self {
@@ -89,6 +90,14 @@ impl AuditedWrite {
             _ => {}
         }
     }
+
+    /// Replaces the requested changes by the applied ones, which only the leader could know.
+    pub(crate) fn set_expansion(&mut self, txn: &Txn) {
+        if let (Some(true), Txn::Multi(parts)) = (self.is_applied, txn) {
+            let parts = parts.iter().map(|(_, part)| part);
+            self.changes = parts.filter_map(AuditedChange::of_part).collect();
+        }
+    }
 }
 
 impl AuditedChange {
@@ -114,6 +123,32 @@ impl AuditedChange {
             MultiOp::Delete { path, .. } => Some(Self::new(OpCode::DELETE, path)),
             MultiOp::SetData { path, .. } => Some(Self::new(OpCode::SET_DATA, path)),
             MultiOp::Check { .. } => None,
+            MultiOp::Extended(op) => Self::of_extended_op(op),
         }
+    }
+
+    fn of_extended_op(op: &ExtendedOp) -> Option<Self> {
+        Some(match op {
+            ExtendedOp::CheckNotExists { .. } | ExtendedOp::CheckStat { .. } => return None,
+            ExtendedOp::CreateIfNotExists(create) => Self::of_create(create),
+            ExtendedOp::Add(add) => Self::new(OpCode::SET_DATA, &add.path),
+            _ => Self::new(OpCode::DELETE, op.path()),
+        })
+    }
+
+    fn of_part(part: &Txn) -> Option<Self> {
+        let (path, mode) = match part {
+            Txn::Create(create) if create.ephemeral => (&create.path, CreateMode::Ephemeral),
+            Txn::Create(create) => (&create.path, CreateMode::Persistent),
+            Txn::CreateContainer { path, .. } => (path, CreateMode::Container),
+            Txn::CreateTtl { path, .. } => (path, CreateMode::PersistentWithTtl),
+            Txn::Delete { path } => return Some(Self::new(OpCode::DELETE, path)),
+            Txn::SetData { path, .. } => return Some(Self::new(OpCode::SET_DATA, path)),
+            _ => return None,
+        };
+        Some(Self {
+            mode: Some(mode),
+            ..Self::new(OpCode::CREATE, path)
+        })
     }
 }

@@ -47,6 +47,8 @@ pub struct CoreConfig {
     pub local_sessions: LocalSessions,
     /// Whether the core reports the writes of its clients for the audit log (`audit.enable`).
     pub is_audited: bool,
+    /// Whether ClickHouse finds the feature flags of its Keeper (`keeper.featureFlags`).
+    pub announces_keeper_features: bool,
     /// Whether the server ignores ACLs (`skipACL`).
     pub skip_acl: bool,
     /// Whether reconfig is enabled (`reconfigEnabled`). A standalone server has no membership to
@@ -108,6 +110,8 @@ pub struct Limits {
     /// QUOTAEXCEEDED. The limit exists because one transaction deletes all of them when the session
     /// ends.
     pub ephemeral_bytes_max: usize,
+    /// Length of a request. The shell enforces it, and the core reports it to ClickHouse.
+    pub request_bytes_max: usize,
     /// Length of a transaction's record: its header, the transaction and a digest. A write with a
     /// longer record fails with MARSHALLINGERROR. The default is the longest record that Apache's
     /// server can read: twice `jute.maxbuffer`.
@@ -216,6 +220,7 @@ impl Default for CoreConfig {
             local_sessions: LocalSessions::Off,
             enforce_quota: false,
             is_audited: false,
+            announces_keeper_features: false,
             skip_acl: false,
             reconfig_enabled: false,
             digest: true,
@@ -242,6 +247,7 @@ impl Default for Limits {
             path_bytes_max: 64 << 10,
             path_depth_max: 1_000,
             ephemeral_bytes_max: 8 << 20,
+            request_bytes_max: Self::JUTE_MAX_BUFFER_BYTES,
             txn_bytes_max: 2 * Self::JUTE_MAX_BUFFER_BYTES,
         }
     }

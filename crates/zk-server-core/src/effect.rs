@@ -509,6 +509,8 @@ pub enum CloseReason {
     TooManySessions,
     /// The server is not part of a serving quorum, or it is about to stop.
     NotServing,
+    /// An operator moves clients to other servers. The session stays open.
+    Shed,
 }
 
 /// The tree and the sessions after one transaction, as a snapshot contains them.

@@ -83,6 +83,10 @@ pub struct CoreCounters {
     pub events_withheld: u64,
     /// Containers and znodes with a time to live that were deleted.
     pub nodes_reaped: u64,
+    /// Znodes with a time to live that transactions created.
+    pub ttl_nodes_created: u64,
+    /// Znodes with a time to live that expired, or that clients deleted.
+    pub ttl_nodes_deleted: u64,
     /// Transactions after which the digest of this server's tree differed from the leader's.
     pub digest_mismatches: u64,
     /// Learners that this server synchronized with a DIFF instead of a snapshot.

@@ -69,6 +69,7 @@ async fn serve_connection(mut stream: TcpStream, requests: Arc<AtomicUsize>) -> 
                     password: session_password(session_id).to_vec().into(),
                     read_only: Some(false),
                     disconnect: None,
+                    has_extensions: false,
                 };
                 write_frame(&mut output, |out| response.encode(out));
                 connected = true;

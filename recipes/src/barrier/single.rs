@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use zk_client::layout::KEEP_NODE;
 use zk_client::{ErrorKind, Handle};
 
 use crate::core::attempts::{RetryExt, with_timeout};
 use crate::core::lock_queue::wait_for_removal;
 use crate::core::removal::delete_if_exists;
-use crate::core::value_node::KEEP_NODE;
 use crate::error::{Error, Result};
 use crate::layout::child_path;
 

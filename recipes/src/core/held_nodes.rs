@@ -90,12 +90,18 @@ impl HeldNodes {
         create: Create,
         own_path: &str,
     ) -> zk_client::Result<Self> {
+        Self::with_fence_marker(session, create.owned().into_future(), own_path).await
+    }
+
+    /// Like [`create_with_fence_marker`](Self::create_with_fence_marker), for any source of the
+    /// znode.
+    pub(crate) async fn with_fence_marker(
+        session: &SessionRef,
+        node: impl Future<Output = zk_client::Result<OwnedNode>>,
+        own_path: &str,
+    ) -> zk_client::Result<Self> {
         let _lease = session.lease();
-        let (marker, node) = join(
-            session.create_marker(own_path),
-            create.owned().into_future(),
-        )
-        .await;
+        let (marker, node) = join(session.create_marker(own_path), node).await;
         let hold = |node| Self::new(node, session.lease(), LossPolicy::default());
         let mut held_nodes = hold(node?).merge(hold(marker?));
         // The marker must be deleted before the name is free.

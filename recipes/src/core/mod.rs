@@ -2,6 +2,7 @@
 
 pub(crate) mod arguments;
 pub(crate) mod attempts;
+mod child_listing;
 pub(crate) mod clock;
 pub(crate) mod guard;
 pub(crate) mod held_nodes;
@@ -16,5 +17,4 @@ pub(crate) mod removal;
 pub(crate) mod stream;
 pub(crate) mod term;
 mod upgrade;
-pub(crate) mod value_node;
 pub(crate) mod znode_cache;

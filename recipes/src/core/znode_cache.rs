@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use futures::stream::BoxStream;
@@ -30,6 +31,7 @@ use zk_proto::path::parent_of;
 
 use crate::core::arguments::check_path;
 use crate::core::attempts::TaskBackoff;
+use crate::core::child_listing::{ChildListing, ChildReader};
 use crate::core::clock::now;
 use crate::core::local_copy::{CopyState, CopyStatus, LocalCopy, is_connected};
 pub use crate::core::node_map::Change;
@@ -260,15 +262,13 @@ type CacheEvents = BoxStream<'static, Result<CacheEvent>>;
 enum ReadDepth {
     /// Only the znode. Events report changes below it.
     Node,
-    /// The znode, and the children that the copy lacks.
-    NewChildren,
     /// The znode and everything below it.
     Tree,
 }
 
-/// The result of a read: the znode and the names of its children. `None` if the znode does not
-/// exist.
-type NodeWithChildren = Option<(Node, Vec<String>)>;
+/// The result of a read: the znode and, if the read has listed them, its children. `None` if the
+/// znode does not exist.
+type NodeWithChildren = Option<(Node, Option<ChildListing>)>;
 
 /// The state of the task.
 struct CacheUpdater {
@@ -379,7 +379,7 @@ impl CacheUpdater {
             let cached = self.nodes.children(&self.root).count() as i64;
             let uncached = i64::from(root.num_children) - cached;
             if std::mem::replace(&mut self.uncached_children, uncached) != uncached {
-                self.mark_root_outdated(ReadDepth::NewChildren);
+                self.mark_root_outdated(ReadDepth::Tree);
             }
         }
         let unreadable = self.unreadable_paths.iter().cloned();
@@ -410,11 +410,25 @@ impl CacheUpdater {
     async fn read_outdated_paths(&mut self, events: &mut CacheEvents) -> Result<()> {
         let outdated_paths = std::mem::take(&mut self.outdated_paths);
         let (zk, scope, root) = (&self.zk.clone(), self.scope, &self.root.clone());
+        let has_lists = outdated_paths
+            .values()
+            .any(|depth| *depth == ReadDepth::Tree);
+        let reader = &ChildReader {
+            zk,
+            copy: &if has_lists {
+                self.nodes.clone()
+            } else {
+                NodeMap::default()
+            },
+            follows_tree: scope == CacheScope::Tree,
+            bytes_left: &AtomicUsize::new(self.options.bytes_max),
+        };
+        let too_large = &self.too_large_error();
         let mut reads = stream::iter(outdated_paths)
             .map(|(path, depth)| async move {
                 let lists =
                     scope == CacheScope::Tree || scope == CacheScope::Children && path == *root;
-                let found = read_node(zk, &path, lists && depth > ReadDepth::Node).await;
+                let found = read_node(reader, &path, lists && depth > ReadDepth::Node).await;
                 (path, depth, found)
             })
             .buffered(CONCURRENT_READS_MAX);
@@ -423,20 +437,15 @@ impl CacheUpdater {
         // has are removed before the parent's other children are replaced.
         while let Some((path, depth, found)) = self.wait_for_reply(reads.next(), events).await? {
             let (found, zxid) = match found {
-                Ok(found) => {
+                Ok(None) => return Err(too_large.clone()),
+                Ok(Some(found)) => {
                     if self.unreadable_paths.remove(&path) && depth == ReadDepth::Node {
                         self.outdated_paths.insert(path.clone(), ReadDepth::Tree);
                     }
                     found
                 }
                 Err(error) if error.kind() == ErrorKind::NoAuth && path != self.root => {
-                    if self.unreadable_paths.insert(path.clone()) {
-                        warn!(
-                            path,
-                            "the cache leaves out a znode until this client may read it"
-                        );
-                        self.acl_pause = ACL_PAUSE_MIN;
-                    }
+                    self.on_unreadable(&path);
                     (None, error.zxid())
                 }
                 Err(error) => return Err(error.into()),
@@ -447,12 +456,12 @@ impl CacheUpdater {
                     ReadDepth::Tree => node.stat.aversion,
                     // A root that an event has revealed may have been unreadable since its
                     // creation.
-                    _ => self.root_acl_version.unwrap_or(0),
+                    ReadDepth::Node => self.root_acl_version.unwrap_or(0),
                 });
             }
             match found {
-                Some((node, names)) if self.has_parent(&path) => {
-                    self.on_node_read(&path, depth, node, &names)?;
+                Some((node, children)) if self.has_parent(&path) => {
+                    self.on_node_read(&path, depth, node, children)?;
                 }
                 _ => self.remove(&path),
             }
@@ -545,29 +554,58 @@ impl CacheUpdater {
         path: &str,
         depth: ReadDepth,
         node: Node,
-        names: &[String],
+        children: Option<ChildListing>,
     ) -> Result<()> {
-        if depth > ReadDepth::Node {
-            let mut names = BTreeSet::from_iter(names.iter().map(|name| child_path(path, name)));
-            if let CacheScope::NodeAndChild(name) = self.scope {
-                names.insert(child_path(path, name));
-            }
-            names.retain(|path| self.is_in_scope(path));
-            let known = self.nodes.children(path).map(|node| node.path().to_owned());
-            let gone = known
-                .filter(|known| !names.contains(known))
-                .collect::<Vec<_>>();
-            for path in gone {
-                self.remove(&path);
-            }
-            names.retain(|path| depth == ReadDepth::Tree || self.nodes.get(path).is_none());
-            let below = names.into_iter().map(|path| (path, ReadDepth::Tree));
-            self.outdated_paths.extend(below);
-        }
         if self.scope != CacheScope::Children || path != self.root {
             self.insert(path, node)?;
         }
+        if let (CacheScope::NodeAndChild(name), ReadDepth::Tree) = (self.scope, depth)
+            && path == self.root
+        {
+            self.outdated_paths.insert(child_path(path, name), depth);
+        }
+        children.map_or(Ok(()), |children| self.on_children_read(path, children))
+    }
+
+    fn on_children_read(&mut self, parent: &str, children: ChildListing) -> Result<()> {
+        children.gone.iter().for_each(|path| self.remove(path));
+        // Each parent in the copy is read again, because it may have lost all its children.
+        let known = self.nodes.children(parent).map(|child| child.path());
+        let parents = known.filter(|path| self.nodes.subtree(path).nth(1).is_some());
+        (self.outdated_paths).extend(parents.map(|path| (path.to_owned(), ReadDepth::Tree)));
+        for child in children.changed {
+            let path = child_path(parent, &child.name);
+            match child.node {
+                _ if !self.is_in_scope(&path) => {}
+                Some(node) => {
+                    self.unreadable_paths.remove(&path);
+                    let is_parent = node.stat.num_children > 0 && self.scope == CacheScope::Tree;
+                    self.insert(&path, node)?;
+                    self.outdated_paths
+                        .extend(is_parent.then_some((path, ReadDepth::Tree)));
+                }
+                None => {
+                    self.on_unreadable(&path);
+                    self.remove(&path);
+                }
+            }
+        }
         Ok(())
+    }
+
+    fn on_unreadable(&mut self, path: &str) {
+        if self.unreadable_paths.insert(path.to_owned()) {
+            warn!(
+                path,
+                "the cache leaves out a znode until this client may read it"
+            );
+            self.acl_pause = ACL_PAUSE_MIN;
+        }
+    }
+
+    fn too_large_error(&self) -> Error {
+        let (path, bytes_max) = (self.root.clone(), self.options.bytes_max);
+        Error::CacheTooLarge { path, bytes_max }
     }
 
     fn insert(&mut self, path: &str, node: Node) -> Result<()> {
@@ -581,8 +619,7 @@ impl CacheUpdater {
             self.used_bytes -= estimate_node_bytes(&old);
         }
         if self.used_bytes > self.options.bytes_max {
-            let (path, bytes_max) = (self.root.clone(), self.options.bytes_max);
-            return Err(Error::CacheTooLarge { path, bytes_max });
+            return Err(self.too_large_error());
         }
         Ok(())
     }
@@ -618,18 +655,31 @@ fn estimate_node_bytes(node: &CachedNode) -> usize {
     NODE_OVERHEAD_BYTES + node.path().len() + node.data().len()
 }
 
-/// Reads a znode. Also returns the zxid of the last reply.
+/// Reads a znode. Also returns the zxid of the last reply. Returns `None` if the children are too
+/// large for the cache.
 async fn read_node(
-    zk: &Handle,
+    reader: &ChildReader<'_>,
     path: &str,
     lists_children: bool,
-) -> zk_client::Result<(NodeWithChildren, Zxid)> {
-    let (node, zxid) = zk.get(path).optional().with_zxid().await?;
-    match node {
-        Some(node) if lists_children && node.stat.num_children > 0 => {
-            let (children, zxid) = zk.children(path).optional().with_zxid().await?;
-            Ok((children.map(|children| (node, children.names)), zxid))
-        }
-        node => Ok((node.map(|node| (node, Vec::new())), zxid)),
+) -> zk_client::Result<Option<(NodeWithChildren, Zxid)>> {
+    let (node, zxid) = reader.zk.get(path).optional().with_zxid().await?;
+    let Some(stat) = node
+        .as_ref()
+        .map(|node| node.stat)
+        .filter(|_| lists_children)
+    else {
+        return Ok(Some((node.map(|node| (node, None)), zxid)));
+    };
+    if stat.num_children == 0 {
+        let listing = reader.without_children(path);
+        return Ok(Some((node.map(|node| (node, Some(listing))), zxid)));
+    }
+    match reader.read(path).await {
+        Ok(listing) => Ok(listing.map(|listing| {
+            let zxid = listing.zxid;
+            (node.map(|node| (node, Some(listing))), zxid)
+        })),
+        Err(error) if error.kind() == ErrorKind::NoNode => Ok(Some((None, error.zxid()))),
+        Err(error) => Err(error),
     }
 }

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures::stream;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
+use zk_client::ops::ValueNode;
 use zk_client::{ErrorKind, Handle, IntoData};
 
 use super::PersistentNode;
@@ -27,7 +28,6 @@ use crate::core::clock::now;
 use crate::core::held_nodes::delete_owned_node;
 use crate::core::options::options;
 use crate::core::stream::named_stream;
-use crate::core::value_node::ValueNode;
 use crate::error::{Error, Result};
 use crate::layout::child_path;
 
@@ -229,7 +229,7 @@ impl Agent {
             let mut lines = [line.as_bytes(), log.map_or(&[], |log| &log.data)].concat();
             lines.truncate(EXIT_LOG_BYTES_MAX.max(line.len()));
             while lines.pop_if(|byte| *byte != b'\n').is_some() {}
-            Ok((Some(lines.into()), ()))
+            Result::<_>::Ok((Some(lines.into()), ()))
         });
         let logged = until_session_ends(node.session(), add_line).await;
         logged.and(delete_owned_node(node).await)

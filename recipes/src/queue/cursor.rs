@@ -2,6 +2,9 @@
 //!
 //! An idle consumer watches all shards, and a busy one only its own. One that loses the race for
 //! the last item waits in a line instead; see `QueueState::wait_in_line`.
+//!
+//! A consumer that lets the server choose the item needs no names. It watches only while it is
+//! idle.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,8 +22,9 @@ use zk_proto::OpCode;
 use super::shard::{ItemDecoder, QueueShard, Shards};
 use super::unclaimed_items::UnclaimedItems;
 use crate::core::arguments::invalid_argument;
-use crate::core::attempts::TaskBackoff;
+use crate::core::attempts::{RetryExt, TaskBackoff};
 use crate::error::{Error, Result, is_write_conflict};
+use crate::layout::Rank;
 use crate::simulation::rng;
 
 /// The most items that a consumer takes at once.
@@ -46,6 +50,12 @@ pub(super) struct ShardCursor {
     others: VecDeque<WatchedShard>,
     /// The number of items that the current shard had ready without a wait.
     consecutive_items: usize,
+    /// Whether the server may choose the items.
+    may_take: bool,
+    /// Whether the last attempt got items without their names.
+    is_taking: bool,
+    /// The number of shards at which to look for items before the consumer begins to watch.
+    looks_left: usize,
     /// Whether another consumer was faster in the last attempt.
     has_lost_race: bool,
     /// The task that holds this consumer's place in the line.
@@ -60,7 +70,7 @@ struct WatchedShard {
 
 impl ShardCursor {
     /// Begins with a random shard.
-    pub(super) fn new(all: &Shards) -> Self {
+    pub(super) fn new(all: &Shards, may_take: bool) -> Self {
         let shard = |shard: &Arc<QueueShard>| WatchedShard {
             shard: Arc::clone(shard),
             items: None,
@@ -70,6 +80,9 @@ impl ShardCursor {
             current: shard(&all.own),
             others: all.others.iter().map(shard).collect(),
             consecutive_items: 0,
+            may_take,
+            is_taking: false,
+            looks_left: all.others.len() + 1,
             has_lost_race: false,
             waiting_line_task: None,
         };
@@ -114,6 +127,79 @@ impl ShardCursor {
         .fuse()
     }
 
+    /// Waits for items. Returns their names, if they are known, and their prefix, if the server can
+    /// choose among them.
+    pub(super) async fn wait_for_items(
+        &mut self,
+        count: usize,
+    ) -> Result<(Vec<String>, Option<String>)> {
+        let mut names = Vec::new();
+        if !self.has_unlisted_items().await? {
+            names = self.next_due_items(count).await?;
+        }
+        let shard = self.current_shard();
+        let has_rank = |name: &String| {
+            let key = shard.queue.options.format.parse(name);
+            key.is_some_and(|key| key.rank != Rank::Arrival)
+        };
+        let prefix = self
+            .prefix_for_take()
+            .filter(|_| !names.iter().any(has_rank));
+        Ok((names, prefix))
+    }
+
+    /// Whether the current shard probably has an item that the server can choose. This lists
+    /// nothing.
+    async fn has_unlisted_items(&mut self) -> Result<bool> {
+        if self.current.items.is_some() || self.prefix_for_take().is_none() {
+            return Ok(false);
+        }
+        if std::mem::take(&mut self.is_taking) {
+            return Ok(true);
+        }
+        while self.looks_left > 0 {
+            self.looks_left -= 1;
+            let shard = self.current_shard();
+            let stat = shard
+                .queue
+                .zk
+                .until_answered()
+                .exists(shard.items_path())
+                .await?;
+            if stat.is_some_and(|stat| stat.num_children > 0) {
+                return Ok(true);
+            }
+            self.rotate_to_next_shard();
+        }
+        Ok(false)
+    }
+
+    /// Records that the server has chosen items for this consumer.
+    pub(super) fn on_taken(&mut self, count: usize) {
+        (self.has_lost_race, self.waiting_line_task) = (false, None);
+        if self.current.items.is_none() {
+            self.consecutive_items += count;
+        } else if self.consecutive_items < ITEMS_BEFORE_UNWATCH {
+            return;
+        }
+        self.unwatch_all_shards();
+        (self.is_taking, self.looks_left) = (true, self.others.len() + 1);
+        if self.consecutive_items >= ITEMS_BEFORE_ROTATION {
+            self.rotate_to_next_shard();
+        }
+    }
+
+    fn prefix_for_take(&self) -> Option<String> {
+        self.current_shard()
+            .prefix_for_take()
+            .filter(|_| self.may_take)
+    }
+
+    fn unwatch_all_shards(&mut self) {
+        self.current.items = None;
+        self.others.iter_mut().for_each(|other| other.items = None);
+    }
+
     /// Waits for items that are due and returns at most `count` names. Their shard becomes the
     /// current shard.
     pub(super) async fn next_due_items(&mut self, count: usize) -> Result<Vec<String>> {
@@ -139,14 +225,14 @@ impl ShardCursor {
     /// Records the items that this consumer chose but did not get, and leaves the line.
     pub(super) async fn on_take_attempt(
         &mut self,
-        errors: &[(&String, zk_client::Error)],
+        errors: &[(impl AsRef<str>, zk_client::Error)],
     ) -> Result<()> {
         self.has_lost_race = errors.iter().any(|(_, error)| is_write_conflict(error));
         self.waiting_line_task = None;
         let items = self.current.items().await?;
         items.adjust_choice_window(self.has_lost_race);
         for (name, error) in errors {
-            items.on_item_error(name, error).await?;
+            items.on_item_error(name.as_ref(), error).await?;
         }
         Ok(())
     }
@@ -154,9 +240,8 @@ impl ShardCursor {
     /// Waits in the line, and then until an item is due. A task does this, because a consumer that
     /// nobody polls would otherwise delay the others.
     async fn wait_in_line(&mut self) -> Result<()> {
-        self.current.items = None;
-        self.others.iter_mut().for_each(|other| other.items = None);
-        let mut shards = Self::new(&self.all);
+        self.unwatch_all_shards();
+        let mut shards = Self::new(&self.all, self.may_take);
         let (wake, woken) = oneshot::channel();
         let waiting_line_task = AbortOnDropHandle::new(tokio::spawn(async move {
             let _first = shards.all.own.queue.wait_in_line("idle").await;

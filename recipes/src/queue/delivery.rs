@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{self, join_all};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::{ErrorKind, Outcome, Parents, SessionRef};
+use zk_client::{ErrorKind, Outcome, OwnedNode, Parents, SessionRef};
 
 use super::cursor::{ShardCursor, on_task_failure};
 use super::identity::{Identity, commit_if_same, item_txn};
@@ -90,16 +90,34 @@ async fn claim_batch<T: Send + 'static>(
 ) -> Result<Vec<Delivery<T>>> {
     let queue = Arc::clone(&shards.current_shard().queue);
     queue.locate_claims().await?;
-    let names = shards.next_due_items(count).await?;
+    let (names, prefix) = shards.wait_for_items(count).await?;
     let session = queue.zk.until_answered().live_session().await?;
-    let (shard, chosen) = (Arc::clone(shards.current_shard()), names.clone());
-    // A task makes the claims, so that their time limits begin even if nobody polls the stream.
-    let claims = AbortOnDropHandle::new(tokio::spawn(async move {
-        let claims = (chosen.iter()).map(|name| shard.claim(&session, name, &decode));
-        join_all(claims).await
-    }));
+    let shard = Arc::clone(shards.current_shard());
+    // A task makes the claims, so that their time limits begin even if nobody polls the stream. It
+    // outlives the stream, so that it can release what the server has chosen.
+    let claims = tokio::spawn(async move {
+        let taken = match prefix {
+            Some(prefix) => shard.take_claims(&session, prefix, count).await?,
+            None => Vec::new(),
+        };
+        let is_taken = !taken.is_empty();
+        let taken = taken
+            .into_iter()
+            .map(|node| (node.created().name().to_owned(), Some(node)));
+        let named = names
+            .into_iter()
+            .filter(|_| !is_taken)
+            .map(|name| (name, None));
+        let claims = taken.chain(named).map(async |(name, node)| {
+            let claimed = shard.claim(&session, &name, node, &decode).await;
+            (name, claimed)
+        });
+        Ok::<_, zk_client::Error>((is_taken, join_all(Vec::from_iter(claims)).await))
+    });
+    let (is_taken, claims) = claims.await.map_err(on_task_failure)??;
     let (mut batch, mut errors) = (Vec::new(), Vec::new());
-    for (name, claimed) in names.iter().zip(claims.await.map_err(on_task_failure)?) {
+    let is_attempt = !claims.is_empty();
+    for (name, claimed) in claims {
         match claimed {
             Ok(delivery) => batch.extend(delivery),
             // The right to claim depends on the directory, so no other item would succeed.
@@ -109,7 +127,11 @@ async fn claim_batch<T: Send + 'static>(
             Err(ClaimError::Claim(error) | ClaimError::Item(error)) => errors.push((name, error)),
         }
     }
-    shards.on_take_attempt(&errors).await?;
+    if is_taken && errors.is_empty() {
+        shards.on_taken(batch.len());
+    } else if is_attempt {
+        shards.on_take_attempt(&errors).await?;
+    }
     batch.retain_mut(|delivery| {
         delivery.is_delivered = true;
         let log = |lost: &Lost| warn!(path = delivery.path(), %lost, "skipping a lost claim");
@@ -125,16 +147,41 @@ enum ClaimError {
 }
 
 impl QueueShard {
+    /// Lets the server claim the oldest items. The result is empty if it cannot.
+    async fn take_claims(
+        &self,
+        session: &SessionRef,
+        prefix: String,
+        count: usize,
+    ) -> zk_client::Result<Vec<OwnedNode>> {
+        let count = self.batch_items_max(prefix.len() + 11).min(count);
+        let take = session.take(self.items_path(), prefix);
+        let take = take.count_max(u32::try_from(count).unwrap_or(u32::MAX));
+        match take.claim_in_one_request(&self.claims_path()).await {
+            // The claims have ended with their session.
+            Err(_) if session.end().is_some() => Ok(Vec::new()),
+            taken => Ok(taken?.unwrap_or_default()),
+        }
+    }
+
+    /// Creates the claim, unless the server has `taken` it.
     /// Returns `None` if the item was replaced or has moved to the dead items.
     async fn claim<T>(
         self: &Arc<Self>,
         session: &SessionRef,
         name: &str,
+        taken: Option<OwnedNode>,
         decode: &ItemDecoder<T>,
     ) -> Result<Option<Delivery<T>>, ClaimError> {
-        let create = session.create(child_path(&self.claims_path(), name), "");
-        let create = create.ephemeral().parents(Parents::Persistent);
-        let nodes = HeldNodes::create_with_fence_marker(session, create, &self.queue.path).await;
+        let node = match taken {
+            Some(node) => future::ok(node).left_future(),
+            None => {
+                let create = session.create(child_path(&self.claims_path(), name), "");
+                let create = create.ephemeral().parents(Parents::Persistent);
+                create.owned().into_future().right_future()
+            }
+        };
+        let nodes = HeldNodes::with_fence_marker(session, node, &self.queue.path).await;
         let nodes = nodes.map_err(ClaimError::Claim)?;
         let read = self.read_items(session, name, decode).await;
         let Some((node, identity, items)) = read.map_err(ClaimError::Item)? else {

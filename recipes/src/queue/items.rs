@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tracing::warn;
-use zk_client::{ErrorKind, Outcome, Zxid};
+use zk_client::{ErrorKind, Node, Outcome, Zxid};
 
 use super::cursor::{ShardCursor, on_task_failure};
 use super::identity::{commit_if_same, item_txn};
@@ -76,7 +76,72 @@ async fn remove_batch<T: Send + 'static>(
     decode: ItemDecoder<T>,
     count: usize,
 ) -> Result<Vec<RemovedNode<T>>> {
-    let names = shards.next_due_items(count).await?;
+    let (names, prefix) = shards.wait_for_items(count).await?;
+    let shard = Arc::clone(shards.current_shard());
+    if let Some(prefix) = prefix {
+        // The task learns the outcome even if the stream is dropped.
+        let take = tokio::spawn(Arc::clone(&shard).take(prefix, Arc::clone(&decode), count));
+        if let Some(taken) = take.await.map_err(on_task_failure)?? {
+            shards.on_taken(taken.len());
+            return Ok(taken);
+        }
+    }
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    remove_named_items(shards, decode, names).await
+}
+
+impl QueueShard {
+    /// Lets the server remove the oldest items. Returns `None` if it has removed none.
+    async fn take<T>(
+        self: Arc<Self>,
+        prefix: String,
+        decode: ItemDecoder<T>,
+        count: usize,
+    ) -> Result<Option<Vec<RemovedNode<T>>>> {
+        let zk = self.queue.zk.until_answered();
+        let take = zk
+            .take(self.items_path(), prefix)
+            .skip_claimed(self.claims_path());
+        let take = take.count_max(u32::try_from(count).unwrap_or(u32::MAX));
+        let Some(taken) = take.in_one_request().await?.filter(|it| !it.is_empty()) else {
+            return Ok(None);
+        };
+        let removed = taken.into_iter().map(|(name, node)| {
+            let items = self.decode_items(&name, &node, &decode);
+            let items = items.expect("a queue that can have dead items does not take");
+            RemovedNode::new(&self, name, node, items)
+        });
+        Ok(Some(removed.collect()))
+    }
+
+    async fn put_back(self: &Arc<Self>, name: &str, czxid: Zxid, data: Bytes) {
+        let (zk, path) = (self.queue.zk.until_answered(), self.item_path(name));
+        let put_back = async {
+            // The name keeps the item's place. But a newer directory needs it for a new item.
+            let directory = zk.exists(self.items_path()).await?;
+            if directory.is_some_and(|stat| stat.czxid <= czxid) {
+                match zk.txn().op(zk.create(&path, &data)).commit_once().await {
+                    Err(error) if is_write_conflict(&error) => {}
+                    result => return Ok(result.map(drop)?),
+                }
+            }
+            let key = self.queue.options.format.parse(name);
+            let rank = key.map_or(Rank::Arrival, |key| key.rank);
+            self.put(vec![(rank, data)]).await
+        };
+        if let Err(error) = put_back.await {
+            warn!(path, %error, "cannot put back an item that was removed");
+        }
+    }
+}
+
+async fn remove_named_items<T: Send + 'static>(
+    shards: &mut ShardCursor,
+    decode: ItemDecoder<T>,
+    names: Vec<String>,
+) -> Result<Vec<RemovedNode<T>>> {
     let shard = Arc::clone(shards.current_shard());
     let zk = shard.queue.zk.until_answered().live_session().await?;
     let reads = (names.iter()).map(|name| shard.read_items(&zk, name, &decode));
@@ -85,7 +150,7 @@ async fn remove_batch<T: Send + 'static>(
         match read {
             Ok(Some((node, identity, items))) => {
                 txn = txn.op(zk.delete(shard.item_path(name)).version(node.stat.version));
-                nodes.push((name.clone(), node.data, identity, items));
+                nodes.push((name.clone(), node, identity, items));
             }
             Ok(None) => {}
             Err(error) => errors.push((name, error)),
@@ -98,16 +163,8 @@ async fn remove_batch<T: Send + 'static>(
         if !commit_if_same(&zk, txn, &read).await? {
             return Ok(Vec::new());
         }
-        let nodes = nodes
-            .into_iter()
-            .map(|(name, data, identity, items)| RemovedNode {
-                czxid: identity.czxid,
-                shard: Arc::clone(&shard),
-                name,
-                data,
-                items: items.into_iter(),
-                runtime: tokio::runtime::Handle::current(),
-            });
+        let nodes = nodes.into_iter();
+        let nodes = nodes.map(|(name, node, _, items)| RemovedNode::new(&shard, name, node, items));
         Ok::<_, zk_client::Error>(Vec::from_iter(nodes))
     });
     let removed = removal.await.map_err(on_task_failure)?.or_else(|error| {
@@ -137,6 +194,19 @@ struct RemovedNode<T> {
     runtime: tokio::runtime::Handle,
 }
 
+impl<T> RemovedNode<T> {
+    fn new(shard: &Arc<QueueShard>, name: String, node: Node, items: Vec<T>) -> Self {
+        Self {
+            shard: Arc::clone(shard),
+            name,
+            czxid: node.stat.czxid,
+            data: node.data,
+            items: items.into_iter(),
+            runtime: tokio::runtime::Handle::current(),
+        }
+    }
+}
+
 impl<T> Iterator for RemovedNode<T> {
     type Item = T;
 
@@ -150,26 +220,9 @@ impl<T> Drop for RemovedNode<T> {
         if self.items.len() == 0 {
             return;
         }
-        let (shard, path) = (Arc::clone(&self.shard), self.shard.item_path(&self.name));
-        let (zk, format) = (shard.queue.zk.until_answered(), shard.queue.options.format);
+        let (shard, name) = (Arc::clone(&self.shard), std::mem::take(&mut self.name));
+        let (format, czxid) = (shard.queue.options.format, self.czxid);
         let data = format.keep_last_items(self.data.clone(), self.items.len());
-        let (key, czxid) = (format.parse(&self.name), self.czxid);
-        self.runtime.spawn(async move {
-            let put_back = async {
-                // The name keeps the item's place. But a newer directory needs it for a new item.
-                let directory = zk.exists(shard.items_path()).await?;
-                if directory.is_some_and(|stat| stat.czxid <= czxid) {
-                    match zk.txn().op(zk.create(&path, &data)).commit_once().await {
-                        Err(error) if is_write_conflict(&error) => {}
-                        result => return Ok(result.map(drop)?),
-                    }
-                }
-                let rank = key.map_or(Rank::Arrival, |key| key.rank);
-                shard.put(vec![(rank, data)]).await
-            };
-            if let Err(error) = put_back.await {
-                warn!(path, %error, "cannot put back the item of a dropped stream");
-            }
-        });
+        (self.runtime).spawn(async move { shard.put_back(&name, czxid, data).await });
     }
 }

@@ -1,5 +1,6 @@
 //! The three queues. They differ only in how a producer ranks an item.
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -98,22 +99,31 @@ macro_rules! queue {
         impl<T: Send + 'static, C: Codec<T> + Send + Sync + 'static> $name<T, C> {
             /// Claims the items one after the other.
             pub fn deliveries(&self) -> Deliveries<T> {
-                delivery::stream_deliveries(ShardCursor::new(&self.shards), self.decoder())
+                let cursor = ShardCursor::new(&self.shards, true);
+                delivery::stream_deliveries(cursor, self.decoder())
             }
 
             /// Removes the items one after the other.
             pub fn items(&self) -> Items<T> {
-                items::stream_items(ShardCursor::new(&self.shards), self.decoder())
+                items::stream_items(self.removing_cursor(), self.decoder())
             }
 
             /// Like [`deliveries`](Self::deliveries), but claims up to `count` items at once.
             pub fn delivery_batches(&self, count: usize) -> DeliveryBatches<T> {
-                delivery::stream_batches(ShardCursor::new(&self.shards), self.decoder(), count)
+                let cursor = ShardCursor::new(&self.shards, true);
+                delivery::stream_batches(cursor, self.decoder(), count)
             }
 
             /// Like [`items`](Self::items), but removes up to `count` znodes at once.
             pub fn item_batches(&self, count: usize) -> ItemBatches<T> {
-                items::stream_batches(ShardCursor::new(&self.shards), self.decoder(), count)
+                items::stream_batches(self.removing_cursor(), self.decoder(), count)
+            }
+
+            /// An item that may be dead must be read before it is removed.
+            fn removing_cursor(&self) -> ShardCursor {
+                let has_limit = self.shards.own.queue.options.deliveries_max.is_some();
+                let is_raw = TypeId::of::<C>() == TypeId::of::<Raw>();
+                ShardCursor::new(&self.shards, is_raw && !has_limit)
             }
 
             fn decoder(&self) -> ItemDecoder<T> {
@@ -125,8 +135,9 @@ macro_rules! queue {
 }
 
 queue! {
-    /// A queue. Each item goes to one of many consumers, and the oldest item goes first. Consumers
-    /// that compete for the same item choose among the 16 oldest items or batches instead.
+    /// A queue. Each item goes to one of many consumers, and the oldest item goes first. With
+    /// Apache's server, consumers that compete for the same item choose among the 16 oldest items
+    /// or batches instead.
     ///
     /// A queue can be consumed in two ways. All consumers of a queue must use the same way:
     ///

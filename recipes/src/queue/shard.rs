@@ -264,14 +264,18 @@ impl QueueShard {
 
     /// Shortens a batch until one request can remove it. Keeps at least one item.
     pub(super) fn limit_batch(&self, mut names: Vec<String>) -> Vec<String> {
+        names.truncate(self.batch_items_max(names.iter().map(String::len).max().unwrap_or(0)));
+        names
+    }
+
+    /// How many items with names of this length one request can remove.
+    pub(super) fn batch_items_max(&self, name_bytes: usize) -> usize {
         // An acknowledgement deletes the item, its claim and a marker. The overhead covers the
         // encoding and the name of the marker.
         const ITEM_OVERHEAD_BYTES: usize = 128;
         let root = self.queue.zk.root().len();
         let directories = 3 * root + 2 * self.items_path().len() + self.claims_path().len();
-        let name = names.iter().map(String::len).max().unwrap_or(0);
-        names.truncate((BATCH_BYTES_MAX / (directories + 2 * name + ITEM_OVERHEAD_BYTES)).max(1));
-        names
+        (BATCH_BYTES_MAX / (directories + 2 * name_bytes + ITEM_OVERHEAD_BYTES)).max(1)
     }
 
     /// Reads a znode and its items, of which there is at least one. Data in another format counts
@@ -282,29 +286,43 @@ impl QueueShard {
         name: &str,
         decode: &ItemDecoder<T>,
     ) -> zk_client::Result<Option<(Node, Identity, Vec<T>)>> {
-        let (path, options) = (self.item_path(name), &self.queue.options);
+        let path = self.item_path(name);
         let (node, watch) = zk.get(&path).watched().await?;
         let identity = Identity {
             zk: zk.clone(),
-            path: path.clone(),
+            path,
             czxid: node.stat.czxid,
             watch: watch.shared(),
         };
+        if let Some(items) = self.decode_items(name, &node, decode) {
+            return Ok(Some((node, identity, items)));
+        }
+        self.move_to_dead_items(&identity, name, node).await?;
+        Ok(None)
+    }
+
+    /// Returns `None` if the znode belongs to the dead items.
+    pub(super) fn decode_items<T>(
+        &self,
+        name: &str,
+        node: &Node,
+        decode: &ItemDecoder<T>,
+    ) -> Option<Vec<T>> {
+        let (path, options) = (|| self.item_path(name), &self.queue.options);
         let items = options.format.decode(node.data.clone());
         let items = items.filter(|items| !items.is_empty()).unwrap_or_else(|| {
-            warn!(path, "the item has another format than its queue");
+            warn!(path = path(), "the item has another format than its queue");
             vec![node.data.clone()]
         });
         let deliveries = node.stat.version.cast_unsigned();
         match items.iter().map(|item| decode(item)).collect() {
             Ok(items) if options.deliveries_max.is_none_or(|max| deliveries < max) => {
-                return Ok(Some((node, identity, items)));
+                return Some(items);
             }
-            Ok(_) => warn!(path, "the item was delivered too often"),
-            Err(error) => warn!(path, %error, "the item cannot be decoded"),
+            Ok(_) => warn!(path = path(), "the item was delivered too often"),
+            Err(error) => warn!(path = path(), %error, "the item cannot be decoded"),
         }
-        self.move_to_dead_items(&identity, name, node).await?;
-        Ok(None)
+        None
     }
 
     async fn move_to_dead_items(
@@ -313,7 +331,25 @@ impl QueueShard {
         name: &str,
         item: Node,
     ) -> zk_client::Result<bool> {
-        let zk = &identity.zk;
+        let (zk, path) = (&identity.zk, self.item_path(name));
+        let (copy, is_copied) = self.dead_item_path(zk, name, &item).await?;
+        let mut txn = item_txn(zk).op(zk.delete(path).version(item.stat.version));
+        // Long data may not fit into the transaction. Any consumer can finish such a move.
+        if item.data.len() <= BATCH_BYTES_MAX {
+            txn = txn.create(copy, item.data);
+        } else if !is_copied {
+            zk.create(copy, item.data).await?;
+        }
+        commit_if_same(zk, txn, &[identity]).await
+    }
+
+    /// Finds the path for a dead item. Also returns whether a long item is there already.
+    async fn dead_item_path(
+        &self,
+        zk: &Handle,
+        name: &str,
+        item: &Node,
+    ) -> zk_client::Result<(String, bool)> {
         let QueueState { path, options, .. } = &*self.queue;
         let (outer, inner) = (format!("{path}-dead"), child_path(path, INNER_DEAD));
         let directory = self.path_in(match &options.dead {
@@ -326,7 +362,6 @@ impl QueueShard {
         });
         zk.ensure(&directory).await?;
         let (path, mut copy) = (self.item_path(name), child_path(&directory, name));
-        // Long data may not fit into the transaction. Any consumer can finish such a move.
         let (is_long, mut is_copied) = (item.data.len() > BATCH_BYTES_MAX, false);
         let (prefix, mut number) = (name.split_at(name.len() - 10).0, item.stat.czxid.0);
         while let Some(other) = zk.get(&copy).optional().await? {
@@ -339,13 +374,7 @@ impl QueueShard {
             copy = child_path(&directory, &format!("{prefix}{number:010}"));
         }
         warn!(path, "moving the item to {copy}");
-        let mut txn = item_txn(zk).op(zk.delete(path).version(item.stat.version));
-        if !is_long {
-            txn = txn.create(copy, item.data);
-        } else if !is_copied {
-            zk.create(copy, item.data).await?;
-        }
-        commit_if_same(zk, txn, &[identity]).await
+        Ok((copy, is_copied))
     }
 }
 

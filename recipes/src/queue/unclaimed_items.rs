@@ -59,6 +59,14 @@ impl QueueShard {
         failed.is_fresh_next = true;
     }
 
+    /// The prefix of the items that come first, unless the consumer has to choose among the items.
+    pub(super) fn prefix_for_take(&self) -> Option<String> {
+        let options = &self.queue.options;
+        let is_in_order = matches!(options.format, QueueFormat::Curator | QueueFormat::Simple)
+            && self.failed_items().pauses.is_empty();
+        options.format.prefix(Rank::Arrival).filter(|_| is_in_order)
+    }
+
     fn failed_items(&self) -> MutexGuard<'_, FailedItems> {
         (self.failed_items.lock()).unwrap_or_else(PoisonError::into_inner)
     }

@@ -4,11 +4,11 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use bytes::Bytes;
-use zk_client::{BigEndian, Codec, Handle, Json, Node};
+use zk_client::ops::ValueNode;
+use zk_client::{BigEndian, Codec, ErrorKind, Handle, Json, Node};
 
 use crate::core::arguments::invalid_argument;
 use crate::core::attempts::RetryExt;
-use crate::core::value_node::ValueNode;
 use crate::error::Result;
 
 /// A value that many clients change. Each change applies to the newest value, so no change is lost.
@@ -99,7 +99,7 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     /// [`Error::Codec`](crate::Error::Codec) if the value cannot be encoded.
     /// [`Error::Client`](crate::Error::Client) as for [`update`](Self::update).
     pub async fn set(&self, value: &T) -> Result<()> {
-        self.value_node.set(self.codec.encode(value)?).await
+        Ok(self.value_node.set(self.codec.encode(value)?).await?)
     }
 
     /// Replaces the value if it equals `expected`. Returns whether it did.
@@ -135,6 +135,23 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         self.value_node.update(change).await
     }
 
+    /// Adds to a counter of the size of `T`.
+    async fn add_up_to(&self, number: i64, sum_max: Option<i64>) -> Result<i64> {
+        match self
+            .value_node
+            .add(number, size_of::<T>() == 4, sum_max)
+            .await
+        {
+            Err(error) if matches!(error.kind(), ErrorKind::BadArguments(_)) => {
+                self.get().await?;
+                Err(sum_max.map_or(error.into(), |_| {
+                    invalid_argument("count", number, "that the counter has as many left")
+                }))
+            }
+            sum => Ok(sum?),
+        }
+    }
+
     /// Empty data that the codec refuses counts as no value, because other libraries create the
     /// znode without data before they write the first value.
     pub(super) fn decode(&self, data: Option<&Bytes>) -> Result<Option<T>> {
@@ -151,8 +168,8 @@ impl AtomicInteger {
     /// # Errors
     /// As [`update`](Self::update).
     pub async fn add(&self, number: i32) -> Result<i32> {
-        self.update(|sum| sum.unwrap_or(0).wrapping_add(number))
-            .await
+        let sum = self.add_up_to(number.into(), None).await?;
+        Ok(i32::try_from(sum).expect("the counter has 32 bits"))
     }
 }
 
@@ -162,8 +179,7 @@ impl AtomicLong {
     /// # Errors
     /// As [`update`](Self::update).
     pub async fn add(&self, number: i64) -> Result<i64> {
-        self.update(|sum| sum.unwrap_or(0).wrapping_add(number))
-            .await
+        self.add_up_to(number, None).await
     }
 
     /// Reserves the numbers that the next `count` calls of `add(1)` would return.
@@ -172,15 +188,8 @@ impl AtomicLong {
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if the counter would overflow.
     /// Otherwise as [`update`](Self::update).
     pub async fn reserve(&self, count: u32) -> Result<Range<i64>> {
-        let change = |node: Option<&Node>| {
-            let last = self.decode(node_data(node))?.unwrap_or(0);
-            let overflow = || invalid_argument("count", count, "that the counter has as many left");
-            let end = last
-                .checked_add(i64::from(count) + 1)
-                .ok_or_else(overflow)?;
-            Ok((Some(self.codec.encode(&(end - 1))?), last + 1..end))
-        };
-        self.value_node.update(change).await
+        let last = self.add_up_to(count.into(), Some(i64::MAX - 1)).await?;
+        Ok(last + 1 - i64::from(count)..last + 1)
     }
 }
 

@@ -78,10 +78,19 @@ impl ProxiedClient {
         server: &TestServer,
         session_timeout: Duration,
     ) -> Self {
+        Self::connect_with(server, Client::builder().session_timeout(session_timeout)).await
+    }
+
+    /// Starts a client that works as with Apache's server.
+    pub(crate) async fn connect_without_extensions(server: &TestServer) -> Self {
+        let builder = Client::builder().session_timeout(LONG_SESSION_TIMEOUT);
+        Self::connect_with(server, builder.extensions(false)).await
+    }
+
+    async fn connect_with(server: &TestServer, builder: zk_client::ClientBuilder) -> Self {
         let proxy = server.proxy().await.unwrap();
-        let zk = Client::builder()
+        let zk = builder
             .servers(proxy.connect_string())
-            .session_timeout(session_timeout)
             .backoff(Duration::from_millis(5), Duration::from_millis(50))
             .connect()
             .await

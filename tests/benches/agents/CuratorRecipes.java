@@ -79,8 +79,8 @@ public final class CuratorRecipes {
             case "queue-1":
                 queue(1);
                 break;
-            case "queue-4":
-                queue(4);
+            case "queue-16":
+                queue(16);
                 break;
             case "counter":
                 for (CuratorFramework client : clients(10)) {

@@ -206,7 +206,7 @@ recipes = {
     "mutex": lambda: repeat([hold(client.Lock(path)) for client in clients(50)]),
     "semaphore": lambda: repeat([hold(client.Semaphore(path, max_leases=5)) for client in clients(50)]),
     "queue-1": lambda: queue(1),
-    "queue-4": lambda: queue(4),
+    "queue-16": lambda: queue(16),
     "counter": lambda: repeat([increment(client.Counter(path)) for client in clients(10)]),
     "cache": cache,
     "barrier": barrier,

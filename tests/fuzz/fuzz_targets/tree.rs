@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use zk_fuzz::{FuzzInput, TreeContents};
-use zk_model::{TreeModel, TxnContext};
+use zk_model::{TreeModel, TxnContext, choose_extended_op, choose_extended_read};
 use zk_proto::{
     Acl, ConnectRequest, Create, MultiOp, OpCode, Reader, Record, Request, RequestHeader, Response,
     SessionId, TxnRecord, Xid, Zxid,
@@ -169,6 +169,15 @@ impl ModelComparison {
                     zxid: Zxid(i64::midpoint(flushed, prepared_zxid)),
                 });
             }
+            77..=79 => {
+                let bits = u32::from_le_bytes([second, choices.next_u8(), 0, 0]);
+                let op = choose_extended_op(bits, path, "a", choose_path(choices.next_u8()));
+                self.write(client, Request::Extended(Box::new(op)));
+            }
+            80 => {
+                let zxid = Zxid(choices.next_u8().into());
+                self.read(client, choose_extended_read(second.into(), path, "b", zxid));
+            }
             _ => self.flush(),
         }
     }
@@ -185,6 +194,7 @@ impl ModelComparison {
             password: Bytes::new(),
             read_only: Some(false),
             disconnect: None,
+            has_extensions: false,
         };
         self.prepared_zxid = self.prepared_zxid.next();
         let peer = [127, 0, 0, 1].into();

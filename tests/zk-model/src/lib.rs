@@ -6,6 +6,8 @@
 //! that each must have. The model answers reads for the state after any transaction.
 
 mod apply;
+mod choose;
+mod extended;
 mod quota;
 mod read;
 mod write;
@@ -16,6 +18,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use zk_proto::{Acl, Id, Perms, SessionId, Stat, StatPersisted, Zxid};
 
+pub use choose::{choose_extended_op, choose_extended_read};
 pub use read::{normalize_error, normalize_response};
 pub use write::TxnContext;
 

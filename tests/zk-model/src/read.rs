@@ -53,6 +53,7 @@ impl TreeModel {
                     ReadOp::GetChildren { path, .. } => {
                         readable(path).map(|_| MultiResult::GetChildren(self.children(path, zxid)))
                     }
+                    ReadOp::Keeper(_) => panic!("the model has only Apache's form of multiRead"),
                 };
                 let results = ops
                     .iter()
@@ -76,12 +77,14 @@ impl TreeModel {
                     .count();
                 Response::Number(i32::try_from(count).expect("few znodes"))
             }
-            Request::Sync { path } => Response::Path(path.clone()),
+            Request::List(list) => self.list(list, readable(&list.path)?, zxid)?,
+            Request::Page(page) => self.page(page, readable(&page.path)?, zxid),
+            Request::Sync { path } | Request::QuorumSync { path } => Response::Path(path.clone()),
             other => panic!("the model does not support the read {}", other.op()),
         })
     }
 
-    fn children<N: for<'a> From<&'a str>>(&self, path: &str, zxid: Zxid) -> Vec<N> {
+    pub(super) fn children<N: for<'a> From<&'a str>>(&self, path: &str, zxid: Zxid) -> Vec<N> {
         let history = self.nodes.get(path).expect("the znode exists");
         history.children_at(zxid)
     }

@@ -18,7 +18,7 @@ use super::{
 pub(super) struct TxnDraft<'a> {
     pub(super) model: &'a TreeModel,
     extended_types: bool,
-    zxid: Zxid,
+    pub(super) zxid: Zxid,
     time_ms: i64,
     pub(super) session: SessionId,
     is_local: bool,
@@ -237,6 +237,7 @@ impl<'a> TxnDraft<'a> {
                 Ok(Response::Stat(self.existing_node(path)?.stat()))
             }
             Request::Multi(ops) => Ok(Response::Multi(self.execute_multi(ops))),
+            Request::Extended(op) => self.execute_extended(op),
             other => panic!("the model does not support the write {}", other.op()),
         }
     }
@@ -299,10 +300,13 @@ impl<'a> TxnDraft<'a> {
                 check_version(state.version, *version)?;
                 MultiResult::Check
             }
+            MultiOp::Extended(op) => {
+                MultiResult::Extended(op.op_code(), Ok(Box::new(self.execute_extended(op)?)))
+            }
         })
     }
 
-    fn create(&mut self, create: &Create) -> Result<String, ErrorCode> {
+    pub(super) fn create(&mut self, create: &Create) -> Result<String, ErrorCode> {
         let mode = create.mode().ok_or(ErrorCode::BAD_ARGUMENTS)?;
         if mode.is_ttl() && !self.extended_types {
             return Err(ErrorCode::UNIMPLEMENTED);
@@ -366,7 +370,7 @@ impl<'a> TxnDraft<'a> {
         self.update_quota_stats(path, 1, data_length(data));
     }
 
-    fn delete(&mut self, path: &str, version: i32) -> Result<(), ErrorCode> {
+    pub(super) fn delete(&mut self, path: &str, version: i32) -> Result<(), ErrorCode> {
         if !path.contains('/') || SYSTEM_NODES.contains(&path) {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
@@ -397,7 +401,7 @@ impl<'a> TxnDraft<'a> {
         self.update_quota_stats(path, -1, -data_bytes);
     }
 
-    fn set_data(
+    pub(super) fn set_data(
         &mut self,
         path: &str,
         data: Option<&Bytes>,
@@ -407,7 +411,11 @@ impl<'a> TxnDraft<'a> {
         let state = self.existing_node(path)?;
         check_permission(state, Perms::WRITE)?;
         check_version(state.version, version)?;
-        let next = state.version + 1;
+        let next = if state.version == -2 {
+            0
+        } else {
+            state.version.wrapping_add(1)
+        };
         self.set_data_unchecked(path, data, next);
         Ok(())
     }
@@ -441,14 +449,14 @@ pub(super) fn data_length(data: Option<&Bytes>) -> i64 {
     i64::try_from(bytes).expect("data is short")
 }
 
-fn check_path(path: &str) -> Result<(), ErrorCode> {
+pub(super) fn check_path(path: &str) -> Result<(), ErrorCode> {
     match Path::parse(path) {
         Ok(_) => Ok(()),
         Err(_) => Err(ErrorCode::BAD_ARGUMENTS),
     }
 }
 
-fn check_permission(state: &NodeState, perms: Perms) -> Result<(), ErrorCode> {
+pub(super) fn check_permission(state: &NodeState, perms: Perms) -> Result<(), ErrorCode> {
     if state.permits(perms) {
         Ok(())
     } else {
@@ -456,7 +464,7 @@ fn check_permission(state: &NodeState, perms: Perms) -> Result<(), ErrorCode> {
     }
 }
 
-fn check_version(present: i32, expected: i32) -> Result<(), ErrorCode> {
+pub(super) fn check_version(present: i32, expected: i32) -> Result<(), ErrorCode> {
     if expected == -1 || expected == present {
         Ok(())
     } else {

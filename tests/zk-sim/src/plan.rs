@@ -487,6 +487,17 @@ impl NetPlan {
     }
 }
 
+impl WorldPlan {
+    /// Whether clients use the extensions. Lower seeds do not, so the recorded ones keep their
+    /// worlds. The model does not know how a short transaction limits these requests.
+    pub(crate) const fn has_extensions(&self) -> bool {
+        self.seed >= EXTENSIONS_SEED_MIN && self.txn_bytes_max.is_none()
+    }
+}
+
+/// The first seed whose clients use the extensions.
+const EXTENSIONS_SEED_MIN: u64 = 5_000_000;
+
 impl WorkloadPlan {
     fn draw(random: &mut Random, clients: u64, extended_types: bool) -> Self {
         let acts = ClientAction::ALL;

@@ -93,6 +93,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         timeout: config.session_timeout,
         disconnect_timeout: config.disconnect_timeout,
         read_only: config.read_only,
+        extensions: config.extensions,
         request_bytes_max: config.request_bytes_max,
         server_count: hosts.len(),
         backoff_min: config.backoff_min,

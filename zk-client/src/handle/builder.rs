@@ -115,6 +115,12 @@ impl ClientBuilder {
         self
     }
 
+    /// See [`ClientConfig::extensions`].
+    pub fn extensions(mut self, extensions: bool) -> Self {
+        self.config.extensions = extensions;
+        self
+    }
+
     /// See [`ClientConfig::reply_bytes_max`].
     pub fn reply_bytes_max(mut self, bytes: usize) -> Self {
         self.config.reply_bytes_max = bytes;

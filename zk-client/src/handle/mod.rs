@@ -44,6 +44,7 @@ pub(crate) struct SharedClientState {
     state_changes: broadcast::WeakSender<StateChange>,
     next_watcher_id: AtomicU64,
     pub(crate) watch_events_max: usize,
+    pub(crate) reply_bytes_max: usize,
     /// The first and the longest wait between two attempts.
     pub(crate) backoff: (Duration, Duration),
     pub(crate) random: RandomSource,
@@ -391,6 +392,7 @@ impl Client {
         let chroot = Some(settings.servers.chroot().to_owned()).filter(|chroot| chroot != "/");
         let timeout = settings.config.request_timeout;
         let watch_events_max = settings.config.watch_events_max;
+        let reply_bytes_max = settings.config.reply_bytes_max;
         let backoff = (settings.config.backoff_min, settings.config.backoff_max);
         let acl = settings.default_acl.clone().into();
         let random = settings.dialer.random.clone();
@@ -404,6 +406,7 @@ impl Client {
             state_changes: channels.state_changes,
             next_watcher_id: AtomicU64::new(0),
             watch_events_max,
+            reply_bytes_max,
             backoff,
             random,
         };

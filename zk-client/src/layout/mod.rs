@@ -20,3 +20,6 @@ pub const MARKER_DIRECTORY: &str = ".zk-markers";
 
 /// Precedes the marker of a client that waits for several permits of a semaphore.
 pub const MANY_PERMITS_PREFIX: &str = "many-";
+
+/// The child that keeps the servers from deleting a container with a value.
+pub const KEEP_NODE: &str = ".zk-keep";

@@ -1,4 +1,4 @@
-//! Lists of servers: `zk1:2181,zk2,[::1]:2181/chroot`.
+//! Lists of servers: `zk1:2181,zk2,[::1]:2181/chroot` or `dns-srv://name/chroot`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,6 +7,8 @@ use zk_proto::{Path, PathError};
 
 /// The port of a server if the connect string names none.
 pub const DEFAULT_PORT: u16 = 2181;
+/// The prefix of a name with SRV records (`HostProviderFactory`, 3.10).
+const SRV_PREFIX: &str = "dns-srv://";
 
 /// The host name and port of a server.
 ///
@@ -20,13 +22,15 @@ pub const DEFAULT_PORT: u16 = 2181;
 pub struct HostPort {
     /// A host name or an address, without brackets.
     pub host: String,
-    /// The client port.
+    /// The client port. It is 0 for a `dns-srv://` name, whose SRV records contain the ports.
     pub port: u16,
 }
 
 impl fmt::Display for HostPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.contains(':') {
+        if self.port == 0 {
+            write!(f, "{SRV_PREFIX}{}", self.host)
+        } else if self.host.contains(':') {
             write!(f, "[{}]:{}", self.host, self.port)
         } else {
             write!(f, "{}:{}", self.host, self.port)
@@ -35,6 +39,9 @@ impl fmt::Display for HostPort {
 }
 
 /// A list of servers, and optionally a path that is the root of all others.
+///
+/// With the feature `srv`, `dns-srv://zk.example.com/app` takes the servers from the SRV records of
+/// one name. TLS and SASL use this name for every server.
 ///
 /// ```
 /// use zk_client::ConnectString;
@@ -69,6 +76,12 @@ pub enum ConnectStringError {
     /// A port is not a number from 1 to 65535.
     #[error("{0:?} has no port from 1 to 65535")]
     BadPort(String),
+    /// The text after `dns-srv://` is not one name without a port.
+    #[error("{0:?} is not a DNS name, expected dns-srv://name or dns-srv://name/chroot")]
+    BadSrvName(String),
+    /// The text begins with `dns-srv://`, and the feature `srv` is off.
+    #[error("dns-srv:// needs the feature srv of zk-client: enable it, or list the servers")]
+    SrvDisabled,
     /// The text after the servers is not a valid path.
     #[error("chroot: {0}")]
     BadChroot(#[from] PathError),
@@ -92,11 +105,12 @@ impl FromStr for ConnectString {
     type Err = ConnectStringError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (servers, chroot) = match text.find('/') {
-            Some(at) => text.split_at(at),
-            None => (text, "/"),
-        };
-        let chroot = Path::parse(chroot)?.as_str().to_owned();
+        if let Some(rest) = text.trim_start().strip_prefix(SRV_PREFIX) {
+            let (name, chroot) = split_chroot(rest)?;
+            let hosts = vec![parse_srv_name(name.trim())?];
+            return Ok(Self { hosts, chroot });
+        }
+        let (servers, chroot) = split_chroot(text)?;
         let hosts = servers
             .split(',')
             .map(str::trim)
@@ -108,6 +122,22 @@ impl FromStr for ConnectString {
         }
         Ok(Self { hosts, chroot })
     }
+}
+
+fn split_chroot(text: &str) -> Result<(&str, String), PathError> {
+    let (servers, chroot) = text.find('/').map_or((text, "/"), |at| text.split_at(at));
+    Ok((servers, Path::parse(chroot)?.as_str().to_owned()))
+}
+
+fn parse_srv_name(name: &str) -> Result<HostPort, ConnectStringError> {
+    if name.is_empty() || name.contains([',', ':', ' ']) {
+        return Err(ConnectStringError::BadSrvName(name.to_owned()));
+    }
+    if !cfg!(feature = "srv") {
+        return Err(ConnectStringError::SrvDisabled);
+    }
+    let host = name.to_owned();
+    Ok(HostPort { host, port: 0 })
 }
 
 fn parse_server(text: &str) -> Result<HostPort, ConnectStringError> {
@@ -163,6 +193,28 @@ mod tests {
         let list: ConnectString = "a, b:1,[::1],[fe80::2]:3,/x/y".parse().unwrap();
         assert_eq!(list.to_string(), "a:2181,b:1,[::1]:2181,[fe80::2]:3/x/y");
         assert_eq!("a/".parse::<ConnectString>().unwrap().chroot(), "/");
+    }
+
+    #[test]
+    fn a_dns_srv_name_needs_the_feature() {
+        let text = "dns-srv://zk.example.com/app";
+        let parsed = text.parse::<ConnectString>();
+        if cfg!(feature = "srv") {
+            let list = parsed.unwrap();
+            let host = "zk.example.com".to_owned();
+            assert_eq!(list.hosts(), [HostPort { host, port: 0 }]);
+            assert_eq!((list.chroot(), &*list.to_string()), ("/app", text));
+        } else {
+            assert_eq!(parsed, Err(ConnectStringError::SrvDisabled));
+        }
+    }
+
+    #[test]
+    fn dns_srv_takes_one_name_without_a_port() {
+        for name in ["", "a,b", "a:2181"] {
+            let parsed = format!("dns-srv://{name}/app").parse::<ConnectString>();
+            assert_eq!(parsed, Err(ConnectStringError::BadSrvName(name.into())));
+        }
     }
 
     #[test]

@@ -39,8 +39,8 @@ pub trait Resolve: fmt::Debug + Send + Sync + 'static {
     async fn resolve(&self, host: &HostPort) -> io::Result<Vec<SocketAddr>>;
 }
 
-/// The system's resolver. With the feature `srv`, it looks up names that begin with an underscore,
-/// such as `_zookeeper._tcp.example.com`, as SRV records.
+/// The system's resolver. With the feature `srv`, it looks up SRV records for `dns-srv://` names,
+/// and for names that begin with an underscore, such as `_zookeeper._tcp.example.com`.
 #[derive(Debug)]
 pub(crate) struct SystemResolver;
 
@@ -49,7 +49,7 @@ impl Resolve for SystemResolver {
     async fn resolve(&self, host: &HostPort) -> io::Result<Vec<SocketAddr>> {
         let HostPort { host, port } = host.clone();
         #[cfg(feature = "srv")]
-        if host.starts_with('_') {
+        if port == 0 || host.starts_with('_') {
             return super::srv::resolve_srv(&host).await;
         }
         let found = tokio::net::lookup_host((host, port)).await?;

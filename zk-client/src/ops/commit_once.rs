@@ -9,14 +9,17 @@
 //! The idempotency key is an ephemeral znode that only its session changes. Its version therefore
 //! changes exactly when the writes are applied. A client that gives up writes the key alone, with
 //! the same condition. The servers apply either that write or the transaction.
+//!
+//! For an add or a take, the leader writes the key, and stores the reply there.
 
+use bytes::Bytes;
 use zk_proto::OpCode;
 use zk_proto::path::join;
 
 use super::create::Parents;
 use super::owned::{DeleteOnDrop, NodeDeletedFlag, OwnedNode};
 use super::retry::{Retry, RetryPolicy};
-use super::txn::{Txn, TxnResult};
+use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
 use crate::layout::MARKER_DIRECTORY;
@@ -60,6 +63,14 @@ impl Txn {
             .handle()
             .prepend_chroot(OpCode::MULTI, own_path.to_owned())?;
         self.commit_with_key(&[&base]).await
+    }
+
+    /// Applies an add or a take exactly once, and returns its reply, even if that was lost.
+    pub(crate) async fn commit_with_receipt(self) -> Result<Bytes> {
+        match self.commit_once().await?.as_deref() {
+            Some([TxnResult::Extended(receipt)]) => Ok(receipt.clone()),
+            _ => Err(mismatched_results_error()),
+        }
     }
 
     async fn commit_with_key(&self, bases: &[&str]) -> Result<Option<Vec<TxnResult>>> {
@@ -132,15 +143,19 @@ impl IdempotencyKey {
         })
     }
 
-    async fn commit(self, txn: Txn, retry: &mut Retry) -> Result<Option<Vec<TxnResult>>> {
-        let set_key = self.session.without_chroot().set(&self.path, "");
+    async fn commit(self, mut txn: Txn, retry: &mut Retry) -> Result<Option<Vec<TxnResult>>> {
+        let (zk, has_receipt) = (self.session.without_chroot(), txn.set_receipt(&self.path));
+        let condition: TxnOp = if has_receipt {
+            zk.check(&self.path).version(self.version).into()
+        } else {
+            zk.set(&self.path, "").version(self.version).into()
+        };
+        let to_results = |key| has_receipt.then(|| vec![TxnResult::Extended(key)]);
         let handle = txn
             .handle()
             .pinned_to_session(&self.session)
             .without_retry();
-        let mut txn = txn
-            .with_handle(handle)
-            .prepend_op(set_key.version(self.version));
+        let mut txn = txn.with_handle(handle).prepend_op(condition);
         let mut outcome = Outcome::NotApplied;
         loop {
             txn.timeout = retry.deadline.remaining();
@@ -152,11 +167,13 @@ impl IdempotencyKey {
                 Err(error) => error,
             };
             match (error.txn_index(), error.kind()) {
-                (Some(0), ErrorKind::BadVersion) if outcome == Outcome::Unknown => {
+                (Some(0), ErrorKind::BadVersion) if outcome == Outcome::Unknown && !has_receipt => {
                     self.return_to_session(1);
                     return Ok(None);
                 }
-                (Some(1..), _) if outcome == Outcome::NotApplied => {
+                (Some(1..), _) | (None, ErrorKind::Unimplemented)
+                    if outcome == Outcome::NotApplied =>
+                {
                     self.return_to_session(0);
                     return Err(error);
                 }
@@ -166,13 +183,14 @@ impl IdempotencyKey {
             match retry.pause(error.with_outcome(outcome)).await {
                 Ok(()) => {}
                 Err(error) if outcome == Outcome::NotApplied => return Err(error),
-                Err(error) => return self.give_up(error).await.map(|()| None),
+                Err(error) => return self.give_up(error).await.map(to_results),
             }
         }
     }
 
-    /// Stops the attempts that may still arrive. Returns `error`, unless one of them was applied.
-    async fn give_up(self, error: Error) -> Result<()> {
+    /// Stops the attempts that may still arrive. Returns the data of the key if one of them was
+    /// applied, and otherwise `error`.
+    async fn give_up(self, error: Error) -> Result<Bytes> {
         let policy = RetryPolicy::until_answered().connection_losses_max(u32::MAX);
         let zk = self.session.without_chroot().with_retry(policy);
         let mut retry = zk.retry();
@@ -191,7 +209,7 @@ impl IdempotencyKey {
         }
         match zk.get(&self.path).await {
             Ok(key) if key.data == ABORTED => Err(error.with_outcome(Outcome::NotApplied)),
-            Ok(_) => Ok(()),
+            Ok(key) => Ok(key.data),
             Err(failed) => Err(unknown(failed)),
         }
     }

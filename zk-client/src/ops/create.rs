@@ -119,7 +119,7 @@ pub(crate) fn parse_sequence_number(requested_path: &str, created: &str) -> Opti
 pub struct Create {
     pub(crate) handle: Handle,
     pub(crate) path: String,
-    data: Bytes,
+    pub(crate) data: Bytes,
     mode: CreateMode,
     sequential: bool,
     ttl: Option<Duration>,

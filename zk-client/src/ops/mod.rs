@@ -6,23 +6,30 @@ mod commit_once;
 mod create;
 mod multi_step_create;
 pub(crate) mod owned;
+mod pages;
 pub(crate) mod pending;
 mod read;
 pub(crate) mod retry;
+mod take;
 mod tree;
 mod txn;
+mod value_node;
 mod watch;
 mod write;
 
 pub use admin::{AllChildrenNumber, GetConfig, GetEphemerals, Reconfig, WhoAmI};
 pub use create::{Create, CreateOwned, Created, Parents};
+pub use pages::{Child, ChildPage, ChildPages};
 pub use pending::Pending;
 pub use read::{
     Check, Children, Exists, ExistsWatched, Get, GetAcl, GetChildren, GetChildrenWatched,
     GetWatched, Node, Sync,
 };
+pub use take::Take;
 pub use tree::{Visited, Walk};
 pub use txn::{ReadResult, ReadTxn, Txn, TxnOp, TxnOwned, TxnResult};
+#[doc(hidden)]
+pub use value_node::ValueNode;
 pub use watch::Watch;
 pub use write::{Delete, Set, SetAcl};
 

@@ -128,7 +128,8 @@ impl MultiStepCreate {
             ));
         }
         let attempt = (self.uuid.is_some() || self.is_owned).then(|| {
-            let attempt = CreateAttempt::new(prepared.path(), self.uuid.is_some());
+            let attempt =
+                CreateAttempt::new(prepared.path(), self.uuid.is_some(), self.create.data.len());
             self.delete_on_drop.target = Some(CleanupTarget::CreatedBy(attempt.clone()));
             attempt
         });

@@ -307,7 +307,7 @@ define_read_operation! {
     /// Waits until the server has applied all transactions that the leader had committed when it
     /// received this request. Later reads in the same session reflect at least these. The leader
     /// does not contact a quorum, so a leader that is being replaced may still answer
-    /// (ZOOKEEPER-1675). If that matters, send a write instead.
+    /// (ZOOKEEPER-1675). If that matters, use a [linearizable](Get::linearizable) read.
     ///
     /// ```
     /// # zk_testkit::run_example(async |zk, _| {
@@ -436,23 +436,39 @@ impl Handle {
             Error::not_applied(OpCode::EXISTS, path, ErrorKind::SessionEnded(end))
         })
     }
+}
 
-    /// Reads the data of a znode after a [`sync`](Self::sync). The client sends both requests
-    /// together, so this takes one round trip. It takes two if there are too many unanswered
-    /// requests or the handle is [retrying](Self::with_retry).
+impl Get {
+    /// Makes the read linearizable: it shows every write that was acknowledged to any client
+    /// before.
     ///
-    /// # Errors
-    /// As [`sync`](Self::sync) and [`get`](Self::get).
-    pub async fn get_latest(&self, path: impl Into<String>) -> Result<Node> {
-        let path = path.into();
-        let sync = self.sync(path.clone()).into_future();
-        if !sync.is_sent() {
-            // Otherwise, the read could be sent before the sync.
+    /// A quorum confirms that, with `zk-server` without a write. With Apache's server, the client
+    /// sends a write that changes nothing. Both take one round trip, or two if there are too many
+    /// unanswered requests or the handle is [retrying](Handle::with_retry).
+    ///
+    /// ```
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// zk.create("/state", "on").await?;
+    /// assert_eq!(zk.get("/state").linearizable().await?.data, "on");
+    /// # Ok(()) });
+    /// ```
+    pub fn linearizable(self) -> Pending<Node> {
+        let (handle, path, wait) = (self.handle.clone(), self.path.clone(), OverloadPolicy::Wait);
+        let (op, request) = (OpCode::QUORUM_SYNC, |path| Request::QuorumSync { path });
+        let sync = send_path_request(handle, op, path, self.timeout, wait, request, |_, _| {
+            Some(())
+        });
+        // The read must not be sent before the sync.
+        let read = if sync.is_sent() {
+            Ok(self.start(wait))
+        } else {
+            Err(self)
+        };
+        Pending::from_future(async move {
             sync.await?;
-            return self.get(path).await;
-        }
-        let node = self.get(path).into_future();
-        sync.await?;
-        node.await
+            read.unwrap_or_else(|read| read.start(wait))
+                .await_reply()
+                .await
+        })
     }
 }

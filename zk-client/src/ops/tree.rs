@@ -7,11 +7,16 @@ use std::task::{Context, Poll, ready};
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use sync_wrapper::SyncWrapper;
-use zk_proto::OpCode;
 use zk_proto::path::join;
+use zk_proto::{ExtendedOp, MultiOp, OpCode, Request, Stat};
 
 use super::create::Parents;
 use super::multi_step_create::is_present;
+use super::pending::OverloadPolicy;
+use super::read::send_path_request;
+use super::txn::{TxnResult, mismatched_results_error};
+use super::value_node::is_refused;
+use crate::codec::IntoData;
 use crate::error::{ErrorKind, Outcome, Result};
 use crate::handle::Handle;
 
@@ -161,7 +166,7 @@ impl Handle {
     /// Visits a znode and everything below it.
     pub fn walk(&self, path: impl Into<String>) -> Walk {
         self.walk_with(path, |handle, path| {
-            let children = handle.children(path).into_future();
+            let children = handle.child_pages(path).names();
             async move { Ok(((), children.await?.names)) }
         })
     }
@@ -208,14 +213,75 @@ impl Handle {
         }
     }
 
-    /// Deletes a znode and everything below it, if it exists. This is not a transaction: other
-    /// clients can see a partly deleted subtree, and a part can remain after an error.
+    /// Replaces the data of a znode, and first creates the znode without data if it does not exist.
+    /// Both are one transaction, so a new znode has version 1. With `zk-server`, this is one round
+    /// trip.
+    ///
+    /// ```
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// assert_eq!(zk.create_or_set("/state", "on").await?.version, 1);
+    /// assert_eq!(zk.create_or_set("/state", "off").await?.version, 2);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// As [`create`](Self::create) and [`set`](Self::set), but never [`ErrorKind::NodeExists`].
+    pub async fn create_or_set(
+        &self,
+        path: impl Into<String>,
+        data: impl IntoData,
+    ) -> Result<Stat> {
+        let (path, data) = (path.into(), data.into_data());
+        let MultiOp::Create(create) = self.create(&path, "").into_multi_op()? else {
+            unreachable!("a create stays a create");
+        };
+        let mut first = Some(self.txn().extended(ExtendedOp::CreateIfNotExists(create)));
+        loop {
+            let is_first = first.is_some();
+            let txn = match first.take() {
+                Some(txn) => txn,
+                None => match self.set(&path, data.clone()).await {
+                    Err(error) if error.kind() == ErrorKind::NoNode => self.txn().create(&path, ""),
+                    result => return result,
+                },
+            };
+            match txn.set(&path, data.clone()).await.as_deref() {
+                Ok([_, TxnResult::Set(stat)]) => return Ok(*stat),
+                Ok(_) => return Err(mismatched_results_error()),
+                // The client may have permission to set the znode, but not to create it.
+                Err(error) if is_first && is_refused(error) => {}
+                Err(error) if error.kind() == ErrorKind::NodeExists => {}
+                Err(error) => return Err(error.clone()),
+            }
+        }
+    }
+
+    /// Deletes a znode and everything below it, if it exists.
+    ///
+    /// With `zk-server`, this is one transaction if the subtree fits into one: about 20,000 znodes
+    /// with short paths. Otherwise, and with Apache's server, other clients can see a partly
+    /// deleted subtree, and a part can remain after an error.
     ///
     /// # Errors
     /// As [`delete`](Self::delete), but never [`ErrorKind::NoNode`]. [`ErrorKind::NotEmpty`] if
     /// other clients keep adding znodes.
     pub async fn delete_all(&self, path: impl Into<String>) -> Result<()> {
-        let top = path.into();
+        let (top, op, wait) = (path.into(), OpCode::REMOVE_RECURSIVE, OverloadPolicy::Wait);
+        let count_max = u32::MAX;
+        let request =
+            |path| Request::Extended(Box::new(ExtendedOp::RemoveRecursive { path, count_max }));
+        let done = |_: &Self, _| Some(());
+        match send_path_request(self.clone(), op, top.clone(), None, wait, request, done).await {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::Unimplemented | ErrorKind::NotEmpty) =>
+            {
+                self.delete_one_by_one(top).await
+            }
+            result => result,
+        }
+    }
+
+    async fn delete_one_by_one(&self, top: String) -> Result<()> {
         let mut rounds = 0;
         loop {
             let mut walk = self.walk(&top);

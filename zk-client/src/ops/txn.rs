@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use zk_proto::path::parent_of;
-use zk_proto::{ErrorCode, MultiOp, MultiResult, OpCode, ReadOp, Request, Response, Stat};
+use zk_proto::{
+    ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode, ReadOp, Request, Response, Stat,
+};
 
 use super::create::{Create, CreateOwned, parse_sequence_number};
 use super::read::{Check, Node, copy_if_small};
@@ -101,6 +104,9 @@ pub enum TxnResult {
     Deleted,
     /// The result of a check.
     Checked,
+    /// The reply to an extended operation, if it has one. Only this crate sends them.
+    #[doc(hidden)]
+    Extended(Bytes),
 }
 
 /// Several writes. The servers apply all of them in order, or none.
@@ -209,11 +215,29 @@ impl Txn {
         let bases = self.ops.iter().map(|op| match op {
             MultiOp::Create(create) => parent_of(&create.path),
             MultiOp::Delete { path, .. } => parent_of(path),
-            MultiOp::SetData { path, .. } | MultiOp::Check { path, .. } => path,
+            op => op.path(),
         });
         let mut bases = bases.collect::<Vec<_>>();
         bases.dedup();
         self.first_error.clone().map_or(Ok(bases), Err)
+    }
+
+    /// Adds an extended operation, whose paths are absolute.
+    pub(crate) fn extended(self, op: ExtendedOp) -> Self {
+        self.op(TxnOp(Ok(op.into())))
+    }
+
+    /// Makes the last operation copy its reply to this absolute path. Returns whether it can.
+    pub(crate) fn set_receipt(&mut self, path: &str) -> bool {
+        let Some(MultiOp::Extended(op)) = self.ops.last_mut() else {
+            return false;
+        };
+        match &mut **op {
+            ExtendedOp::Add(add) => add.receipt = Some(path.to_owned()),
+            ExtendedOp::Take(take) => path.clone_into(&mut take.receipt),
+            _ => return false,
+        }
+        true
     }
 
     pub(crate) fn handle(&self) -> &Handle {
@@ -307,12 +331,7 @@ impl TxnOwned {
 impl_operation!(TxnOwned => (OwnedNode, Option<Vec<TxnResult>>));
 
 fn op_and_path(op: &MultiOp) -> (OpCode, String) {
-    match op {
-        MultiOp::Create(create) => (create.op, create.path.clone()),
-        MultiOp::Delete { path, .. } => (OpCode::DELETE, path.clone()),
-        MultiOp::SetData { path, .. } => (OpCode::SET_DATA, path.clone()),
-        MultiOp::Check { path, .. } => (OpCode::CHECK, path.clone()),
-    }
+    (op.op_code(), op.path().to_owned())
 }
 
 /// The error for a reply whose results do not match the operations.
@@ -355,6 +374,10 @@ fn to_results(
             MultiResult::SetData(stat) => TxnResult::Set(stat),
             MultiResult::Delete => TxnResult::Deleted,
             MultiResult::Check => TxnResult::Checked,
+            MultiResult::Extended(_, Ok(response)) => TxnResult::Extended(match *response {
+                Response::Receipt(data) => data,
+                _ => Bytes::new(),
+            }),
             _ => return None,
         })
     };
@@ -388,8 +411,7 @@ pub enum ReadResult {
 }
 
 /// Several reads in one request. Each read can fail separately. All of them reflect the same state
-/// of the tree, unless the request is very large. `zk-server` may apply writes between the reads if
-/// they list more than about 1,000 children, or if their paths have more than about 10,000 parts.
+/// of the tree.
 ///
 /// ```
 /// # use zk_client::{ops::*, *};
@@ -440,7 +462,7 @@ impl ReadTxn {
         }
         let paths = self.ops.iter().map(|op| match op {
             ReadOp::GetData { path, .. } => (OpCode::GET_DATA, path.clone()),
-            ReadOp::GetChildren { path, .. } => (OpCode::GET_CHILDREN, path.clone()),
+            op => (OpCode::GET_CHILDREN, op.path().to_owned()),
         });
         let ops_and_paths = paths.collect::<Vec<_>>();
         let local = self.handle.clone();

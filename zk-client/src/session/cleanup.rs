@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use zk_proto::path::{join, parent_of};
-use zk_proto::{ErrorCode, OpCode, Request, Response, SessionId, Zxid};
+use zk_proto::{ErrorCode, OpCode, Request, Response, SessionId, Stat, Zxid};
 
 use super::link::{PendingRequest, RequestOrigin};
 use super::{ANY_VERSION, ConnectionPhase, CreateAttempt, Reply, Session};
@@ -32,6 +32,8 @@ pub(crate) enum CleanupTarget {
     Ephemeral {
         path: String,
         czxids: RangeInclusive<Zxid>,
+        /// The length of its first data.
+        data_bytes: usize,
     },
     /// All children of `parent` whose names start with `prefix`. The client sends a sync first, so
     /// that the server knows all of them.
@@ -48,9 +50,10 @@ impl CleanupTarget {
         }
     }
 
-    /// Whether this can be the ephemeral znode with this czxid.
-    pub(super) fn matches_czxid(&self, czxid: Zxid) -> bool {
-        matches!(self, Self::Ephemeral { czxids, .. } if czxids.contains(&czxid))
+    /// Whether this can be the ephemeral znode with this Stat.
+    pub(super) fn matches(&self, stat: &Stat) -> bool {
+        matches!(self, Self::Ephemeral { czxids, data_bytes, .. } if czxids.contains(&stat.czxid)
+            && (stat.version != 0 || usize::try_from(stat.data_length) == Ok(*data_bytes)))
     }
 
     /// Whether the czxid of the znode is known.
@@ -198,7 +201,9 @@ impl<T> Session<T> {
     /// older znode at this path.
     pub(super) fn exclude_from_cleanups(&mut self, path: &str, czxid: Zxid) {
         for cleanup in self.cleanups.by_id.values_mut() {
-            if let CleanupTarget::Ephemeral { path: of, czxids } = &mut cleanup.target
+            if let CleanupTarget::Ephemeral {
+                path: of, czxids, ..
+            } = &mut cleanup.target
                 && of == path
                 && *czxids.end() > czxid
             {
@@ -207,10 +212,10 @@ impl<T> Session<T> {
         }
     }
 
-    /// Whether a deletion is looking for the ephemeral znode with this czxid.
-    pub(super) fn has_pending_cleanup(&self, path: &str, czxid: Zxid) -> bool {
+    /// Whether a deletion is looking for the ephemeral znode with this Stat.
+    pub(super) fn has_pending_cleanup(&self, path: &str, stat: &Stat) -> bool {
         let mut all = self.cleanups.by_id.values();
-        all.any(|cleanup| cleanup.target.path() == path && cleanup.target.matches_czxid(czxid))
+        all.any(|cleanup| cleanup.target.path() == path && cleanup.target.matches(stat))
     }
 
     /// Starts waiting deletions, up to the limit.
@@ -291,7 +296,7 @@ impl<T> Session<T> {
             }
             (CleanupOp::CheckOwner, Ok(Response::Stat(stat)))
                 if stat.ephemeral_owner == own_session.0
-                    && cleanup.target.matches_czxid(stat.czxid)
+                    && cleanup.target.matches(&stat)
                     // Only a deletion of exactly this znode may delete a claimed one.
                     && (cleanup.target.has_known_czxid() || !is_claimed(stat.czxid)) =>
             {

@@ -13,6 +13,9 @@
 //!                                                     create made it or another caller claimed it
 //! ```
 //!
+//! A znode that began with data of another length is never this create's. So a create without data
+//! leaves the claims of a take alone.
+//!
 //! If several creates of one path lose their replies, one of them may have made the znode. The
 //! first caller that finds and claims the znode owns it. One race remains without a protected name:
 //! another client can replace the znode between the check of its czxid and the delete.
@@ -34,6 +37,7 @@ pub(crate) struct CreateAttempt(Arc<CreateAttemptState>);
 struct CreateAttemptState {
     path: String,
     is_protected: bool,
+    data_bytes: usize,
     /// How to undo the create. Not set while the create is in progress, and `None` if there is
     /// nothing to undo.
     undo_target: OnceLock<Option<CleanupTarget>>,
@@ -46,10 +50,11 @@ struct CreateAttemptState {
 impl CreateAttempt {
     /// Creates an attempt for this path. Call this before the create is sent. A protected name is
     /// unique.
-    pub(crate) fn new(path: impl Into<String>, is_protected: bool) -> Self {
+    pub(crate) fn new(path: impl Into<String>, is_protected: bool, data_bytes: usize) -> Self {
         Self(Arc::new(CreateAttemptState {
             path: path.into(),
             is_protected,
+            data_bytes,
             undo_target: OnceLock::new(),
             claimed_czxid: OnceLock::new(),
             cleanup_id: OnceLock::new(),
@@ -66,7 +71,7 @@ impl CreateAttempt {
         if self.0.is_protected {
             CleanupTarget::Path(path)
         } else {
-            ephemeral_cleanup_target(path, czxid..=czxid)
+            self.ephemeral_target(path, czxid..=czxid)
         }
     }
 
@@ -77,19 +82,23 @@ impl CreateAttempt {
         if self.0.is_protected {
             CleanupTarget::from_path_prefix(self.path())
         } else {
-            ephemeral_cleanup_target(self.path().to_owned(), newer)
+            self.ephemeral_target(self.path().to_owned(), newer)
         }
     }
 
-    /// Whether the create may have made the ephemeral znode with this czxid.
-    fn may_have_created(&self, czxid: Zxid) -> bool {
+    /// Whether the create may have made the ephemeral znode with this Stat.
+    fn may_have_created(&self, stat: &Stat) -> bool {
         let undo_target = self.0.undo_target.get().and_then(Option::as_ref);
-        undo_target.is_some_and(|undo_target| undo_target.matches_czxid(czxid))
+        undo_target.is_some_and(|undo_target| undo_target.matches(stat))
     }
-}
 
-fn ephemeral_cleanup_target(path: String, czxids: RangeInclusive<Zxid>) -> CleanupTarget {
-    CleanupTarget::Ephemeral { path, czxids }
+    fn ephemeral_target(&self, path: String, czxids: RangeInclusive<Zxid>) -> CleanupTarget {
+        CleanupTarget::Ephemeral {
+            path,
+            czxids,
+            data_bytes: self.0.data_bytes,
+        }
+    }
 }
 
 impl<T> Session<T> {
@@ -115,8 +124,8 @@ impl<T> Session<T> {
     pub(crate) fn claim_ephemeral(&mut self, attempt: &CreateAttempt, stat: &Stat) -> bool {
         let is_own = |open: &OpenSession| open.id.0 == stat.ephemeral_owner;
         self.open_session.as_ref().is_some_and(is_own)
-            && attempt.may_have_created(stat.czxid)
-            && !self.has_pending_cleanup(attempt.path(), stat.czxid)
+            && attempt.may_have_created(stat)
+            && !self.has_pending_cleanup(attempt.path(), stat)
             && (self.open_session.as_mut())
                 .is_some_and(|open| open.claimed_czxids.insert(stat.czxid))
             && attempt.0.claimed_czxid.set(stat.czxid).is_ok()

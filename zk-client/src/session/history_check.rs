@@ -111,6 +111,7 @@ impl<T> Session<T> {
             // A read-only server has no quorum that could commit the write.
             read_only: Some(false),
             disconnect: None,
+            has_extensions: false,
         };
         self.output.clear();
         write_frame(&mut self.output, |out| request.encode(out));

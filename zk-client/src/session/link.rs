@@ -28,6 +28,8 @@ const SEND_TRIES_MAX: u32 = 4;
 /// The state of the present link.
 #[derive(Debug)]
 pub(super) struct SessionLink<T> {
+    /// Whether the server has granted the extensions.
+    pub(super) has_extensions: bool,
     in_flight: VecDeque<InFlightRequest<T>>,
     /// When the client sent each ping that has no reply yet.
     pings_in_flight: VecDeque<Duration>,
@@ -132,8 +134,9 @@ impl<T> PendingRequest<T> {
 }
 
 impl<T> SessionLink<T> {
-    pub(super) fn new(now: Duration) -> Self {
+    pub(super) fn new(now: Duration, has_extensions: bool) -> Self {
         Self {
+            has_extensions,
             in_flight: VecDeque::new(),
             pings_in_flight: VecDeque::new(),
             auths_in_flight: VecDeque::new(),

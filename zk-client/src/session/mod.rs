@@ -90,6 +90,8 @@ pub(crate) struct SessionConfig {
     pub(crate) disconnect_timeout: Option<Duration>,
     /// Whether the client may connect to a read-only server.
     pub(crate) read_only: bool,
+    /// Whether to request the extensions.
+    pub(crate) extensions: bool,
     /// The maximal length of a request, without its length field.
     pub(crate) request_bytes_max: usize,
     /// The number of servers. [`Session::set_server_count`] corrects it when the names are
@@ -515,6 +517,7 @@ impl<T> Session<T> {
             session_id,
             password,
             read_only: Some(self.config.read_only),
+            has_extensions: self.config.extensions,
             disconnect: self
                 .config
                 .disconnect_timeout
@@ -674,7 +677,7 @@ impl<T> Session<T> {
             open.leader_epoch = disconnect.epoch;
         }
         self.refusals.reset();
-        self.phase = ConnectionPhase::Established(SessionLink::new(now));
+        self.phase = ConnectionPhase::Established(SessionLink::new(now, response.has_extensions));
         self.set_state(State::Connected { read_only });
         self.send_auths(now);
         self.restore_watches(now, cause);

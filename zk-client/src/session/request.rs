@@ -2,7 +2,7 @@
 //! be repeated.
 
 use bytes::BytesMut;
-use zk_proto::{MultiOp, Record, Request, RequestHeader, Xid, write_frame};
+use zk_proto::{ExtendedOp, MultiOp, Record, Request, RequestHeader, Xid, write_frame};
 
 /// Matches every version of a znode.
 pub(crate) const ANY_VERSION: i32 = -1;
@@ -24,6 +24,9 @@ pub(crate) fn is_repeatable(request: &Request) -> bool {
         | Request::GetAcl { .. }
         | Request::GetChildren { .. }
         | Request::Sync { .. }
+        | Request::QuorumSync { .. }
+        | Request::List(_)
+        | Request::Page(_)
         | Request::Ping
         | Request::GetChildren2 { .. }
         | Request::CheckWatches { .. }
@@ -43,6 +46,7 @@ pub(crate) fn is_repeatable(request: &Request) -> bool {
         | Request::SetWatches(_)
         | Request::Sasl { .. }
         | Request::CloseSession
+        | Request::Extended(_)
         | Request::Unsupported(_) => false,
     }
 }
@@ -54,6 +58,7 @@ pub(crate) fn is_idempotent(request: &Request) -> bool {
         Request::SetData { version, .. }
         | Request::SetAcl { version, .. }
         | Request::Delete { version, .. } => *version == ANY_VERSION,
+        Request::Extended(op) => matches!(**op, ExtendedOp::RemoveRecursive { .. }),
         other => is_repeatable(other),
     }
 }
@@ -64,6 +69,8 @@ pub(crate) fn is_answered_by_leader(request: &Request) -> bool {
     matches!(
         request,
         Request::Sync { .. }
+            | Request::QuorumSync { .. }
+            | Request::Extended(_)
             | Request::Create(_)
             | Request::Delete { .. }
             | Request::SetData { .. }
@@ -100,6 +107,6 @@ fn estimate_op_bytes(op: &MultiOp) -> usize {
             MultiOp::SetData { path, data, .. } => {
                 path.len() + data.as_ref().map_or(0, bytes::Bytes::len)
             }
-            MultiOp::Delete { path, .. } | MultiOp::Check { path, .. } => path.len(),
+            op => op.path().len(),
         }
 }

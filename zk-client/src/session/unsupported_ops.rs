@@ -13,14 +13,18 @@
 //! create2 only if no other write has followed it. Otherwise the create fails as not applied.
 //!
 //! The next session tries all operations again, because the servers may have been upgraded.
+//!
+//! The extensions of `zk-server` are known from each handshake. Only this module decides whether
+//! the client sends one. Without them, a quorumSync becomes a write that changes nothing, and a
+//! page becomes a list. Writes fail at once, and their operations fall back to Apache's requests.
 
 use std::time::Duration;
 
-use zk_proto::{CreateMode, OpCode, Request, Response, Stat, Xid, Zxid};
+use zk_proto::{CreateMode, MultiOp, OpCode, Request, Response, Stat, Xid, Zxid};
 
 use super::link::{PendingRequest, SessionLink};
 use super::request::is_repeatable;
-use super::{ConnectionPhase, Session};
+use super::{ANY_VERSION, ConnectionPhase, Session};
 use crate::error::ErrorKind;
 
 /// How the client treats a request that the server has certainly not applied, when the link ends.
@@ -62,6 +66,19 @@ impl<T> Session<T> {
     /// Replaces a create2 with a create if the server lacks create2. Returns `false` if the server
     /// lacks the operation and there is no replacement, so the request must fail.
     pub(super) fn downgrade_unsupported_op(&self, entry: &mut PendingRequest<T>) -> bool {
+        let has_extensions =
+            matches!(&self.phase, ConnectionPhase::Established(link) if link.has_extensions);
+        if !has_extensions && entry.request.is_extension() {
+            let path = entry.request.path().unwrap_or_default().to_owned();
+            entry.request = match entry.request {
+                Request::QuorumSync { .. } => Request::Multi(vec![MultiOp::Check {
+                    path,
+                    version: ANY_VERSION,
+                }]),
+                Request::Page(_) => Request::GetChildren2 { path, watch: false },
+                _ => return false,
+            };
+        }
         let op = entry.request.op();
         let is_lacking =
             (self.open_session.as_ref()).is_some_and(|open| open.unsupported_ops.contains(&op));

@@ -144,6 +144,7 @@ impl FakeConnection {
             password: Bytes::from_static(&[1; 16]),
             read_only: Some(false),
             disconnect: None,
+            has_extensions: false,
         };
         self.write(|out| response.encode(out)).await;
     }

@@ -1,4 +1,4 @@
-//! Authentication and rate limits of the commands that copy or replace all data
+//! Authentication and rate limits of the commands that copy all data or change the server
 //! (`Commands.runCommand`, 3.9.5).
 //!
 //! Apache's server requires all permissions on `/`. That alone protects nothing while `/` has its
@@ -86,9 +86,9 @@ impl AdminCaller {
         })
     }
 
-    /// Checks that the caller may replace all data. Open ACLs admit only a local caller, because a
+    /// Checks that the caller may change the server. Open ACLs admit only a local caller, because a
     /// member that has lost its data has open ACLs too.
-    pub(super) fn check_restore_access(&self, core: &Core) -> Result<(), AdminError> {
+    pub(super) fn check_change_access(&self, core: &Core) -> Result<(), AdminError> {
         let is_local = self.peer.is_loopback() && self.trusts_root_acl;
         if !is_local
             && core.admin_access(self.peer, self.subject.as_deref(), &self.auth)

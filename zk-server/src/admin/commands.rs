@@ -25,7 +25,7 @@ use super::responses::{
     WatchesBySession, parse_mntr, system_properties,
 };
 use super::restore::RestoreCommand;
-use super::{host_names, json, snapshot};
+use super::{host_names, json, shed, snapshot};
 use crate::context::ServerContext;
 use crate::fair_mutex::FairMutex;
 use crate::four_letter::AnswerError::{self, NotServing};
@@ -41,7 +41,7 @@ use crate::places::PlaceOwner;
 const COMMAND_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 /// Each command with its other names, in the order of the alphabet.
-const COMMANDS: [(&str, &[&str]); 28] = [
+const COMMANDS: [(&str, &[&str]); 29] = [
     ("configuration", &["conf", "config"]),
     ("connection_stat_reset", &["crst"]),
     ("connections", &["cons"]),
@@ -61,6 +61,7 @@ const COMMANDS: [(&str, &[&str]); 28] = [
     ("ruok", &[]),
     ("server_stats", &["srvr"]),
     ("set_trace_mask", &["stmk"]),
+    ("shed_connections", &["shed"]),
     ("snapshot", &["snap"]),
     ("stat_reset", &["srst"]),
     ("stats", &["stat"]),
@@ -133,7 +134,7 @@ pub(super) async fn handle_request(
         };
         return (status, error_response(name, REJECTED_MESSAGE)).into_response();
     }
-    if !is_read && known != Some("restore") {
+    if !is_read && !matches!(known, Some("restore" | "shed_connections")) {
         let text = "commands are read with GET\n";
         return (StatusCode::METHOD_NOT_ALLOWED, text).into_response();
     }
@@ -148,17 +149,19 @@ pub(super) async fn handle_request(
     let Some(name) = known else {
         return error_response(name, &format!("Unknown command: {name}"));
     };
-    if name == "snapshot" {
-        let (request, _) = request.into_parts();
-        let answer = snapshot::run(server, &commands.snapshot_limiter, &request).await;
-        return answer.unwrap_or_else(|refusal| refusal_response(name, refusal));
-    }
-    if name == "restore" {
-        let answer = commands.restore.run(server, request).await;
-        return answer.unwrap_or_else(|refusal| refusal_response(name, refusal));
-    }
-    let answer = run_command(server, name, client.address).await;
-    answer.unwrap_or_else(|error| error_response(name, &error.to_string()))
+    let answer = match name {
+        "snapshot" => {
+            let (request, _) = request.into_parts();
+            snapshot::run(server, &commands.snapshot_limiter, &request).await
+        }
+        "restore" => commands.restore.run(server, request).await,
+        "shed_connections" => shed::run(server, request).await,
+        _ => {
+            let answer = run_command(server, name, client.address).await;
+            Ok(answer.unwrap_or_else(|error| error_response(name, &error.to_string())))
+        }
+    };
+    answer.unwrap_or_else(|refusal| refusal_response(name, refusal))
 }
 
 async fn run_command(

@@ -16,6 +16,7 @@ mod health;
 mod json;
 mod responses;
 mod restore;
+mod shed;
 mod snapshot;
 mod upload;
 

@@ -52,7 +52,7 @@ impl RestoreCommand {
             let text = "send the snapshot with POST";
             return Err(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, text));
         }
-        let caller = authorize(server, &head, AdminCaller::check_restore_access).await?;
+        let caller = authorize(server, &head, AdminCaller::check_change_access).await?;
         if !server.config.admin.is_restore_enabled {
             let text = "this command is disabled: set admin.restore.enabled=true";
             return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
@@ -94,7 +94,7 @@ impl RestoreCommand {
         let (zxid, checksum) = (backup.zxid(), backup.checksum());
         let history = server.query_core(move |core| {
             // The ACLs may have changed during the upload.
-            caller.check_restore_access(core)?;
+            caller.check_change_access(core)?;
             RestoredHistory::after(core, zxid, checksum).map_err(bad_request)
         });
         let history = history.await.ok_or_else(AdminError::stopping)??;

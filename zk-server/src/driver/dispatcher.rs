@@ -298,6 +298,7 @@ fn log_close(link: &ClientLink, reason: &CloseReason) {
         CloseReason::TooManySessions => {
             warn_limited!(%peer, "the limit limits.sessions is reached; refusing a new session");
         }
+        CloseReason::Shed => debug!(%peer, %session, "connection closed by shed_connections"),
         CloseReason::NotServing => {
             debug!(%peer, %session, "not serving clients; closing the connection");
         }

@@ -76,9 +76,15 @@ impl StatsRecorder {
         self.work.has_input = true;
         let stats = &self.server.stats;
         match input {
-            Input::Connect { .. } => self.client_messages += 1,
+            Input::Connect { request, .. } => {
+                self.client_messages += 1;
+                if request.session_id.0 == 0 {
+                    stats.op_counts.on_create_session();
+                }
+            }
             Input::Requests { conn, requests } => {
                 self.client_messages += 1;
+                stats.op_counts.on_requests(requests);
                 let queue = self.queue_by_conn.entry(*conn).or_default();
                 self.active_conns.extend(queue.activate().then_some(*conn));
                 self.queues.on_requests(queue, requests);

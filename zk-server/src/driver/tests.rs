@@ -56,6 +56,7 @@ fn connect_message(conn: ConnId) -> ToCore {
         password: vec![0; 16].into(),
         read_only: None,
         disconnect: None,
+        has_extensions: false,
     };
     ToCore::Connect { link, request }
 }

@@ -3,17 +3,25 @@
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use super::table::{always_zero, clients, disk, ensemble, process, security, steps, tree};
+use super::table::{
+    always_zero, clients, disk, ensemble, operations, process, security, steps, tree,
+};
 use super::{Metric, MetricKind};
 
 const INTRODUCTION: &str = include_str!("document.md");
 
 /// Each area with its heading and a sentence about all of its metrics.
-const DOCUMENT_SECTIONS: [(&str, &str, &[Metric]); 8] = [
+const DOCUMENT_SECTIONS: [(&str, &str, &[Metric]); 9] = [
     (
         "Clients",
         "Connections, sessions and requests at this server.",
         clients::METRICS,
+    ),
+    (
+        "Operations",
+        "The requests that this server has received from its clients, whether they succeed or not. \
+         The creates, deletes, setData and checks inside a multi do not count separately.",
+        operations::METRICS,
     ),
     (
         "TLS and authentication",

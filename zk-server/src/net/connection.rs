@@ -30,8 +30,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::io::poll_read_buf;
 use tracing::{debug, error};
 use zk_proto::{
-    ChunkedBuffer, ConnectRequest, Create, DecodeError, ErrorCode, FrameError, MultiOp, OpCode,
-    Reader, Record, ReplyHeader, Request, RequestHeader, Response, Xid, split_frame,
+    ChunkedBuffer, ConnectRequest, Create, DecodeError, ErrorCode, ExtendedOp, FrameError, MultiOp,
+    OpCode, Reader, Record, ReplyHeader, Request, RequestHeader, Response, Take, Xid, split_frame,
 };
 use zk_server_core::IncomingRequest;
 use zk_tls::MaybeTlsStream;
@@ -843,14 +843,24 @@ fn decode_request(frame: &Bytes) -> Result<IncomingRequest, DecodeError> {
 /// The number of operations, paths and ACL entries in a request. Each takes more memory than it
 /// takes bytes in the frame.
 fn item_count(request: &Request) -> usize {
+    let extended_items = |op: &ExtendedOp| match op {
+        ExtendedOp::CreateIfNotExists(Create { acl, .. })
+        | ExtendedOp::Take(Take {
+            claim_acl: Some(acl),
+            ..
+        }) => 3 + acl.len(),
+        _ => 3,
+    };
     let op_items = |op: &MultiOp| match op {
         MultiOp::Create(create) => 1 + create.acl.len(),
+        MultiOp::Extended(op) => extended_items(op),
         _ => 1,
     };
     1 + match request {
         Request::Create(Create { acl, .. }) | Request::SetAcl { acl, .. } => acl.len(),
         Request::Multi(ops) => ops.iter().map(op_items).sum(),
-        Request::MultiRead(ops) => ops.len(),
+        Request::Extended(op) => extended_items(op),
+        Request::MultiRead(ops) => 2 * ops.len(),
         Request::SetWatches(watches) => {
             let persistent = watches.persistent.iter().flat_map(|(a, b)| [a, b]);
             let lists = [&watches.data, &watches.exist, &watches.child];

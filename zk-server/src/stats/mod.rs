@@ -7,6 +7,7 @@ mod connection;
 mod keyed;
 mod learner;
 mod namespaces;
+mod op_counts;
 mod quorum;
 mod steps;
 mod summary;
@@ -20,6 +21,7 @@ pub(crate) use connection::{ConnectionStats, op_label};
 pub(crate) use keyed::{KeyedDistributions, KeyedValueBatch};
 pub(crate) use learner::{LearnerStats, LearnerStatsRegistry};
 pub(crate) use namespaces::{NamespaceRead, count_writes};
+pub(crate) use op_counts::OpCounts;
 pub(crate) use quorum::QuorumStats;
 pub(crate) use steps::{SessionQueueStats, StepStats};
 pub(crate) use summary::{BucketCounts, CountSumMinMax, Distribution};
@@ -33,6 +35,7 @@ pub(crate) struct ServerStats {
     pub(crate) bytes_received: AtomicU64,
     pub(crate) reply_bytes: AtomicU64,
     pub(crate) event_bytes: AtomicU64,
+    pub(crate) op_counts: OpCounts,
     pub(crate) response_sizes: SizeStats,
     /// Number of requests without a reply.
     pub(crate) outstanding: AtomicI64,

@@ -128,7 +128,7 @@ pub(super) async fn dump(session: &CliSession, top: &str) -> Result {
     let walk = zk.walk_with(top, |zk, path| {
         let node = zk.get(path).submit();
         let acl = zk.get_acl(path).submit();
-        let children = zk.children(path).submit();
+        let children = zk.child_pages(path).names();
         async move { Ok(((node.await?, acl.await?.0), children.await?.names)) }
     });
     let mut walk = walk.prune(move |path, _| Some(path) == system);

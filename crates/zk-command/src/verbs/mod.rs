@@ -8,7 +8,6 @@ pub(crate) mod recipes;
 mod subtree;
 
 use serde_json::json;
-use zk_client::{ErrorKind, Outcome};
 use zk_proto::WatcherType;
 
 use crate::args::{Verb, WatchMode};
@@ -55,8 +54,8 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             node::delete(session, &path, version).await?;
             Ok(out.print_if_json(json!({ "deleted": path }))?)
         }
-        Verb::Deleteall { batch, path } => {
-            subtree::delete(session, &path, batch.0).await?;
+        Verb::Deleteall { path, .. } => {
+            subtree::delete(session, &path).await?;
             Ok(out.print_if_json(json!({ "deleted": path }))?)
         }
         Verb::Delquota {
@@ -246,9 +245,4 @@ async fn whoami(session: &CliSession, out: Printer) -> Result {
         .map(|id| json!({ "scheme": id.scheme, "user": id.id }));
     let json = json!({ "identities": identities.collect::<Vec<_>>() });
     Ok(out.print(&TextOrJson { json, text })?)
-}
-
-/// Whether the request failed only because a znode does not exist.
-fn is_no_node_error(error: &zk_client::Error) -> bool {
-    error.kind() == ErrorKind::NoNode && error.outcome() == Outcome::NotApplied
 }

@@ -99,13 +99,13 @@ pub(super) async fn list_children(
     stat: bool,
     watch: bool,
 ) -> Result {
-    let ask = session.chroot_handle().children(path.clone());
+    let zk = session.chroot_handle();
     let children = if watch {
-        let (children, event) = ask.watched().await?;
+        let (children, event) = zk.children(&path).watched().await?;
         session.forward_watch_events(&path, WatcherType::Children, stream::once(event));
         children
     } else {
-        ask.await?
+        zk.child_pages(&path).names().await?
     };
     let stat = stat.then_some(children.stat);
     Ok(out.print(&ChildrenOutput::new(path, children.names, stat))?)

@@ -1,51 +1,18 @@
 //! Verbs for a znode and all its descendants.
 
-use std::collections::VecDeque;
-
 use futures::stream;
-use zk_client::ops::Pending;
-use zk_client::{ErrorKind, Handle};
+use zk_client::ErrorKind;
 use zk_proto::{Acl, WatcherType};
 
-use super::is_no_node_error;
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::output::{Printer, StatOutput, TextOrJson};
 use crate::session::CliSession;
 
-/// Deletes the deepest znodes first. The server applies the requests of a session in order, so all
-/// children are deleted before their parent.
-pub(super) async fn delete(session: &CliSession, top: &str, batch: usize) -> Result {
-    let zk: &Handle = session.chroot_handle();
-    let mut walk = zk.walk(top);
-    let mut paths = Vec::new();
-    while let Some(visited) = walk.try_next().await? {
-        paths.push(visited.path);
-    }
-    let mut in_flight: VecDeque<Pending<()>> = VecDeque::new();
-    let mut failed = None;
-    for path in paths.into_iter().rev() {
-        if in_flight.len() == batch {
-            finish_oldest_delete(&mut in_flight, &mut failed).await;
-        }
-        in_flight.push_back(zk.delete(path).submit());
-    }
-    while !in_flight.is_empty() {
-        finish_oldest_delete(&mut in_flight, &mut failed).await;
-    }
-    failed.map_or(Ok(()), Err)
-}
-
-/// Waits for the oldest deletion, and stores the first failure.
-async fn finish_oldest_delete(
-    in_flight: &mut VecDeque<Pending<()>>,
-    failed: &mut Option<CliError>,
-) {
-    if let Some(pending) = in_flight.pop_front()
-        && let Err(error) = pending.await
-        && !is_no_node_error(&error)
-    {
-        failed.get_or_insert(error.into());
-    }
+/// Deletes a subtree. As in zkCli, its top must exist.
+pub(super) async fn delete(session: &CliSession, top: &str) -> Result {
+    let zk = session.chroot_handle();
+    zk.all_children_number(top).await?;
+    Ok(zk.delete_all(top).await?)
 }
 
 /// Prints every path. With `watch`, it sets a watch on the children of each znode.
@@ -60,7 +27,7 @@ pub(super) async fn list(session: &mut CliSession, out: Printer, top: &str, watc
         })
     } else {
         session.chroot_handle().walk_with(top, |zk, path| {
-            let children = zk.children(path).submit();
+            let children = zk.child_pages(path).names();
             async move { Ok((None, children.await?.names)) }
         })
     };
@@ -117,7 +84,7 @@ pub(super) async fn print_tree(
 ) -> Result {
     let depth_max = depth_max.unwrap_or(usize::MAX);
     let walk = session.chroot_handle().walk_with(top, |zk, path| {
-        let children = zk.children(path).submit();
+        let children = zk.child_pages(path).names();
         async move {
             let children = children.await?;
             Ok((children.stat, children.names))

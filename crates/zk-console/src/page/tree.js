@@ -314,8 +314,10 @@ function create(parent) {
 }
 
 function remove({ path, stat }) {
-  ask('Delete', h('p', {}, 'Delete ', h('code', {}, path), ' and its data? This cannot be undone.'), 'Delete', async () => {
-    await post('delete', { path, version: stat.version });
+  const recursive = stat.children > 0;
+  const what = recursive ? [' and ', h('strong', {}, 'all znodes below it')] : [' and its data'];
+  ask('Delete', h('p', {}, 'Delete ', h('code', {}, path), ...what, '? This cannot be undone.'), recursive ? 'Delete all' : 'Delete', async () => {
+    await post('delete', { path, version: stat.version, recursive });
     delete document.querySelector('#main .list').dataset.path;
     location.hash = linkTo(parentOf(path));
   });

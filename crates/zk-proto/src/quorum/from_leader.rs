@@ -23,10 +23,10 @@ pub enum FromLeader {
         /// Whether the leader ignores this learner's acknowledgements, because the learner has
         /// accepted a newer epoch. Apache's servers neither send nor read this.
         without_vote: bool,
-        /// Whether the learner can report disconnected clients in
-        /// [`FromLearner::Ping`](super::FromLearner::Ping). Apache's servers neither send nor read
-        /// this.
-        accepts_disconnects: bool,
+        /// Whether the leader accepts [extensions](crate::Request::is_extension), and reports of
+        /// disconnected clients in [`FromLearner::Ping`](super::FromLearner::Ping). Apache's
+        /// servers neither send nor read this.
+        has_extensions: bool,
         /// The leader, if a follower sends this packet to an observer. Apache's servers neither
         /// send nor read this.
         leader: Option<ServerId>,
@@ -158,14 +158,14 @@ impl Record for FromLeader {
         let packet = RawPacket::decode(reader)?;
         let zxid = packet.zxid;
         Ok(match packet.kind {
-            // int protocol version, [bool without vote, [bool accepts disconnects, [long leader]]]
+            // int protocol version, [bool without vote, [bool has extensions, [long leader]]]
             kind::LEADER_INFO => {
                 let mut content = Reader::new(packet.required_data("leader info")?);
                 Self::LeaderInfo {
                     zxid,
                     protocol_version: content.i32()?,
                     without_vote: content.remaining() > 0 && content.bool()?,
-                    accepts_disconnects: content.remaining() > 0 && content.bool()?,
+                    has_extensions: content.remaining() > 0 && content.bool()?,
                     leader: match content.remaining() {
                         0 => None,
                         _ => Some(ServerId(content.i64()?)),
@@ -257,11 +257,11 @@ impl Record for FromLeader {
                 zxid,
                 protocol_version,
                 without_vote,
-                accepts_disconnects,
+                has_extensions,
                 leader,
             } => {
                 let version = protocol_version.to_be_bytes();
-                let options: &[u8] = match (*without_vote, *accepts_disconnects, leader) {
+                let options: &[u8] = match (*without_vote, *has_extensions, leader) {
                     (false, false, None) => &[],
                     (true, false, None) => &[1],
                     (first, second, _) => &[first.into(), second.into()],

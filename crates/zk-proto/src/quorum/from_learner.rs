@@ -63,7 +63,7 @@ pub enum FromLearner {
         /// The sessions whose clients were active since the last answer, with their timeouts in ms.
         /// A negative timeout reports a disconnected client. The session then ends after this time,
         /// unless the client resumes it. Learners send this only to a leader that
-        /// [accepts it](super::FromLeader::LeaderInfo::accepts_disconnects).
+        /// [accepts it](super::FromLeader::LeaderInfo::has_extensions).
         touched: Vec<(SessionId, i32)>,
     },
     /// REVALIDATE (6): a client has reconnected to this server with an existing session.

@@ -11,8 +11,10 @@
 //! to read the transaction from its log.
 
 mod close_session;
+mod extended;
 mod multi;
 mod outstanding_changes;
+mod pending_children;
 mod quotas;
 
 use alloc::string::String;
@@ -83,6 +85,8 @@ pub(crate) struct WriteContext<'a> {
     pub(crate) counters: &'a mut CoreCounters,
     /// Receives the effects that report an exceeded quota or limit.
     pub(crate) effects: &'a mut Vec<Effect>,
+    /// Receives the steps of searches in the tree, which the request does not show.
+    pub(crate) steps: &'a mut usize,
     pub(crate) identities: &'a Identities,
     pub(crate) session: SessionId,
     /// Whether the session can own ephemerals, and otherwise the error for their creation. The
@@ -169,6 +173,10 @@ impl PrepProcessor {
                 self.multi = Some(PartialMulti::new(ops));
                 return self.resume_multi(context);
             }
+            Request::Extended(op) => {
+                self.multi = Some(PartialMulti::new([MultiOp::Extended(op)].into()));
+                return self.resume_multi(context);
+            }
             Request::Reconfig(_) if self.config.reconfig_enabled => Err(ErrorCode::UNIMPLEMENTED),
             Request::Reconfig(_) => Err(ErrorCode::RECONFIG_DISABLED),
             other => unreachable!("{} is no write", other.op()),
@@ -235,6 +243,7 @@ impl PrepProcessor {
             .and_then(|node| {
                 context.check_permission(&node.acl, Perms::WRITE)?;
                 let content = self.content_digest(CONFIG_PATH, Some(config.as_bytes()));
+                let data = Some(bytes::Bytes::copy_from_slice(config.as_bytes()));
                 let time_ms = context.time_ms;
                 self.outstanding.update(zxid, CONFIG_PATH, node, |node| {
                     node.stat.version = -1;
@@ -242,10 +251,11 @@ impl PrepProcessor {
                     node.stat.mzxid = zxid;
                     node.content_digest = content;
                     node.data_bytes = config.len();
+                    node.written_data.clone_from(&data);
                 });
                 Ok(Txn::SetData {
                     path: CONFIG_PATH.into(),
-                    data: Some(bytes::Bytes::copy_from_slice(config.as_bytes())),
+                    data,
                     version: -1,
                 })
             });
@@ -366,6 +376,7 @@ impl PrepProcessor {
                     node.stat.mzxid = zxid;
                     node.content_digest = content;
                     node.data_bytes = data_bytes;
+                    node.written_data = Some(data.clone().unwrap_or_default());
                 });
                 let content = data.as_deref().unwrap_or_default();
                 self.quotas
@@ -384,6 +395,7 @@ impl PrepProcessor {
                 let version = next_version(node.stat.version, version)?;
                 Ok((OpCode::CHECK, Txn::Check { path, version }))
             }
+            MultiOp::Extended(_) => unreachable!("a multi expands these operations first"),
         }
     }
 
@@ -475,6 +487,7 @@ impl PrepProcessor {
             acl: acl.as_slice().into(),
             content_digest: self.content_digest(&path, data.as_deref()),
             data_bytes,
+            written_data: Some(data.clone().unwrap_or_default()),
         };
         self.outstanding.create(zxid, &path, node, owner);
         let content = data.as_deref().unwrap_or_default();
@@ -725,7 +738,12 @@ fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
     if expected != -1 && expected != present {
         return Err(ErrorCode::BAD_VERSION);
     }
-    Ok(present.wrapping_add(1))
+    // A version is never −1, which stands for any version (ZOOKEEPER-4743).
+    Ok(if present == -2 {
+        0
+    } else {
+        present.wrapping_add(1)
+    })
 }
 
 fn size_change(before: usize, after: usize) -> i64 {

@@ -1,12 +1,15 @@
 //! Checks the operations of a multi in chunks.
 
+use alloc::string::String;
 use alloc::vec::{self, Vec};
 
 use zk_proto::{ErrorCode, MultiOp, OpCode, Txn};
 
+use super::extended::{Expansion, no_change};
+use super::pending_children::SearchBudget;
 use super::{PrepProcessor, TXN_OVERHEAD_BYTES, WriteContext, with_op_code_from_flags};
 use crate::Limit;
-use crate::scheduler::cost::{BYTES_PER_STEP, encoded_bytes, multi_op_steps};
+use crate::scheduler::cost::{BYTES_PER_STEP, SEARCH_STEPS_MAX, encoded_bytes, multi_op_steps};
 
 /// Bytes of the number of parts.
 const PART_COUNT_BYTES: usize = 4;
@@ -18,6 +21,10 @@ const PART_OVERHEAD_BYTES: usize = 8;
 pub(super) struct PartialMulti {
     /// The operations that are still to be checked.
     ops: vec::IntoIter<MultiOp>,
+    ops_begun: usize,
+    /// The rest of the expansion of the current operation, and that operation's path.
+    expansion: Option<(vec::IntoIter<MultiOp>, String)>,
+    budget: SearchBudget,
     parts: Vec<(OpCode, Txn)>,
     /// Length of the transaction's record with the parts so far.
     record_bytes: usize,
@@ -29,6 +36,9 @@ impl PartialMulti {
         Self {
             parts: Vec::with_capacity(ops.len()),
             ops: ops.into_iter(),
+            ops_begun: 0,
+            expansion: None,
+            budget: SearchBudget(SEARCH_STEPS_MAX),
             record_bytes: TXN_OVERHEAD_BYTES + PART_COUNT_BYTES,
             has_failed: false,
         }
@@ -45,22 +55,21 @@ impl PrepProcessor {
         context: &mut WriteContext<'_>,
         multi: &mut PartialMulti,
     ) -> Option<Result<(OpCode, Txn), ErrorCode>> {
-        let zxid = self.last_zxid.next();
         let (mut steps, start) = (0, context.policy.acl_entries_compared());
         while steps + context.policy.acl_entries_compared() - start < self.config.chunk_steps {
-            let Some(op) = multi.ops.next() else {
+            let Some(result) = self.prepare_next_part(context, multi, &mut steps) else {
                 let parts = core::mem::take(&mut multi.parts);
                 return Some(Ok((OpCode::MULTI, Txn::Multi(parts))));
             };
-            steps += multi_op_steps(&op);
-            let result = if multi.has_failed {
-                Err(ErrorCode::RUNTIME_INCONSISTENCY)
-            } else {
-                self.prepare_op(context, zxid, with_op_code_from_flags(op))
+            let Some(result) = result.transpose() else {
+                continue;
             };
             if result.is_err() && !multi.has_failed {
                 multi.has_failed = true;
                 self.roll_back();
+                // A failed multi has one part for each operation.
+                multi.parts.truncate(multi.ops_begun - 1);
+                multi.expansion = None;
             }
             let part = result.unwrap_or_else(|code| (OpCode::ERROR, Txn::Error(code)));
             let bytes = PART_OVERHEAD_BYTES + encoded_bytes(|out| part.1.encode(out));
@@ -73,5 +82,44 @@ impl PrepProcessor {
             steps += bytes / BYTES_PER_STEP;
         }
         None
+    }
+
+    /// Prepares one part, or expands the next operation. Returns `None` at the end of the multi.
+    fn prepare_next_part(
+        &mut self,
+        context: &mut WriteContext<'_>,
+        multi: &mut PartialMulti,
+        steps: &mut usize,
+    ) -> Option<Result<Option<(OpCode, Txn)>, ErrorCode>> {
+        let op = match &mut multi.expansion {
+            Some((ops, path)) if ops.len() == 0 => {
+                let part = no_change(path);
+                multi.expansion = None;
+                return Some(Ok(Some(part)));
+            }
+            Some((ops, _)) => ops.next()?,
+            None => multi.ops.next().inspect(|_| multi.ops_begun += 1)?,
+        };
+        *steps += multi_op_steps(&op);
+        Some(match op {
+            _ if multi.has_failed => Err(ErrorCode::RUNTIME_INCONSISTENCY),
+            MultiOp::Extended(op) => {
+                let bytes_left =
+                    (self.config.limits.txn_bytes_max).saturating_sub(multi.record_bytes);
+                let steps_left = multi.budget.0;
+                let expansion = self.expand(context, *op, &mut multi.budget, bytes_left);
+                *steps += steps_left - multi.budget.0;
+                *context.steps += steps_left - multi.budget.0;
+                expansion.map(|expansion| match expansion {
+                    Expansion::Part(part) => Some(part),
+                    Expansion::Ops(ops, path) => {
+                        multi.expansion = Some((ops.into_iter(), path));
+                        None
+                    }
+                })
+            }
+            op => (self.prepare_op(context, self.last_zxid.next(), with_op_code_from_flags(op)))
+                .map(Some),
+        })
     }
 }

@@ -11,9 +11,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+use bytes::Bytes;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use smol_str::SmolStr;
+use zk_proto::path::parent_of;
 use zk_proto::{SessionId, StatPersisted, Zxid};
 
 use crate::ChangeCounts;
@@ -29,6 +31,8 @@ pub(super) struct PendingNode {
     pub(super) acl: SharedAcl,
     pub(super) content_digest: ContentDigest,
     pub(super) data_bytes: usize,
+    /// The data of an outstanding write. `None` if the tree has the data.
+    pub(super) written_data: Option<Bytes>,
 }
 
 #[derive(Debug)]
@@ -162,6 +166,27 @@ impl OutstandingChanges {
             Some(change) => change.node.is_some(),
             None => tree.get(path).is_some(),
         }
+    }
+
+    /// The paths of the children of `parent` whose creation is outstanding, in the order of the
+    /// tree. This takes a step for each outstanding change.
+    pub(super) fn created_children(&self, parent: &str) -> Vec<SmolStr> {
+        let is_creation = |step: &&QueuedChange| {
+            let newest = self
+                .changes
+                .find(step.hash, |newest| step.has_same_path(newest));
+            let node = newest.and_then(|newest| newest.change.node.as_ref());
+            node.is_some_and(|node| node.stat.czxid == step.zxid)
+        };
+        let children = self
+            .queue
+            .iter()
+            .filter(|step| parent_of(&step.path) == parent);
+        let created = children.filter(is_creation);
+        let mut keys: Vec<_> = created.map(|step| (step.zxid, &step.path)).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        keys.into_iter().map(|(_, path)| path.clone()).collect()
     }
 
     fn latest_change(&mut self, path: &str) -> Option<&ChangeRecord> {
@@ -421,6 +446,7 @@ impl From<tree::NodeRef<'_>> for PendingNode {
             acl: node.acl().clone(),
             content_digest: node.content_digest(),
             data_bytes: node.data().map_or(0, <[u8]>::len),
+            written_data: None,
         }
     }
 }

@@ -6,7 +6,7 @@ use zk_proto::Request;
 
 use super::Replica;
 use crate::IncomingRequest;
-use crate::scheduler::cost::{encoded_bytes, request_steps};
+use crate::scheduler::cost::{CHANGE_STEPS, encoded_bytes, request_steps, search_steps};
 use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
 use crate::session::ConnSlot;
 
@@ -47,7 +47,13 @@ impl Replica {
         {
             return Err(WaitReason::OwnInput);
         }
-        let steps = request_steps(self.next_request(slot)) + who.forwarding_steps();
+        let request = self.next_request(slot);
+        let mut steps = request_steps(request) + who.forwarding_steps();
+        if request.is_extension() {
+            let search_steps = search_steps(request, &self.tree);
+            steps += search_steps;
+            self.steps += search_steps / CHANGE_STEPS;
+        }
         let open = self.session_of(slot);
         let (is_pipelined, answer_number) = (open.has_unanswered(), open.submitted_count() + 1);
         let scheduler = &mut self.scheduler;

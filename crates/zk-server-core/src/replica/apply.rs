@@ -128,7 +128,15 @@ impl Replica {
         }
         if let Some(mut audited) = answered.audited {
             audited.set_result(&result);
+            if answered.extended.is_some() {
+                audited.set_expansion(txn);
+            }
             self.effects.push(Effect::Audit(audited));
+        }
+        if let (Some(extended), Txn::Multi(parts)) = (answered.extended, txn)
+            && let Ok(Response::Multi(results)) = result
+        {
+            result = extended.to_response(parts, results);
         }
         let Some(slot) = slot else {
             return;

@@ -30,15 +30,15 @@ impl Replica {
     /// Handles the handshake of a client. Returns the requested session, or `None` if the client
     /// was refused. The connection then waits for [`attach_session`](Self::attach_session).
     ///
-    /// The current epoch begins with the zxid `epoch`. The client gets a disconnect timeout only if
-    /// `accepts_disconnects` is set: the server that makes transactions must support it.
+    /// The current epoch begins with the zxid `epoch`. The client gets a disconnect timeout and
+    /// the extensions only if the server that makes transactions `has_extensions`.
     pub(crate) fn on_connect(
         &mut self,
         conn: ConnId,
         identities: Identities,
         request: &ConnectRequest,
         epoch: Zxid,
-        accepts_disconnects: bool,
+        has_extensions: bool,
         has_only_our_members: bool,
     ) -> Option<RequestedSession> {
         let ours = self.tree.last_zxid().max(epoch);
@@ -57,7 +57,7 @@ impl Replica {
             session_timeout,
             disconnect_timeout: self
                 .granted_disconnect_timeout(request, session_timeout)
-                .filter(|_| accepts_disconnects)
+                .filter(|_| has_extensions)
                 .map(|timeout_ms| DisconnectTimeout {
                     timeout_ms,
                     epoch: epoch.epoch(),
@@ -66,6 +66,9 @@ impl Replica {
             identities,
             password: Default::default(),
             has_read_only_byte: request.read_only.is_some(),
+            has_extensions,
+            wants_extensions: request.has_extensions,
+            is_keeper_client: false,
             queue: ConnectionQueue::default(),
             is_closing: false,
         };
@@ -239,6 +242,7 @@ impl Replica {
             password: Bytes::copy_from_slice(&conn.password),
             read_only: conn.has_read_only_byte.then_some(self.is_read_only),
             disconnect: conn.disconnect_timeout,
+            has_extensions: conn.has_extensions && conn.wants_extensions,
         };
         let conn = conn.id;
         self.effects.push(Effect::Accept { conn, response });

@@ -4,23 +4,35 @@
 //! When it pauses, it takes a copy-on-write view, so its reply shows one state of the tree. It ends
 //! with an error as soon as its reply exceeds the limit.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::{self, Vec};
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::{
-    ChunkedBuffer, ErrorCode, MultiResult, ReadOp, Record as _, Response, SessionId, Stat,
-    Writer as _,
+    ChunkedBuffer, ErrorCode, List, MultiResult, OpCode, ReadOp, Record as _, Response, SessionId,
+    Stat, Writer as _,
 };
 
 use crate::Limit;
-use crate::replica::reader::TreeReader;
+use crate::replica::filtered_list::FilteredList;
+use crate::replica::reader::{ReadAnswer, TreeReader};
 use crate::scheduler::cost::{BYTES_PER_STEP, ITEM_STEPS, lookup_steps};
-use crate::tree::{ChildCursor, NodeNames, NodeRef, SharedAcl, Tree};
+use crate::tree::{ChildCursor, NodeRef, NodeView, SharedAcl, Tree};
 
 /// The longest possible reply, even without a configured limit. Its length must fit into the header
 /// of a frame.
 const CONTENT_BYTES_MAX: usize = 1 << 30;
+
+/// The memory of a part that is not encoded yet, with the data that it may have copied.
+const WAITING_PART_BYTES: usize = 512;
+
+/// In Keeper's multiRead, each item counts as this many bytes at least. Otherwise, lists whose
+/// filter rejects all children would have no limit.
+const ITEM_BYTES_MIN: usize = 4;
+
+/// The answer to a read, after its last item.
+pub(crate) type ReadResult = Result<Response, ErrorCode>;
 
 /// A read that is done in steps.
 #[derive(Debug)]
@@ -29,9 +41,11 @@ pub(crate) struct LongRead {
     children: ChildCursor,
     remaining: RemainingRead,
     /// The names at the beginning of the read. `None` until it pauses.
-    view: Option<NodeNames<'static>>,
+    view: Option<NodeView<'static>>,
     content: ChunkedBuffer,
     bytes_max: usize,
+    /// The number of items so far, including those that a filter has rejected.
+    item_count: usize,
 }
 
 /// The part of the reply that follows the children.
@@ -41,6 +55,9 @@ enum RemainingRead {
     Multi(vec::IntoIter<Option<(SharedAcl, NodeContent)>>),
     /// The stat for getChildren2. `None` for getChildren.
     Stat(Option<Stat>),
+    List(Box<FilteredList>),
+    /// The parts of ClickHouse Keeper's form of multiRead. The next one is at the end.
+    Parts(Vec<(OpCode, Result<ReadAnswer, ErrorCode>)>),
     Ephemerals {
         nodes: vec::IntoIter<u32>,
         prefix: String,
@@ -64,6 +81,7 @@ impl LongRead {
             view: None,
             content: ChunkedBuffer::default(),
             bytes_max: bytes_max.min(CONTENT_BYTES_MAX),
+            item_count: 0,
         }
     }
 
@@ -72,9 +90,7 @@ impl LongRead {
             let node = tree.get(op.path())?;
             let content = match op {
                 ReadOp::GetData { .. } => NodeContent::Data(node.data_bytes(), node.stat()),
-                ReadOp::GetChildren { .. } => {
-                    NodeContent::Children(node.num_children(), node.child_cursor())
-                }
+                _ => NodeContent::Children(node.num_children(), node.child_cursor()),
             };
             Some((node.acl().clone(), content))
         };
@@ -87,6 +103,23 @@ impl LongRead {
         read.children = node.child_cursor();
         read.content.put_length(node.num_children());
         read
+    }
+
+    pub(crate) fn for_list(node: NodeRef<'_>, list: &List, bytes_max: usize) -> Self {
+        let list = Box::new(FilteredList::new(list, node.stat()));
+        let children = node.child_cursor();
+        Self {
+            children,
+            ..Self::new(RemainingRead::List(list), bytes_max)
+        }
+    }
+
+    pub(crate) fn for_parts(
+        mut parts: Vec<(OpCode, Result<ReadAnswer, ErrorCode>)>,
+        bytes_max: usize,
+    ) -> Self {
+        parts.reverse();
+        Self::new(RemainingRead::Parts(parts), bytes_max)
     }
 
     /// Lists the ephemerals of the session whose paths begin with `prefix`. The prefix is text, not
@@ -112,21 +145,69 @@ impl LongRead {
 
     /// Keeps later transactions out of the reply. Returns the memory of the read, in bytes.
     pub(crate) fn pause(&mut self, tree: &Tree) -> usize {
-        self.view.get_or_insert_with(|| tree.names().to_view());
-        self.content.len()
+        self.view.get_or_insert_with(|| tree.node_view().to_view());
+        match &self.remaining {
+            RemainingRead::Parts(parts) => self.reply_bytes() + parts.len() * WAITING_PART_BYTES,
+            _ => self.reply_bytes(),
+        }
     }
 
-    /// Reads the next item. Returns its steps, and after the last item the response.
+    fn reply_bytes(&self) -> usize {
+        self.content.len()
+            + match &self.remaining {
+                RemainingRead::List(list) => list.len(),
+                RemainingRead::Parts(parts) => match parts.last() {
+                    Some((_, Ok(ReadAnswer::Chunked(part)))) => part.reply_bytes(),
+                    _ => 0,
+                },
+                _ => 0,
+            }
+    }
+
+    /// Reads the next item. Returns its steps, and after the last item the result.
     pub(crate) fn read_next(
         &mut self,
         reader: TreeReader<'_>,
-    ) -> (usize, Result<Option<Response>, Limit>) {
-        let current = reader.tree.names();
-        let names = self.view.as_ref().unwrap_or(&current);
-        let length = self.content.len();
-        let mut steps = ITEM_STEPS;
-        if let Some(name) = names.next_child(&mut self.children) {
-            self.content.put_string(name);
+    ) -> (usize, Result<Option<ReadResult>, Limit>) {
+        let (view, current) = (self.view.take(), reader.tree.node_view());
+        let (length, mut steps) = (self.reply_bytes(), ITEM_STEPS);
+        let result = self.read_item(reader, view.as_ref().unwrap_or(&current), &mut steps);
+        self.view = view;
+        let bytes = self.reply_bytes();
+        steps += bytes.saturating_sub(length) / BYTES_PER_STEP;
+        self.item_count += 1;
+        let result = match self.remaining {
+            RemainingRead::Parts(_) if self.item_count > self.bytes_max / ITEM_BYTES_MIN => {
+                Err(Limit::MultiReadBytes)
+            }
+            _ if bytes <= self.bytes_max => Ok(result),
+            RemainingRead::Multi(_) | RemainingRead::Parts(_) => Err(Limit::MultiReadBytes),
+            _ => Err(Limit::ListBytes),
+        };
+        (steps, result)
+    }
+
+    fn read_item(
+        &mut self,
+        reader: TreeReader<'_>,
+        names: &NodeView<'_>,
+        steps: &mut usize,
+    ) -> Option<ReadResult> {
+        if let Some(child) = names.next_child(&mut self.children) {
+            match &mut self.remaining {
+                RemainingRead::List(list) => return list.add(reader, &child).err().map(Err),
+                _ => self.content.put_string(child.name()),
+            }
+        } else if let RemainingRead::Parts(parts) = &mut self.remaining
+            && let Some((op, part)) = parts.last_mut()
+        {
+            let result = match part {
+                Ok(ReadAnswer::Chunked(read)) => read.read_item(reader, names, steps)?,
+                Ok(ReadAnswer::Complete(response)) => Ok(response.clone()),
+                Err(code) => Err(*code),
+            };
+            MultiResult::Extended(*op, result.map(Box::new)).encode(&mut self.content);
+            parts.pop();
         } else if let RemainingRead::Multi(nodes) = &mut self.remaining
             && let Some(node) = nodes.next()
         {
@@ -139,31 +220,28 @@ impl LongRead {
             && let Some(node) = nodes.next()
         {
             let path = names.path(node);
-            steps += lookup_steps(&path);
+            *steps += lookup_steps(&path);
             if path.starts_with(prefix.as_str()) {
                 self.content.put_string(&path);
                 *count += 1;
             }
         } else {
-            return (steps, Ok(Some(self.take_response())));
+            return Some(Ok(self.take_response()));
         }
-        steps += (self.content.len() - length) / BYTES_PER_STEP;
-        let result = match self.remaining {
-            _ if self.content.len() <= self.bytes_max => Ok(None),
-            RemainingRead::Multi(_) => Err(Limit::MultiReadBytes),
-            RemainingRead::Stat(_) | RemainingRead::Ephemerals { .. } => Err(Limit::ListBytes),
-        };
-        (steps, result)
+        None
     }
 
     fn take_response(&mut self) -> Response {
         let mut content = core::mem::take(&mut self.content);
         let mut before = None;
-        match &self.remaining {
-            RemainingRead::Multi(_) => MultiResult::encode_end(&mut content),
+        match &mut self.remaining {
+            RemainingRead::Multi(_) | RemainingRead::Parts(_) => {
+                MultiResult::encode_end(&mut content)
+            }
+            RemainingRead::List(list) => list.finish(&mut content),
             RemainingRead::Stat(Some(stat)) => stat.encode(&mut content),
             RemainingRead::Stat(None) => {}
-            &RemainingRead::Ephemerals { count, .. } => {
+            &mut RemainingRead::Ephemerals { count, .. } => {
                 before.insert(BytesMut::new()).put_length(count);
             }
         }

@@ -22,10 +22,13 @@ mod admission;
 mod apply;
 mod connect;
 mod events;
+mod filtered_list;
+mod keeper;
 mod local_sessions;
 mod login;
 mod long_read;
 mod long_txn;
+mod page;
 mod reader;
 mod requests;
 mod serve;
@@ -146,6 +149,7 @@ impl Replica {
             0,
             "local sessions outlived their role"
         );
+        self.counters = self.total_counters();
         self.tree = recovered.tree;
         self.history.reset(recovered.last_txn);
         self.sessions = SessionTable::new(&recovered.sessions);
@@ -201,7 +205,7 @@ impl Replica {
     /// Closes a connection. Requests that still arrive on it are ignored.
     pub(crate) fn close_connection(&mut self, slot: ConnSlot, reason: CloseReason) {
         self.flush_outputs(slot);
-        if reason == CloseReason::NotServing {
+        if matches!(reason, CloseReason::NotServing | CloseReason::Shed) {
             self.cancel_disconnect_timeout(slot);
         }
         let conn = self.conns.get(slot).id;
@@ -240,6 +244,14 @@ impl Replica {
 
 /// Information about the server.
 impl Replica {
+    /// The counters, including those that the current tree keeps.
+    pub(crate) const fn total_counters(&self) -> CoreCounters {
+        let mut counters = self.counters;
+        counters.ttl_nodes_created += self.tree.ttl_nodes_created;
+        counters.ttl_nodes_deleted += self.tree.ttl_nodes_deleted;
+        counters
+    }
+
     pub(crate) fn held_bytes(&self) -> usize {
         let outputs = self.events.pending_outputs * size_of::<PendingOutput>();
         self.held_bytes.get() + outputs + self.watches.total_bytes()

@@ -1,6 +1,6 @@
 //! The answers to reads. They depend only on the tree and on the client's identities.
 
-use zk_proto::{ErrorCode, Perms, Request, Response, SessionId};
+use zk_proto::{ErrorCode, List, Perms, Request, Response, SessionId};
 
 use crate::auth::{AccessPolicy, Identities};
 use crate::replica::long_read::LongRead;
@@ -8,6 +8,7 @@ use crate::replica::watch_table::WatchListKind;
 use crate::tree::{NodeRef, SharedAcl, Tree};
 
 /// The answer to a read.
+#[derive(Debug)]
 pub(crate) enum ReadAnswer {
     /// The complete response.
     Complete(Response),
@@ -45,6 +46,11 @@ impl<'a> TreeReader<'a> {
                 let read = LongRead::for_children(node, stat, self.list_bytes_max);
                 return Ok(ReadAnswer::Chunked(read));
             }
+            Request::List(list) => {
+                let node = self.readable_node(&list.path)?;
+                let read = LongRead::for_list(node, list, self.list_bytes_max);
+                return Ok(ReadAnswer::Chunked(read));
+            }
             Request::GetEphemerals { prefix } => {
                 let read =
                     LongRead::for_ephemerals(self.tree, self.session, prefix, self.list_bytes_max);
@@ -56,7 +62,7 @@ impl<'a> TreeReader<'a> {
                 Response::Number(i32::try_from(count).unwrap_or(i32::MAX))
             }
             Request::WhoAmI => Response::Identities(self.identities.user_names()),
-            Request::Sync { path } => Response::Path(path.clone()),
+            Request::Sync { path } | Request::QuorumSync { path } => Response::Path(path.clone()),
             Request::Ping => Response::Empty,
             other => unreachable!("{} is no read", other.op()),
         };
@@ -67,7 +73,7 @@ impl<'a> TreeReader<'a> {
         self.policy.authorize(self.identities, acl, Perms::READ)
     }
 
-    fn readable_node(self, path: &str) -> Result<NodeRef<'a>, ErrorCode> {
+    pub(super) fn readable_node(self, path: &str) -> Result<NodeRef<'a>, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?;
         if self.may_read(node.acl()) {
             Ok(node)
@@ -104,7 +110,10 @@ pub(crate) fn watch_to_set<'a>(
         | (Request::GetData { path, watch: true }, Ok(_)) => Some((path, WatchListKind::Data)),
         (
             Request::GetChildren { path, watch: true }
-            | Request::GetChildren2 { path, watch: true },
+            | Request::GetChildren2 { path, watch: true }
+            | Request::List(List {
+                path, watch: true, ..
+            }),
             Ok(_),
         ) => Some((path, WatchListKind::Children)),
         _ => None,

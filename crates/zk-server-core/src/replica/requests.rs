@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use alloc::string::String;
 
-use zk_proto::{ErrorCode, OpCode, Request, Response, SessionId, Xid, Zxid};
+use zk_proto::{ErrorCode, OpCode, ReadOp, Request, Response, SessionId, Xid, Zxid};
 
 use super::Replica;
 use super::long_read::LongRead;
@@ -13,6 +13,7 @@ use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
 use crate::scheduler::cost::{ITEM_STEPS, out_of_turn_steps, request_steps};
 use crate::scheduler::queue::{DeferredRequest, ReplyZxid, RequestAction};
 use crate::session::ConnSlot;
+use crate::session::extended_write::ExtendedWrite;
 use crate::session::request_kind::RequestKind;
 use crate::session::table::SubmittedRequest;
 use crate::{AuditedWrite, CloseReason, Effect, IncomingRequest, Limit};
@@ -55,7 +56,13 @@ impl Replica {
             Ok(Request::CloseSession) if self.is_local_session(session) => {
                 RequestAction::CloseLocalSession
             }
-            Ok(request) if is_submitted(&request) => return Some(request),
+            Ok(request) if is_submitted(&request) => {
+                if self.conns.get(slot).has_extensions || !request.is_extension() {
+                    return Some(request);
+                }
+                // Apache's leader would never answer.
+                answer(ReplyZxid::LastApplied, Err(ErrorCode::UNIMPLEMENTED), None)
+            }
             Ok(Request::Auth(auth)) => self.authenticate(slot, auth)?,
             Ok(Request::Sasl { .. }) => self.on_sasl_outcome(slot, sasl),
             Ok(Request::Unsupported(op)) => {
@@ -137,6 +144,7 @@ impl Replica {
             after_zxid,
             is_ephemeral_in_local_session: kind == RequestKind::CreateEphemeral && is_local,
             kind,
+            extended: ExtendedWrite::of(request),
             audited: self.config.is_audited.then(audit).flatten(),
         };
         let session = conn.session_slot;
@@ -225,7 +233,14 @@ impl Replica {
                     restoring,
                 )));
             }
+            Request::MultiRead(ops) if self.conns.get(slot).is_keeper_client => {
+                let read = self.begin_keeper_multi_read(slot, ops)?;
+                return Ok(RequestProgress::Chunked(RemainingWork::Read(read)));
+            }
             Request::MultiRead(ops) => {
+                if ops.iter().any(|op| matches!(op, ReadOp::Keeper(_))) {
+                    return Err(ErrorCode::MARSHALLING_ERROR);
+                }
                 if ops.len() > self.config.limits.multi_read_ops_max {
                     return Err(self.reject_over_limit(slot, Limit::MultiReadOps));
                 }
@@ -233,7 +248,17 @@ impl Replica {
                 let read = LongRead::for_multi_read(&self.tree, &ops, bytes_max);
                 return Ok(RequestProgress::Chunked(RemainingWork::Read(read)));
             }
-            request => return self.read(slot, &request),
+            Request::Page(request) => {
+                let (page, steps) = self.tree_reader(slot).read_page(&request)?;
+                self.steps += steps;
+                Response::Page(Box::new(page))
+            }
+            request => match self.read(slot, &request)? {
+                ReadAnswer::Complete(response) => response,
+                ReadAnswer::Chunked(read) => {
+                    return Ok(RequestProgress::Chunked(RemainingWork::Read(read)));
+                }
+            },
         };
         Ok(RequestProgress::Complete(response))
     }
@@ -250,15 +275,23 @@ impl Replica {
         }
     }
 
-    fn read(&mut self, slot: ConnSlot, request: &Request) -> Result<RequestProgress, ErrorCode> {
+    /// Begins a read, and sets its watch.
+    #[inline]
+    pub(super) fn read(
+        &mut self,
+        slot: ConnSlot,
+        request: &Request,
+    ) -> Result<ReadAnswer, ErrorCode> {
+        if self.config.announces_keeper_features
+            && let Some(response) = self.read_keeper_node(slot, request)
+        {
+            return Ok(ReadAnswer::Complete(response));
+        }
         let result = self.tree_reader(slot).read(request);
         if let Some((path, watch_list)) = watch_to_set(request, &result) {
             self.add_standard_watch(slot, path, watch_list)?;
         }
-        Ok(match result? {
-            ReadAnswer::Complete(response) => RequestProgress::Complete(response),
-            ReadAnswer::Chunked(read) => RequestProgress::Chunked(RemainingWork::Read(read)),
-        })
+        result
     }
 }
 

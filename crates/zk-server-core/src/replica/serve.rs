@@ -143,15 +143,15 @@ impl Replica {
         while self.steps_done() < end {
             let result = match &mut work {
                 RemainingWork::SetWatches(watches) => {
-                    Ok((!self.restore_next_watch(slot, watches)).then_some(Response::Empty))
+                    (!self.restore_next_watch(slot, watches)).then_some(Ok(Response::Empty))
                 }
                 RemainingWork::Read(read) => {
                     let (steps, result) = read.read_next(self.tree_reader(slot));
                     self.steps += steps;
-                    result.map_err(|limit| self.reject_over_limit(slot, limit))
+                    result.unwrap_or_else(|limit| Some(Err(self.reject_over_limit(slot, limit))))
                 }
             };
-            if let Some(result) = result.transpose() {
+            if let Some(result) = result {
                 let (header, response) = split_result(xid, zxid, result);
                 return match self.conns.get(slot).queue.outputs.peek() {
                     Some(event) if event.zxid() > zxid => self.send_reply(slot, header, response),

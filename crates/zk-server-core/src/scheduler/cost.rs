@@ -1,7 +1,7 @@
 //! The cost of work, in *steps*. A step takes about 0.05 µs. The comparison of one entry of a long
 //! ACL is one step too, which [`AccessPolicy`](crate::auth::AccessPolicy) counts itself.
 
-use zk_proto::{MultiOp, ReadOp, Request, SessionId, Txn, Writer};
+use zk_proto::{ExtendedOp, List, MultiOp, ReadOp, Request, SessionId, Txn, Writer};
 
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::tree::{NodeRef, Tree};
@@ -15,6 +15,8 @@ pub(crate) const ITEM_STEPS: usize = 8;
 pub(crate) const CHANGE_STEPS: usize = 32;
 /// Steps for each turn of a connection, which usually causes a write to its socket.
 pub(crate) const SOCKET_STEPS: usize = 256;
+/// The most steps for the searches of one multi, or for one page. Neither can pause.
+pub(crate) const SEARCH_STEPS_MAX: usize = 400_000;
 
 /// The steps for finding a znode. Every second byte of a path can begin another level.
 pub(crate) const fn lookup_steps(path: &str) -> usize {
@@ -38,7 +40,37 @@ pub(crate) fn multi_op_steps(op: &MultiOp) -> usize {
         }
         MultiOp::SetData { path, data, .. } => write_steps(path, data.as_deref(), 0),
         MultiOp::Delete { path, .. } | MultiOp::Check { path, .. } => change_steps(path),
+        MultiOp::Extended(op) => extended_op_steps(op),
     }
+}
+
+fn extended_op_steps(op: &ExtendedOp) -> usize {
+    2 * change_steps(op.path()) + encoded_bytes(|out| op.encode(out)) / ITEM_STEPS
+}
+
+/// Estimates the further steps that the leader takes to search the tree for a write. Each znode
+/// that this function visits counts too.
+pub(crate) fn search_steps(request: &Request, tree: &Tree) -> usize {
+    let mut steps = 0;
+    for op in request.extended_ops() {
+        let (path, each) = (op.path(), change_steps(op.path()));
+        let count_max = SEARCH_STEPS_MAX.saturating_sub(steps) / ITEM_STEPS;
+        steps += match op {
+            ExtendedOp::RemoveRecursive { .. } => each * tree.descendant_count(path).unwrap_or(0),
+            ExtendedOp::Take(take) => {
+                let claims = take.claims.as_ref().and_then(|claims| tree.get(claims));
+                let mut wanted = take.count_max as usize + claims.map_or(0, |it| it.num_children());
+                let names = tree.get(path).into_iter().flat_map(|node| node.children());
+                let visited = names.take(count_max).take_while(|name| {
+                    wanted = wanted.saturating_sub(usize::from(take.selects(name)));
+                    wanted > 0
+                });
+                each * visited.count()
+            }
+            _ => 0,
+        };
+    }
+    steps.min(SEARCH_STEPS_MAX)
 }
 
 /// The steps that a request takes, whatever the tree contains.
@@ -51,6 +83,7 @@ pub(crate) fn request_steps(request: &Request) -> usize {
         Request::SetAcl { path, acl, .. } => write_steps(path, None, acl.len()),
         Request::Delete { path, .. } => change_steps(path),
         Request::Multi(ops) => CHANGE_STEPS + ops.iter().map(multi_op_steps).sum::<usize>(),
+        Request::Extended(op) => CHANGE_STEPS + extended_op_steps(op),
         Request::MultiRead(ops) => {
             ITEM_STEPS + ops.iter().map(|op| lookup_steps(op.path())).sum::<usize>()
         }
@@ -73,6 +106,7 @@ pub(crate) fn out_of_turn_steps(request: &Request, tree: &Tree, session: Session
         | Request::GetData { watch: true, .. }
         | Request::GetChildren { watch: true, .. }
         | Request::GetChildren2 { watch: true, .. }
+        | Request::List(List { watch: true, .. })
         | Request::AddWatch(_)
         | Request::CheckWatches { .. }
         | Request::RemoveWatches { .. }
@@ -81,10 +115,13 @@ pub(crate) fn out_of_turn_steps(request: &Request, tree: &Tree, session: Session
         Request::GetChildren { path, .. } | Request::GetChildren2 { path, .. } => names(path),
         Request::MultiRead(ops) => (ops.iter())
             .map(|op| match op {
-                ReadOp::GetData { path, .. } => data(path),
-                ReadOp::GetChildren { path, .. } => names(path),
+                ReadOp::GetData { path, watch: false } => data(path),
+                ReadOp::GetChildren { path, watch: false } => names(path),
+                _ => super::FORCED_STEPS_MAX,
             })
             .sum(),
+        Request::List(list) => 2 * names(&list.path),
+        Request::Page(page) => names(&page.path).min(SEARCH_STEPS_MAX),
         Request::GetEphemerals { .. } => ephemeral_steps(tree, session),
         _ => 0,
     }

@@ -378,6 +378,7 @@ impl TxnSequencer {
             policy: &replica.policy,
             counters: &mut replica.counters,
             effects: &mut replica.effects,
+            steps: &mut replica.steps,
             identities: &multi.identities,
             session: multi.session,
             may_own_ephemerals: multi.may_own_ephemerals,

@@ -66,6 +66,7 @@ impl<'a> Requester<'a> {
             policy: &replica.policy,
             counters: &mut replica.counters,
             effects: &mut replica.effects,
+            steps: &mut replica.steps,
             identities,
             session: self.session,
             may_own_ephemerals: match scope {

@@ -226,6 +226,16 @@ impl Core {
         }
     }
 
+    /// Closes a connection so that its client can move to another server. The session keeps its
+    /// whole session timeout. Returns false if the connection has already ended.
+    pub fn shed_connection(&mut self, conn: ConnId) -> bool {
+        let Some(slot) = self.replica.conns.slot_of(conn) else {
+            return false;
+        };
+        self.replica.close_connection(slot, CloseReason::Shed);
+        true
+    }
+
     /// A view of the current state.
     #[must_use]
     pub fn snapshot_view(&self) -> SnapshotView {
@@ -264,12 +274,12 @@ impl Core {
         // This server has every transaction that was committed in older epochs. If a client has
         // seen a later zxid of an older epoch, it read a transaction that was never committed and
         // is lost.
-        let (epoch, accepts_disconnects) = match &processor {
+        let (epoch, has_extensions) = match &processor {
             RequestProcessor::None | RequestProcessor::ReadOnly(_) => (0, false),
             RequestProcessor::Standalone(_) => (0, true),
             RequestProcessor::Leader(_, member) => (member.current_epoch, true),
             RequestProcessor::Learner(learner, member) => {
-                (member.current_epoch, learner.accepts_disconnects())
+                (member.current_epoch, learner.has_extensions())
             }
         };
         let epoch = Zxid::of_epoch(epoch);
@@ -280,8 +290,7 @@ impl Core {
                 member.has_only_our_members()
             }
         };
-        let Some(wanted) =
-            replica.on_connect(conn, who, request, epoch, accepts_disconnects, are_ours)
+        let Some(wanted) = replica.on_connect(conn, who, request, epoch, has_extensions, are_ours)
         else {
             return;
         };
@@ -404,7 +413,7 @@ impl Core {
                 sequencer.submit_write(replica, from, Ok(request.into()), now);
             }
             RequestProcessor::Leader(leader, member) => {
-                if let Request::Sync { path } = &request {
+                if let Request::Sync { path } | Request::QuorumSync { path } = &request {
                     replica.record_submitted(slot, xid, member.appended_zxid, &request);
                     let session = replica.conns.get(slot).session;
                     leader.on_client_sync(
@@ -412,6 +421,7 @@ impl Core {
                         session,
                         xid,
                         path.clone(),
+                        request.op(),
                     );
                 } else {
                     let sequencer = leader.sequencer_mut().expect("clients are served");
@@ -429,7 +439,7 @@ impl Core {
 }
 
 const fn is_write_or_sync(request: &Request) -> bool {
-    request.is_write() || matches!(request, Request::Sync { .. })
+    request.is_write() || request.is_sync()
 }
 
 /// Notes that a client of this server waits for the transaction of its request. If the request

@@ -273,6 +273,6 @@ impl Core {
     /// Counters since the start.
     #[must_use]
     pub const fn counters(&self) -> CoreCounters {
-        self.replica.counters
+        self.replica.total_counters()
     }
 }

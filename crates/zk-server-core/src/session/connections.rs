@@ -33,6 +33,12 @@ pub(crate) struct ClientConnection {
     pub(crate) password: [u8; zk_proto::PASSWORD_BYTES],
     /// Whether the client uses the handshake with the byte for read-only servers.
     pub(crate) has_read_only_byte: bool,
+    /// Whether the server that makes transactions accepts extensions.
+    pub(crate) has_extensions: bool,
+    /// Whether the handshake has requested the extensions.
+    pub(crate) wants_extensions: bool,
+    /// Whether the client has read the feature flags of ClickHouse Keeper.
+    pub(crate) is_keeper_client: bool,
     pub(crate) queue: ConnectionQueue,
     /// Whether the server closes the connection after answering the waiting requests. It accepts no
     /// more requests.

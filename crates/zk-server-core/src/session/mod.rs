@@ -1,6 +1,7 @@
 //! The sessions and connections of clients: their tables, ids, passwords and expiry.
 
 pub(crate) mod connections;
+pub(crate) mod extended_write;
 pub(crate) mod ids;
 pub(crate) mod passwords;
 pub(crate) mod remote_local;

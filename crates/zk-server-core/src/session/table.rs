@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use hashbrown::HashMap;
 use zk_proto::{SessionId, SnapshotSession, Xid, Zxid};
 
+use crate::session::extended_write::ExtendedWrite;
 use crate::session::request_kind::RequestKind;
 use crate::session::{ConnSlot, SessionSlot};
 use crate::util::slab::Slab;
@@ -48,6 +49,7 @@ pub(crate) struct SubmittedRequest {
     /// error code.
     pub(crate) is_ephemeral_in_local_session: bool,
     pub(crate) kind: RequestKind,
+    pub(crate) extended: Option<Box<ExtendedWrite>>,
     pub(crate) audited: Option<Box<AuditedWrite>>,
 }
 
@@ -239,6 +241,7 @@ mod tests {
 
     fn submitted_request(xid: i32, after: i64) -> SubmittedRequest {
         SubmittedRequest {
+            extended: None,
             audited: None,
             xid: Xid(xid),
             conn: CONN,

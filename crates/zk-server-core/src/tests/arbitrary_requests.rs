@@ -56,7 +56,7 @@ fn assert_recovers(world: &StandaloneWorld) {
 #[test]
 fn the_server_survives_every_operation_code_with_simple_bodies() {
     let mut world = new_world();
-    for op in -128..=127 {
+    for op in (-128..=127).chain(500..=507).chain(2000..=2005) {
         for body in [
             &[][..],
             &[0; 64],
@@ -75,7 +75,8 @@ proptest! {
     #[test]
     fn the_server_survives_random_bodies(
         requests in prop::collection::vec(
-            (prop_oneof![-20..=30i32, 99..=110i32], prop::collection::vec(any::<u8>(), 0..80)),
+            (prop_oneof![-20..=30i32, 99..=110i32, 500..=506i32, 2001..=2004i32],
+                prop::collection::vec(any::<u8>(), 0..80)),
             1..40,
         )
     ) {

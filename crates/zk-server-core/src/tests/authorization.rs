@@ -1,16 +1,18 @@
 //! Authorization: every operation, in every form in which a client can request it, with every set
 //! of permissions and every kind of identity, compared with a table.
 
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
 use zk_proto::{
-    Acl, AddWatchMode, ErrorCode, Id, MultiOp, MultiResult, OpCode, Perms, Request, Response,
-    SetWatches, Zxid,
+    Acl, AddWatchMode, ErrorCode, ExtendedOp, Id, MultiOp, MultiResult, OpCode, PageRequest, Perms,
+    Request, Response, SetWatches, Zxid,
 };
 
+use super::extensions::{ANY_STAT, add_request, extended, list_request, take_request};
 use super::standalone::{StandaloneClient, StandaloneWorld, connect_request};
 use super::{
     acl_entry, add_auth_request, add_watch_request, check_op, check_watches_request, create_op,
@@ -109,6 +111,7 @@ fn writes_with_perms() -> [(MultiOp, Perms); 4] {
 
 fn requests_with_perms(acl: &[Acl]) -> Vec<(Request, Perms)> {
     let path = || String::from(NODE);
+    let create = super::create_with_op_code(OpCode::CREATE, NODE, zk_proto::CreateMode::Persistent);
     vec![
         (create_request("/p/new"), Perms::CREATE),
         (delete_request(NODE), Perms::DELETE),
@@ -120,6 +123,48 @@ fn requests_with_perms(acl: &[Acl]) -> Vec<(Request, Perms)> {
         (get_children2_request(NODE, false), Perms::READ),
         (Request::GetAcl { path: path() }, Perms::READ | Perms::ADMIN),
         (Request::GetAllChildrenNumber { path: path() }, Perms::READ),
+        (
+            extended(ExtendedOp::CheckNotExists {
+                path: path(),
+                version: -7,
+            }),
+            Perms::READ,
+        ),
+        (
+            extended(ExtendedOp::CreateIfNotExists(create)),
+            Perms::CREATE,
+        ),
+        (
+            extended(ExtendedOp::RemoveRecursive {
+                path: path(),
+                count_max: 1,
+            }),
+            Perms::DELETE,
+        ),
+        (
+            extended(ExtendedOp::CheckStat {
+                path: path(),
+                version: -1,
+                stat: ANY_STAT,
+            }),
+            Perms::READ,
+        ),
+        (
+            extended(ExtendedOp::TryRemove {
+                path: path(),
+                version: -1,
+            }),
+            Perms::DELETE,
+        ),
+        (list_request(NODE, None), Perms::READ),
+        (list_request(PARENT, Some((true, true))), Perms::READ),
+        (
+            Request::Page(Box::new(PageRequest {
+                path: path(),
+                ..Default::default()
+            })),
+            Perms::READ,
+        ),
     ]
 }
 
@@ -127,6 +172,7 @@ fn requests_with_perms(acl: &[Acl]) -> Vec<(Request, Perms)> {
 fn unrestricted_requests() -> Vec<Request> {
     vec![
         sync_request(),
+        Request::QuorumSync { path: NODE.into() },
         Request::Ping,
         Request::WhoAmI,
         get_ephemerals_request(""),
@@ -169,6 +215,28 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
         };
         let refused = results == [MultiResult::Error(ErrorCode::NO_AUTH)];
         assert_eq!(refused, !has(Perms::READ), "{case}: {results:?}");
+    }
+    let (read, write) = (has(Perms::READ), has(Perms::WRITE));
+    let item = create_with_acl_request("/p/0000000000", "", fixture.acl.clone());
+    _ = fixture.world.call(&fixture.admin, item);
+    (fixture.world).call_ok(&fixture.admin, set_data_request(NODE, ""));
+    for (request, is_allowed) in [
+        (add_request(NODE, None), read && write),
+        (
+            take_request(PARENT, "", NODE),
+            read && write && has(Perms::DELETE),
+        ),
+    ] {
+        let expected = if is_allowed {
+            Ok(())
+        } else {
+            Err(ErrorCode::NO_AUTH)
+        };
+        assert_eq!(
+            fixture.world.call(&asker, request).map(drop),
+            expected,
+            "{case}"
+        );
     }
     for request in unrestricted_requests() {
         let shown = format!("{case}: {}", request.op());
@@ -331,7 +399,7 @@ fn the_table_contains_every_operation() {
         .map(|(request, _)| request.op())
         .collect();
     known.extend(unrestricted_requests().iter().map(Request::op));
-    // The remaining operations: other forms of create and setWatches, the multis that are tested
+    // The remaining operations: other forms of create and setWatches, those that are tested
     // above, operations that prove or end an identity, reconfig, and operations that no client may
     // send.
     known.extend([
@@ -341,6 +409,8 @@ fn the_table_contains_every_operation() {
         OpCode::SET_WATCHES2,
         OpCode::MULTI,
         OpCode::MULTI_READ,
+        OpCode::ADD,
+        OpCode::TAKE,
         OpCode::AUTH,
         OpCode::SASL,
         OpCode::CLOSE_SESSION,

@@ -15,7 +15,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use proptest::prelude::*;
-use zk_model::{NodeChangeKind, TreeModel, TxnContext};
+use zk_model::{NodeChangeKind, TreeModel, TxnContext, choose_extended_op, choose_extended_read};
 use zk_proto::{CreateMode, ErrorCode, EventType, Request, Response, SessionId, Zxid};
 
 use super::standalone::{StandaloneClient, StandaloneWorld, decode_response};
@@ -34,12 +34,18 @@ enum ExpectedReply {
     Read { request: Request, not_before: Zxid },
 }
 
-/// The steps of a play: client, action, path and argument.
+/// The steps of a play: client, action, path, argument, and the options of an extension.
 #[derive(Debug, Clone)]
-pub(super) struct RandomScenario(Vec<(usize, u8, usize, i32)>);
+pub(super) struct RandomScenario(Vec<(usize, u8, usize, i32, u32)>);
 
 pub(super) fn random_scenario() -> impl Strategy<Value = RandomScenario> {
-    let step = (0..CLIENT_COUNT, 0..18u8, 0..PATHS.len(), -1..3i32);
+    let step = (
+        0..CLIENT_COUNT,
+        0..26u8,
+        0..PATHS.len(),
+        -1..3i32,
+        any::<u32>(),
+    );
     prop::collection::vec(step, 1..150).prop_map(RandomScenario)
 }
 
@@ -66,7 +72,7 @@ pub(super) struct ScenarioRun {
     /// All effects so far, except appends.
     pub(super) effects: Vec<Effect>,
     clients: Vec<StandaloneClient>,
-    steps: vec::IntoIter<(usize, u8, usize, i32)>,
+    steps: vec::IntoIter<(usize, u8, usize, i32, u32)>,
     model: TreeModel,
     expected: BTreeMap<(ConnId, i32), ExpectedReply>,
     last_write: BTreeMap<SessionId, Zxid>,
@@ -79,14 +85,35 @@ pub(super) struct ScenarioRun {
 impl ScenarioRun {
     /// Plays one step. Returns `false` after the last one, when everything is flushed.
     pub(super) fn step(&mut self) -> bool {
-        let Some((who, what, path, argument)) = self.steps.next() else {
+        let Some((who, what, path, argument, bits)) = self.steps.next() else {
             self.world.flush();
             self.check_effects();
             return false;
         };
         let client = self.clients[who].clone();
         let path = PATHS[path];
+        let other = PATHS[bits as usize % PATHS.len()];
+        let extended = choose_extended_op(bits >> 8, path.into(), "a", other.into());
         match what {
+            18..=20 => self.write(&client, Request::Extended(extended.into())),
+            21 | 22 => {
+                let child = alloc::format!("{path}/a");
+                let child = create_mode_op(&child, CreateMode::PersistentSequential);
+                let last = choose_extended_op(bits.reverse_bits(), other.into(), "a", "/".into());
+                self.write(
+                    &client,
+                    Request::Multi(vec![child, extended.into(), last.into()]),
+                );
+            }
+            23 => {
+                let children =
+                    [other, "/b", path].map(|it| create_mode_op(it, CreateMode::Persistent));
+                self.write(&client, Request::Multi(children.into()));
+            }
+            24 | 25 => {
+                let (parent, zxid) = (zk_model::parent_of(path).into(), Zxid((bits >> 26).into()));
+                self.read(&client, choose_extended_read(bits, parent, "a", zxid));
+            }
             0..=3 => self.write(&client, create_mode_request(path, CreateMode::Persistent)),
             4 => self.write(&client, create_ephemeral_request(path)),
             5 => self.write(

@@ -242,7 +242,7 @@ fn random_request() -> impl Strategy<Value = Request> {
             data,
             version,
         },
-        MultiOp::Check { .. } => unreachable!(),
+        MultiOp::Check { .. } | MultiOp::Extended(_) => unreachable!(),
     });
     prop_oneof![
         8 => single,

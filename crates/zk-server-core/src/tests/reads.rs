@@ -187,7 +187,11 @@ fn a_long_list_shows_one_state_and_later_events_follow_it() {
             Response::ChildrenAndStat(shown, stat) => (shown, Some(stat)),
             other => panic!("{other:?}"),
         };
-        assert!(shown.iter().eq(&names));
+        assert!(
+            shown
+                .iter()
+                .eq(alloc::collections::BTreeSet::from_iter(&names))
+        );
         assert!(with_stat.is_none_or(|shown| shown.num_children == stat.num_children));
         let events: Vec<_> = effects.map(|effect| format_effect(&effect)).collect();
         assert_eq!(events.len(), 1);

@@ -394,6 +394,7 @@ pub(super) fn connect_request(timeout_ms: i32) -> ConnectRequest {
         password: Bytes::new(),
         read_only: Some(false),
         disconnect: None,
+        has_extensions: false,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Stores each distinct ACL once, however many znodes use it (`ReferenceCountedACLCache`, 3.9.5).
 
+use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
@@ -90,7 +91,33 @@ pub(super) struct AclCache {
     key: HashKey,
 }
 
+/// The lists of an [`AclCache`], as they are now or as they were at one moment.
+pub(super) struct AclLists<'a> {
+    open_acl: Cow<'a, SharedAcl>,
+    lists: Cow<'a, AclPages>,
+}
+
+impl AclLists<'_> {
+    pub(super) fn get(&self, id: AclId) -> &SharedAcl {
+        (id.slot()).map_or(&self.open_acl, |slot| self.lists.get(slot))
+    }
+
+    pub(super) fn to_view(&self) -> AclLists<'static> {
+        AclLists {
+            open_acl: Cow::Owned(SharedAcl::clone(&self.open_acl)),
+            lists: Cow::Owned(AclPages::clone(&self.lists)),
+        }
+    }
+}
+
 impl AclCache {
+    pub(super) const fn lists(&self) -> AclLists<'_> {
+        AclLists {
+            open_acl: Cow::Borrowed(&self.open_acl),
+            lists: Cow::Borrowed(self.lists.pages()),
+        }
+    }
+
     pub(super) fn new(key: HashKey) -> Self {
         Self {
             open_acl: SharedAcl::from(&[Acl::open()][..]),

@@ -210,6 +210,7 @@ impl Tree {
         txn: &Txn,
         applied: ApplyProgress,
     ) -> ApplyResult {
+        self.restore_order();
         self.last_zxid = header.zxid;
         ApplyResult {
             outcome: match txn {
@@ -257,6 +258,7 @@ impl Tree {
             }
             txn => self.process_op(header, txn, &mut collector),
         };
+        self.restore_order();
         self.last_zxid = header.zxid;
         outcome
     }
@@ -324,7 +326,7 @@ impl Tree {
                 if (1..=TTL_MS_MAX).contains(ttl_ms) {
                     let owner = EphemeralOwner::Ttl(*ttl_ms).to_raw();
                     let new = NewNode::new(path, data, acl, owner, *parent_cversion);
-                    self.create(header, &new, collector)
+                    (self.create(header, &new, collector)).inspect(|_| self.ttl_nodes_created += 1)
                 } else {
                     Err(ErrorCode::BAD_ARGUMENTS)
                 }

@@ -20,6 +20,7 @@ mod fuzzy;
 mod load;
 mod lookup;
 mod node;
+mod order;
 mod quota;
 mod read;
 mod restore;
@@ -46,9 +47,10 @@ pub use digest::node_digest;
 pub(crate) use fuzzy::FuzzyDigestCheck;
 pub use fuzzy::FuzzyRange;
 pub use load::{LogReplay, RecoveredState, RecoveryError, TreeLoader};
+pub(crate) use node::client_stat;
 pub(crate) use quota::{QUOTA_PATH, QUOTA_TEXT_BYTES_MAX, QuotaNode};
 pub use quota::{Quota, QuotaValues};
-pub(crate) use read::{ChildCursor, NodeNames, PathBuilder, ReaperCursor};
+pub(crate) use read::{ChildCursor, NodeView, PathBuilder, ReaperCursor, ViewedChild};
 pub use read::{ChildNames, NodeRef};
 pub use view::{NodeWalk, TreeView};
 
@@ -82,6 +84,14 @@ pub struct Tree {
     ephemeral_count: usize,
     containers: BTreeSet<u32>,
     ttl_nodes: BTreeSet<u32>,
+    /// The parents whose children are out of order, with the oldest czxid that is out of place.
+    /// It is empty between two transactions.
+    unsorted: BTreeMap<u32, Zxid>,
+    /// The nodes with a lower sequence number than their predecessor, each after its parent.
+    out_of_sequence: BTreeSet<(u32, u32)>,
+    /// The znodes with a time to live that transactions have created and deleted in this tree.
+    pub(crate) ttl_nodes_created: u64,
+    pub(crate) ttl_nodes_deleted: u64,
     /// The number of `/zookeeper/quota`, if that node exists.
     quota_root: Option<u32>,
     /// The parsed content of the limits and statistics nodes of quotas.
@@ -128,7 +138,9 @@ impl Tree {
             aversion: -1,
             ..StatPersisted::default()
         };
-        Some(self.insert(CONFIG_PATH, parent, name, Some(&[]), acl, stat))
+        let id = self.insert(CONFIG_PATH, parent, name, Some(&[]), acl, stat);
+        self.restore_order();
+        Some(id)
     }
 
     /// The key of the tree's hash tables, for other tables whose keys are chosen by clients.
@@ -153,6 +165,10 @@ impl Tree {
             ephemeral_count: 0,
             containers: BTreeSet::new(),
             ttl_nodes: BTreeSet::new(),
+            unsorted: BTreeMap::new(),
+            out_of_sequence: BTreeSet::new(),
+            ttl_nodes_created: 0,
+            ttl_nodes_deleted: 0,
             quota_root: None,
             quota_texts: BTreeMap::new(),
             digest: 0,
@@ -221,6 +237,7 @@ impl Tree {
     ) -> u32 {
         let record = NodeRecord::new(path, name, data, acl, stat, parent);
         let id = node::insert(&mut self.nodes, record);
+        self.check_order(id);
         match self.ephemeral_owner(id) {
             EphemeralOwner::Persistent => {}
             EphemeralOwner::Container => {
@@ -281,6 +298,7 @@ impl Tree {
             }
             EphemeralOwner::Ttl(_) => {
                 self.ttl_nodes.remove(&id);
+                self.ttl_nodes_deleted += 1;
             }
             EphemeralOwner::Session(session) => {
                 let owned = self.ephemerals.get_mut(&session);
@@ -297,8 +315,15 @@ impl Tree {
             self.quota_root = None;
         }
         self.quota_texts.remove(&id);
+        self.unsorted.remove(&id);
         let removed = node::remove(&mut self.nodes, id);
         self.acls.release(removed.acl);
+        if !self.out_of_sequence.is_empty() {
+            self.out_of_sequence.remove(&(removed.parent, id));
+            if removed.next_sibling != NO_SLOT {
+                self.check_sequence(removed.next_sibling);
+            }
+        }
     }
 
     /// Changes a node's stat or data.

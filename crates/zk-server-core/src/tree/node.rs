@@ -3,8 +3,9 @@
 
 use alloc::boxed::Box;
 
+use bytes::{Buf as _, Bytes};
 use triomphe::Arc;
-use zk_proto::{Stat, StatPersisted, Zxid};
+use zk_proto::{EphemeralOwner, Stat, StatPersisted, Zxid};
 
 use super::acl::AclId;
 use super::arena::{Arena, NO_SLOT, Pages};
@@ -15,15 +16,19 @@ pub(super) const NODES_PER_PAGE: usize = 51;
 pub(super) type NodePages = Pages<NodeRecord, NODES_PER_PAGE>;
 pub(super) type NodeArena = Arena<NodeRecord, NODES_PER_PAGE>;
 
+/// Data up to this size is copied for a reply, and longer data is shared. Copying little data is as
+/// fast as sharing it, and does not keep the old data in memory after a change.
+const COPIED_BYTES_MAX: usize = 256;
+
 /// Longest name, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = u32::MAX as usize;
 
-/// A znode. Its children are a linked list in order of creation, through `first_child` and
-/// `next_sibling`. `prev_sibling` of the first child is the last child.
+/// A znode. Its children are a linked list in the order of czxid and then name, through
+/// `first_child` and `next_sibling`. `prev_sibling` of the first child is the last child.
 #[derive(Debug, Clone)]
 pub(super) struct NodeRecord {
     body: NodeBody,
-    czxid: Zxid,
+    pub(super) czxid: Zxid,
     pub(super) mzxid: Zxid,
     ctime: i64,
     pub(super) mtime: i64,
@@ -36,7 +41,7 @@ pub(super) struct NodeRecord {
     content_crc: u32,
     pub(super) acl: AclId,
     pub(super) parent: u32,
-    prev_sibling: u32,
+    pub(super) prev_sibling: u32,
     pub(super) next_sibling: u32,
 }
 
@@ -211,30 +216,63 @@ impl NodeRecord {
         }
     }
 
-    /// The stat that clients see (`DataNode.copyStat`). The stored cversion counts creations. The
-    /// one for clients counts creations and deletions: every created child that is missing now was
-    /// deleted once.
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_possible_wrap,
-        reason = "lengths and counts wrap on the wire, as Java's do"
-    )]
-    pub(super) fn client_stat(&self, client_owner: i64) -> Stat {
-        let extras = self.extras();
-        let child_count = extras.child_count as i32;
-        Stat {
-            czxid: self.czxid,
-            mzxid: self.mzxid,
-            ctime: self.ctime,
-            mtime: self.mtime,
-            version: self.version,
-            cversion: extras.cversion.wrapping_mul(2).wrapping_sub(child_count),
-            aversion: extras.aversion,
-            ephemeral_owner: client_owner,
-            data_length: self.data_len() as i32,
-            num_children: child_count,
-            pzxid: extras.pzxid,
-        }
+    /// The stat that clients see.
+    pub(super) fn client_stat(&self, extended_types: bool) -> Stat {
+        let child_count = self.extras().child_count as usize;
+        client_stat(
+            &self.persisted_stat(),
+            child_count,
+            self.data_len(),
+            extended_types,
+        )
+    }
+
+    /// The data for a reply. Small data is copied, and large data is shared.
+    pub(super) fn data_bytes(&self) -> Option<Bytes> {
+        let data = self.data()?;
+        Some(if data.len() <= COPIED_BYTES_MAX {
+            Bytes::copy_from_slice(data)
+        } else {
+            let mut shared = Bytes::from_owner(self.shared_bytes().clone());
+            shared.advance(self.name_len());
+            shared
+        })
+    }
+}
+
+/// The stat that clients see (`DataNode.copyStat`). The stored cversion counts creations. The one
+/// for clients counts creations and deletions: every created child that is missing now was deleted
+/// once.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_possible_wrap,
+    reason = "lengths and counts wrap on the wire, as Java's do"
+)]
+#[inline]
+pub(crate) fn client_stat(
+    stat: &StatPersisted,
+    child_count: usize,
+    data_bytes: usize,
+    extended_types: bool,
+) -> Stat {
+    Stat {
+        czxid: stat.czxid,
+        mzxid: stat.mzxid,
+        ctime: stat.ctime,
+        mtime: stat.mtime,
+        version: stat.version,
+        cversion: stat
+            .cversion
+            .wrapping_mul(2)
+            .wrapping_sub(child_count as i32),
+        aversion: stat.aversion,
+        ephemeral_owner: match EphemeralOwner::from_raw(stat.ephemeral_owner, extended_types) {
+            EphemeralOwner::Session(session) => session.0,
+            EphemeralOwner::Persistent | EphemeralOwner::Container | EphemeralOwner::Ttl(_) => 0,
+        },
+        data_length: data_bytes as i32,
+        num_children: child_count as i32,
+        pzxid: stat.pzxid,
     }
 }
 

@@ -5,18 +5,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use bytes::{Buf as _, Bytes};
+use bytes::Bytes;
 use zk_proto::{EphemeralOwner, SessionId, Stat, StatPersisted, Zxid};
 
-use super::acl::SharedAcl;
+use super::acl::{AclLists, SharedAcl};
 use super::arena::NO_SLOT;
 use super::digest::ContentDigest;
 use super::node::{self, NodePages, NodeRecord};
 use super::{ROOT_ID, Tree};
-
-/// Data up to this size is copied for a reply, and longer data is shared. Copying little data is as
-/// fast as sharing it, and does not keep the old data in memory after a change.
-const COPIED_BYTES_MAX: usize = 256;
 
 /// The position of a walk over containers and znodes with a time to live. The default is the
 /// beginning.
@@ -102,7 +98,7 @@ impl Tree {
         (self.ephemerals.get(&session)).map_or(0, |owned| owned.ids.len())
     }
 
-    /// The numbers of the session's ephemeral znodes, for [`NodeNames::path`].
+    /// The numbers of the session's ephemeral znodes, for [`NodeView::path`].
     pub(crate) fn ephemeral_ids(&self, session: SessionId) -> impl Iterator<Item = u32> {
         let owned = self.ephemerals.get(&session);
         owned.into_iter().flat_map(|owned| &owned.ids).copied()
@@ -158,21 +154,20 @@ impl Tree {
         })
     }
 
-    pub(crate) const fn names(&self) -> NodeNames<'_> {
-        NodeNames(Cow::Borrowed(self.nodes.pages()))
+    pub(crate) const fn node_view(&self) -> NodeView<'_> {
+        NodeView {
+            nodes: Cow::Borrowed(self.nodes.pages()),
+            acls: self.acls.lists(),
+            extended_types: self.options.extended_types,
+        }
     }
 
     pub(super) fn path(&self, id: u32) -> String {
-        self.names().path(id)
+        self.node_view().path(id)
     }
 
     pub(super) fn stat(&self, id: u32) -> Stat {
-        let record = self.nodes.get(id);
-        let owner = self.ephemeral_owner(id);
-        record.client_stat(match owner {
-            EphemeralOwner::Session(session) => session.0,
-            EphemeralOwner::Persistent | EphemeralOwner::Container | EphemeralOwner::Ttl(_) => 0,
-        })
+        self.nodes.get(id).client_stat(self.options.extended_types)
     }
 
     pub(super) fn node(&self, id: u32) -> NodeRef<'_> {
@@ -187,8 +182,8 @@ impl Tree {
 /// A znode, borrowed from its [`Tree`].
 #[derive(Clone, Copy)]
 pub struct NodeRef<'a> {
-    tree: &'a Tree,
-    id: u32,
+    pub(super) tree: &'a Tree,
+    pub(super) id: u32,
     record: &'a NodeRecord,
 }
 
@@ -220,14 +215,7 @@ impl<'a> NodeRef<'a> {
     /// The data for a reply. Small data is copied, and large data is shared.
     #[must_use]
     pub fn data_bytes(&self) -> Option<Bytes> {
-        let data = self.record.data()?;
-        Some(if data.len() <= COPIED_BYTES_MAX {
-            Bytes::copy_from_slice(data)
-        } else {
-            let mut shared = Bytes::from_owner(self.record.shared_bytes().clone());
-            shared.advance(self.record.name_len());
-            shared
-        })
+        self.record.data_bytes()
     }
 
     /// The access control list.
@@ -236,19 +224,43 @@ impl<'a> NodeRef<'a> {
         self.tree.acls.get(self.record.acl)
     }
 
-    /// Names of the children in order of creation, or in the order of the loaded snapshot.
+    /// Names of the children, in the order of czxid and then name.
     pub fn children(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let first = self.record.extras().first_child;
         node::siblings(self.tree.nodes.pages(), first).map(|(_, child)| child.name())
     }
 
+    /// The last part of the path.
+    pub(crate) fn name(&self) -> &'a str {
+        self.record.name()
+    }
+
+    /// The key by which siblings are ordered.
+    pub(crate) fn order_key(&self) -> (Zxid, &'a [u8]) {
+        (self.record.czxid, self.record.name_bytes())
+    }
+
+    pub(crate) fn child(&self, name: &str) -> Option<Self> {
+        Some(self.tree.node(self.tree.child(self.id, name)?))
+    }
+
+    pub(crate) fn first_child(&self) -> Option<Self> {
+        let first = self.record.extras().first_child;
+        (first != NO_SLOT).then(|| self.tree.node(first))
+    }
+
+    pub(crate) fn next_sibling(&self) -> Option<Self> {
+        let next = self.record.next_sibling;
+        (next != NO_SLOT).then(|| self.tree.node(next))
+    }
+
     /// The current names of the children, to be read in chunks.
     #[must_use]
     pub fn child_names(&self) -> ChildNames {
-        ChildNames(self.tree.names().to_view(), self.child_cursor())
+        ChildNames(self.tree.node_view().to_view(), self.child_cursor())
     }
 
-    /// The position before the first child, for [`NodeNames::next_child`].
+    /// The position before the first child, for [`NodeView::next_child`].
     pub(crate) fn child_cursor(&self) -> ChildCursor {
         ChildCursor(self.record.extras().first_child)
     }
@@ -315,7 +327,7 @@ impl PathBuilder {
 
 /// The names of a znode's children at one moment. Later changes of the tree have no effect on them.
 #[derive(Debug)]
-pub struct ChildNames(NodeNames<'static>, ChildCursor);
+pub struct ChildNames(NodeView<'static>, ChildCursor);
 
 impl ChildNames {
     /// The next name, in the order of [`NodeRef::children`].
@@ -324,7 +336,7 @@ impl ChildNames {
         reason = "the name borrows from this value"
     )]
     pub fn next(&mut self) -> Option<&str> {
-        self.0.next_child(&mut self.1)
+        Some(self.0.next_child(&mut self.1)?.name())
     }
 }
 
@@ -336,20 +348,49 @@ impl ChildCursor {
     pub(crate) const END: Self = Self(NO_SLOT);
 }
 
-/// The names of all znodes, in the tree itself or in a view of it.
-pub(crate) struct NodeNames<'a>(Cow<'a, NodePages>);
+/// All znodes by their numbers, in the tree itself or as they were at one moment.
+pub(crate) struct NodeView<'a> {
+    nodes: Cow<'a, NodePages>,
+    acls: AclLists<'a>,
+    extended_types: bool,
+}
 
-impl NodeNames<'_> {
-    /// A view that later changes do not affect. While it exists, the tree copies each page of
-    /// znodes before it changes it.
-    pub(crate) fn to_view(&self) -> NodeNames<'static> {
-        NodeNames(Cow::Owned(NodePages::clone(&self.0)))
+/// A child in a [`NodeView`].
+pub(crate) struct ViewedChild<'a>(&'a NodeView<'a>, &'a NodeRecord);
+
+impl<'a> ViewedChild<'a> {
+    pub(crate) fn name(&self) -> &'a str {
+        self.1.name()
     }
 
-    pub(crate) fn next_child(&self, cursor: &mut ChildCursor) -> Option<&str> {
-        let child = (cursor.0 != NO_SLOT).then(|| self.0.get(cursor.0))?;
+    pub(crate) fn stat(&self) -> Stat {
+        self.1.client_stat(self.0.extended_types)
+    }
+
+    pub(crate) fn data_bytes(&self) -> Option<Bytes> {
+        self.1.data_bytes()
+    }
+
+    pub(crate) fn acl(&self) -> &'a SharedAcl {
+        self.0.acls.get(self.1.acl)
+    }
+}
+
+impl NodeView<'_> {
+    /// A view that later changes do not affect. While it exists, the tree copies each page of
+    /// znodes before it changes it.
+    pub(crate) fn to_view(&self) -> NodeView<'static> {
+        NodeView {
+            nodes: Cow::Owned(NodePages::clone(&self.nodes)),
+            acls: self.acls.to_view(),
+            extended_types: self.extended_types,
+        }
+    }
+
+    pub(crate) fn next_child(&self, cursor: &mut ChildCursor) -> Option<ViewedChild<'_>> {
+        let child = (cursor.0 != NO_SLOT).then(|| self.nodes.get(cursor.0))?;
         cursor.0 = child.next_sibling;
-        Some(child.name())
+        Some(ViewedChild(self, child))
     }
 
     pub(crate) fn path(&self, id: u32) -> String {
@@ -359,7 +400,7 @@ impl NodeNames<'_> {
         let mut names = Vec::new();
         let mut at = id;
         while at != ROOT_ID {
-            let record = self.0.get(at);
+            let record = self.nodes.get(at);
             names.push(record.name());
             at = record.parent;
         }
@@ -372,9 +413,9 @@ impl NodeNames<'_> {
     }
 }
 
-impl fmt::Debug for NodeNames<'_> {
+impl fmt::Debug for NodeView<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NodeNames").finish_non_exhaustive()
+        f.debug_struct("NodeView").finish_non_exhaustive()
     }
 }
 

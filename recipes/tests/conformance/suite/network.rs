@@ -17,9 +17,9 @@ use tokio::time::{Sleep, sleep};
 use zk_client::{Connect, Transport, async_trait};
 use zk_proto::path::parent_of;
 use zk_proto::{
-    Acl, ConnectResponse, Create, CreateMode, ErrorCode, MultiOp, MultiResult, OpCode, Reader,
-    Record, ReplyHeader, Request, RequestHeader, Response, SessionId, Xid, Zxid, split_frame,
-    write_frame,
+    Acl, ConnectResponse, Create, CreateMode, ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode,
+    Reader, Record, ReplyHeader, Request, RequestHeader, Response, SessionId, Xid, Zxid,
+    split_frame, write_frame,
 };
 
 /// The delay of a [`Fault::LateReply`].
@@ -179,6 +179,8 @@ impl NetworkState {
             | Request::Multi(_)
             | Request::MultiRead(_)
             | Request::GetData { .. }
+            | Request::Extended(_)
+            | Request::Page(_)
             | Request::GetChildren { .. }
             | Request::GetChildren2 { .. } => self.denies_access.then_some(ErrorCode::NO_AUTH),
             _ => None,
@@ -217,11 +219,37 @@ impl NetworkState {
                             MultiResult::Create(path) | MultiResult::Create2(path, _),
                         ) => self.record_create(client, create, path),
                         (_, MultiResult::Delete) => drop(self.znodes.remove(op.path())),
+                        (MultiOp::Extended(op), MultiResult::Extended(_, Ok(reply))) => {
+                            self.record_take(client, op, &reply);
+                        }
                         _ => {}
                     }
                 }
             }
             _ => {}
+        }
+    }
+
+    fn record_take(&mut self, client: (Role, SessionId), op: &ExtendedOp, reply: &Response) {
+        let (ExtendedOp::Take(take), Response::Receipt(receipt)) = (op, reply) else {
+            return;
+        };
+        for child in zk_proto::ChildEntry::decode_all(&mut Reader::new(receipt)).unwrap() {
+            let path_in = |parent| zk_proto::path::join(parent, &child.name);
+            let Some((claims, acl)) = take.claims.as_ref().zip(take.claim_acl.clone()) else {
+                self.znodes.remove(&path_in(&take.path));
+                continue;
+            };
+            let (path, flags) = (path_in(claims), CreateMode::Ephemeral.to_flags());
+            let create = Create {
+                op: OpCode::CREATE,
+                path: path.clone(),
+                data: None,
+                acl,
+                flags,
+                ttl_ms: 0,
+            };
+            self.record_create(client, &create, path);
         }
     }
 

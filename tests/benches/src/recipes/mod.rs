@@ -22,7 +22,7 @@ use crate::{BenchOptions, repository_root};
 pub(crate) use rust_agent::RustAgent;
 
 const RECIPES: &str =
-    "lock mutex semaphore queue-1 queue-4 queue-4-batch counter cache barrier config lead";
+    "lock mutex semaphore queue-1 queue-16 queue-4-batch counter cache barrier config lead";
 
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) -> Result<()> {
     let agents = repository_root().join("tests/benches/agents");

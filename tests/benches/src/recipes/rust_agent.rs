@@ -11,9 +11,9 @@
 //!   creates and deletes a znode, because a lock needs at least these two round trips.
 //! - `mutex`: 50 clients lock and unlock.
 //! - `semaphore`: 50 clients acquire one of 5 permits and release it.
-//! - `queue-1`, `queue-4`: one or four producers put items of 100 bytes, and the same number of
+//! - `queue-1`, `queue-16`: one or 16 producers put items of 100 bytes, and the same number of
 //!   consumers take them. At most 100 items wait.
-//! - `queue-4-batch`: the same, but each call puts 25 items or takes up to 25.
+//! - `queue-4-batch`: four of each, and each call puts 25 items or takes up to 25.
 //!   Only this program measures them.
 //! - `counter`: 10 clients increment a counter.
 //! - `cache`: the time in which a cache fills, and the resident memory of the process afterwards.
@@ -93,7 +93,7 @@ impl RustAgent {
             "mutex" => self.measure_mutex().await,
             "semaphore" => self.measure_semaphore().await,
             "queue-1" => self.measure_queue(1).await,
-            "queue-4" => self.measure_queue(4).await,
+            "queue-16" => self.measure_queue(16).await,
             "queue-4-batch" => self.measure_queue_batches(4).await,
             "counter" => self.measure_counter().await,
             "cache" => self.measure_cache().await,

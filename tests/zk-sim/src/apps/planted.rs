@@ -54,7 +54,7 @@ fn distort_op(bug: Bug, op: &mut MultiOp) {
                 version: *version,
             };
         }
-        MultiOp::Delete { .. } | MultiOp::Check { .. } => {}
+        MultiOp::Delete { .. } | MultiOp::Check { .. } | MultiOp::Extended(_) => {}
     }
 }
 

@@ -31,6 +31,7 @@ pub(super) struct AppSettings {
     journal: AppJournal,
     random: Random,
     session_timeout: Duration,
+    has_extensions: bool,
     disconnect_timeout: Option<Duration>,
     think_time: Duration,
     workloads: Vec<RecipeWorkload>,
@@ -53,6 +54,8 @@ impl AppSettings {
             journal,
             random: Random::new(ctx.random.next()),
             session_timeout,
+            // One application works as with Apache's servers, beside the others.
+            has_extensions: ctx.plan.has_extensions() && app != 2,
             disconnect_timeout: ctx.plan.disconnect_timeout(app, session_timeout),
             think_time: ctx.plan.apps.think_time,
             workloads: ctx.plan.apps.workloads.clone(),
@@ -70,6 +73,7 @@ pub(super) async fn run_app(mut settings: AppSettings) {
         .connector(settings.sockets)
         .random_seed(settings.random.next())
         .session_timeout(settings.session_timeout)
+        .extensions(settings.has_extensions)
         .connect_timeout(Duration::MAX)
         .backoff(Duration::from_millis(20), settings.session_timeout / 4);
     if let Some(timeout) = settings.disconnect_timeout {

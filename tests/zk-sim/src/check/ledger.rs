@@ -283,6 +283,11 @@ fn rejection_code(txn: &Txn, request: &Request, members: &MembershipHistory) -> 
             Some(ErrorCode::SESSION_MOVED)
         }
         Txn::Error(code) => Some(normalize_error(code)),
+        // An extended write that stands alone becomes a multi too.
+        Txn::Multi(ref parts) if matches!(request, Request::Extended(_)) => match parts[..] {
+            [(_, Txn::Error(code))] => Some(normalize_error(code)),
+            _ => None,
+        },
         _ => None,
     }
 }
@@ -320,6 +325,8 @@ fn check_txn_matches_request(
                 version,
             },
         ) => path == made && acl == made_acl && stat.aversion == *version,
+        // The comparison of the trees shows whether the parts are the right ones.
+        (request, _, Txn::Multi(_)) if request.is_extension() => true,
         (Request::Multi(ops), _, Txn::Multi(parts)) => ops.len() == parts.len(),
         (Request::Reconfig(_), Response::Data(text, _), Txn::SetData { data, .. }) => text == data,
         _ => false,

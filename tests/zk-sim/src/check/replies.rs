@@ -100,7 +100,7 @@ impl InvariantChecker {
         }
         match answered.request {
             request if request.is_write() => self.on_write_reply(now, &answered),
-            Request::Sync { .. } => {
+            request if request.is_sync() => {
                 if answered.zxid < answered.acked_zxid_at_send {
                     self.on_stale_sync(now, &answered);
                 }
@@ -117,7 +117,7 @@ impl InvariantChecker {
 
     fn on_stale_sync(&mut self, now: SimTime, answered: &AnsweredRequest<'_>) {
         self.record_coverage(CoveragePoint::SyncStale);
-        if self.sync_asks_quorum {
+        if self.sync_asks_quorum || matches!(answered.request, Request::QuorumSync { .. }) {
             let what = format!(
                 "{answered:?}: the sync misses {}, which was acknowledged before",
                 answered.acked_zxid_at_send
@@ -178,10 +178,11 @@ impl InvariantChecker {
         let is_end = **request == Request::CloseSession;
         match request {
             Request::Ping | Request::AddWatch(_) | Request::RemoveWatches { .. } => {}
-            request if request.is_write() || matches!(request, Request::Sync { .. }) => {
+            request if request.is_write() || request.is_sync() => {
                 self.sent_writes.remove(&(answered.session, answered.xid));
                 let is_right = match answered.result {
                     Ok(_) => is_end,
+                    Err(ErrorCode::UNIMPLEMENTED) => request.is_extension(),
                     Err(code) => code == ErrorCode::NOT_READ_ONLY,
                 };
                 if !is_right {

@@ -383,6 +383,7 @@ impl SimClient {
                 timeout_ms: whole_ms(timeout),
                 epoch: self.leader_epoch,
             }),
+            has_extensions: false,
         };
         self.handshake_sent_at = ctx.now;
         let mut frame = BytesMut::new();
@@ -673,6 +674,12 @@ impl SimClient {
                     let mut request =
                         self.workload
                             .draw_request(act, &ctx.plan.workload, &mut ctx.random);
+                    if ctx.plan.has_extensions() && ctx.random.chance(300) {
+                        let (mix, seen) = (&ctx.plan.workload, self.last_zxid);
+                        request = self
+                            .workload
+                            .draw_extension(request, seen, mix, &mut ctx.random);
+                    }
                     if self.only_reads(ctx) && request.is_write() {
                         request = Request::Sync { path: "/".into() };
                     }

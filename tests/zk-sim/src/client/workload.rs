@@ -1,9 +1,10 @@
 //! The requests of a client.
 
 use bytes::Bytes;
+use zk_model::{choose_extended_op, choose_extended_read};
 use zk_proto::{
     Acl, AddWatch, Create, CreateMode, ErrorCode, Id, MultiOp, OpCode, Perms, ReadOp, Request,
-    Response,
+    Response, Zxid,
 };
 
 use crate::plan::WorkloadPlan;
@@ -224,6 +225,41 @@ impl RequestGenerator {
             | ClientAction::LetSessionExpire => {
                 unreachable!("these acts are no requests")
             }
+        }
+    }
+
+    /// Replaces a request with an extension of the same kind. `seen` is the client's newest zxid.
+    pub(crate) fn draw_extension(
+        &mut self,
+        request: Request,
+        seen: Zxid,
+        mix: &WorkloadPlan,
+        random: &mut Random,
+    ) -> Request {
+        let draw_bits = |random: &mut Random| (random.next() >> 32) as u32;
+        let draw_op = |random: &mut Random| {
+            let draw: fn(&_, &mut _) -> _ = random.pick(&[draw_path, draw_parent]);
+            let (path, receipt) = (draw(mix, random), draw_path(mix, random));
+            choose_extended_op(draw_bits(random), path, "s", receipt)
+        };
+        match request {
+            Request::Sync { path } => Request::QuorumSync { path },
+            Request::Multi(mut ops) => {
+                for _ in 0..random.between(1, 2) {
+                    ops.insert(random.index(ops.len() + 1), draw_op(random).into());
+                }
+                Request::Multi(ops)
+            }
+            Request::SetData { .. } | Request::SetAcl { .. } | Request::Delete { .. }
+                if self.sequential_paths.len() < SEQUENTIAL_NODES_MAX =>
+            {
+                Request::Extended(Box::new(draw_op(random)))
+            }
+            Request::GetData { .. } | Request::GetChildren { .. } => {
+                let zxid = Zxid(seen.0 - random.below(20).cast_signed());
+                choose_extended_read(draw_bits(random), draw_parent(mix, random), "n1", zxid)
+            }
+            request => request,
         }
     }
 

@@ -32,6 +32,7 @@ fn config() -> SessionConfig {
         timeout: Duration::from_secs(30),
         disconnect_timeout: None,
         read_only: false,
+        extensions: true,
         request_bytes_max: 1_000,
         server_count: 1,
         backoff_min: ms(100),
@@ -133,6 +134,7 @@ impl SessionHarness {
             password: Bytes::from_static(&[9; 16]),
             read_only: Some(false),
             disconnect: None,
+            has_extensions: false,
         };
         change(&mut response);
         self.receive_frame(|out| response.encode(out));
@@ -1491,6 +1493,7 @@ fn ephemeral_cleanup_target(path: &str, czxids: RangeInclusive<i64>) -> CleanupT
     CleanupTarget::Ephemeral {
         path: path.to_owned(),
         czxids: Zxid(*czxids.start())..=Zxid(*czxids.end()),
+        data_bytes: 0,
     }
 }
 
@@ -1511,7 +1514,7 @@ fn submit_create(
     path: &str,
     protected: bool,
 ) -> (Xid, CleanupTarget) {
-    let attempt = CreateAttempt::new(path, protected);
+    let attempt = CreateAttempt::new(path, protected, 0);
     harness.submit_with(0, create_request(path), |submission| {
         submission.attempt = Some(attempt.clone());
     });
@@ -1614,7 +1617,7 @@ fn the_client_searches_for_a_created_znode_only_without_a_reply() {
 #[test]
 fn undoing_a_create_that_was_never_sent_does_nothing() {
     let mut harness = SessionHarness::connected();
-    let target = CleanupTarget::CreatedBy(CreateAttempt::new("/e", false));
+    let target = CleanupTarget::CreatedBy(CreateAttempt::new("/e", false, 0));
     enqueue_cleanup(&mut harness, target, Some(1), Some(4));
     assert!(harness.take_results()[0].1.is_ok());
     assert_eq!(take_sent_ops(&mut harness), []);
@@ -1975,7 +1978,7 @@ fn apply_input(
             return true;
         }
         RandomInput::Create { protected, undone } => {
-            let attempt = CreateAttempt::new("/e", protected);
+            let attempt = CreateAttempt::new("/e", protected, 0);
             harness.submit_with(token, create_request("/e"), |submission| {
                 submission.attempt = Some(attempt.clone());
             });

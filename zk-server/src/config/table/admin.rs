@@ -91,9 +91,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("admin.trustRootAcl", Extension, Bool).setter(
         None,
         |c, v| c.admin.trusts_root_acl = Some(v.bool()),
-        "Whether the administrators in the ACL of `/` may use `snapshot` and `restore` although \
-         the ACLs of other znodes exclude them. If it is not set, they may do so only over \
-         loopback. Restrict the ACL of `/` first: by default, every client can change that ACL.",
+        "Whether the administrators in the ACL of `/` may use `snapshot`, `restore` and \
+         `shed_connections` although the ACLs of other znodes exclude them. If it is not set, they \
+         may do so only over loopback. Restrict the ACL of `/` first: by default, every client can \
+         change that ACL.",
     ),
     key("audit.enable", Property, Bool).field(
         |c| Switch(&mut c.core.is_audited),

@@ -3,11 +3,16 @@
 use crate::config::field::ConfigField::{Address, Switch, Words};
 use crate::config::format::ValueFormat::{Bool, FourLetterWords, Host};
 use crate::config::format::{ANY_INT, PORT};
-use crate::config::key::KeySource::{File, Flag, Property};
+use crate::config::key::KeySource::{Extension, File, Flag, Property};
 use crate::config::key::{ConfigKey, key};
 use crate::config::{ListenAddress, SecurePortConfig};
 
 pub(super) const KEYS: &[ConfigKey] = &[
+    key("keeper.featureFlags", Extension, Bool).field(
+        |c| Switch(&mut c.core.announces_keeper_features),
+        "Whether ClickHouse uses the requests of its own Keeper. Set it only when no member is \
+         Apache's server.",
+    ),
     key("clientPort", File, PORT).setter(
         None,
         |c, v| c.client_port.port = v.number(),

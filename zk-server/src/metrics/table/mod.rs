@@ -4,6 +4,7 @@ pub(super) mod always_zero;
 pub(super) mod clients;
 pub(super) mod disk;
 pub(super) mod ensemble;
+pub(super) mod operations;
 pub(super) mod process;
 pub(super) mod security;
 pub(super) mod steps;
@@ -21,6 +22,7 @@ use crate::stats::{Distribution, ServerStats};
 pub(super) fn metrics() -> impl Iterator<Item = &'static Metric> {
     let areas = [
         clients::METRICS,
+        operations::METRICS,
         security::METRICS,
         tree::METRICS,
         disk::METRICS,
@@ -176,6 +178,7 @@ mod tests {
             .collect();
         assert_eq!(ours.len(), metrics().count(), "each name comes once");
         // Apache's server has no set-aside copies, memory budget, scheduler or metrics of stores.
+        // The counters of operations and of TTL nodes begin with its version 3.10.
         let is_own = |name: &str| {
             [
                 "set_aside_",
@@ -183,6 +186,8 @@ mod tests {
                 "scheduler_",
                 "tls_cert",
                 "tls_reload",
+                "op_count_",
+                "ttl_node_",
             ]
             .iter()
             .any(|it| name.starts_with(it))

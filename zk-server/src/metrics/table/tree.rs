@@ -1,6 +1,6 @@
 //! Znodes, watches and quotas.
 
-use super::{gauge, metric, quota_gauge, summary};
+use super::{core_counter, gauge, metric, quota_gauge, summary};
 use crate::metrics::Metric;
 use crate::metrics::MetricKind::Counter;
 use crate::metrics::MetricSource::Labelled;
@@ -14,6 +14,10 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         it.value_if_serving(|core| core.ephemerals)
     })
     .help("ephemeral znodes"),
+    core_counter("ttl_node_created_count", |core| core.ttl_nodes_created)
+        .help("znodes with a TTL that were created"),
+    core_counter("ttl_node_deleted_count", |core| core.ttl_nodes_deleted)
+        .help("znodes with a TTL that expired, or that clients deleted"),
     gauge("approximate_data_size", |it| {
         it.value_if_serving(|core| core.data_bytes)
     })

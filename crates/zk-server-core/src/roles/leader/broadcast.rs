@@ -49,13 +49,13 @@ pub(super) struct BroadcastState {
     syncs: VecDeque<WaitingSync>,
 }
 
-/// A client's sync. The leader answers it when every earlier proposal is committed. If
-/// `sync_asks_quorum` is set, a quorum must also have answered a ping that the leader sent after
-/// the sync arrived.
+/// A client's sync. The leader answers it when every earlier proposal is committed. For a
+/// quorumSync, or if `sync_asks_quorum` is set, a quorum must also have answered a ping that the
+/// leader sent after the sync arrived.
 #[derive(Debug)]
 struct WaitingSync {
     after_zxid: Zxid,
-    ping_round: u64,
+    ping_round: Option<u64>,
     origin: SyncOrigin,
 }
 
@@ -351,16 +351,18 @@ impl Leader {
         session: SessionId,
         xid: Xid,
         path: String,
+        op: OpCode,
     ) {
         let from = SyncOrigin::Client { session, xid, path };
-        self.begin_client_sync(ctx, from);
+        self.begin_client_sync(ctx, op, from);
     }
 
-    fn begin_client_sync(&mut self, ctx: &mut RoleContext<'_>, origin: SyncOrigin) {
-        if ctx.member.settings.sync_asks_quorum {
+    fn begin_client_sync(&mut self, ctx: &mut RoleContext<'_>, op: OpCode, origin: SyncOrigin) {
+        let asks_quorum = op == OpCode::QUORUM_SYNC || ctx.member.settings.sync_asks_quorum;
+        if asks_quorum {
             self.send_pings(ctx);
         }
-        let ping_round = self.ping_round;
+        let ping_round = asks_quorum.then_some(self.ping_round);
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             unreachable!("clients are served only in Broadcast");
         };
@@ -380,9 +382,8 @@ impl Leader {
         };
         let epoch = self.epoch;
         let learners = &self.learners;
-        let is_confirmed = |round| {
-            !ctx.member.settings.sync_asks_quorum
-                || has_quorum_answered_ping(ctx.member, learners, epoch, round)
+        let is_confirmed = |round: Option<u64>| {
+            round.is_none_or(|round| has_quorum_answered_ping(ctx.member, learners, epoch, round))
         };
         let committed = broadcast.committed;
         let is_due =
@@ -494,9 +495,10 @@ impl Leader {
                 send_packets(ctx.replica, link, packet.to_bytes());
             }
             FromLearner::Request {
-                op: OpCode::SYNC, ..
+                op: op @ (OpCode::SYNC | OpCode::QUORUM_SYNC),
+                ..
             } => {
-                self.begin_client_sync(ctx, SyncOrigin::Learner(link));
+                self.begin_client_sync(ctx, op, SyncOrigin::Learner(link));
             }
             FromLearner::Request {
                 session,

@@ -533,7 +533,7 @@ impl Leader {
             zxid,
             protocol_version: PROTOCOL_VERSION,
             without_vote,
-            accepts_disconnects: true,
+            has_extensions: true,
             leader: None,
         };
         send_packets(replica, link, packet.to_bytes());

@@ -50,7 +50,7 @@ pub(super) struct MasterDialler {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EpochOffer {
     epoch: u32,
-    accepts_disconnects: bool,
+    has_extensions: bool,
 }
 
 impl ConnectPhase {
@@ -101,7 +101,7 @@ impl ConnectPhase {
         let Self::AwaitingLeaderInfo(uplink) = self else {
             unreachable!("a learner without a link receives no packets");
         };
-        SyncPhase::begin(ctx, role, uplink, offer.epoch, offer.accepts_disconnects)
+        SyncPhase::begin(ctx, role, uplink, offer.epoch, offer.has_extensions)
     }
 }
 
@@ -167,7 +167,7 @@ impl EpochOffer {
             zxid,
             protocol_version: PROTOCOL_VERSION..,
             without_vote,
-            accepts_disconnects,
+            has_extensions,
             leader,
         } = packet
         else {
@@ -192,7 +192,7 @@ impl EpochOffer {
         role.leader = leader.unwrap_or(role.leader);
         Ok(Self {
             epoch: seen,
-            accepts_disconnects,
+            has_extensions,
         })
     }
 }

@@ -317,7 +317,7 @@ impl ServingPhase {
                 observer.stage = LearnerStage::EpochSent;
                 let packet = FromLeader::LeaderInfo {
                     without_vote: false,
-                    accepts_disconnects: self.accepts_disconnects,
+                    has_extensions: self.has_extensions,
                     leader: Some(self.role.leader),
                     zxid: epoch,
                     protocol_version: PROTOCOL_VERSION,
@@ -384,7 +384,8 @@ impl ServingPhase {
                 packet
             }
             FromLearner::Request {
-                op: OpCode::SYNC, ..
+                op: OpCode::SYNC | OpCode::QUORUM_SYNC,
+                ..
             } => {
                 self.syncs.push_back(PendingSync::Observer(link));
                 packet

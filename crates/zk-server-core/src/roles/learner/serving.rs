@@ -30,8 +30,8 @@ pub(in crate::roles) const UNSOLICITED_PING_ZXID: Zxid = Zxid::ZERO;
 pub(crate) struct ServingPhase {
     pub(super) role: LearnerRole,
     pub(super) uplink: MasterLink,
-    /// Whether the leader accepts reports of sessions whose clients have disconnected.
-    pub(super) accepts_disconnects: bool,
+    /// Whether the leader accepts extensions, and reports of clients that have disconnected.
+    pub(super) has_extensions: bool,
     proposals: PendingProposals,
     /// The first transaction after which this server's digest differs from the leader's.
     /// [`finish_packet_batch`](Self::finish_packet_batch) handles it.
@@ -79,7 +79,7 @@ impl ServingPhase {
         ctx: &mut RoleContext<'_>,
         role: LearnerRole,
         uplink: MasterLink,
-        accepts_disconnects: bool,
+        has_extensions: bool,
         proposals: PendingProposals,
     ) -> Self {
         let settings = &ctx.member.settings;
@@ -87,7 +87,7 @@ impl ServingPhase {
         let mut serving = Self {
             role,
             uplink,
-            accepts_disconnects,
+            has_extensions,
             proposals,
             digest_mismatch_at: None,
             touched_sessions: BTreeMap::new(),
@@ -351,9 +351,9 @@ impl ServingPhase {
         self.touched_sessions.insert(session, timeout_ms);
     }
 
-    /// Whether the leader accepts reports of sessions whose clients have disconnected.
-    pub(crate) const fn accepts_disconnects(&self) -> bool {
-        self.accepts_disconnects
+    /// Whether the leader accepts extensions, and reports of clients that have disconnected.
+    pub(crate) const fn has_extensions(&self) -> bool {
+        self.has_extensions
     }
 
     /// Reports to the leader at once that a client has disconnected. Its session ends after
@@ -397,7 +397,7 @@ impl ServingPhase {
             content,
             who: conn.identities.ids().to_vec(),
         };
-        if let Request::Sync { path } = request {
+        if let Request::Sync { path } | Request::QuorumSync { path } = request {
             let sync = PendingSync::Client { session, xid, path };
             self.syncs.push_back(sync);
         }

@@ -33,8 +33,8 @@ pub(super) struct SyncPhase {
     uplink: MasterLink,
     /// The leader's epoch.
     epoch: u32,
-    /// Whether the leader accepts reports of sessions whose clients have disconnected.
-    accepts_disconnects: bool,
+    /// Whether the leader accepts extensions, and reports of clients that have disconnected.
+    has_extensions: bool,
     stage: SyncStage,
     proposals: PendingProposals,
 }
@@ -84,13 +84,13 @@ impl SyncPhase {
         role: LearnerRole,
         uplink: MasterLink,
         epoch: u32,
-        accepts_disconnects: bool,
+        has_extensions: bool,
     ) -> Self {
         let mut syncing = Self {
             role,
             uplink,
             epoch,
-            accepts_disconnects,
+            has_extensions,
             stage: SyncStage::WritingAcceptedEpoch,
             proposals: PendingProposals::default(),
         };
@@ -375,11 +375,11 @@ impl SyncPhase {
         let Self {
             role,
             uplink,
-            accepts_disconnects,
+            has_extensions,
             proposals,
             ..
         } = self;
-        ServingPhase::begin(ctx, role, uplink, accepts_disconnects, proposals)
+        ServingPhase::begin(ctx, role, uplink, has_extensions, proposals)
     }
 
     /// Ends the role. Returns the transactions that are logged and not applied.

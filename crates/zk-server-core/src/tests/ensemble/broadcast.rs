@@ -129,6 +129,41 @@ fn a_write_that_follows_a_sync_is_answered_after_the_sync() {
 }
 
 #[test]
+fn a_quorum_sync_waits_for_a_quorum_and_is_no_transaction() {
+    let mut ensemble = CoreEnsemble::with_leader(3, 1);
+    let sync = || Request::QuorumSync { path: "/".into() };
+    for id in ensemble.ids() {
+        let mut client = ensemble.connect(id);
+        assert_eq!(
+            ensemble.call(&mut client, sync()),
+            Ok(Response::Path("/".into()))
+        );
+    }
+    let mut client = ensemble.connect(ensemble.leader());
+    let xid = ensemble.send(&mut client, sync());
+    assert!(ensemble.find_reply(&client, xid).is_none());
+    ensemble.run_until_idle();
+    assert!(ensemble.find_reply(&client, xid).is_some());
+}
+
+#[test]
+fn a_follower_sends_no_extension_to_a_leader_that_lacks_them() {
+    let mut ensemble = CoreEnsemble::with_leader(3, 0);
+    let follower = ensemble.followers()[0];
+    ensemble.faults.lacks_extensions = true;
+    ensemble.restart(follower);
+    ensemble.run_for(TICK * 3);
+    let mut client = ensemble.connect(follower);
+    let add = crate::tests::extensions::add_request("/", None);
+    for request in [add, Request::QuorumSync { path: "/".into() }] {
+        assert_eq!(
+            ensemble.call(&mut client, request),
+            Err(ErrorCode::UNIMPLEMENTED)
+        );
+    }
+}
+
+#[test]
 fn a_leader_that_is_cut_off_answers_a_sync_unless_it_needs_a_quorum() {
     for asks_quorum in [false, true] {
         let mut ensemble =

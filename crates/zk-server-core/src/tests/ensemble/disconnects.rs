@@ -186,7 +186,7 @@ fn a_leader_that_shuts_down_starts_no_disconnect_timeouts() {
 fn a_leader_that_does_not_accept_reports_of_disconnects_gets_none() {
     let mut ensemble = CoreEnsemble::with_leader(3, 0);
     let follower = ensemble.followers()[0];
-    ensemble.faults.refuses_disconnects = true;
+    ensemble.faults.lacks_extensions = true;
     ensemble.restart(follower);
     ensemble.run_for(PAST_DISCONNECT_TIMEOUT);
     let client = ensemble.connect_ephemeral_owner(follower, "/e");

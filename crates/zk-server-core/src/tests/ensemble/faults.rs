@@ -36,7 +36,7 @@ pub(super) struct InjectedFaults {
     pub(super) holds_log_reads: bool,
 
     /// Leaders do not accept reports of disconnects, like Apache's.
-    pub(super) refuses_disconnects: bool,
+    pub(super) lacks_extensions: bool,
     /// Leaders do not send their active membership, like Apache's.
     pub(super) omits_active_config: bool,
     /// Votes do not contain the membership, like those of old servers.

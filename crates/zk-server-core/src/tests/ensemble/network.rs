@@ -238,11 +238,8 @@ impl CoreEnsemble {
     /// Changes the packets for a learner as the faults demand.
     fn apply_faults(&self, learner: ServerId, packets: &mut Vec<FromLeader>) {
         match packets.first_mut() {
-            Some(FromLeader::LeaderInfo {
-                accepts_disconnects,
-                ..
-            }) => {
-                *accepts_disconnects &= !self.faults.refuses_disconnects;
+            Some(FromLeader::LeaderInfo { has_extensions, .. }) => {
+                *has_extensions &= !self.faults.lacks_extensions;
             }
             Some(
                 FromLeader::Diff { active_config, .. }

@@ -166,7 +166,7 @@ fn the_leader_of_a_younger_ensemble_does_not_stop_a_member() {
         zxid: Zxid::of_epoch(1),
         protocol_version: zk_proto::quorum::PROTOCOL_VERSION,
         without_vote: true,
-        accepts_disconnects: true,
+        has_extensions: true,
         leader: None,
     }];
     ensemble.handle_quorum_input(follower, QuorumInput::FromLeader { link, packets });

@@ -108,7 +108,7 @@ fn the_tree_of_a_new_ensemble_is_the_same_as_in_apaches_server() {
     assert_eq!(config.acl()[..], [Acl::new(READ_PERMS, Id::anyone())]);
     assert_eq!(config.stat().aversion, -1);
     let names: Vec<&str> = tree.get("/zookeeper").unwrap().children().collect();
-    assert_eq!(names, ["quota", "config"]);
+    assert_eq!(names, ["config", "quota"]);
     assert_eq!(stat(&tree, "/").cversion, -1);
     assert_eq!(stat(&tree, "/zookeeper").cversion, -2);
 }

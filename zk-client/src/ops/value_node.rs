@@ -3,6 +3,10 @@
 //! If several clients write the same version, one succeeds. The servers still log the rejected
 //! writes, which delays the successful ones. So a client pauses after a rejected write. The pause
 //! grows with each conflict, and shrinks with each success.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a pause depends on the time of a write"
+)]
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -11,13 +15,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{join, lazy};
-use zk_client::{ErrorKind, Handle, IntoData, Node};
-use zk_proto::path::parent_of;
+use tokio::time::Instant;
+use zk_proto::path::{join as child_path, parent_of};
+use zk_proto::{Add, ExtendedOp, OpCode};
 
-use crate::core::attempts::RetryExt;
-use crate::core::clock::now;
-use crate::error::Result;
-use crate::layout::child_path;
+use super::Node;
+use super::txn::mismatched_results_error;
+use crate::layout::KEEP_NODE;
+use crate::{Error, ErrorKind, Handle, IntoData, Outcome, Result, RetryPolicy};
 
 /// The longest pause after a conflict, as a multiple of the time that the rejected write took.
 const BACKOFF_FACTOR_MAX: u32 = 64;
@@ -26,8 +31,9 @@ const BACKOFF_FACTOR_MAX: u32 = 64;
 /// a much lower limit, clients of a slow ensemble would conflict all the time.
 const CONFLICT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// A znode whose changes are applied exactly once. The recipes for values build on it.
 #[derive(Debug, Clone)]
-pub(crate) struct ValueNode {
+pub struct ValueNode {
     zk: Handle,
     path: String,
     /// The upper limit of the next pause, as a multiple of the time that the rejected write took.
@@ -35,7 +41,8 @@ pub(crate) struct ValueNode {
 }
 
 impl ValueNode {
-    pub(crate) fn new(zk: Handle, path: impl Into<String>) -> Self {
+    /// Sends no request.
+    pub fn new(zk: Handle, path: impl Into<String>) -> Self {
         Self {
             zk,
             path: path.into(),
@@ -44,23 +51,62 @@ impl ValueNode {
     }
 
     /// Reads the value. Returns `None` if the znode does not exist.
-    pub(crate) async fn read(&self) -> Result<Option<Node>> {
+    ///
+    /// # Errors
+    /// As [`Handle::get`].
+    pub async fn read(&self) -> Result<Option<Node>> {
         self.zk.sync(&*self.path).await?;
-        Ok(self.zk.get(&*self.path).optional().await?)
+        self.zk.get(&*self.path).optional().await
     }
 
     /// Replaces the value exactly once, whatever it was.
-    pub(crate) async fn set(&self, data: impl IntoData) -> Result<()> {
+    ///
+    /// # Errors
+    /// As [`Txn::commit_once`](crate::Txn::commit_once).
+    pub async fn set(&self, data: impl IntoData) -> Result<()> {
         let data = data.into_data();
         self.update(|_| Ok((Some(data.clone()), ()))).await
     }
 
+    /// Adds to a counter as [`Handle::add`] does. The sum wraps around unless there is a `sum_max`.
+    ///
+    /// # Errors
+    /// As [`Handle::add`], which also describes the error for a sum above `sum_max`.
+    pub async fn add(&self, delta: i64, is_32_bit: bool, sum_max: Option<i64>) -> Result<i64> {
+        let path = self.zk.prepend_chroot(OpCode::ADD, self.path.clone())?;
+        let add = Add {
+            path,
+            delta,
+            is_32_bit,
+            sum_max,
+            receipt: None,
+        };
+        let txn = self.zk.txn().extended(ExtendedOp::Add(add.clone()));
+        let sum = match txn.commit_with_receipt().await {
+            // The ordinary requests create the znode, keep a container, or find the right error.
+            Err(error) if is_refused(&error) => {
+                let change = |node: Option<&Node>| {
+                    let sum = add.apply(node.map_or(&[], |node| &node.data));
+                    let kind = ErrorKind::BadArguments("no counter, or its sum would be too high");
+                    let error = || Error::not_applied(OpCode::ADD, Some(self.path.clone()), kind);
+                    sum.map(|sum| (Some(sum.clone()), sum)).ok_or_else(error)
+                };
+                self.update(change).await?
+            }
+            sum => sum?,
+        };
+        add.parse(&sum).ok_or_else(mismatched_results_error)
+    }
+
     /// Replaces the value exactly once with the data that `change` returns, if any. If another
     /// client writes first, this calls `change` again. Returns the result of the last call.
-    pub(crate) async fn update<T>(
+    ///
+    /// # Errors
+    /// That of `change`, or as [`Txn::commit_once`](crate::Txn::commit_once).
+    pub async fn update<T, E: From<Error>>(
         &self,
-        mut change: impl FnMut(Option<&Node>) -> Result<(Option<Bytes>, T)>,
-    ) -> Result<T> {
+        mut change: impl FnMut(Option<&Node>) -> Result<(Option<Bytes>, T), E>,
+    ) -> Result<T, E> {
         let mut node = self.zk.get(&*self.path).optional().await?;
         let (mut is_synced, mut has_paused) = (false, false);
         loop {
@@ -86,7 +132,7 @@ impl ValueNode {
             };
             // This read costs no round trip. After a conflict, it returns the winner's value.
             let next = lazy(|_| self.zk.get(&*self.path).optional());
-            let sent = now();
+            let sent = Instant::now();
             let (written, next) = join(txn.commit_once(), next).await;
             match written {
                 Ok(_) => {
@@ -97,7 +143,7 @@ impl ValueNode {
                     ErrorKind::BadVersion | ErrorKind::NodeExists => {}
                     ErrorKind::NoNode if node.is_some() => {}
                     ErrorKind::NoNode => {
-                        let zk = self.zk.until_answered();
+                        let zk = self.zk.with_retry(RetryPolicy::until_answered());
                         zk.ensure(parent_of(&self.path)).await?;
                     }
                     _ => return Err(error.into()),
@@ -106,8 +152,10 @@ impl ValueNode {
             node = next.await?;
             // The first write after a pause usually loses against a client that writes all the
             // time. The second one follows at once, so that no client waits forever.
-            has_paused =
-                !has_paused && self.pause_after_conflict(now() - sent, node.as_ref()).await;
+            has_paused = !has_paused
+                && self
+                    .pause_after_conflict(sent.elapsed(), node.as_ref())
+                    .await;
             if has_paused {
                 node = self.zk.get(&*self.path).optional().await?;
             }
@@ -136,8 +184,39 @@ impl ValueNode {
     }
 }
 
-/// The child that keeps the servers from deleting a container.
-pub(crate) const KEEP_NODE: &str = ".zk-keep";
+impl Handle {
+    /// Adds to a counter exactly once, and returns the sum, which wraps around. The data is a
+    /// big-endian `i64`, as in Curator's `DistributedAtomicLong`. A missing znode is created.
+    ///
+    /// With `zk-server`, this is one round trip and never conflicts. With Apache's server, the
+    /// client reads and writes until no other client is faster.
+    ///
+    /// ```
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// zk.add("/visits", 2).await?;
+    /// assert_eq!(zk.add("/visits", 1).await?, 3);
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::BadArguments`] if the data has another length. Otherwise as
+    /// [`Txn::commit_once`](crate::Txn::commit_once).
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the counter may have changed.
+    pub async fn add(&self, path: impl Into<String>, delta: i64) -> Result<i64> {
+        ValueNode::new(self.clone(), path)
+            .add(delta, false, None)
+            .await
+    }
+}
+
+/// Whether the server lacks an extended operation, or has refused it.
+pub(super) fn is_refused(error: &Error) -> bool {
+    let is_answered = error.txn_index().is_some() || error.is_unimplemented();
+    let is_too_long = error.kind().code() == zk_proto::ErrorCode::MARSHALLING_ERROR;
+    (is_answered || is_too_long) && error.outcome() == Outcome::NotApplied
+}
 
 /// Keeps a znode alive before data is stored in it. It may be a container, which its Stat does not
 /// show, if it is new or has had children. Returns `false` if the servers have deleted it first:
@@ -148,7 +227,7 @@ async fn keep_node(zk: &Handle, path: &str, node: &Node) -> Result<bool> {
     if path == "/" || node.stat.ephemeral_owner != 0 || !(is_parent || is_new) {
         return Ok(true);
     }
-    let zk = zk.until_answered();
+    let zk = zk.with_retry(RetryPolicy::until_answered());
     match zk.ensure(child_path(path, KEEP_NODE)).await {
         // An operator has prepared the znode for a client that may only write it.
         Err(error) if error.kind() == ErrorKind::NoAuth && !is_parent => {}

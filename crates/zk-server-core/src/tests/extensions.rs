@@ -1,0 +1,389 @@
+//! The extensions, where `model.rs` cannot check them: bytes, limits, and ClickHouse's rules.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use zk_proto::{
+    Add, ChildFilter, ErrorCode, ExtendedOp, List, MultiResult, OpCode, Page, PageRequest, Perms,
+    ReadOp, Reader, Request, Response, Stat, Take, Txn, TxnHeader, Zxid,
+};
+
+use super::standalone::{StandaloneClient, StandaloneWorld, recover};
+use super::{
+    acl_entry, add_auth_request, create_op, create_request, create_with_acl_request,
+    create_with_data_request, delete_request, exists_request, get_data_op, get_data_request,
+    set_data_request,
+};
+use crate::{CoreConfig, Effect};
+
+pub(super) const ANY_STAT: Stat = Stat {
+    czxid: Zxid(-1),
+    mzxid: Zxid(-1),
+    ctime: -1,
+    mtime: -1,
+    version: -1,
+    cversion: -1,
+    aversion: -1,
+    ephemeral_owner: -1,
+    data_length: -1,
+    num_children: -1,
+    pzxid: Zxid(-1),
+};
+
+pub(super) fn extended(op: ExtendedOp) -> Request {
+    Request::Extended(Box::new(op))
+}
+
+pub(super) fn list_request(path: &str, content: Option<(bool, bool)>) -> Request {
+    Request::List(List {
+        path: path.into(),
+        watch: false,
+        filter: ChildFilter::All,
+        content,
+    })
+}
+
+pub(super) fn add_request(path: &str, receipt: Option<&str>) -> Request {
+    let (path, receipt) = (path.into(), receipt.map(Into::into));
+    extended(ExtendedOp::Add(Add {
+        path,
+        delta: 1,
+        is_32_bit: false,
+        sum_max: None,
+        receipt,
+    }))
+}
+
+pub(super) fn take_request(path: &str, prefix: &str, receipt: &str) -> Request {
+    let (path, prefix, receipt) = (path.into(), prefix.into(), receipt.into());
+    extended(ExtendedOp::Take(Take {
+        path,
+        prefix,
+        count_max: 1,
+        claims: None,
+        claim_acl: None,
+        bytes_max: 1000,
+        receipt,
+    }))
+}
+
+fn remove_request(path: &str) -> Request {
+    extended(ExtendedOp::RemoveRecursive {
+        path: path.into(),
+        count_max: u32::MAX,
+    })
+}
+
+/// Creates `/d`, and children whose names descend within each multi.
+fn world_with_children(count: usize) -> (StandaloneWorld, StandaloneClient) {
+    let (mut world, client) = StandaloneWorld::with_client();
+    world.create_all(&client, &["/d"]);
+    for first in (0..count).step_by(1000) {
+        let ops = (first..count.min(first + 1000))
+            .rev()
+            .map(|n| create_op(&format!("/d/{n:06}")));
+        world.call_ok(&client, Request::Multi(ops.collect()));
+    }
+    (world, client)
+}
+
+fn read_page(world: &mut StandaloneWorld, client: &StandaloneClient, page: &PageRequest) -> Page {
+    match world.call_ok(client, Request::Page(Box::new(page.clone()))) {
+        Response::Page(page) => *page,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn keepers_requests_have_keepers_bytes() {
+    let (mut world, client) = StandaloneWorld::with_client();
+    world.call_ok(&client, create_with_data_request("/a", ""));
+    world.call_ok(&client, create_with_data_request("/a/b", "x"));
+    let stat = |world: &StandaloneWorld, path| {
+        zk_proto::Record::to_bytes(&world.server.tree().get(path).unwrap().stat()).to_vec()
+    };
+    let (parent, child) = (stat(&world, "/a"), stat(&world, "/a/b"));
+    let (path, one, none) = (&b"\0\0\0\x02/a"[..], &b"\0\0\0\x01"[..], &[0; 4][..]);
+    let names = [one, one, b"b"].concat();
+    for (op, request, reply) in [
+        (500, [path, b"\0\x02"].concat(), [none, &parent].concat()),
+        (501, [path, one].concat(), vec![]),
+        (504, [path, none, &[0xff; 68]].concat(), vec![]),
+        (505, [path, none].concat(), vec![]),
+        (
+            506,
+            [path, b"\0\0\x01\0"].concat(),
+            [&names, &parent, one, &child, none].concat(),
+        ),
+        (
+            506,
+            [path, b"\0\x01\0\x01"].concat(),
+            [&names, &parent, none, one, one, b"x"].concat(),
+        ),
+        (503, [path, b"\0\0\0\x02"].concat(), vec![]),
+    ] {
+        let request = Request::decode(OpCode(op), &mut Reader::new(&request.into()), 0).unwrap();
+        let mut bytes = Vec::new();
+        world.call_ok(&client, request).encode(&mut bytes);
+        assert_eq!(bytes, reply, "{op}");
+    }
+    assert!(!world.has_node("/a"));
+}
+
+#[test]
+fn only_a_connection_that_has_read_the_flags_gets_keepers_form_of_multi_read() {
+    let (mut world, client) = StandaloneWorld::with_client();
+    let flags = || get_data_request("/keeper/feature_flags", false);
+    world.assert_no_node(&client, flags());
+    let mut world = StandaloneWorld::with_config_change(|it| it.announces_keeper_features = true);
+    let (keeper, other) = (world.connect(), world.connect());
+    let Response::Data(bits, _) = world.call_ok(&keeper, flags()) else {
+        panic!()
+    };
+    assert_eq!(bits.unwrap()[..], [0b1111_1110, 0b0110_0010, 0, 0]);
+    world.assert_no_node(&keeper, exists_request("/keeper", false));
+
+    let exists = ReadOp::Keeper(Box::new(exists_request("/a", true)));
+    let list = ReadOp::Keeper(Box::new(list_request("/zookeeper", Some((true, true)))));
+    let read =
+        Request::MultiRead([vec![exists, list], vec![get_data_op("/a", false); 1500]].concat());
+    world.assert_error(&other, read.clone(), ErrorCode::MARSHALLING_ERROR);
+    let Response::Multi(results) = world.call_ok(&keeper, read) else {
+        panic!()
+    };
+    assert_eq!(
+        results[0],
+        MultiResult::Extended(OpCode::EXISTS, Err(ErrorCode::NO_NODE))
+    );
+    assert!(matches!(
+        &results[1],
+        MultiResult::Extended(OpCode::LIST_WITH_DATA, Ok(_))
+    ));
+    assert_eq!(
+        results[1501],
+        MultiResult::Extended(OpCode::GET_DATA, Err(ErrorCode::NO_NODE))
+    );
+    world.send(&other, create_request("/a"));
+    world.flush();
+    assert!(
+        world
+            .take_effects()
+            .iter()
+            .any(|it| matches!(it, Effect::Notify { .. }))
+    );
+}
+
+#[test]
+fn pages_cover_each_child_once_although_their_last_children_are_deleted() {
+    let (mut world, client) = world_with_children(2500);
+    let mut request = PageRequest {
+        path: "/d".into(),
+        count_max: u32::MAX,
+        bytes_max: 7000,
+        ..Default::default()
+    };
+    let mut names = Vec::new();
+    loop {
+        let page = read_page(&mut world, &client, &request);
+        assert!(page.children.len() <= 7000 / 11);
+        names.extend(page.children.into_iter().map(|child| child.name));
+        let Some(next) = page.next else { break };
+        world.call_ok(&client, delete_request(&format!("/d/{}", next.name)));
+        request.after = Some(next);
+    }
+    assert_eq!(names, Vec::from_iter((0..2500).map(|n| format!("{n:06}"))));
+}
+
+#[test]
+fn the_search_for_a_deleted_cursor_continues_in_the_next_page() {
+    let (mut world, client) = world_with_children(250_000);
+    let czxid = world.server.tree().get("/d/249000").unwrap().stat().czxid;
+    let (name, resume_at) = ("249998x".into(), "gone".into());
+    let after = Some(zk_proto::PageCursor {
+        czxid,
+        name,
+        resume_at,
+    });
+    let mut request = PageRequest {
+        path: "/d".into(),
+        after,
+        ..Default::default()
+    };
+    let page = read_page(&mut world, &client, &request);
+    assert_eq!(page.children, []);
+    request.after = page.next;
+    let page = read_page(&mut world, &client, &request);
+    assert_eq!((&*page.children[0].name, page.next), ("249999", None));
+
+    // The searches of a write have a limit too.
+    world.assert_error(
+        &client,
+        take_request("/d", "other", "/"),
+        ErrorCode::NOT_EMPTY,
+    );
+    world.assert_error(&client, remove_request("/d"), ErrorCode::NOT_EMPTY);
+}
+
+#[test]
+fn a_recursive_delete_is_one_ordinary_transaction() {
+    let (mut world, client) = world_with_children(20_000);
+    world.send(&client, create_request("/d/000007/outstanding"));
+    world.send(&client, remove_request("/d"));
+    world.flush();
+    world.flush();
+    let Txn::Multi(parts) = &world.log.last().unwrap().txn else {
+        panic!()
+    };
+    assert_eq!(
+        parts.iter().filter(|(op, _)| *op == OpCode::DELETE).count(),
+        20_002
+    );
+    assert_eq!(world.recover().tree.digest(), world.server.tree().digest());
+    assert!(!world.has_node("/d"));
+}
+
+#[test]
+fn a_receipt_never_shows_data_to_more_clients() {
+    let (mut world, client) = StandaloneWorld::with_client();
+    world.call_ok(&client, add_auth_request("me:pw"));
+    world.create_all(&client, &["/q", "/open"]);
+    for path in ["/q/0000000000", "/private"] {
+        let acl = vec![acl_entry(Perms::ALL, "auth", "")];
+        world.call_ok(&client, create_with_acl_request(path, "", acl));
+    }
+    world.assert_error(
+        &client,
+        add_request("/private", Some("/open")),
+        ErrorCode::INVALID_ACL,
+    );
+    world.assert_error(
+        &client,
+        take_request("/q", "", "/open"),
+        ErrorCode::INVALID_ACL,
+    );
+    world.call_ok(&client, take_request("/q", "", "/private"));
+}
+
+#[test]
+fn the_audit_log_names_each_applied_change() {
+    let mut world = StandaloneWorld::with_config_change(|config| config.is_audited = true);
+    let client = world.connect();
+    world.create_all(&client, &["/a", "/a/b"]);
+    world.take_effects();
+    for request in [remove_request("/a"), add_request("/a", None)] {
+        world.send(&client, request);
+    }
+    world.flush();
+    let lines = world
+        .take_effects()
+        .into_iter()
+        .filter_map(|effect| match effect {
+            Effect::Audit(write) => {
+                let changes = write
+                    .changes
+                    .iter()
+                    .map(|it| format!("{} {} ", it.op.name(), it.path));
+                Some(format!(
+                    "{}{:?}",
+                    changes.collect::<String>(),
+                    write.is_applied
+                ))
+            }
+            _ => None,
+        });
+    assert!(lines.eq(["delete /a/b delete /a Some(true)", "setData /a Some(false)"]));
+}
+
+#[test]
+fn a_version_never_becomes_minus_one() {
+    let (mut world, client) = StandaloneWorld::with_client();
+    world.create_all(&client, &["/a"]);
+    let mut record = world.log.last().unwrap().clone();
+    record.header = TxnHeader {
+        zxid: record.header.zxid.next(),
+        op: OpCode::SET_DATA,
+        ..record.header
+    };
+    record.txn = Txn::SetData {
+        path: "/a".into(),
+        data: Some(Bytes::new()),
+        version: -2,
+    };
+    record.digest = None;
+    world.log.push(record);
+    let config = CoreConfig::default();
+    let mut world = StandaloneWorld::from_recovered(config.clone(), recover(&config, &world.log));
+    let client = world.connect();
+    let response = world.call_ok(&client, set_data_request("/a", ""));
+    assert!(matches!(response, Response::Stat(Stat { version: 0, .. })));
+}
+
+#[test]
+fn a_take_never_passes_a_child_that_was_put_back() {
+    let (mut world, client) = StandaloneWorld::with_client();
+    let paths = [
+        "/q/0000000007",
+        "/q/0000000003",
+        "/q/0000000004",
+        "/q/0000000008",
+    ];
+    world.create_all(&client, &["/q"]);
+    world.create_all(&client, &paths);
+    for path in &paths[1..3] {
+        world.assert_error(&client, take_request("/q", "", "/"), ErrorCode::NOT_EMPTY);
+        world.call_ok(&client, delete_request(path));
+    }
+    world.call_ok(&client, take_request("/q", "", "/"));
+    assert!(!world.has_node(paths[0]) && world.has_node(paths[3]));
+}
+
+#[test]
+fn children_that_a_filter_rejects_count_for_the_limit_of_a_multi_read() {
+    let mut world = StandaloneWorld::with_config_change(|config| {
+        (
+            config.announces_keeper_features,
+            config.limits.multi_read_bytes_max,
+        ) = (true, 20_000);
+    });
+    let client = world.connect();
+    world.call_ok(&client, get_data_request("/keeper/feature_flags", false));
+    let creates = (0..1000).map(|n| create_op(&alloc::format!("/{n}")));
+    world.call_ok(&client, Request::Multi(creates.collect()));
+    let (path, filter) = ("/".into(), ChildFilter::Ephemeral);
+    let list = Request::List(List {
+        path,
+        watch: false,
+        filter,
+        content: None,
+    });
+    let lists = |count| Request::MultiRead(vec![ReadOp::Keeper(Box::new(list.clone())); count]);
+    world.call_ok(&client, lists(4));
+    assert!(world.call(&client, lists(6)).is_err());
+}
+
+#[test]
+fn a_take_removes_no_more_than_its_client_can_receive() {
+    let (mut world, client) = StandaloneWorld::with_client();
+    let data = ["x".repeat(600), "x".repeat(600), "x".repeat(1200)];
+    for path in ["/q", "/receipt"] {
+        world.call_ok(&client, create_with_data_request(path, ""));
+    }
+    for (number, data) in data.iter().enumerate() {
+        world.call_ok(
+            &client,
+            create_with_data_request(&alloc::format!("/q/{number:010}"), data),
+        );
+    }
+    for _ in 0..2 {
+        world.call_ok(&client, take_request("/q", "", "/receipt"));
+    }
+    world.assert_error(
+        &client,
+        take_request("/q", "", "/receipt"),
+        ErrorCode::NOT_EMPTY,
+    );
+}

@@ -1,0 +1,277 @@
+//! The requests that the extensions save, and the same results without them.
+#![expect(clippy::unwrap_used, reason = "a test")]
+
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use futures::future::join_all;
+use zk_client::{Acl, Client, ErrorKind, Id, Perms};
+use zk_proto::{OpCode, Record as _};
+use zk_recipes::cache::Change;
+use zk_recipes::{AtomicLong, ChildrenCache, Queue};
+use zk_testkit::{FaultProxy, FrameContent, TestServer};
+
+async fn connect(server: &TestServer, has_extensions: bool) -> (Client, FaultProxy) {
+    let proxy = server.proxy().await.unwrap();
+    let builder = Client::builder()
+        .servers(proxy.connect_string())
+        .extensions(has_extensions);
+    let builder = builder.backoff(Duration::from_millis(1), Duration::from_millis(10));
+    (builder.connect().await.unwrap(), proxy)
+}
+
+/// The requests of the application so far.
+fn requests(proxy: &FaultProxy) -> Vec<OpCode> {
+    let ops = proxy
+        .frames()
+        .into_iter()
+        .filter_map(|frame| match frame.content {
+            FrameContent::Request { request, .. } => Some(request.op()),
+            _ => None,
+        });
+    ops.filter(|op| ![OpCode::PING, OpCode::SET_WATCHES2].contains(op))
+        .collect()
+}
+
+async fn create_children(zk: &Client, parent: &str, count: usize) {
+    zk.ensure(parent).await.unwrap();
+    for first in (0..count).step_by(5000) {
+        let paths = (first..count.min(first + 5000)).map(|n| format!("{parent}/{n}"));
+        paths
+            .fold(zk.txn(), |txn, path| txn.create(path, "data"))
+            .await
+            .unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_increment_is_one_request_with_any_number_of_contenders() {
+    let server = TestServer::start().await.unwrap();
+    let clients = join_all((0..10).map(|_| connect(&server, true))).await;
+    for (zk, _) in &clients {
+        AtomicLong::new(zk, "/n").add(1).await.unwrap();
+    }
+    let sums = join_all(clients.iter().map(async |(zk, proxy)| {
+        let (before, mut sums) = (requests(proxy).len(), Vec::new());
+        for _ in 0..20 {
+            sums.push(AtomicLong::new(zk, "/n").add(1).await.unwrap());
+        }
+        assert_eq!(requests(proxy)[before..], [OpCode::MULTI; 20]);
+        sums
+    }));
+    let mut sums = sums.await.concat();
+    sums.sort_unstable();
+    assert!(sums.into_iter().eq(11..=210));
+}
+
+#[tokio::test]
+async fn a_take_is_one_request_and_gets_the_oldest_item() {
+    let server = TestServer::start().await.unwrap();
+    let clients = join_all((0..4).map(|_| connect(&server, true))).await;
+    let items = (0..2000).map(|n| n.to_string());
+    Queue::new(&server.client().await.unwrap(), "/q")
+        .put_all(items)
+        .await
+        .unwrap();
+    let mut streams = Vec::from_iter(clients.iter().map(|(zk, _)| Queue::new(zk, "/q").items()));
+    for n in 0..40 {
+        let (proxy, before) = (&clients[n % 4].1, requests(&clients[n % 4].1).len());
+        assert_eq!(streams[n % 4].next().await.unwrap().unwrap(), n.to_string());
+        assert!(n < 4 || requests(proxy)[before..] == [OpCode::MULTI]);
+        assert!(!requests(proxy).contains(&OpCode::GET_CHILDREN2));
+    }
+}
+
+#[tokio::test]
+async fn a_cache_fills_in_pages_and_reads_only_changes_after_a_lost_connection() {
+    let server = TestServer::start().await.unwrap();
+    let (writer, (zk, proxy)) = (server.client().await.unwrap(), connect(&server, true).await);
+    writer.ensure("/c/.zk-keep").await.unwrap();
+    create_children(&writer, "/c", 100_000).await;
+    let cache = ChildrenCache::new(&zk, "/c");
+    assert_eq!(cache.ready().await.unwrap().len(), 100_000);
+    let (before, frames_before) = (requests(&proxy).len(), proxy.frames().len());
+    assert!(before <= 200, "{before}");
+
+    let mut changes = cache.changes();
+    while !matches!(
+        changes.next().await.unwrap().unwrap(),
+        Change::Synced { .. }
+    ) {}
+    let outage = proxy.refuse_connections();
+    proxy.cut_connections();
+    let txn = writer.txn().delete("/c/5").create("/c/new", "");
+    (10..18)
+        .fold(txn, |txn, n| txn.set(format!("/c/{n}"), ""))
+        .await
+        .unwrap();
+    drop(outage);
+    let mut count = 0;
+    while !matches!(
+        changes.next().await.unwrap().unwrap(),
+        Change::Synced { .. }
+    ) || count == 0
+    {
+        count += 1;
+    }
+    assert_eq!(count, 10);
+    // One more request reads the Stat of `.zk-keep`.
+    assert!(
+        requests(&proxy).len() - before <= 5 + 1,
+        "{:?}",
+        &requests(&proxy)[before..]
+    );
+    let data = proxy
+        .frames()
+        .into_iter()
+        .skip(frames_before)
+        .map(|frame| match frame.content {
+            FrameContent::Reply {
+                response: Some(zk_proto::Response::Page(page)),
+                ..
+            } => {
+                assert!(page.to_bytes().len() < (1 << 20) + 1000);
+                page.children
+                    .iter()
+                    .filter(|child| child.node.is_some())
+                    .count()
+            }
+            _ => 0,
+        });
+    assert_eq!(data.sum::<usize>(), 9);
+}
+
+#[tokio::test]
+async fn a_subtree_is_deleted_with_one_request() {
+    let server = TestServer::start().await.unwrap();
+    let (zk, proxy) = connect(&server, true).await;
+    create_children(&zk, "/a/b", 5000).await;
+    let before = requests(&proxy).len();
+    zk.delete_all("/a").await.unwrap();
+    assert_eq!(requests(&proxy)[before..], [OpCode::REMOVE_RECURSIVE]);
+    assert_eq!(zk.exists("/a").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn each_method_has_the_same_result_with_and_without_the_extensions() {
+    for has_extensions in [true, false] {
+        let server = TestServer::start().await.unwrap();
+        let (zk, proxy) = connect(&server, has_extensions).await;
+        zk.ensure("/app/claims").await.unwrap();
+        let zk = zk.chroot("/app").unwrap();
+        assert_eq!(zk.add("/n", i64::MAX).await.unwrap(), i64::MAX);
+        let _lost = proxy.drop_reply(OpCode::MULTI);
+        assert_eq!(zk.add("/n", 1).await.unwrap(), i64::MIN);
+        assert_eq!(zk.create_or_set("/q", "a").await.unwrap().version, 1);
+        assert_eq!(zk.create_or_set("/q", "b").await.unwrap().version, 2);
+        assert_eq!(zk.get("/q").linearizable().await.unwrap().data, "b");
+        assert!(matches!(
+            zk.add("/q", 1).await.unwrap_err().kind(),
+            ErrorKind::BadArguments(_)
+        ));
+
+        for data in ["0", "1", "2", "3"] {
+            zk.create("/q/job-", data).sequential().await.unwrap();
+        }
+        let hidden = [Acl::new(Perms::WRITE, Id::anyone())];
+        zk.create("/q/other", "").acl(hidden).await.unwrap();
+        let pages = zk.child_pages("/q").with_data().count_max(2).into_stream();
+        let data = pages.map_ok(|child| child.node.map(|node| node.data));
+        let data: Vec<_> = data.try_collect().await.unwrap();
+        assert_eq!(
+            (data.len(), data[3].as_deref(), &data[4]),
+            (5, Some(&b"3"[..]), &None)
+        );
+
+        let data = |taken: Vec<(_, zk_client::Node)>| {
+            Vec::from_iter(taken.into_iter().map(|it| it.1.data))
+        };
+        let take = || zk.take("/q", "job-").skip_claimed("/claims");
+        assert_eq!(data(take().claim("/claims").await.unwrap()), ["0"]);
+        let _lost = proxy.drop_reply(OpCode::MULTI);
+        assert_eq!(data(take().count_max(2).await.unwrap()), ["1", "2"]);
+        assert_eq!(data(take().count_max(2).await.unwrap()), ["3"]);
+        assert_eq!(take().await.unwrap(), []);
+        let names = zk
+            .child_pages("/q")
+            .count_max(1)
+            .names()
+            .await
+            .unwrap()
+            .names;
+        assert_eq!(names, ["job-0000000000", "other"]);
+        zk.delete_all("/claims").await.unwrap();
+        assert_eq!(zk.exists("/claims").await.unwrap(), None);
+        assert_eq!(requests(&proxy).contains(&OpCode::PAGE), has_extensions);
+    }
+}
+
+#[tokio::test]
+async fn an_item_that_is_put_back_keeps_its_place() {
+    let server = TestServer::start().await.unwrap();
+    let queue = Queue::new(&server.client().await.unwrap(), "/q");
+    queue.put_all(["1", "2", "3"]).await.unwrap();
+    let zk = server.client().await.unwrap();
+    let (name, node) = zk.take("/q", "queue-").await.unwrap().remove(0);
+    zk.create(format!("/q/{name}"), node.data).await.unwrap();
+    let mut items = queue.items();
+    for expected in ["1", "2", "3"] {
+        assert_eq!(items.next().await.unwrap().unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_delivery_gets_the_oldest_item_without_a_list() {
+    let server = TestServer::start().await.unwrap();
+    let clients = join_all((0..4).map(|_| connect(&server, true))).await;
+    let items = (0..2000).map(|n| n.to_string());
+    Queue::new(&clients[0].0, "/q")
+        .put_all(items)
+        .await
+        .unwrap();
+    let mut streams = Vec::from_iter(
+        clients
+            .iter()
+            .map(|(zk, _)| Queue::new(zk, "/q").deliveries()),
+    );
+    let mut jobs = Vec::new();
+    for n in 0..40 {
+        let _lost = (n == 20).then(|| clients[0].1.drop_reply(OpCode::MULTI));
+        jobs.push(streams[n % 4].next().await.unwrap().unwrap());
+        assert_eq!(jobs[n].data(), n.to_string().as_bytes());
+    }
+    for (_, proxy) in &clients {
+        assert!(!requests(proxy).contains(&OpCode::GET_CHILDREN2));
+    }
+    jobs.remove(20).nack().await.unwrap();
+    assert_eq!(streams[1].next().await.unwrap().unwrap().data(), b"20");
+}
+
+#[tokio::test]
+async fn a_create_that_has_lost_its_reply_leaves_the_claim_of_a_take_alone() {
+    let server = TestServer::start().await.unwrap();
+    let (zk, proxy) = connect(&server, true).await;
+    zk.ensure("/claims").await.unwrap();
+    zk.ensure("/q/job-0000000000").await.unwrap();
+    let _lost = proxy.drop_request(OpCode::CREATE2);
+    // Nobody polls the create, so it searches for its znode only after the take.
+    let create = zk
+        .create("/claims/job-0000000000", "")
+        .ephemeral()
+        .owned()
+        .submit();
+    let zk = zk.with_retry(zk_client::RetryPolicy::until_answered());
+    zk.sync("/").await.unwrap();
+    let take = zk.take("/q", "job-");
+    let claim = take
+        .claim_in_one_request("/claims")
+        .await
+        .unwrap()
+        .unwrap()
+        .remove(0);
+    assert_eq!(create.await.unwrap_err().kind(), ErrorKind::NodeExists);
+    let stat = zk.exists(claim.path()).await.unwrap().unwrap();
+    assert_eq!(stat.czxid, claim.stat().czxid);
+    claim.release().await.unwrap();
+    assert_eq!(zk.children("/claims").await.unwrap().names, [""; 0]);
+}

@@ -1,0 +1,233 @@
+//! Removes or claims the oldest children of a znode.
+
+use std::collections::BTreeSet;
+
+use futures::future::{BoxFuture, FutureExt};
+use zk_proto::path::join;
+use zk_proto::{ChildEntry, ExtendedOp, OpCode, Reader, Stat, Zxid};
+
+use super::owned::{DeleteOnDrop, OwnedNode};
+use super::txn::mismatched_results_error;
+use super::value_node::is_refused;
+use super::{Child, Created, Node};
+use crate::error::{ErrorKind, Outcome, Result};
+use crate::handle::{Handle, SessionRef};
+use crate::session::CleanupTarget;
+
+/// Removes the oldest sequential children of a znode, and returns their names and contents. Each
+/// child goes to exactly one caller, also after a lost reply. The result is empty if there is none.
+///
+/// With `zk-server`, this is one round trip and never conflicts. A copy of the result stays in a
+/// [marker](Handle::create_marker) until its next use. With Apache's server, each call lists all
+/// children, and tries again if another client is faster.
+///
+/// ```
+/// # zk_testkit::run_example(async |zk, _| {
+/// zk.ensure("/jobs").await?;
+/// zk.create("/jobs/job-", "resize").sequential().await?;
+/// let taken = zk.take("/jobs", "job-").await?;
+/// assert_eq!(taken[0].1.data, "resize");
+/// # Ok(()) });
+/// ```
+///
+/// Errors are those of [`Txn::commit_once`](crate::Txn::commit_once). If you drop the future,
+/// children may be removed or claimed.
+#[derive(Debug, Clone)]
+#[must_use = "a request is sent by .await"]
+pub struct Take {
+    handle: Handle,
+    /// Its paths are those of the handle.
+    take: zk_proto::Take,
+}
+
+type Taken = Vec<(String, Node)>;
+
+impl Take {
+    /// Sets the most children to take. The server takes fewer if they are long. Default: 1.
+    pub fn count_max(mut self, count: u32) -> Self {
+        self.take.count_max = count;
+        self
+    }
+
+    /// Skips each child whose name exists below `claims`.
+    pub fn skip_claimed(mut self, claims: impl Into<String>) -> Self {
+        self.take.claims = Some(claims.into());
+        self
+    }
+
+    /// Like [`skip_claimed`](Self::skip_claimed), but leaves the children, and creates an ephemeral
+    /// znode with the name of each below `claims`, as Curator's queues do with a `lockPath`.
+    pub fn claim(mut self, claims: impl Into<String>) -> Self {
+        self.take.claim_acl = Some(self.handle.acl().to_vec());
+        self.skip_claimed(claims)
+    }
+
+    /// Takes the children only if one request can do that. Returns `None` otherwise, for callers
+    /// that have a better way than to list all children.
+    ///
+    /// # Errors
+    /// As [`Txn::commit_once`](crate::Txn::commit_once).
+    pub async fn in_one_request(&self) -> Result<Option<Taken>> {
+        Ok(self.commit(&self.handle).await?.map(|(taken, _)| taken))
+    }
+
+    /// Like [`claim`](Self::claim) and [`in_one_request`](Self::in_one_request), but returns the
+    /// claims, in the order of the children. Their Stats have no times.
+    ///
+    /// # Errors
+    /// As [`Txn::commit_once`](crate::Txn::commit_once).
+    ///
+    /// # Cancel safety
+    /// If you drop the future, claims may stay until the session ends.
+    pub async fn claim_in_one_request(self, claims: &str) -> Result<Option<Vec<OwnedNode>>> {
+        let session = self.handle.live_session().await?;
+        let Some((taken, zxid)) = self.claim(claims).commit(&session).await? else {
+            return Ok(None);
+        };
+        let own = |(name, _): (String, _)| own_claim(&session, join(claims, &name), zxid);
+        Ok(Some(taken.into_iter().map(own).collect()))
+    }
+
+    async fn commit(&self, zk: &Handle) -> Result<Option<(Taken, Zxid)>> {
+        let absolute = |path: &String| self.handle.prepend_chroot(OpCode::TAKE, path.clone());
+        let take = zk_proto::Take {
+            path: absolute(&self.take.path)?,
+            claims: self.take.claims.as_ref().map(absolute).transpose()?,
+            ..self.take.clone()
+        };
+        let txn = zk.txn().extended(ExtendedOp::Take(take));
+        let receipt = match txn.commit_with_receipt().await {
+            Err(error) if is_refused(&error) => return Ok(None),
+            receipt => receipt?,
+        };
+        decode_receipt(&receipt)
+            .map(Some)
+            .ok_or_else(mismatched_results_error)
+    }
+
+    async fn run(self) -> Result<Taken> {
+        if let Some(taken) = self.in_one_request().await? {
+            return Ok(taken);
+        }
+        loop {
+            if let Some(taken) = self.take_listed(self.list_oldest().await?).await? {
+                return Ok(taken);
+            }
+        }
+    }
+
+    async fn list_oldest(&self) -> Result<Vec<String>> {
+        let (zk, take) = (&self.handle, &self.take);
+        zk.sync(&take.path).await?;
+        let mut names = zk.children(&take.path).await?.names;
+        let claims = match &take.claims {
+            Some(claims) if take.claim_acl.is_some() => Some(zk.children(claims).await?),
+            Some(claims) => zk.children(claims).optional().await?,
+            None => None,
+        };
+        let claimed = BTreeSet::from_iter(claims.into_iter().flat_map(|claims| claims.names));
+        names.retain(|name| take.selects(name) && !claimed.contains(name));
+        // After an overflow, the numbers are negative.
+        let number = |name: &String| name.get(take.prefix.len()..)?.parse().ok();
+        names.sort_by_cached_key(|name| number(name).map(i32::cast_unsigned));
+        names.truncate((take.count_max as usize).min(LISTED_COUNT_MAX));
+        Ok(names)
+    }
+
+    /// Returns `None` if another client was faster.
+    async fn take_listed(&self, names: Vec<String>) -> Result<Option<Taken>> {
+        let (zk, take) = (&self.handle, &self.take);
+        let reads = names
+            .iter()
+            .map(|name| zk.get(join(&take.path, name)).optional());
+        let (mut txn, mut taken) = (zk.txn(), Vec::new());
+        for (read, name) in Vec::from_iter(reads).into_iter().zip(names) {
+            let Some(node) = read.await? else {
+                return Ok(None);
+            };
+            let (path, version) = (join(&take.path, &name), node.stat.version);
+            txn = match take.claims.as_ref().filter(|_| take.claim_acl.is_some()) {
+                Some(claims) => {
+                    let claim = zk
+                        .create(join(claims, &name), zk_proto::Take::CLAIM_DATA)
+                        .ephemeral();
+                    txn.check(path, Some(version)).op(claim)
+                }
+                None => txn.op(zk.delete(path).version(version)),
+            };
+            taken.push((name, node));
+        }
+        match txn.commit_once().await {
+            Ok(_) => Ok(Some(taken)),
+            Err(error) if error.outcome() == Outcome::Unknown => Err(error),
+            Err(error) => match error.kind() {
+                ErrorKind::NoNode | ErrorKind::BadVersion | ErrorKind::NodeExists => Ok(None),
+                _ => Err(error),
+            },
+        }
+    }
+}
+
+fn decode_receipt(receipt: &bytes::Bytes) -> Option<(Taken, Zxid)> {
+    let mut reader = Reader::new(receipt);
+    let children = ChildEntry::decode_all(&mut reader).ok()?.into_iter();
+    let taken = children
+        .map(Child::from)
+        .map(|it| Some((it.name, it.node?)));
+    Some((taken.collect::<Option<_>>()?, Zxid(reader.i64().ok()?)))
+}
+
+/// Takes over a claim that the transaction `zxid` has created.
+fn own_claim(session: &SessionRef, path: String, zxid: Zxid) -> OwnedNode {
+    let (path, data_bytes) = (
+        session.prepend_chroot_unchecked(path),
+        zk_proto::Take::CLAIM_DATA.len(),
+    );
+    let stat = Stat {
+        czxid: zxid,
+        mzxid: zxid,
+        pzxid: zxid,
+        ephemeral_owner: session.id().0,
+        data_length: i32::try_from(data_bytes).unwrap_or(i32::MAX),
+        ..Stat::default()
+    };
+    let created = Created::new(session, "", path.clone(), stat);
+    let mut delete_on_drop = DeleteOnDrop::disarmed(session, session, true);
+    delete_on_drop.target = Some(CleanupTarget::Ephemeral {
+        path,
+        czxids: zxid..=zxid,
+        data_bytes,
+    });
+    OwnedNode::new(created, session.clone(), delete_on_drop)
+}
+
+impl IntoFuture for Take {
+    type Output = Result<Taken>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        self.run().boxed()
+    }
+}
+
+impl Handle {
+    /// Removes the oldest child whose name is `prefix` and a sequence number.
+    pub fn take(&self, path: impl Into<String>, prefix: impl Into<String>) -> Take {
+        let take = zk_proto::Take {
+            path: path.into(),
+            prefix: prefix.into(),
+            count_max: 1,
+            bytes_max: u32::try_from(self.shared_state().reply_bytes_max / 2).unwrap_or(u32::MAX),
+            claims: None,
+            claim_acl: None,
+            receipt: String::new(),
+        };
+        Take {
+            handle: self.clone(),
+            take,
+        }
+    }
+}
+
+/// The most children that one transaction of ordinary operations takes.
+const LISTED_COUNT_MAX: usize = 1000;
