@@ -42,11 +42,14 @@ fn recipes_lose_nothing_while_leadership_moves_between_both_kinds_of_servers() {
     );
     let stopped = stop.clone();
     let application = runtime.spawn(async move {
-        let builder = Client::builder()
-            .servers(servers.join(","))
-            .session_timeout(Duration::from_secs(120));
+        let builder = Client::builder().session_timeout(Duration::from_secs(120));
         let builder = builder.backoff(Duration::from_millis(20), Duration::from_millis(200));
-        let clients = join_all((0..6).map(|_| builder.clone().connect())).await;
+        let clients = (0..6).map(|n| {
+            // Every other client stays with our servers.
+            let servers = Vec::from_iter(servers.iter().step_by(1 + n % 2).cloned());
+            builder.clone().servers(servers.join(",")).connect()
+        });
+        let clients = join_all(clients).await;
         let clients = Vec::from_iter(clients.into_iter().map(Result::unwrap));
         let zk = clients
             .first()
@@ -78,11 +81,10 @@ fn recipes_lose_nothing_while_leadership_moves_between_both_kinds_of_servers() {
             zxid() > end || application.is_finished()
         });
     }
-    assert!(
-        ensemble.mntr_stats(1).number("zk_op_count_add")
-            + ensemble.mntr_stats(3).number("zk_op_count_add")
-            > 0
-    );
+    let adds = |member| ensemble.mntr_stats(member).number("op_count_add");
+    zk_tests::wait_until("a client sends add", WAIT_MAX, || {
+        adds(1) + adds(3) > 0 || application.is_finished()
+    });
     stop.cancel();
     runtime.block_on(application).unwrap();
     let tree = check_members(&ensemble, &[]);
