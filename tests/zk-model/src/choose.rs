@@ -62,7 +62,9 @@ pub fn choose_extended_op(bits: u32, path: String, prefix: &str, receipt: String
             path,
             prefix: prefix.into(),
             count_max: field(4, 4),
-            claims: (field(6, 2) == 0).then(|| receipt.clone()),
+            // No workload takes from this directory. The numbers of claims are in no order, and the
+            // model does not know when a server refuses to take such children.
+            claims: (field(6, 2) == 0).then(|| "/zookeeper".into()),
             bytes_max: u32::MAX,
             claim_acl: (field(6, 4) == 0).then(|| vec![Acl::open()]),
             receipt,

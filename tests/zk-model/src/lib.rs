@@ -245,7 +245,8 @@ impl TreeModel {
     pub fn client_nodes(&self) -> impl Iterator<Item = (&str, &NodeState)> {
         (self.nodes.iter()).filter_map(|(path, history)| {
             let (_, state) = history.states.last()?;
-            let is_own = path == "/" || path.starts_with("/zookeeper");
+            let is_own =
+                SYSTEM_NODES.contains(&path.as_str()) || path.starts_with("/zookeeper/quota/");
             Some((path.as_str(), state.as_ref().filter(|_| !is_own)?))
         })
     }

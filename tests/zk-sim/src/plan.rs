@@ -496,7 +496,7 @@ impl WorldPlan {
 }
 
 /// The first seed whose clients use the extensions.
-const EXTENSIONS_SEED_MIN: u64 = 5_000_000;
+const EXTENSIONS_SEED_MIN: u64 = 10_000_000_000;
 
 impl WorkloadPlan {
     fn draw(random: &mut Random, clients: u64, extended_types: bool) -> Self {

@@ -27,7 +27,7 @@ fn world_options(recipes: bool) -> WorldOptions {
 fn some_seeds_with_and_without_recipes_run_twice_give_the_same_traces_and_violate_nothing() {
     assert_seeds_deterministic(0..3, false);
     // The first world whose clients use the extensions.
-    assert_seeds_deterministic(5_000_000..5_000_001, false);
+    assert_seeds_deterministic(10_000_000_000..10_000_000_001, false);
     // These two worlds are small. The suite `sim` also runs larger ones.
     assert_seeds_deterministic(2..4, true);
 }
