@@ -67,6 +67,10 @@ impl Deployment {
                 .set("ssl.trustStore.location", &tls_file("ca.pem"))
         });
         deployment.start_servers()?;
+        // Apache's server opens the secure port after the other one.
+        zk_tests::wait_until("the secure port is open", SESSION_AND_START_TIMEOUT, || {
+            std::net::TcpStream::connect(address).is_ok()
+        });
         Ok(deployment)
     }
 
