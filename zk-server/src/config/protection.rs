@@ -8,7 +8,7 @@ use zk_tls::ClientAuth;
 use super::error::{ConfigError, invalid};
 use super::resolve::SettingsResolver;
 use super::table::{ENSEMBLE_PROVIDER, SASL_PROVIDER, X509_PROVIDER};
-use super::{Config, ListenAddress, SecurePortConfig, TlsConfig};
+use super::{Config, SecurePortConfig, TlsConfig};
 
 impl Config {
     /// Adds a secure client port on the address of the ordinary one, and uses TLS between servers.
@@ -28,7 +28,7 @@ impl Config {
     #[cfg(feature = "console")]
     pub(crate) fn requires_client_certificates(&self) -> bool {
         let port = &self.client_port;
-        let has_only_tls = port.address == ListenAddress::Nowhere && port.secure.is_some();
+        let has_only_tls = port.address == super::ListenAddress::Nowhere && port.secure.is_some();
         has_only_tls && port.tls.client_auth == ClientAuth::Need
     }
 
