@@ -37,8 +37,8 @@ impl DataDirectories {
     /// Creates the directories if the configuration allows it, and locks them.
     pub(crate) fn open(fs: Arc<dyn FileSystem>, config: StorageConfig) -> Result<Self, OpenError> {
         let snap_dir = config.data_dir.join(names::VERSION_DIR);
-        let log_dir = config.data_log_dir.join(names::VERSION_DIR);
         let mut locks = vec![create_and_lock(&*fs, &snap_dir, config.datadir_autocreate)?];
+        let (_, log_dir) = names::version_dirs(&*fs, &config.data_dir, &config.data_log_dir);
         if log_dir != snap_dir {
             locks.push(create_and_lock(&*fs, &log_dir, config.datadir_autocreate)?);
             check_dirs_not_swapped(&*fs, &snap_dir, &log_dir)?;

@@ -42,6 +42,20 @@ const SNAPSHOT_PREFIX: &str = "snapshot.";
 const PARTIAL_PREFIX: &str = "partial.";
 const REMOVED_PREFIX: &str = "removed.";
 
+/// The directories of snapshots and of logs. If both paths lead to one directory, they are equal.
+pub(crate) fn version_dirs(
+    fs: &dyn FileSystem,
+    data_dir: &Path,
+    data_log_dir: &Path,
+) -> (PathBuf, PathBuf) {
+    let (snap_dir, log_dir) = (data_dir.join(VERSION_DIR), data_log_dir.join(VERSION_DIR));
+    if fs.is_same_dir(&snap_dir, &log_dir) {
+        (snap_dir.clone(), snap_dir)
+    } else {
+        (snap_dir, log_dir)
+    }
+}
+
 pub(crate) fn is_log(name: &str) -> bool {
     name.starts_with(LOG_PREFIX)
 }

@@ -63,8 +63,7 @@ impl ExternalPurge {
         config: &StorageConfig,
         retain: NonZeroUsize,
     ) -> Result<Self, PurgeError> {
-        let snap_dir = config.data_dir.join(names::VERSION_DIR);
-        let log_dir = config.data_log_dir.join(names::VERSION_DIR);
+        let (snap_dir, log_dir) = names::version_dirs(fs, &config.data_dir, &config.data_log_dir);
         for DataFile { zxid, path, .. } in names::list_snapshots(fs, &snap_dir)?.into_iter().rev() {
             let verified_id = fs.file_id_at(&path).context(IoOp::Exists, &path)?;
             match read_snapshot(fs, &path, |_, _| Ok(())) {

@@ -67,6 +67,11 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     /// The error of the operating system.
     fn file_id_at(&self, path: &Path) -> io::Result<Option<FileId>>;
 
+    /// Whether both paths lead to the same existing directory, for example through two mounts.
+    fn is_same_dir(&self, first: &Path, second: &Path) -> bool {
+        first == second
+    }
+
     /// The files in a directory, ordered by name. Subdirectories are left out.
     ///
     /// # Errors

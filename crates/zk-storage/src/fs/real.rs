@@ -86,6 +86,11 @@ impl FileSystem for RealFileSystem {
         }
     }
 
+    fn is_same_dir(&self, first: &Path, second: &Path) -> bool {
+        let identify = |path| fs::metadata(path).map(|it| (it.dev(), it.ino()));
+        matches!((identify(first), identify(second)), (Ok(a), Ok(b)) if a == b)
+    }
+
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
         for entry in fs::read_dir(dir)? {

@@ -50,10 +50,11 @@ impl SetAsideStore {
     /// The copies of the server with this `dataDir` and `dataLogDir`.
     #[must_use]
     pub fn new(fs: Arc<dyn FileSystem>, data_dir: &Path, data_log_dir: &Path) -> Self {
+        let (snap_dir, log_dir) = names::version_dirs(&*fs, data_dir, data_log_dir);
         Self {
             fs,
-            snap_dir: data_dir.join(names::VERSION_DIR),
-            log_dir: data_log_dir.join(names::VERSION_DIR),
+            snap_dir,
+            log_dir,
         }
     }
 
