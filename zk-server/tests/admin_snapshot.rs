@@ -79,6 +79,23 @@ async fn a_snapshot_shows_protected_znodes_only_to_administrators() {
 }
 
 #[tokio::test]
+async fn only_the_super_user_gets_a_snapshot_if_clients_need_sasl() {
+    let (_dir, server) = start_temp_server(|config| {
+        enable_snapshots(config);
+        config.core.auth.enforced_schemes = vec!["sasl".to_owned()];
+    })
+    .await;
+    for (auth, status) in [
+        ("ip", 401),
+        ("digest super:wrong", 401),
+        ("digest super:test", 200),
+    ] {
+        assert_eq!(snapshot_status(&server, auth).await, status, "{auth}");
+    }
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_paused_download_delays_no_write_and_shows_one_zxid() {
     let (dir, server) = start_temp_server(enable_snapshots).await;
     let mut client = open_session(server.local_addr()).await;

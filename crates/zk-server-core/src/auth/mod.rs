@@ -39,7 +39,7 @@ const UNCACHED_COMPARISONS_MAX: usize = 32;
 pub(crate) struct Identities {
     peer: IpAddr,
     ids: Vec<Id>,
-    is_super: bool,
+    pub(crate) is_super: bool,
     /// The permissions that long ACLs grant to these identities; `None` before the first such ACL.
     permission_cache: RefCell<Option<Box<PermissionCache>>>,
 }

@@ -37,7 +37,9 @@ impl Core {
     pub fn admin_access(&self, peer: IpAddr, subject: Option<&str>, auth: &Auth) -> AdminAccess {
         let (policy, tree) = (&self.replica.policy, &self.replica.tree);
         let mut who = policy.identities_of(peer, subject.map(Into::into));
-        if policy.authenticate(&mut who, auth).is_err() || !policy.has_required_auth(&who) {
+        // HTTP has no SASL. If clients need it, only the super user can take a backup.
+        let is_accepted = policy.authenticate(&mut who, auth).is_ok();
+        if !is_accepted || !(who.is_super || policy.has_required_auth(&who)) {
             return AdminAccess::Unauthenticated;
         }
         let root = tree.get("/").expect("every tree has a root").acl();
