@@ -149,6 +149,13 @@ def visit_views(tour):
     # The data has less than one MiB, so this is the memory of the process.
     WebDriverWait(tour, TIMEOUT_S).until(lambda _: re.search("[MG]iB", tour.text()), "no memory is shown")
     tour.keep("ensemble")
+    # After a reload, the first charts have the samples of the servers.
+    tour.wait_for_refreshes("api/ensemble")
+    tour.wait_for_refreshes("api/ensemble")
+    tour.browser.refresh()
+    first_lines = "return [...document.querySelectorAll('.chart .line')].map((it) => it.getAttribute('d'))"
+    lines = WebDriverWait(tour.browser, TIMEOUT_S, 0.05).until(lambda it: it.execute_script(first_lines))
+    assert all("L" in line for line in lines), lines
 
     tour.tab_to("Tree")
     tour.wait_for("app", "zookeeper", "Until somebody deletes it")
@@ -187,6 +194,7 @@ def visit_views(tour):
     tour.keep("recipes")
     tour.post("create", path="/mail/queue-0000000001", data="")
     tour.wait_for("1 item")
+    act_on_recipes(tour)
 
     tour.click("Sessions")
     tour.wait_for("Connected to", "127.0.0.1")
@@ -198,6 +206,26 @@ def visit_views(tour):
     tour.wait_for("refuses more than 1,000", "Largest subtrees")
     tour.keep("quotas")
     set_quota(tour)
+
+
+def act_on_recipes(tour):
+    """Asks a holder to release, requeues a dead letter, and compares and rolls back a configuration."""
+    def confirm(button, question):
+        tour.click(button)
+        tour.wait_for(*question)
+        tour.browser.find_element(By.CSS_SELECTOR, "dialog .main").click()
+
+    confirm("Ask to release", ["Ask reporter-1 to release?"])
+    tour.wait_for("holds it, was asked to release")
+    confirm("Requeue", ["to the end of its queue?"])
+    tour.wait_for("4 items")
+    tour.click("/app/config")
+    tour.click("Compare")
+    tour.wait_for('-   "rate": 50', '+   "rate": 100', '    "id": 18446744073709551615')
+    tour.keep("compare")
+    tour.click("Close")
+    confirm("Roll back", ["Publish revision 0", '+   "rate": 50'])
+    tour.wait_for("3 revisions", "revision 2, current")
 
 
 def set_quota(tour):

@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::fair_mutex::FairMutex;
 use crate::memory::{MemoryBudget, MemoryReservation};
 use crate::messages::{CoreQuery, ToCore};
+use crate::metrics::recent::RecentMetrics;
 use crate::mutex::lock;
 use crate::net::ClientPort;
 use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
@@ -39,6 +40,7 @@ pub(crate) struct ServerContext {
     counters_at_reset: Mutex<CoreCounters>,
     /// The mask that `stmk` sets and `gtmk` shows. It has no effect: `--log` chooses the log lines.
     pub(crate) trace_mask: AtomicI64,
+    pub(crate) recent_metrics: RecentMetrics,
     pub(crate) quota_refusals: QuotaRefusals,
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) registry: ConnectionRegistry,
@@ -88,6 +90,7 @@ impl ServerContext {
             stats,
             counters_at_reset: Mutex::default(),
             trace_mask: AtomicI64::new(INITIAL_TRACE_MASK),
+            recent_metrics: RecentMetrics::default(),
             quota_refusals: QuotaRefusals::default(),
             clock,
             registry,

@@ -122,7 +122,10 @@ impl ServerInstance {
         if let (Some(peers), Some(ports)) = (&links, peer_ports) {
             peers.serve(ports);
         }
-        let metrics = metrics::serve(metrics, &server);
+        let mut metrics = metrics::serve(metrics, &server);
+        if server.config.admin.is_enabled {
+            metrics.spawn(metrics::recent::sample_forever(Arc::clone(&server)));
+        }
         let audit = (server.config.core.is_audited).then(|| AuditLog::start(&server));
         let what = "cannot start the thread of the audit log";
         let audit = audit

@@ -25,6 +25,8 @@ mod log_limit;
 #[cfg(feature = "program")]
 #[doc(hidden)]
 pub mod logging;
+#[cfg(feature = "manuals")]
+mod manuals;
 mod memory;
 mod messages;
 mod metrics;
@@ -47,6 +49,8 @@ mod version;
 pub use config::{Config, ConfigError};
 pub use error::ServerError;
 pub use local_ensemble::{LocalMember, local_ensemble};
+#[cfg(feature = "manuals")]
+pub use manuals::write_manuals;
 pub use peers::PeerListeners;
 pub use probe::query_role;
 pub use security::{describe_security, restart_with_krb5_conf};

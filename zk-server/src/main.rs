@@ -15,6 +15,7 @@ use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use futures::future::{join_all, select_all, try_join_all};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
@@ -23,6 +24,7 @@ use zk_server::logging::{LogFormat, LogWriter};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
     ServerError, describe_security, local_ensemble, query_role, restart_with_krb5_conf,
+    write_manuals,
 };
 use zk_storage::OpenError;
 use zk_tls::GeneratedFiles;
@@ -34,10 +36,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Default and maximum number of servers in an ensemble for development.
 const DEV_SERVERS_DEFAULT: u16 = 3;
 const DEV_SERVERS_MAX: u16 = 9;
+/// The distance between the client port and the web console of a server for development.
+const DEV_CONSOLE_OFFSET: u16 = 8080 - 2181;
 
 /// A ZooKeeper server.
 #[derive(Debug, Parser)]
-#[command(version = FULL_VERSION)]
+#[command(name = "zk-server", version = FULL_VERSION)]
 struct ServerArgs {
     #[command(subcommand)]
     command: ServerCommand,
@@ -45,15 +49,9 @@ struct ServerArgs {
     #[arg(long, value_enum, default_value_t, global = true)]
     log_format: LogFormat,
     /// Which lines to log: a level such as `debug`, or a list of `target=level`, separated by
-    /// commas.
-    #[arg(
-        long,
-        value_name = "FILTER",
-        env = "RUST_LOG",
-        default_value = "info",
-        global = true
-    )]
-    log: String,
+    /// commas [default: info, and warn for dev].
+    #[arg(long, value_name = "FILTER", env = "RUST_LOG", global = true)]
+    log: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -65,10 +63,16 @@ enum ServerCommand {
     /// Print the role of the running server with this configuration file, such as `Mode: leader`.
     /// The exit code is 1 if the server does not serve clients.
     Status(ConfigArgs),
+    /// Check that the server with this configuration file does not hang. The exit code is 1 only if
+    /// its client port is open and does not answer.
+    Alive(ConfigArgs),
     /// Print the version.
     Version,
     /// Run servers for development, without a configuration file.
     Dev(DevArgs),
+    /// Write manual pages and shell completions into a folder such as /usr/local/share.
+    #[command(hide = true)]
+    Manuals { share: PathBuf },
 }
 
 #[derive(Debug, Args)]
@@ -88,7 +92,7 @@ struct DevArgs {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(DEV_SERVERS_MAX)))]
     servers: Option<u16>,
     /// The client port of the first server. The others use the next ports. 0 lets the system
-    /// choose.
+    /// choose. The port of the web console moves with it: 8080 for 2181, 8090 for 2191.
     #[arg(long, default_value_t = 2181)]
     port: u16,
     /// The directory for data. Each server of an ensemble has its own folder in it.
@@ -138,12 +142,14 @@ impl DevArgs {
 
 fn main() -> ExitCode {
     let cli = ServerArgs::parse();
-    let log = match LogWriter::init(cli.log_format, &cli.log) {
+    let is_dev = matches!(cli.command, ServerCommand::Dev(_));
+    let filter = (cli.log.as_deref()).unwrap_or(if is_dev { "warn" } else { "info" });
+    let log = match LogWriter::init(cli.log_format, filter) {
         Ok(log) => log,
         Err(error) => {
             print_line(
                 io::stderr(),
-                format_args!("zk-server: --log {:?}: {error}", cli.log),
+                format_args!("zk-server: --log {filter:?}: {error}"),
             );
             return ExitCode::from(2);
         }
@@ -152,6 +158,10 @@ fn main() -> ExitCode {
         ServerCommand::StartForeground(args) => start_foreground(args, &log),
         ServerCommand::Check(args) => check_config(args).map(|()| ExitCode::SUCCESS),
         ServerCommand::Status(args) => print_status(args).map(|()| ExitCode::SUCCESS),
+        ServerCommand::Alive(args) => check_alive(args).map(|()| ExitCode::SUCCESS),
+        ServerCommand::Manuals { share } => write_manuals(ServerArgs::command(), share)
+            .map(|()| ExitCode::SUCCESS)
+            .map_err(system_error("cannot write the manuals")),
         ServerCommand::Version => {
             print_line(io::stdout(), FULL_VERSION);
             Ok(ExitCode::SUCCESS)
@@ -190,7 +200,20 @@ fn start_foreground(args: &ConfigArgs, log: &LogWriter) -> Result<ExitCode, Serv
     for warning in &loaded.warnings {
         warn!("{warning}");
     }
-    serve(vec![Server::builder().config(loaded.config)], log, |_| {})
+    // A member is ready before it has a leader. Otherwise the start of the first one would fail.
+    let started = |_: &[_]| notify_systemd(NotifyState::Ready);
+    serve(vec![Server::builder().config(loaded.config)], log, started)
+}
+
+/// Does nothing unless a unit with `Type=notify` has started the program.
+fn notify_systemd(state: NotifyState<'_>) {
+    if let Err(error) = sd_notify::notify(&[state]) {
+        warn!(%error, "cannot send a notification to systemd");
+    }
+}
+
+fn system_error(what: &'static str) -> impl FnOnce(io::Error) -> ServerError {
+    move |source| ServerError::System { what, source }
 }
 
 fn check_config(args: &ConfigArgs) -> Result<(), ServerError> {
@@ -212,24 +235,34 @@ fn export_krb5_conf(config: &Config) -> Result<(), ServerError> {
     else {
         return Ok(());
     };
-    let (what, source) = (
-        "cannot start again with KRB5_CONFIG",
-        restart_with_krb5_conf(path),
-    );
-    Err(ServerError::System { what, source })
+    let error = restart_with_krb5_conf(path);
+    Err(system_error("cannot start again with KRB5_CONFIG")(error))
 }
 
 fn print_status(args: &ConfigArgs) -> Result<(), ServerError> {
-    let config = load_config(args)?.config;
-    let role = build_runtime().and_then(|runtime| {
-        let role = runtime.block_on(query_role(&config));
-        runtime.shutdown_background();
-        role
-    });
-    let what = "the server does not serve clients";
-    let role = role.map_err(|source| ServerError::System { what, source })?;
+    let role = probe_server(args)?.map_err(system_error("the server does not serve clients"))?;
     print_line(io::stdout(), format_args!("Mode: {role}"));
     Ok(())
+}
+
+/// A server that loads its data has no open port, and one without a leader has no role. A restart
+/// would help neither.
+fn check_alive(args: &ConfigArgs) -> Result<(), ServerError> {
+    match probe_server(args)? {
+        Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+            Err(system_error("the server does not answer")(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the role of the running server, or the reason why it has none.
+fn probe_server(args: &ConfigArgs) -> Result<io::Result<String>, ServerError> {
+    let config = load_config(args)?.config;
+    let runtime = build_runtime().map_err(system_error("cannot start the runtime"))?;
+    let role = runtime.block_on(query_role(&config));
+    runtime.shutdown_background();
+    Ok(role)
 }
 
 fn load_config(args: &ConfigArgs) -> Result<LoadedConfig, ConfigError> {
@@ -244,8 +277,7 @@ fn run_dev_servers(args: &DevArgs, log: &LogWriter) -> Result<ExitCode, ServerEr
     let tls = args
         .tls
         .then(|| GeneratedFiles::create_or_reuse(&args.data.join("tls")));
-    let what = "cannot create the certificates";
-    let tls = (tls.transpose()).map_err(|source| ServerError::System { what, source })?;
+    let tls = (tls.transpose()).map_err(system_error("cannot create the certificates"))?;
     let tls = tls.as_ref();
     let builders = match args.servers() {
         1 => vec![Server::builder().config(dev_config(&args.data, args.port, tls))],
@@ -256,13 +288,15 @@ fn run_dev_servers(args: &DevArgs, log: &LogWriter) -> Result<ExitCode, ServerEr
     })
 }
 
-/// The settings of a server for development. Its web console listens on a free port. All
-/// four-letter words are allowed, because the console requests statistics from the other members
-/// with them.
+/// The settings of a server for development. All four-letter words are allowed, because the console
+/// requests statistics from the other members with them.
 fn dev_config(data: &Path, port: u16, tls: Option<&GeneratedFiles>) -> Config {
     let mut config = Config::dev(data, port);
     config.admin.is_enabled = true;
-    config.admin.port = 0;
+    config.admin.port = match port.checked_add(DEV_CONSOLE_OFFSET) {
+        _ if port == 0 => 0,
+        above => above.unwrap_or_else(|| port - DEV_CONSOLE_OFFSET),
+    };
     config.client_port.four_letter_words = FourLetterWords::parse("*");
     if let Some(files) = tls {
         config.use_tls(&files.server_config(), port);
@@ -288,10 +322,8 @@ fn dev_ensemble(
         first => first + index,
     };
     let ports: Vec<u16> = (0..servers).map(port).collect();
-    let members = local_ensemble(&ports).map_err(|source| ServerError::System {
-        what: "cannot open ports between the servers",
-        source,
-    })?;
+    let members =
+        local_ensemble(&ports).map_err(system_error("cannot open ports between the servers"))?;
     let builder = |(member, port): (LocalMember, u16)| {
         let data = args.data.join(member.membership.id.to_string());
         Server::builder()
@@ -353,17 +385,17 @@ fn serve(
     started: impl FnOnce(&[RunningServer]),
 ) -> Result<ExitCode, ServerError> {
     raise_file_limit();
-    let system = |what| move |source| ServerError::System { what, source };
-    let runtime = build_runtime().map_err(system("cannot start the runtime"))?;
+    let runtime = build_runtime().map_err(system_error("cannot start the runtime"))?;
     let ended = runtime.block_on(async {
         let mut terminate =
-            signal(SignalKind::terminate()).map_err(system("cannot wait for signals"))?;
+            signal(SignalKind::terminate()).map_err(system_error("cannot wait for signals"))?;
         let mut interrupt =
-            signal(SignalKind::interrupt()).map_err(system("cannot wait for signals"))?;
+            signal(SignalKind::interrupt()).map_err(system_error("cannot wait for signals"))?;
         // With this handler, a write beyond the file size limit returns an error. Otherwise the
         // signal would end the process.
         let beyond_limit = SignalKind::from_raw(Signal::XFSZ.as_raw());
-        let _beyond_limit = signal(beyond_limit).map_err(system("cannot wait for signals"))?;
+        let _beyond_limit =
+            signal(beyond_limit).map_err(system_error("cannot wait for signals"))?;
         let mut servers = Vec::new();
         let starting = async {
             for builder in builders {
@@ -384,6 +416,7 @@ fn serve(
             _ = interrupt.recv() => {}
         }
         info!("stopping; send the signal again to stop at once");
+        notify_systemd(NotifyState::Stopping);
         log.begin_stop();
         let stopping = servers.into_iter().map(RunningServer::shutdown);
         tokio::select! {

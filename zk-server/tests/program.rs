@@ -234,6 +234,24 @@ fn a_development_server_warns_about_data_that_it_does_not_serve() {
     stop_with_signal(child, Signal::KILL);
 }
 
+#[test]
+fn a_development_ensemble_prints_only_a_summary_with_a_fixed_port_of_the_console() {
+    let dir = tempdir().unwrap();
+    // The system assigns no port in this range, and no other test uses these.
+    let mut child = server_command()
+        .args(["dev", "--port", "12181", "--data"])
+        .arg(dir.path())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let console = lines.nth(5).unwrap().unwrap();
+    child.kill().unwrap();
+    assert_eq!(console, "Web console: http://127.0.0.1:18080/");
+    assert_eq!(to_text(&child.wait_with_output().unwrap().stderr), "");
+}
+
 #[tokio::test]
 async fn a_development_ensemble_keeps_its_data_after_a_restart() {
     let dir = tempdir().unwrap();

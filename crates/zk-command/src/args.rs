@@ -16,6 +16,7 @@ use crate::backup::BackupArgs;
 use crate::bench::BenchArgs;
 use crate::client_config::ClientProperties;
 use crate::error::CliError;
+use crate::help;
 use crate::inspect::{SnapshotDiffArgs, SnapshotTopArgs};
 use crate::member::MemberVerb;
 use crate::purge::PurgeArgs;
@@ -24,32 +25,13 @@ use crate::security::{Connector, SecurityOptions};
 use crate::set_aside::SetAsideVerb;
 use crate::verbs::recipes::{ConfigVerb, GroupVerb, QueueVerb, TaskVerb};
 
-const HELP_FOOTER: &str = "\
-Exit codes:
-  0    success
-  1    the server refused the request, or a file is damaged
-  2    the command line is wrong
-  3    no server was reached, or the connection or session was lost; a write may have been applied
-  zk lock and zk elect exit with the exit code of their command. Other codes: 128 plus the signal
-  that ended the command; 124 if --wait ran out; 125 if zk itself failed; 126 if the command could
-  not be run; 127 if it was not found
-
-Examples:
-  zk create /a hello                      create a znode
-  zk get -s /a --server zk1,zk2/app --json
-  zk watch --recursive /                  print all changes as they happen
-  zk dump / > tree.jsonl; zk --server other load < tree.jsonl
-  zk lock /locks/report -- ./report.sh    run a command on one machine at a time
-  zk bench mix --sessions 30 --in-flight 16 --duration 10s
-  zk                                      an interactive shell";
-
 /// A command line for ZooKeeper. It has all commands of zkCli, runs programs under a lock, prints
 /// log and snapshot files, and measures servers. Without a command it starts an interactive shell.
 #[derive(Debug, Parser)]
 #[command(
     name = "zk",
     version,
-    after_help = HELP_FOOTER,
+    after_help = help::FOOTER,
     infer_long_args = true,
     args_override_self = true
 )]
@@ -61,14 +43,17 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// Reads a command line. It also parses the verbs that only the shell has, to report where they
-    /// can be used, but the help does not list them.
-    pub(crate) fn parse_words(words: &[OsString]) -> Result<Self, clap::Error> {
+    /// The definition of the command line. It also has the verbs that only the shell has, to report
+    /// where they can be used, but the help does not list them.
+    pub(crate) fn definition() -> clap::Command {
         let shell = ShellVerb::augment_subcommands(clap::Command::new("shell"));
-        let command = shell.get_subcommands().fold(Self::command(), |cli, verb| {
+        help::group_commands(shell.get_subcommands().fold(Self::command(), |cli, verb| {
             cli.mut_subcommand(verb.get_name(), |verb| verb.hide(true))
-        });
-        let matches = command.try_get_matches_from(words)?;
+        }))
+    }
+
+    pub(crate) fn parse_words(words: &[OsString]) -> Result<Self, clap::Error> {
+        let matches = Self::definition().try_get_matches_from(words)?;
         Self::from_arg_matches(&matches)
     }
 }
@@ -186,10 +171,16 @@ pub(crate) enum CliCommand {
     Member(MemberVerb),
     /// Show the role of each server in --server, and how far it is behind
     Ensemble,
+    /// Check a running ensemble, and print what to do about each finding
+    #[command(after_help = "The exit code is 1 if there is a problem. Warnings do not change it.")]
+    Doctor,
     /// Show the clients that cause the most load on the servers in --server
     Top,
     /// Measure the speed of a server
     Bench(BenchArgs),
+    /// Write manual pages and shell completions into a folder such as /usr/local/share
+    #[command(hide = true)]
+    Manuals { share: PathBuf },
 }
 
 /// Commands of the shell. `help COMMAND` prints the options of one.

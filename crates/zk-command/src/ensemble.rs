@@ -156,32 +156,28 @@ async fn query_server(
     address: (String, u16),
     wait_max: Duration,
 ) -> ServerStatus {
-    let unanswered = |role: String| ServerStatus {
-        server: server.clone(),
-        role,
-        ..ServerStatus::default()
-    };
-    let srvr = match timeout(
-        wait_max,
-        send_four_letter_word(connector, &address, b"srvr"),
-    )
-    .await
-    {
-        Ok(Ok(text)) => text,
-        Ok(Err(error)) => return unanswered(error.to_string()),
-        Err(_) => return unanswered(format!("no answer within {wait_max:?}")),
-    };
-    // The whitelist often does not contain this word. The row then has fewer values.
-    let mntr = timeout(
-        wait_max,
-        send_four_letter_word(connector, &address, b"mntr"),
-    )
-    .await;
-    let mntr = mntr.ok().and_then(io::Result::ok).unwrap_or_default();
-    parse_status(server, &srvr, &mntr)
+    let send = |word| query_word(connector, &address, word, wait_max);
+    match send(b"srvr").await {
+        // The whitelist often does not contain `mntr`. The row then has fewer values.
+        Ok(srvr) => parse_status(server, &srvr, &send(b"mntr").await.unwrap_or_default()),
+        Err(reason) => parse_status(server, &reason, ""),
+    }
 }
 
-pub(crate) async fn send_four_letter_word(
+/// Returns the answer to a four-letter word, or the reason why there is none.
+pub(crate) async fn query_word(
+    connector: &Connector,
+    address: &(String, u16),
+    word: &[u8; 4],
+    wait_max: Duration,
+) -> std::result::Result<String, String> {
+    match timeout(wait_max, send_four_letter_word(connector, address, word)).await {
+        Ok(answer) => answer.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no answer within {wait_max:?}")),
+    }
+}
+
+async fn send_four_letter_word(
     connector: &Connector,
     address: &(String, u16),
     word: &[u8; 4],
@@ -203,12 +199,7 @@ pub(crate) async fn send_four_letter_word(
 }
 
 fn parse_status(server: String, srvr: &str, mntr: &str) -> ServerStatus {
-    let reported: BTreeMap<&str, &str> = (srvr.lines())
-        .filter_map(|line| line.split_once(": "))
-        .collect();
-    let counted: BTreeMap<&str, &str> = (mntr.lines())
-        .filter_map(|line| line.split_once('\t'))
-        .collect();
+    let (reported, counted) = (parse_lines(srvr, ": "), parse_lines(mntr, "\t"));
     let count = |key: &str| counted.get(key)?.parse().ok();
     let zxid = reported
         .get("Zxid")
@@ -236,6 +227,12 @@ fn parse_status(server: String, srvr: &str, mntr: &str) -> ServerStatus {
         synced_followers: count("zk_synced_followers"),
         synced_observers: count("zk_synced_observers"),
     }
+}
+
+/// The names and values in an answer to a four-letter word.
+pub(crate) fn parse_lines<'a>(answer: &'a str, separator: &str) -> BTreeMap<&'a str, &'a str> {
+    let lines = answer.lines();
+    lines.filter_map(|it| it.split_once(separator)).collect()
 }
 
 fn parse_hex(text: &str) -> Option<i64> {

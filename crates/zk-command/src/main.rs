@@ -9,8 +9,10 @@ mod backup;
 mod barrier;
 mod bench;
 mod client_config;
+mod doctor;
 mod ensemble;
 mod error;
+mod help;
 mod inspect;
 mod member;
 mod output;
@@ -101,6 +103,11 @@ fn run(cli: Cli) -> Result<u8> {
         Some(CliCommand::Member(verb)) => {
             block_on(run_until_ctrl_c(member::run(&options, &verb))).map(|()| 0)
         }
+        Some(CliCommand::Manuals { share }) => {
+            zk_server::write_manuals(Cli::definition(), &share)?;
+            Ok(0)
+        }
+        Some(CliCommand::Doctor) => block_on(run_until_ctrl_c(doctor::run(&options))),
         Some(CliCommand::Top) => block_on(run_until_ctrl_c(top::print_top(&options))).map(|()| 0),
         Some(CliCommand::Ensemble) => {
             block_on(run_until_ctrl_c(ensemble::print_status(&options))).map(|()| 0)

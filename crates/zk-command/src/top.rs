@@ -5,10 +5,9 @@ use std::io::{self, Write};
 
 use futures::future::join_all;
 use serde::Serialize;
-use tokio::time::timeout;
 
 use crate::args::GlobalOptions;
-use crate::ensemble::{QUERY_TIMEOUT_MAX, send_four_letter_word};
+use crate::ensemble::{QUERY_TIMEOUT_MAX, query_word};
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printable, Printer};
 
@@ -33,16 +32,8 @@ pub(crate) async fn print_top(options: &GlobalOptions) -> Result {
     let connector = options.connector()?;
     let asked = servers.hosts().iter().map(async |host| {
         let address = (host.host.clone(), host.port);
-        let answer = match timeout(
-            wait_max,
-            send_four_letter_word(&connector, &address, b"load"),
-        )
-        .await
-        {
-            Ok(answer) => answer.unwrap_or_else(|error| error.to_string()),
-            Err(_) => format!("no answer within {wait_max:?}"),
-        };
-        (host.to_string(), answer)
+        let answer = query_word(&connector, &address, b"load", wait_max).await;
+        (host.to_string(), answer.unwrap_or_else(|reason| reason))
     });
     let (mut clients, mut has_answer) = (Vec::new(), false);
     for (server, answer) in join_all(asked).await {

@@ -94,9 +94,22 @@ pub(crate) async fn set(zk: UserHandle, Json(change): Json<SetAclRequest>) -> Re
 
 /// Returns a user whose password hash is hidden. Servers replace the hash by `x` if the client may
 /// not change the ACL. No password has the hash `x`, so an ACL with it would lock the user out.
-pub(crate) fn find_user_with_hidden_hash(acl: &[Acl]) -> Option<&str> {
+fn find_user_with_hidden_hash(acl: &[Acl]) -> Option<&str> {
     let mut digests = acl.iter().filter(|acl| acl.id.scheme == "digest");
     digests.find_map(|acl| acl.id.id.strip_suffix(":x"))
+}
+
+/// Reads an ACL that a new znode will get. Fails if a part of it is hidden from the user.
+pub(crate) async fn read_acl_to_copy(zk: &UserHandle, path: &str) -> Result<Vec<Acl>> {
+    let (acl, _) = zk.get_acl(path).await?;
+    if let Some(user) = find_user_with_hidden_hash(&acl) {
+        let text = format!(
+            "The new znode cannot get the ACL of {path}, because the hash of user {user} is hidden \
+             from you. Log in as a user who may change the permissions of {path}."
+        );
+        return Err(ApiError(StatusCode::FORBIDDEN, text));
+    }
+    Ok(acl)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ mod error;
 mod members;
 mod page;
 mod quotas;
+mod recipe_actions;
 mod recipes;
 mod tree;
 mod walk;
@@ -126,6 +127,9 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         .route("/delete", post(tree::delete))
         .route("/set_acl", post(acl::set))
         .route("/set_quota", post(quotas::set))
+        .route("/revoke", post(recipe_actions::revoke))
+        .route("/requeue", post(recipe_actions::requeue))
+        .route("/rollback", post(recipe_actions::rollback))
         .route_layer(check_writable)
         .route("/login", post(browser_sessions::login))
         .route("/node", get(tree::get_node))
@@ -133,6 +137,7 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         .route("/search", get(tree::search))
         .route("/recipes", get(recipes::find_recipes))
         .route("/recipe", get(recipes::get_recipe))
+        .route("/history", get(members::get_history))
         .route("/clients", get(clients::list_sessions))
         .route("/client", get(clients::get_session))
         .route("/quotas", get(quotas::list))

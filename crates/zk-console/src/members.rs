@@ -315,6 +315,32 @@ pub(crate) async fn get_ensemble(
     Json(stats)
 }
 
+/// Returns the samples that each member has taken in the last minutes. Apache's servers have none.
+pub(crate) async fn get_history(
+    State(console): State<Arc<ConsoleState>>,
+    key: BrowserKey,
+) -> Json<Value> {
+    let monitor = &console.members;
+    let members = monitor.list_members().await;
+    let histories = members.iter().map(async |member| {
+        let answer = monitor.query_member(member, "hist", key.browser).await;
+        let samples = parse_samples(&answer.unwrap_or_default());
+        json!({ "id": member.id.map(|id| id.0), "samples": samples })
+    });
+    Json(json!({ "members": join_all(histories).await }))
+}
+
+/// Reads a table whose first line has the names of the columns.
+fn parse_samples(table: &str) -> Vec<Value> {
+    let mut lines = table.lines().map(|line| line.split('\t'));
+    let names: Vec<_> = lines.next().into_iter().flatten().collect();
+    let samples = lines.map(|fields| {
+        let numbers = fields.map(|field| field.parse::<u64>().ok());
+        names.iter().copied().zip(numbers).collect()
+    });
+    samples.collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

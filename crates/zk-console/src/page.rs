@@ -23,7 +23,7 @@ macro_rules! files {
     };
 }
 
-const STATIC_FILES: [(&str, &str, &str); 13] = files! {
+const STATIC_FILES: [(&str, &str, &str); 14] = files! {
     "/" => HTML_TYPE "index.html",
     "/console/style.css" => CSS_TYPE "style.css",
     "/console/icon.svg" => SVG_TYPE "icon.svg",
@@ -35,6 +35,7 @@ const STATIC_FILES: [(&str, &str, &str); 13] = files! {
     "/console/ensemble.js" => SCRIPT_TYPE "ensemble.js",
     "/console/tree.js" => SCRIPT_TYPE "tree.js",
     "/console/recipes.js" => SCRIPT_TYPE "recipes.js",
+    "/console/actions.js" => SCRIPT_TYPE "actions.js",
     "/console/clients.js" => SCRIPT_TYPE "clients.js",
     "/console/quotas.js" => SCRIPT_TYPE "quotas.js",
 };

@@ -30,7 +30,7 @@ const READS_IN_FLIGHT_MAX: usize = 4;
 /// The number of data bytes that are shown for each znode.
 const PREVIEW_BYTES: usize = 120;
 
-const QUEUE_FORMATS: [QueueFormat; 3] = [
+pub(crate) const QUEUE_FORMATS: [QueueFormat; 3] = [
     QueueFormat::Curator,
     QueueFormat::Simple,
     QueueFormat::Kazoo,
@@ -72,6 +72,8 @@ enum RecipeState {
         /// The first dead items, and the path of their directory.
         dead_items: Vec<RecipeNode>,
         dead_path: String,
+        /// The directory of the items.
+        items_path: String,
     },
     Group {
         size: usize,
@@ -101,6 +103,8 @@ struct HoldersAndWaiters {
 #[derive(Debug, Serialize)]
 struct RecipeNode {
     name: String,
+    path: String,
+    version: i32,
     session: Option<String>,
     since_ms: i64,
     /// The beginning of the data, if the data is text.
@@ -261,7 +265,11 @@ async fn read_recipe_nodes<'a>(
     path: &str,
     names: impl IntoIterator<Item = &'a str>,
 ) -> Vec<RecipeNode> {
-    let read = async |name: &str| Some(to_recipe_node(name, &zk.get(join(path, name)).await.ok()?));
+    let read = async |name: &str| {
+        let path = join(path, name);
+        let node = zk.get(&path).await.ok()?;
+        Some(to_recipe_node(name, path, &node))
+    };
     let reads: Vec<_> = names
         .into_iter()
         .take(ENTRIES_SHOWN_MAX)
@@ -276,13 +284,15 @@ async fn read_recipe_nodes<'a>(
         .collect()
 }
 
-fn to_recipe_node(name: &str, node: &Node) -> RecipeNode {
+fn to_recipe_node(name: &str, path: String, node: &Node) -> RecipeNode {
     let session = match EphemeralOwner::from_raw(node.stat.ephemeral_owner, true) {
         EphemeralOwner::Session(id) => Some(id.to_string()),
         _ => None,
     };
     RecipeNode {
         name: name.to_owned(),
+        path,
+        version: node.stat.version,
         session,
         since_ms: node.stat.ctime,
         text: text_preview(&node.data),
@@ -389,6 +399,7 @@ async fn read_queue(
         dead: dead.len(),
         dead_items: read_recipe_nodes(zk, &dead_path, dead.names.iter().map(String::as_str)).await,
         dead_path,
+        items_path: items.to_owned(),
     })
 }
 

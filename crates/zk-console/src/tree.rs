@@ -12,7 +12,7 @@ use zk_client::{ErrorKind, Stat};
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
 
-use crate::acl::{AclEntryJson, find_user_with_hidden_hash};
+use crate::acl::{AclEntryJson, read_acl_to_copy};
 use crate::browser_sessions::UserHandle;
 use crate::error::{ApiError, Result};
 use crate::walk::ChunkedWalk;
@@ -214,14 +214,7 @@ pub(crate) async fn create(
         let text = "A path begins with a slash and does not end with one.".to_owned();
         return Err(ApiError(StatusCode::BAD_REQUEST, text));
     };
-    let (acl, _) = zk.get_acl(parent).await?;
-    if let Some(user) = find_user_with_hidden_hash(&acl) {
-        let text = format!(
-            "The new znode cannot get the ACL of {parent}, because the hash of user {user} is \
-             hidden from you. Log in as a user who may change the permissions of {parent}."
-        );
-        return Err(ApiError(StatusCode::FORBIDDEN, text));
-    }
+    let acl = read_acl_to_copy(&zk, parent).await?;
     let created = zk.create(&change.path, data).acl(acl).await?;
     Ok(Json(json!({ "path": created.path() })))
 }

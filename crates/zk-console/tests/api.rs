@@ -659,3 +659,65 @@ async fn the_directories_inside_a_tenants_queue_belong_to_the_queue() {
         assert_eq!(found[0][count], 1, "{found}");
     }
 }
+
+#[tokio::test]
+async fn a_holder_receives_the_request_to_release() {
+    let (zk, mut browser) = start_console().await;
+    let guard = Mutex::new(&zk, "/lock").lock().await.unwrap();
+    let lock = browser.get("recipe?path=/lock").await;
+    let holder = lock["holders"][0].clone();
+    assert_eq!(browser.post("revoke", holder).await.0, StatusCode::OK);
+    guard.revoked().await;
+}
+
+/// Returns a handle whose znodes only the user of [`Browser::log_in_as_alice`] can use.
+async fn act_as_alice(zk: &Client) -> Handle {
+    zk.add_auth("digest", "alice:secret").await.unwrap();
+    let (perms, id) = (Perms::ALL, Id::new("auth", ""));
+    zk.with_acl([Acl { perms, id }])
+}
+
+#[tokio::test]
+async fn a_dead_letter_is_requeued_once_with_its_priority_and_its_acl() {
+    let (zk, mut browser) = start_console().await;
+    let (alice, path) = (act_as_alice(&zk).await, "/jobs-dead/entry-007-0000000042");
+    alice.ensure("/jobs-dead").await.unwrap();
+    alice.create(path, "job").await.unwrap();
+    let (acl, _) = zk.get_acl(path).await.unwrap();
+    let letter = json!({ "path": path, "version": 0, "items_path": "/jobs" });
+    assert_eq!(
+        browser.post("requeue", letter.clone()).await.0,
+        StatusCode::FORBIDDEN
+    );
+
+    browser.log_in_as_alice().await;
+    for status in [StatusCode::OK, StatusCode::NOT_FOUND] {
+        assert_eq!(browser.post("requeue", letter.clone()).await.0, status);
+    }
+    assert_eq!(
+        zk.children("/jobs").await.unwrap().names,
+        ["entry-007-0000000000"]
+    );
+    let item = "/jobs/entry-007-0000000000";
+    assert_eq!(zk.get(item).await.unwrap().data, "job");
+    assert_eq!(zk.get_acl(item).await.unwrap().0, acl);
+}
+
+#[tokio::test]
+async fn a_rollback_needs_the_rights_of_a_publisher_and_keeps_the_value_private() {
+    let (zk, mut browser) = start_console().await;
+    let store = ConfigStore::new(&act_as_alice(&zk).await, "/limit");
+    store.publish(&1).await.unwrap();
+    store.publish(&2).await.unwrap();
+    let rollback = json!({ "path": "/limit", "number": 0 });
+    assert_eq!(
+        browser.post("rollback", rollback.clone()).await.0,
+        StatusCode::FORBIDDEN
+    );
+
+    browser.log_in_as_alice().await;
+    assert_eq!(browser.post("rollback", rollback).await.0, StatusCode::OK);
+    assert_eq!(store.get().await.unwrap(), Some(1));
+    let (acl, _) = zk.get_acl("/limit/history/v-0000000002").await.unwrap();
+    assert_eq!(acl, zk.get_acl("/limit").await.unwrap().0);
+}

@@ -31,7 +31,6 @@ use crate::core::attempts::{RetryExt, in_session, wait_for_event, while_connecte
 use crate::core::clock::now;
 use crate::core::held_nodes::{HeldNodes, delete_owned_node};
 use crate::core::lock_options::LockOptions;
-use crate::core::term::REVOKE_MARKER;
 use crate::error::{Error, Result};
 use crate::fencing_token::FencingToken;
 use crate::layout::{Contender, ContenderQueue, LockKind, Place, child_path, is_reserved_name};
@@ -162,7 +161,7 @@ impl LockQueue {
     pub(crate) async fn revoke_holders(&self, participants: Vec<Participant>) -> Result<()> {
         let zk = self.zk.until_answered();
         for holder in participants.iter().filter(|client| client.is_holder) {
-            match zk.set(&holder.path, REVOKE_MARKER).await {
+            match zk.set(&holder.path, zk_client::layout::REVOKE_MARKER).await {
                 Err(error) if error.kind() != ErrorKind::NoNode => return Err(error.into()),
                 _ => {}
             }

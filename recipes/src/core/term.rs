@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
+use zk_client::layout::REVOKE_MARKER;
 use zk_client::ops::TxnOp;
 use zk_client::{ErrorKind, Outcome, SessionRef, Txn, TxnResult};
 use zk_proto::path::parent_of;
@@ -22,10 +23,6 @@ use crate::core::clock::{now, wall_clock_now};
 use crate::core::lock_metrics;
 use crate::error::{Error, LossReason, Lost, Result};
 use crate::fencing_token::FencingToken;
-
-/// Another client writes this data to the holder's znode to request a release. Curator's `Revoker`
-/// uses the same data.
-pub(crate) const REVOKE_MARKER: &[u8] = b"__REVOKE__";
 
 /// Determines when a holder without a connection has lost the lock.
 ///

@@ -23,3 +23,7 @@ pub const MANY_PERMITS_PREFIX: &str = "many-";
 
 /// The child that keeps the servers from deleting a container with a value.
 pub const KEEP_NODE: &str = ".zk-keep";
+
+/// Another client writes this data to the holder's znode to request a release. Curator's `Revoker`
+/// uses the same data.
+pub const REVOKE_MARKER: &[u8] = b"__REVOKE__";

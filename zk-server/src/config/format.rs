@@ -30,8 +30,8 @@ pub(super) const DIGEST_ALGORITHMS: [(&str, DigestAlgorithm); 7] = [
 pub(super) enum ValueFormat {
     /// `true` or `false`, in any case.
     Bool,
-    /// `yes` or `no`, in lower case.
-    YesNo,
+    /// `yes` or `no`, in lower case. Every other text means the default, and the server warns.
+    YesNo { default: bool },
     /// An integer between two bounds, which are included.
     Int { min: i64, max: i64 },
     /// An integer of 32 bits. If it is below the floor, the server uses the floor and warns.
@@ -121,7 +121,8 @@ impl ValueFormat {
                 .parse()
                 .ok()
                 .map(SettingValue::Bool),
-            Self::YesNo => matches!(text, "yes" | "no").then(|| SettingValue::Bool(text == "yes")),
+            Self::YesNo { default: true } => Some(SettingValue::Bool(text != "no")),
+            Self::YesNo { default: false } => Some(SettingValue::Bool(text == "yes")),
             Self::Int { min, max } => parse_integer(text, digits)
                 .filter(|n| (min..=max).contains(n))
                 .map(SettingValue::Int),
@@ -177,7 +178,7 @@ impl ValueFormat {
     pub(super) fn sample_text(self) -> String {
         match self {
             Self::Bool => "true".to_owned(),
-            Self::YesNo => "no".to_owned(),
+            Self::YesNo { .. } => "no".to_owned(),
             Self::Int { min, max } => 7_000.clamp(min, max).to_string(),
             Self::AtLeast { floor } => (floor + 1).to_string(),
             Self::Float => "0.5".to_owned(),
@@ -204,7 +205,7 @@ impl fmt::Display for ValueFormat {
             _ if *self == ANY_INT => "an integer of 32 bits",
             _ if *self == KILOBYTES => "an integer",
             Self::Bool => "true or false",
-            Self::YesNo => "yes or no",
+            Self::YesNo { .. } => "yes or no",
             Self::Int { min, max } => return write!(f, "an integer from {min} to {max}"),
             Self::AtLeast { floor } => return write!(f, "an integer of at least {floor}"),
             Self::Float => "a decimal number",
@@ -404,15 +405,8 @@ mod tests {
         };
         assert_eq!(read(ValueFormat::Bool, "True"), Some(true));
         assert_eq!(read(ValueFormat::Bool, "FALSE"), Some(false));
-        assert_eq!(read(ValueFormat::YesNo, "no"), Some(false));
-        for (format, text) in [
-            (ValueFormat::Bool, "yes"),
-            (ValueFormat::Bool, ""),
-            (ValueFormat::YesNo, "true"),
-            (ValueFormat::YesNo, "YES"),
-        ] {
-            assert_eq!(read(format, text), None, "{text:?}");
-        }
+        assert_eq!(read(ValueFormat::Bool, "yes"), None);
+        assert_eq!(read(ValueFormat::Bool, ""), None);
     }
 
     #[test]

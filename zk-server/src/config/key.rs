@@ -173,8 +173,8 @@ impl ConfigKey {
             return self.default.map(str::to_owned);
         };
         match (self.format, field(&mut Config::default())) {
-            (ValueFormat::YesNo, ConfigField::Switch(true)) => Some("yes".to_owned()),
-            (ValueFormat::YesNo, ConfigField::Switch(false)) => Some("no".to_owned()),
+            (ValueFormat::YesNo { .. }, ConfigField::Switch(true)) => Some("yes".to_owned()),
+            (ValueFormat::YesNo { .. }, ConfigField::Switch(false)) => Some("no".to_owned()),
             (_, field) => field.to_text(),
         }
     }

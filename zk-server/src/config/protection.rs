@@ -47,7 +47,7 @@ impl Config {
     }
 
     /// Whether every other server must show a certificate or log in.
-    fn authenticates_members(&self) -> bool {
+    pub(crate) fn authenticates_members(&self) -> bool {
         let quorum = &self.quorum;
         let has_only_tls = quorum.dials_tls && !quorum.accepts_tls_and_plain;
         self.sasl.requires_peer_login || has_only_tls && quorum.tls.client_auth == ClientAuth::Need

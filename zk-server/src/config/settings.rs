@@ -39,6 +39,9 @@ impl Setting {
         match self.value {
             _ if self.key.is_secret(&self.name) => HIDDEN_VALUE.to_owned(),
             SettingValue::Int(number) => number.to_string(),
+            SettingValue::Bool(is_on) if matches!(self.key.format, ValueFormat::YesNo { .. }) => {
+                if is_on { "yes" } else { "no" }.to_owned()
+            }
             _ => self.text.clone(),
         }
     }
@@ -256,6 +259,13 @@ impl RawSetting {
             ValueFormat::AtLeast { floor } if self.is_below_minimum(floor) => {
                 warnings.push(format!(
                     "{origin}: {key}={text} is too small: using {floor}"
+                ));
+            }
+            ValueFormat::YesNo { default } if text != "yes" && text != "no" => {
+                let used = if default { "yes" } else { "no" };
+                warnings.push(format!(
+                    "{origin}: {key}={text} is neither yes nor no: using {used}, as Apache \
+                     ZooKeeper does"
                 ));
             }
             ValueFormat::Path if Path::new(text).is_relative() && !text.starts_with("./") => {

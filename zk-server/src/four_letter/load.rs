@@ -1,29 +1,23 @@
 //! The word `load`, which Apache's server does not have: the clients that cause the most load.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use super::{AnswerError, query_if_serving};
+use crate::clients::ClientLink;
 use crate::context::ServerContext;
 
 /// The answer has this many clients with the most work, and as many with the most memory.
 const ROWS_PER_ORDER: usize = 50;
+/// Each address is a time series in Prometheus.
+const ADDRESSES_MAX: usize = 10;
 
 /// A line of column names, and then a line for each client. Tabs separate the fields.
 pub(super) async fn render(server: &ServerContext) -> Result<String, AnswerError> {
-    let links = server.registry.links();
-    let mut rows = query_if_serving(server, move |core| {
-        let loads = links.into_iter().filter_map(|link| {
-            let load = core.client_load(link.id)?;
-            Some((
-                load.work_us_per_second,
-                load.held_bytes + link.held_bytes(),
-                link,
-            ))
-        });
-        loads.collect::<Vec<_>>()
-    })
-    .await?;
+    let mut rows = query_loads(server).await?;
     rows.sort_unstable_by_key(|&(work, ..)| Reverse(work));
     let others = rows.get_mut(ROWS_PER_ORDER..).unwrap_or_default();
     others.sort_unstable_by_key(|&(_, bytes, _)| Reverse(bytes));
@@ -32,4 +26,32 @@ pub(super) async fn render(server: &ServerContext) -> Result<String, AnswerError
         _ = writeln!(text, "{}\t{}\t{work}\t{bytes}", link.peer, link.session().0);
     }
     Ok(text)
+}
+
+/// The addresses whose connections cause most work, with that work in µs per second.
+pub(crate) async fn busiest_addresses(server: &ServerContext) -> Vec<(IpAddr, u64)> {
+    let mut sums = BTreeMap::new();
+    for (work, _, link) in query_loads(server).await.unwrap_or_default() {
+        *sums.entry(link.peer.ip()).or_default() += work;
+    }
+    let mut sums = Vec::from_iter(sums);
+    sums.sort_unstable_by_key(|&(_, work)| Reverse(work));
+    sums.truncate(ADDRESSES_MAX);
+    sums
+}
+
+/// The work in µs per second and the held bytes of each connection.
+async fn query_loads(
+    server: &ServerContext,
+) -> Result<Vec<(u64, usize, Arc<ClientLink>)>, AnswerError> {
+    let links = server.registry.links();
+    query_if_serving(server, move |core| {
+        let loads = links.into_iter().filter_map(|link| {
+            let load = core.client_load(link.id)?;
+            let bytes = load.held_bytes + link.held_bytes();
+            Some((load.work_us_per_second, bytes, link))
+        });
+        loads.collect()
+    })
+    .await
 }

@@ -5,7 +5,7 @@
 pub(crate) mod dump;
 pub(crate) mod environment;
 pub(crate) mod lists;
-mod load;
+pub(crate) mod load;
 pub(crate) mod monitor;
 pub(crate) mod report;
 pub(crate) mod values;
@@ -35,6 +35,7 @@ pub(crate) enum FourLetterWord {
     Envi,
     Gtmk,
     Hash,
+    Hist,
     Isro,
     Load,
     Mntr,
@@ -49,7 +50,7 @@ pub(crate) enum FourLetterWord {
 }
 
 impl FourLetterWord {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 20] = [
         Self::Conf,
         Self::Cons,
         Self::Crst,
@@ -58,6 +59,7 @@ impl FourLetterWord {
         Self::Envi,
         Self::Gtmk,
         Self::Hash,
+        Self::Hist,
         Self::Isro,
         Self::Load,
         Self::Mntr,
@@ -88,6 +90,7 @@ impl FourLetterWord {
             Self::Envi => "envi",
             Self::Gtmk => "gtmk",
             Self::Hash => "hash",
+            Self::Hist => "hist",
             Self::Isro => "isro",
             Self::Load => "load",
             Self::Mntr => "mntr",
@@ -135,7 +138,8 @@ pub(crate) fn parse_trace_mask(
 
 fn is_allowed(word: FourLetterWord, server: &ServerContext) -> bool {
     let whitelist = &server.config.client_port.four_letter_words;
-    whitelist.allows(word.as_str())
+    // `hist` shows earlier values of `mntr`.
+    whitelist.allows(word.as_str()) || word == FourLetterWord::Hist && whitelist.allows("mntr")
 }
 
 /// The complete answer to a word. `mask` is the argument of `stmk`.
@@ -177,6 +181,7 @@ async fn try_answer(
     Ok(match word {
         FourLetterWord::Ruok => "imok".to_owned(),
         FourLetterWord::Envi => environment::render(),
+        FourLetterWord::Hist => server.recent_metrics.render(server.clock.elapsed()),
         FourLetterWord::Gtmk => server.trace_mask.load(Relaxed).to_string(),
         FourLetterWord::Stmk => {
             server.trace_mask.store(mask, Relaxed);

@@ -23,6 +23,7 @@ use super::exposition::PrometheusRenderer;
 use crate::config::MetricsConfig;
 use crate::context::ServerContext;
 use crate::error::ServerError;
+use crate::four_letter::load::busiest_addresses;
 use crate::http;
 use crate::net;
 use crate::security::{PortTls, Security};
@@ -129,7 +130,8 @@ impl Exporter {
         {
             return Some(Arc::clone(&text.text));
         }
-        let view = MetricsSnapshot::of(&self.server).await?;
+        let mut view = MetricsSnapshot::of(&self.server).await?;
+        view.busiest_addresses = busiest_addresses(&self.server).await;
         let made: Arc<str> = exposition.render(&view, now).into();
         *text = Some(CachedText {
             rendered_at: now,

@@ -15,6 +15,7 @@ mod exporter;
 mod exposition;
 mod mntr;
 mod process;
+pub(crate) mod recent;
 mod table;
 mod view;
 

@@ -68,3 +68,11 @@ pub(crate) fn unused_memory_bytes() -> Option<u64> {
             .saturating_sub(process.resident_bytes?),
     )
 }
+
+/// The memory in use. This is much cheaper than [`ProcessStats::read`].
+pub(super) fn resident_bytes() -> Option<u64> {
+    let (pid, mut system) = (get_current_pid().ok()?, System::new().ok()?);
+    let kind = ProcessRefreshKind::nothing().with_memory().without_tasks();
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);
+    Some(system.process(pid)?.memory())
+}

@@ -1,6 +1,7 @@
 //! The state of one server at one moment.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
 use zk_proto::ServerId;
@@ -27,6 +28,8 @@ pub(crate) struct MetricsSnapshot<'a> {
     counters_at_reset: CoreCounters,
     /// `None` while the server serves no clients.
     pub(crate) serving: Option<ServingStats>,
+    /// Only `/metrics` fills this. In `mntr`, each address would be the name of a metric.
+    pub(super) busiest_addresses: Vec<(IpAddr, u64)>,
 }
 
 /// The state that exists only while the server serves clients.
@@ -61,6 +64,7 @@ impl<'a> MetricsSnapshot<'a> {
             counters,
             counters_at_reset: server.counters_at_reset(),
             serving,
+            busiest_addresses: Vec::new(),
         })
     }
 

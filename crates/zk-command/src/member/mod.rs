@@ -146,7 +146,7 @@ fn explain_refusal(error: zk_client::Error) -> CliError {
 }
 
 /// Reads the membership after the connected server has applied all committed transactions.
-async fn read_membership(zk: &Client) -> Result<EnsembleConfig> {
+pub(crate) async fn read_membership(zk: &Client) -> Result<EnsembleConfig> {
     let zk = zk.with_retry(RetryPolicy::default());
     zk.sync(CONFIG_PATH).await?;
     parse_membership(&zk.get(CONFIG_PATH).await?.data)

@@ -9,49 +9,58 @@ export const title = 'Ensemble';
 let members = [];
 let failure = null;
 /** The last samples of each member by its id. The newest sample comes last. */
-const samples = storedSamples();
-// The charts survive when the user logs in or loads the page again.
-addEventListener('pagehide', () => sessionStorage.setItem('samples', JSON.stringify([...samples])));
+const samples = new Map();
+let hasHistory = false;
 let redraw = () => {};
-
-function storedSamples() {
-  try {
-    return new Map(JSON.parse(sessionStorage.getItem('samples')));
-  } catch {
-    // Some browsers are set to store nothing.
-    return new Map();
-  }
-}
 
 /** Requests the metrics of all members. The frame calls this every two seconds in every view. */
 export async function refresh() {
   try {
+    if (!hasHistory) await loadHistory();
     ({ members } = await get('ensemble'));
     failure = null;
-    members.forEach(remember);
+    members.forEach(({ id, figures }) => remember(id, Date.now(), toSample(figures)));
   } catch (error) {
     failure = error;
   }
   redraw();
 }
 
-function remember({ id, figures }) {
-  const now = Date.now();
+/** Fills the charts with the samples that the servers took before the page opened. */
+async function loadHistory() {
+  hasHistory = true;
+  // Without a history, the charts begin empty.
+  const history = await get('history').catch(() => ({ members: [] }));
+  for (const { id, samples } of history.members) {
+    samples.forEach((sample) => remember(id, Date.now() - sample.age_ms, sample));
+  }
+}
+
+/** Gives the current figures the names that the history uses. */
+const toSample = (figures) => ({
+  ...figures,
+  answers: figures.zk_cnt_readlatency + figures.zk_cnt_updatelatency,
+  latency_sum_ms: figures.zk_sum_readlatency + figures.zk_sum_updatelatency,
+  memory_bytes: figures.zk_process_resident_memory_bytes,
+});
+
+function remember(id, time, sample) {
   const all = samples.get(id) ?? [];
   const last = all.at(-1);
-  all.push({ time: now, ...figures, ...(last && rates(last, figures, now)) });
-  samples.set(id, all.filter(({ time }) => now - time < WINDOW_MS));
+  // A rate over a very short time would be noise.
+  if (last && time - last.time < 1000) return;
+  all.push({ time, ...sample, ...(last && rates(last, sample, time)) });
+  samples.set(id, all.filter((one) => time - one.time < WINDOW_MS));
 }
 
 // Computes rates from the counters of two samples. Counters restart when a server restarts.
-function rates(last, figures, now) {
-  const grown = (name) => Math.max(0, figures[name] - last[name]);
-  const answers = grown('zk_cnt_readlatency') + grown('zk_cnt_updatelatency');
-  const waited = grown('zk_sum_readlatency') + grown('zk_sum_updatelatency');
+function rates(last, sample, time) {
+  const grown = (name) => Math.max(0, sample[name] - last[name]);
+  const answers = grown('answers');
   return {
-    throughput: (1000 * grown('received')) / (now - last.time),
+    throughput: (1000 * grown('received')) / (time - last.time),
     // Without `mntr`, only the average since the start of the server is known.
-    latency: Number.isNaN(answers) ? figures.latency : answers && waited / answers,
+    latency: Number.isNaN(answers) ? sample.latency : answers && grown('latency_sum_ms') / answers,
   };
 }
 
@@ -76,7 +85,7 @@ const CHARTS = [
   ['Requests per second', 'throughput', short],
   ['Latency', 'latency', (value) => `${short(value)} ms`],
   ['Connections', 'connections', number],
-  ['Memory', 'zk_process_resident_memory_bytes', bytes],
+  ['Memory', 'memory_bytes', bytes],
 ];
 
 function pointsOf(id, figure) {

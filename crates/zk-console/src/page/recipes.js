@@ -1,5 +1,6 @@
 // The recipes in the tree: locks, elections, queues, groups and configurations.
 
+import { askToRelease, deadLetterButtons, numberOf, revisionButtons } from './actions.js';
 import { ago, date, get, linkTo, number, pause, plural, repeat } from './api.js';
 import { h, problem, update } from './dom.js';
 
@@ -14,6 +15,8 @@ const UNPACED_MS = 200;
 const PAUSE_FACTOR = 400;
 const PAUSE_MS_MAX = 60_000;
 
+/** The data of a holder that was asked to release. */
+const REVOKED = '__REVOKE__';
 const EMPTY = { level: '', text: 'Empty or deleted' };
 const LOCKS_HINT = "Curator's LeaderSelector and kazoo's Election use the znodes of a lock, so they appear here. The holder leads.";
 
@@ -107,19 +110,23 @@ function entry({ path }, { text, level, tables }) {
 }
 
 /** Returns the text in a participant's znode, or its session. */
-const nameOf = ({ text, session, name }) => text || (session ? `session ${session}` : name);
+const nameOf = ({ text, session, name }) => (text !== REVOKED && text) || (session ? `session ${session}` : name);
 
-function contest({ holders, holding, waiters, waiting }, holds, waits, nobody) {
+function contest({ kind, holders, holding, waiters, waiting }, holds, waits, nobody) {
+  // The data of a leader is its name, which other clients read.
+  const holderRow = (one) => (one.text === REVOKED
+    ? [{ ...one, text: '' }, `${holds}, was asked to release`]
+    : [one, holds, kind !== 'election' && askToRelease(one, nameOf(one))]);
   const lead = holders[0] ? `${nameOf(holders[0])} ${holds}` : nobody;
   const others = holding > 1 ? ` with ${number(holding - 1)} more` : '';
   return {
     level: holders.length > 0 ? 'good' : 'warn',
     text: `${lead}${others}${waiting > 0 ? ` · ${number(waiting)} ${waits === 'waits' ? 'waiting' : 'standing by'}` : ''}`,
-    tables: table([...holders.map((one) => [one, holds]), ...waiters.map((one) => [one, waits])], holding + waiting),
+    tables: table([...holders.map(holderRow), ...waiters.map((one) => [one, waits])], holding + waiting),
   };
 }
 
-function queue({ length, claimed, next, dead, dead_items: deadItems, dead_path: deadPath }) {
+function queue({ length, claimed, next, dead, dead_items: deadItems, dead_path: deadPath, items_path: itemsPath }) {
   const parts = [plural(length, 'item'), claimed > 0 && `${number(claimed)} in work`, dead > 0 && plural(dead, 'dead letter')];
   return {
     level: dead > 0 ? 'warn' : 'good',
@@ -128,7 +135,7 @@ function queue({ length, claimed, next, dead, dead_items: deadItems, dead_path: 
       table(next.map((item) => [item, item.session ? 'in work' : 'waits']), length),
       dead > 0 && [
         h('p', { class: 'hint' }, 'Consumers could not handle these dead letters. Look at them in ', h('a', { href: linkTo(deadPath) }, deadPath), '.'),
-        table(deadItems.map((item) => [item, 'dead']), dead, 'Dead letters'),
+        table(deadItems.map((item) => [item, 'dead', deadLetterButtons(item, itemsPath)]), dead, 'Dead letters'),
       ],
     ],
   };
@@ -138,25 +145,28 @@ function group({ size, members }) {
   return { level: 'good', text: plural(size, 'member'), tables: table(members.map((one) => [one, one.name]), size) };
 }
 
-function configuration({ kept, revisions, is_staged: isStaged }) {
+function configuration({ path, kept, revisions, is_staged: isStaged }) {
   const [current] = revisions;
   return {
     level: isStaged ? 'warn' : 'good',
     text: `Published ${ago(current.since_ms)} · ${plural(kept, 'revision')}${isStaged ? ' · a new value is being tried' : ''}`,
-    tables: table(revisions.map((one, index) => [one, index === 0 ? 'current' : one.name]), kept, 'History'),
+    tables: table(revisions.map((one) => [one, `revision ${numberOf(one)}${one === current ? ', current' : ''}`, revisionButtons(path, one, revisions)]),
+      kept, 'History'),
   };
 }
 
 function table(rows, total, name = 'Znodes') {
   if (rows.length === 0) return null;
+  const hasButtons = rows.some(([, , buttons]) => buttons);
   return [
     h('div', { class: 'scroll', 'data-key': name }, h('table', { 'aria-label': name },
-      h('thead', {}, h('tr', {}, ['Since', 'State', 'Data', 'Session'].map((name) => h('th', { scope: 'col' }, name)))),
-      h('tbody', {}, rows.map(([one, state]) => h('tr', { 'data-key': one.name },
+      h('thead', {}, h('tr', {}, ['Since', 'State', 'Data', 'Session', ...(hasButtons ? ['Actions'] : [])].map((name) => h('th', { scope: 'col' }, name)))),
+      h('tbody', {}, rows.map(([one, state, buttons]) => h('tr', { 'data-key': one.name },
         h('td', {}, h('time', { title: date(one.since_ms) }, ago(one.since_ms))),
         h('td', {}, state),
         h('td', { class: 'text' }, one.text || '–'),
-        h('td', {}, one.session ? h('a', { href: `#/clients/${one.session}` }, one.session) : '–')))))),
+        h('td', {}, one.session ? h('a', { href: `#/clients/${one.session}` }, one.session) : '–'),
+        hasButtons && h('td', {}, h('div', { class: 'row-actions' }, buttons))))))),
     total > rows.length && h('p', { class: 'hint' }, `The first ${number(rows.length)} of ${number(total)}.`),
   ];
 }

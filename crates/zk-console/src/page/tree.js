@@ -220,6 +220,12 @@ function permission({ scheme, id, perms }) {
 const decode = (base64) => Uint8Array.from(atob(base64), (char) => char.charCodeAt(0));
 const encode = (text) => btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(''));
 
+/** Returns the data of a znode as formatted JSON, as text, or in hexadecimal. */
+export function readable({ data }) {
+  const text = asText(decode(data));
+  return text === null ? asHex(decode(data)) : asJson(text) ?? text;
+}
+
 function asText(data) {
   try {
     const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(data);

@@ -19,7 +19,7 @@ pub(crate) const ENSEMBLE_PROVIDER: &str =
     "org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider";
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    key("skipACL", Property, YesNo).field(
+    key("skipACL", Property, YesNo { default: false }).field(
         |c| Switch(&mut c.core.skip_acl),
         "Whether the server ignores all ACLs. With `yes`, every client can read and write all \
          data.",

@@ -63,7 +63,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether a leader always sends learners a full snapshot, not only the missing \
          transactions.",
     ),
-    ensemble_key("leaderServes", Property, YesNo).field(
+    ensemble_key("leaderServes", Property, YesNo { default: true }).field(
         |c| Switch(&mut c.quorum.leader_serves),
         "Whether the leader serves clients.",
     ),

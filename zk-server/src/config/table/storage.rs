@@ -7,7 +7,7 @@ use crate::config::key::KeySource::{Extension, File, Property, PropertyOrFlag};
 use crate::config::key::{ConfigKey, KeysWithoutEffect, ensemble_key, key};
 
 pub(super) const KEYS: &[ConfigKey] = &[
-    key("forceSync", Property, YesNo).field(
+    key("forceSync", Property, YesNo { default: true }).field(
         |c| Switch(&mut c.storage.force_sync),
         "Whether the server syncs the log to disk before it acknowledges a write. With `no`, a \
          power failure can lose acknowledged writes.",

@@ -51,6 +51,17 @@ pub(super) use store_keys;
 macro_rules! rule_keys {
     ($prefix:literal, $port:ident) => {
         &[
+            key(concat!($prefix, "keyStore.keyPath"), Extension, Path).setter(
+                None,
+                |c, v| {
+                    let store = &mut c.$port.tls.files.key_store;
+                    store
+                        .iter_mut()
+                        .for_each(|it| it.key_file = Some(v.text().into()));
+                },
+                "A PEM file with the private key, if the key store has only certificates, as in a \
+                 secret of Kubernetes.",
+            ),
             key(concat!($prefix, "enabledProtocols"), Property, Names).setter(
                 None,
                 |c, v| c.$port.tls.files.protocols = v.names(),

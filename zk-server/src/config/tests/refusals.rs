@@ -8,7 +8,6 @@ fn errors_contain_the_place_the_value_and_the_expected_form() {
         ("tickTime=0", "an integer from 1 to 2147483647"),
         ("tickTime=2s", "an integer from 1 to 2147483647"),
         ("syncEnabled=yes", "true or false"),
-        ("forceSync=true", "yes or no"),
         ("electionAlg=0", "3"),
         ("peerType=leader", "participant or observer"),
         ("clientPortAddress=a:b", "a host name or an IP address"),

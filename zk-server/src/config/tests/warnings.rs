@@ -52,6 +52,20 @@ fn values_that_switch_off_a_guarantee_cause_warnings() {
 }
 
 #[test]
+fn other_words_than_yes_and_no_keep_the_safe_default() {
+    for word in ["true", "false", "YES", "NO", ""] {
+        let loaded = load(&format!("skipACL={word}\nforceSync={word}")).unwrap();
+        assert!(!loaded.config.core.skip_acl && loaded.config.storage.force_sync);
+        let expected = [("3: skipACL", "no"), ("4: forceSync", "yes")].map(|(key, used)| {
+            format!(
+                "zoo.cfg:{key}={word} is neither yes nor no: using {used}, as Apache ZooKeeper does"
+            )
+        });
+        assert_eq!(loaded.warnings, expected);
+    }
+}
+
+#[test]
 fn values_below_the_minimum_are_raised() {
     let loaded = load("autopurge.snapRetainCount=1\nsnapCount=-1").unwrap();
     assert_eq!(loaded.config.storage.retained_snapshots.get(), 3);

@@ -2,8 +2,8 @@
 
 use super::{core_counter, counter, gauge, metric, percentiles, summary};
 use crate::metrics::Metric;
-use crate::metrics::MetricKind::Summary;
-use crate::metrics::MetricSource::Keyed;
+use crate::metrics::MetricKind::{Gauge, Summary};
+use crate::metrics::MetricSource::{Keyed, Labelled};
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("num_alive_connections", |it| {
@@ -20,6 +20,16 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     .help("the limit for `client_memory_bytes`: `limits.memoryBytes` or its default"),
     counter("client_memory_disconnects", |it| &it.clients_evicted)
         .help("clients that were disconnected because they held most at that limit"),
+    metric(
+        "client_work_us_per_second",
+        Gauge,
+        Labelled("address", |it| {
+            let loads = it.busiest_addresses.iter();
+            let labelled = loads.map(|&(address, work)| (address.to_string(), work.into()));
+            labelled.collect()
+        }),
+    )
+    .help("estimated work for the ten busiest addresses, in µs per second. Not in `mntr`"),
     gauge("global_sessions", |it| {
         it.value_if_serving(|core| core.global_sessions)
     })

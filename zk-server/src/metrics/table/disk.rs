@@ -59,6 +59,10 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Some((&it.stats.set_aside.bytes).into())
     })
     .help("disk space of all set-aside copies, in bytes. Not in Apache's server"),
+    gauge("autopurge_enabled", |it| {
+        Some(u64::from(it.server.config.storage.is_purge_enabled).into())
+    })
+    .help("1 if the server deletes old snapshots and logs. Not in Apache's server"),
     counter("unrecoverable_error_count", |it| &it.connection_panics)
         .help("bugs in the server that ended a connection"),
     gauge("open_file_descriptor_count", |it| {

@@ -182,7 +182,9 @@ mod tests {
         let is_own = |name: &str| {
             [
                 "set_aside_",
-                "client_mem",
+                "client_",
+                "autopurge_",
+                "quorum_auth",
                 "scheduler_",
                 "tls_cert",
                 "tls_reload",

@@ -18,6 +18,10 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         security.first_expiry_s().map(|_| has_failed.into())
     })
     .help("1 while the server uses old TLS stores, because it cannot read the new ones"),
+    gauge("quorum_authentication_required", |it| {
+        Some(u64::from(it.server.config.authenticates_members()).into())
+    })
+    .help("1 if other servers must show a certificate or log in. Not in Apache's server"),
     gauge("outstanding_tls_handshake", |it| {
         let clients = it.server.security.clients.as_ref();
         Some(clients.map_or(0, |tls| tls.handshakes_in_progress()).into())
