@@ -18,15 +18,27 @@ RUN cargo build --release --locked --package zk-server --package zk-command --fe
 
 FROM ${BASE_IMAGE}
 COPY --from=build /rootfs/ /
-ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
+    ZOOCFGDIR=/conf \
     ZOO_CONF_DIR=/conf \
     ZOO_DATA_DIR=/data \
     ZOO_DATA_LOG_DIR=/datalog \
-    ZOO_LOG_DIR=/logs
-RUN mkdir -p /conf /data /datalog /logs && chown zookeeper:zookeeper /conf /data /datalog /logs
+    ZOO_LOG_DIR=/logs \
+    ZOO_TICK_TIME=2000 \
+    ZOO_INIT_LIMIT=5 \
+    ZOO_SYNC_LIMIT=2 \
+    ZOO_AUTOPURGE_SNAPRETAINCOUNT=3 \
+    ZOO_MAX_CLIENT_CNXNS=60 \
+    ZOO_STANDALONE_ENABLED=true \
+    ZOO_ADMINSERVER_ENABLED=true
+# Probes run bin/zkServer.sh from the folder that the official image has.
+WORKDIR /apache-zookeeper-3.9.5-bin
+RUN mkdir -p bin conf /data /datalog /logs && ln -s /usr/local/bin/zk*.sh bin \
+    && chown zookeeper:zookeeper /conf /data /datalog /logs
 VOLUME ["/data", "/datalog", "/logs"]
 # Clients, the other servers (quorum and election), and the admin server.
 EXPOSE 2181 2888 3888 8080
-HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["zkServer.sh", "status"]
+# This check needs no quorum, because Docker Swarm publishes only the names of healthy servers.
+HEALTHCHECK --interval=5s --timeout=5s --start-period=60s --retries=12 CMD ["zkServer.sh", "alive"]
 ENTRYPOINT ["/docker-entrypoint.sh"]
 CMD ["zkServer.sh", "start-foreground"]

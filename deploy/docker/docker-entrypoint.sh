@@ -6,7 +6,7 @@ set -euo pipefail -o noglob
 if [[ ${1:-} == zkServer.sh && $(id -u) == 0 ]]; then
     for folder in "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR"; do
         if [[ -w $folder ]]; then
-            find "$folder" ! -user zookeeper -exec chown zookeeper:zookeeper {} +
+            find "$folder" ! -user zookeeper -exec chown -h zookeeper:zookeeper {} +
         fi
     done
     exec gosu zookeeper "$0" "$@"
@@ -50,14 +50,31 @@ write_config_to_volume() {
     mv "$file.new" "$file"
 }
 
-if [[ ${1:-} == zkServer.sh && ! -e $ZOO_CONF_DIR/zoo.cfg ]]; then
-    if [[ -w $ZOO_CONF_DIR ]]; then
-        print_config >"$ZOO_CONF_DIR/zoo.cfg"
-    else
-        write_config_to_volume
-    fi
-fi
-if [[ ${1:-} == zkServer.sh && ! -e $ZOO_DATA_DIR/myid ]]; then
+write_config() {
+    print_config >"$ZOO_CONF_DIR/zoo.cfg"
+}
+
+write_myid() {
     echo "${ZOO_MY_ID:-1}" >"$ZOO_DATA_DIR/myid"
+}
+
+# Runs the function $2, which writes into the folder $1. If the user zookeeper can put links there,
+# root must not follow them.
+write_in() {
+    if ((EUID == 0)) && gosu zookeeper test -w "$1" 2>/dev/null; then
+        gosu zookeeper bash -euf -o pipefail -c "$(declare -f); $2"
+    else
+        "$2"
+    fi
+}
+
+# A container that runs another program, such as zk, may have no writable folder.
+if [[ ! -e $ZOO_CONF_DIR/zoo.cfg && -w $ZOO_CONF_DIR ]]; then
+    write_in "$ZOO_CONF_DIR" write_config
+elif [[ ! -e $ZOO_CONF_DIR/zoo.cfg && -w $ZOO_DATA_DIR ]]; then
+    write_in "$ZOO_DATA_DIR" write_config_to_volume
+fi
+if [[ ! -e $ZOO_DATA_DIR/myid && -w $ZOO_DATA_DIR ]]; then
+    write_in "$ZOO_DATA_DIR" write_myid
 fi
 exec "$@"

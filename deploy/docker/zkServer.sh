@@ -1,19 +1,86 @@
 #!/usr/bin/env bash
-# Runs zk-server with the arguments of Apache's zkServer.sh that make sense in a container.
+# Runs zk-server with the commands of Apache's zkServer.sh. The command "alive" is the health check
+# of the image.
 # The options -e and -u stay off, because the files that this script sources do not expect them.
 
-ZOOCFGDIR=${ZOO_CONF_DIR:-/conf}
-folder=$ZOOCFGDIR
-if [[ ${1:-} == --config ]]; then
+# Prints an argument of the process $1, counted from 1. A process that has ended has none.
+print_argument() {
+    tr '\0' '\n' 2>/dev/null <"/proc/$1/cmdline" | sed -n "$2p"
+}
+
+is_server() {
+    [[ $(print_argument "$1" 1) == *zk-server && $(print_argument "$1" 2) == @(start-foreground|dev) ]]
+}
+
+find_server() {
+    for pid in $(pidof zk-server); do
+        is_server "$pid" && echo "$pid" && return
+    done
+}
+
+# The user zookeeper can write the files that this script reads. So root runs it only for a server
+# that is root itself.
+may_stay_root() {
+    ! grep -qs "^Uid:.$(id -u zookeeper)\b" /proc/[0-9]*/status &&
+        [[ " $* " == *\ @(start|start-foreground|restart)\ * || $(find_server) ]]
+}
+
+start_server() {
+    local log=${ZOO_LOG_DIR:-/logs}/zookeeper-${USER:-}-server-$HOSTNAME.out
+    echo -n "Starting zookeeper ... "
+    if pid=$(cat "$pid_file" 2>/dev/null) && is_server "$pid"; then
+        echo "already running as process $pid."
+        exit 1
+    fi
+    mkdir -p "$(dirname "$log")" "$(dirname "$pid_file")"
+    nohup zk-server start-foreground "$file" >"$log" 2>&1 </dev/null &
+    pid=$!
+    echo -n $pid >"$pid_file"
+    sleep 1
+    is_server $pid && echo STARTED && return
+    echo "FAILED TO START"
+    tail -n 5 "$log" >&2
+    exit 1
+}
+
+stop_server() {
+    echo -n "Stopping zookeeper ... "
+    if ! pid=$(cat "$pid_file" 2>/dev/null); then
+        echo "no zookeeper to stop (could not find file $pid_file)"
+        return
+    fi
+    if is_server "$pid"; then
+        kill "$pid" || exit
+        while is_server "$pid"; do sleep 0.1; done
+    fi
+    rm "$pid_file"
+    echo STOPPED
+}
+
+check_alive() {
+    pid=$(find_server)
+    [[ $pid ]] || { echo "zk-server does not run" && exit 1; }
+    cd "/proc/$pid/cwd" || exit
+    # Code 2 means that the file is not valid now, which says nothing about the running server.
+    zk-server alive "$(print_argument "$pid" 3)" || (($? == 2))
+}
+
+if ((EUID == 0)) && ! may_stay_root "$@"; then
+    exec gosu zookeeper "$0" "$@"
+fi
+
+if [[ $1 == --config ]]; then
     ZOOCFGDIR=${2:?--config needs a folder}
     folder=$ZOOCFGDIR
     shift 2
-elif [[ ! -e $folder/zoo.cfg ]]; then
+elif [[ ${ZOOCFGDIR:-/conf} != /conf ]]; then
+    folder=$ZOOCFGDIR
+else
+    ZOOCFGDIR=${ZOO_CONF_DIR:-/conf}
+    folder=$ZOOCFGDIR
     # The entry point writes the file there if the root file system is read-only.
-    folder=${ZOO_DATA_DIR:-/data}/conf
+    [[ -e $folder/${2:-${ZOOCFG:-zoo.cfg}} ]] || folder=${ZOO_DATA_DIR:-/data}/conf
 fi
-file=${2:-zoo.cfg}
-[[ $file == /* ]] || file=$folder/$file
 
 # These files usually set JVMFLAGS or SERVER_JVMFLAGS, with or without exporting them.
 for script in "$ZOOCFGDIR"/{zookeeper-env.sh,java.env}; do
@@ -23,17 +90,26 @@ for script in "$ZOOCFGDIR"/{zookeeper-env.sh,java.env}; do
     fi
 done
 export JVMFLAGS
-
 # In a container, loopback is of no use to others: the admin server listens on all interfaces, unless the
 # configuration file has another address.
 export SERVER_JVMFLAGS="-Dzookeeper.admin.serverAddress=0.0.0.0 ${SERVER_JVMFLAGS:-}"
 
-case ${1:-} in
-    start-foreground | status) exec zk-server "$1" "$file" ;;
+file=${2:-${ZOOCFG:-zoo.cfg}}
+[[ $file == */* ]] || file=$folder/$file
+data_dir=$(sed -n 's/^\s*dataDir\s*[=:]\s*\(.*\S\).*/\1/p' "$file" 2>/dev/null | tail -n 1)
+pid_file=${ZOOPIDFILE:-${data_dir:-/data}/zookeeper_server.pid}
+
+case $1 in
+    start-foreground) exec zk-server start-foreground "$file" ;;
+    start) start_server ;;
+    stop) stop_server ;;
+    restart) stop_server && start_server ;;
+    status) zk-server status "$file" || exit 1 ;;
+    alive) check_alive ;;
     version) exec zk-server version ;;
     print-cmd) echo "zk-server start-foreground $file" ;;
     *)
-        echo "usage: $0 [--config DIR] {start-foreground|status|version|print-cmd} [zoo.cfg]" >&2
+        echo "usage: $0 [--config DIR] {start|start-foreground|stop|restart|status|alive|version|print-cmd} [zoo.cfg]" >&2
         exit 1
         ;;
 esac

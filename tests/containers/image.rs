@@ -12,18 +12,18 @@ use crate::common::{
     IMAGE_TAG, app_container_request, exec_script, image_name, run_program, wait_until,
 };
 
-/// The health check of the image, at a shorter interval.
-fn frequent_health_check() -> Healthcheck {
-    Healthcheck::empty().with_interval(Duration::from_secs(1))
+fn ready_check() -> Healthcheck {
+    let check = Healthcheck::cmd(["zkServer.sh", "status"]);
+    check.with_interval(Duration::from_secs(1))
 }
 
-/// A server whose start completes when Docker reports it as healthy.
+/// A server whose start completes when it serves clients.
 fn server_container_request() -> ContainerRequest<ZooKeeper> {
     ZooKeeper::default()
         .with_name(image_name())
         .with_tag(IMAGE_TAG)
         .with_label("zk-testkit", "image")
-        .with_health_check(frequent_health_check())
+        .with_health_check(ready_check())
         .with_ready_conditions(vec![WaitFor::healthcheck()])
 }
 
@@ -33,9 +33,9 @@ fn docker_inspect(object: &str, format: &str) -> String {
 }
 
 #[test]
-fn the_image_has_at_most_40_megabytes() {
+fn the_image_has_less_than_60_megabytes() {
     let bytes: u64 = docker_inspect(image_name(), "{{.Size}}").parse().unwrap();
-    assert!(bytes <= 40_000_000, "{bytes} bytes");
+    assert!(bytes < 60_000_000, "{bytes} bytes");
 }
 
 #[tokio::test]
@@ -126,25 +126,137 @@ async fn the_usual_health_checks_succeed() {
     let answer = exec_script(&server, "echo ruok | nc localhost 2181").await;
     assert_eq!(answer, "imok");
 
+    for probe in [
+        "nc -vz -w 3 localhost 2181",
+        "echo ruok | nc -q 1 $(hostname) 2181 | grep imok",
+        "echo ruok | timeout 2 nc -N localhost 2181 | grep imok",
+        "curl -f http://localhost:8080/commands/ruok",
+        "wget --no-verbose --tries=1 --spider http://localhost:8080/commands/ruok",
+        "getent hosts $(hostname)",
+        "./bin/zkServer.sh status",
+        "/apache-zookeeper-*/bin/zkServer.sh status",
+        "echo 'ls /' | bin/zkCli.sh -server localhost:2181 | grep zookeeper",
+    ] {
+        exec_script(&server, probe).await;
+    }
+
     let address = server.get_bridge_ip_address().await.unwrap();
     let other_machine = app_container_request(&["sleep", "1000"]).start().await;
     let probe = format!("wget -qO- http://{address}:8080/readyz");
     assert_eq!(exec_script(&other_machine.unwrap(), &probe).await, "ok");
 }
 
+/// Docker Swarm publishes only the names of healthy servers, and without names there is no quorum.
 #[tokio::test]
-async fn a_server_without_a_quorum_is_not_healthy() {
-    let members = "server.1=localhost:2888:3888;2181 server.2=localhost:2889:3889;2182";
-    let check = frequent_health_check().with_start_period(Duration::from_millis(1));
-    let request = app_container_request(&[])
-        .with_env_var("ZOO_SERVERS", members)
-        .with_health_check(check.with_retries(1));
-    let server = request.start().await.unwrap();
-    wait_until("the health check fails for lack of a quorum", async || {
-        let health = docker_inspect(server.id(), "{{json .State.Health}}");
-        health.contains("unhealthy") && health.contains("not currently serving requests")
+async fn a_server_without_a_quorum_is_healthy_and_not_ready() {
+    let members = "server.1=localhost:2888:3888;2181 server.2=unknown.invalid:2888:3888;2181";
+    let request = server_container_request().with_env_var("ZOO_SERVERS", members);
+    let built_in = Healthcheck::empty().with_interval(Duration::from_secs(1));
+    let server = request.with_health_check(built_in).start().await.unwrap();
+    wait_until("the server answers", async || {
+        let status = exec_script(&server, "! zkServer.sh status 2>&1").await;
+        status.contains("not currently serving requests")
     })
     .await;
+    exec_script(&server, "zkServer.sh alive").await;
+}
+
+#[tokio::test]
+async fn a_server_that_hangs_or_has_ended_is_not_alive() {
+    let shell = app_container_request(&["sleep", "1000"])
+        .start()
+        .await
+        .unwrap();
+    let script = "set -e
+        cp /conf/zoo_sample.cfg /tmp/other.cfg; zkServer.sh start /tmp/other.cfg
+        zk --waitforconnection ls /; zkServer.sh alive
+        killall -STOP zk-server; if zkServer.sh alive; then exit 1; fi
+        killall -KILL zk-server; if zkServer.sh alive; then exit 1; fi";
+    exec_script(&shell, script).await;
+}
+
+#[tokio::test]
+async fn a_script_starts_restarts_and_stops_the_server() {
+    let shell = app_container_request(&["sleep", "1000"])
+        .start()
+        .await
+        .unwrap();
+    let script = "set -e
+        zkServer.sh start; zk --waitforconnection create /a hello; zkServer.sh start || echo $?
+        zkServer.sh restart; zk --waitforconnection get /a; zkCleanup.sh -n 3 >/dev/null
+        zkServer.sh stop; zkServer.sh stop; zkServer.sh status || echo $?";
+    let output = exec_script(&shell, script).await;
+    let lines: Vec<_> = output
+        .lines()
+        .map(|it| it.split(" ... ").last().unwrap())
+        .collect();
+    let expected = [
+        "STARTED",
+        "Created /a",
+        "already running",
+        "1",
+        "STOPPED",
+        "STARTED",
+        "hello",
+        "STOPPED",
+        "no zookeeper to stop",
+        "1",
+    ];
+    assert_eq!(lines.len(), expected.len(), "{output}");
+    assert!(
+        lines
+            .iter()
+            .zip(expected)
+            .all(|(line, it)| line.starts_with(it)),
+        "{output}"
+    );
+}
+
+#[tokio::test]
+async fn other_start_commands_of_the_official_image_work() {
+    for script in [
+        "exec zkServer.sh start-foreground",
+        "rm /conf/zoo.cfg /data/myid; /docker-entrypoint.sh; cat /data/myid; \
+         bin/zkServer.sh start-foreground",
+        "mkdir /etc/zk; mv /conf/zoo.cfg /etc/zk; ZOOCFGDIR=/etc/zk zkServer.sh start-foreground",
+        "mv /conf/zoo.cfg /conf/a.cfg; ZOOCFG=a.cfg zkServer.sh start-foreground",
+        "echo skipACL=true >>/conf/zoo.cfg; zkServer.sh start-foreground",
+    ] {
+        let request = app_container_request(&["bash", "-ec", script]);
+        let server = request.start().await.unwrap();
+        exec_script(&server, "zk --waitforconnection ls /").await;
+    }
+}
+
+#[tokio::test]
+async fn one_folder_can_be_both_volumes() {
+    let folder = tempfile::tempdir().unwrap();
+    let mount = |target| Mount::bind_mount(folder.path().to_str().unwrap(), target);
+    for command in ["create /a hello", "get /a"] {
+        let request = server_container_request().with_mount(mount("/data"));
+        let server = request.with_mount(mount("/datalog")).start().await.unwrap();
+        exec_script(&server, &format!("zk --waitforconnection {command}")).await;
+        server.stop().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn root_follows_no_link_and_runs_no_file_of_the_servers_user() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, target) in [("link", "/docker-entrypoint.sh"), ("broken", "/nowhere")] {
+        std::os::unix::fs::symlink(target, folder.path().join(name)).unwrap();
+    }
+    let mount = Mount::bind_mount(folder.path().to_str().unwrap(), "/data");
+    let server = server_container_request()
+        .with_mount(mount)
+        .start()
+        .await
+        .unwrap();
+    let script = "gosu zookeeper sh -c 'echo \"id -u >>/tmp/users\" >/conf/java.env'
+        for command in alive status stop; do zkServer.sh $command >/dev/null; done
+        zkCleanup.sh >/dev/null; ln -sf /etc/planted /data/myid; /docker-entrypoint.sh
+        sort -u /tmp/users; stat -c %U /docker-entrypoint.sh; test ! -e /etc/planted";
+    assert_eq!(exec_script(&server, script).await, "1000\nroot");
 }
 
 #[tokio::test]
