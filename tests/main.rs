@@ -3,4 +3,6 @@
 mod common;
 mod e2e;
 mod interop;
+mod kubernetes;
+mod package;
 mod soak;

@@ -1,13 +1,347 @@
-# Three servers. `kubectl apply --filename zookeeper.yaml` starts them. Clients connect to
-# zookeeper:2181. docs/operators/containers.md explains what to change.
+# Three servers. deploy/kubernetes/generate writes this file from the chart in deploy/helm.
+# Change both lines `image`, and run `kubectl apply --filename zookeeper.yaml`. Clients connect to zookeeper:2181.
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: zookeeper
+  labels:
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
+spec:
+  podSelector: {matchLabels: {app: zookeeper}}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 2181}, {port: 2281}]
+      from: []
+    # The quorum port, the reports of member.sh, and the election port.
+    - ports: [{port: 2888}, {port: 2889}, {port: 3888}]
+      from: [{podSelector: {matchLabels: {app: zookeeper}}}]
+    # Backups, tests and the web console.
+    - ports: [{port: 2181}, {port: 2281}, {port: 8080}]
+      from:
+        - podSelector:
+            matchLabels:
+              app.kubernetes.io/name: zk-server
+              app.kubernetes.io/instance: zookeeper
 
-# The names of the servers, such as zookeeper-0.zookeeper-servers. Servers must find each other before
-# they are ready.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: zookeeper
+  labels:
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
+spec:
+  maxUnavailable: 1
+  selector: {matchLabels: {app: zookeeper, role: voter}}
+
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: zookeeper
+  labels:
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: zookeeper
+  labels:
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
+data:
+  zoo.cfg: |
+    dataDir=/data
+    clientPort=2181
+    admin.serverAddress=0.0.0.0
+    standaloneEnabled=false
+    reconfigEnabled=true
+    db.autocreate=false
+    quorumListenOnAllIPs=true
+    4lw.commands.whitelist=srvr,ruok,mntr,conf,load
+    initLimit=10
+    maxSessionTimeout=40000
+    syncLimit=5
+    tickTime=2000
+  member.sh: |
+    #!/usr/bin/env bash
+    # Keeps the membership of the ensemble equal to the replicas of its StatefulSets (ADR 23).
+    # Pod N of the voters is server N+1, and pod N of the observers is server N+101.
+    #
+    #   member.sh serve        waits until this pod has a membership, and runs the server
+    #   member.sh manage       answers the other pods, and adds and removes members
+    #   member.sh is_joined    succeeds if the other voters can rely on this server
+    #   member.sh leave        removes this server from the ensemble, if its pod will not return
+    #   member.sh restore      begins the ensemble with the backup on standard input
+    #   member.sh zk ARGS      runs zk as the super user, on this server
+    #
+    # Callers test the results of most functions, so the option -e would have no effect.
+    set -uo pipefail
+
+    config=/data/conf/zoo.cfg
+    password_file=/dev/shm/super-password
+    report_port=2889
+    own_id=$((${HOSTNAME##*-} + 1))
+    [[ $HOSTNAME != "$NAME"-observer-* ]] || own_id=$((own_id + 100))
+
+    # ---- Members
+
+    print_host() {
+        if (($1 > 100)); then echo "$NAME-observer-$(($1 - 101)).$DOMAIN"; else echo "$NAME-$(($1 - 1)).$DOMAIN"; fi
+    }
+
+    print_line() {
+        local role=participant
+        (($1 <= 100)) || role=observer
+        echo "server.$1=$(print_host "$1"):2888:3888:$role"
+    }
+
+    # Prints the ids in the membership on standard input.
+    print_ids() {
+        sed -n 's/^server\.\([0-9]*\)=.*/\1/p' | sort -n
+    }
+
+    # The last membership that this server has received from a leader.
+    print_own_members() {
+        grep -s '^server\.' "$(sed -n 's/^dynamicConfigFile=//p' $config 2>/dev/null)"
+    }
+
+    is_member() {
+        grep -q "^server\.$own_id=" <<<"$(print_own_members)"
+    }
+
+    # Prints the replicas of a StatefulSet: 0 if it does not exist.
+    print_replicas() {
+        local account=/var/run/secrets/kubernetes.io/serviceaccount answer
+        answer=$(curl --silent --show-error --max-time 5 --cacert $account/ca.crt --write-out '%{http_code}' \
+            --header @<(echo "Authorization: Bearer $(<$account/token)") \
+            "https://kubernetes.default.svc/apis/apps/v1/namespaces/$NAMESPACE/statefulsets/$1/scale") || return
+        case ${answer: -3} in
+            200 | 404) [[ ${answer//[[:space:]]/} =~ \"spec\":\{\"replicas\":([0-9]+) ]] && echo "${BASH_REMATCH[1]}" || echo 0 ;;
+            *) echo "cannot read the StatefulSet $1: $answer" >&2 && return 1 ;;
+        esac
+    }
+
+    # Prints the ids that the ensemble should have. Fails without voters: a stopped ensemble keeps its members.
+    print_wanted_ids() {
+        local voters observers
+        voters=$(print_replicas "$NAME") && ((voters > 0)) && observers=$(print_replicas "$NAME-observer") || return
+        seq "$voters"
+        seq 101 $((100 + observers))
+    }
+
+    # ---- Reports between pods
+
+    # Answers another pod, which sends its id.
+    report() {
+        local id
+        read -r -t 2 id && [[ $id =~ ^[1-9][0-9]{0,2}$ ]] || return
+        echo "id $own_id"
+        # Name servers cache answers, and the cluster may have several of them.
+        for _ in 1 2 3 4 5 6; do getent hosts "$(print_host "$id")" || echo unknown; done | awk '{ print "address", $1 }'
+        if wget --quiet --timeout 2 --tries 1 --output-document /dev/null http://127.0.0.1:8080/readyz; then
+            echo serving
+            print_own_members
+        elif [[ ! -e $config && ! -e /data/version-2 ]]; then
+            echo empty
+        fi
+    }
+
+    # Prints the report of the server $1. Fails if it does not answer, or if its name leads to another pod.
+    ask() {
+        local answer
+        answer=$(echo $own_id | nc -w 2 "$(print_host "$1")" $report_port 2>/dev/null)
+        grep -qx "id $1" <<<"$answer" && echo "$answer"
+    }
+
+    # ID STATE
+    has_state() {
+        grep -qx "$2" <<<"$(ask "$1")"
+    }
+
+    # ---- The start
+
+    # Writes standard input into zoo.cfg.
+    write_config() {
+        mkdir -p /data/conf && cat >$config.new && sync $config.new && mv $config.new $config && sync /data/conf
+    }
+
+    # Copies the membership of a server that serves, and adds this server, which then follows without a
+    # vote. Begins an ensemble of one only if all voters are empty: one that does not answer may have data.
+    find_membership() {
+        local wanted answer id is_new=true
+        wanted=$(print_wanted_ids) || return
+        for id in $wanted; do
+            ((id != own_id && id <= 100)) || continue
+            answer=$(ask "$id")
+            if grep -q '^server\.' <<<"$answer"; then
+                { grep '^server\.' <<<"$answer" && print_line $own_id; } | sort -u | write_config
+                return
+            fi
+            grep -qx empty <<<"$answer" || is_new=false
+        done
+        if $is_new && ((own_id == 1)) && [[ ! -e /chart/await-restore && ! -e /data/version-2 ]]; then
+            touch /data/initialize && print_line 1 | write_config
+        fi
+    }
+
+    serve() {
+        local members digest
+        trap exit TERM
+        [[ -e $config ]] || echo "waiting until another server serves, all voters are empty, or a backup is restored"
+        until [[ -e $config ]]; do
+            find_membership
+            sleep 1
+        done
+        members=$(grep -E '^(server\.|dynamicConfigFile=)' $config) || exit
+        printf '%s\n' "$(</chart/zoo.cfg)" "$members" | write_config || exit
+        echo $own_id >/data/myid || exit
+        (umask 077 && echo "${SUPER_PASSWORD:-$(openssl rand -hex 24)}" >$password_file) || exit
+        digest=$(echo -n "super:$(<$password_file)" | openssl sha1 -binary | base64)
+        SERVER_JVMFLAGS="${SERVER_JVMFLAGS:-} -Dzookeeper.DigestAuthenticationProvider.superDigest=super:$digest" \
+            exec zk-server start-foreground $config
+    }
+
+    restore() {
+        if ((own_id != 1)) || [[ -e $config || ! -e /chart/await-restore ]]; then
+            echo "restore needs the pod $NAME-0 of an empty ensemble with awaitRestore=true" >&2
+            return 1
+        fi
+        local wanted id
+        wanted=$(print_wanted_ids) || return
+        for id in $wanted; do
+            until ((id > 100)) || has_state "$id" empty; do
+                ((SECONDS < 120)) || { echo "$(print_host "$id") has data or does not run" >&2 && return 1; }
+                sleep 1
+            done
+        done
+        cat >/data/restore.zk && command zk restore /data/restore.zk --data-dir /data --data-log-dir "$LOG_DIR" >/dev/null || return
+        rm /data/restore.zk
+        echo "waiting for maxSessionTimeout, because clients of the old ensemble may still rely on their locks"
+        sleep $(($(sed -n 's/^maxSessionTimeout=//p' /chart/zoo.cfg) / 1000))
+        print_line 1 | write_config
+    }
+
+    # ---- Changes of the membership
+
+    zk() {
+        command zk --server 127.0.0.1:2181 --timeout 5s --auth "digest:super:$(<$password_file)" "$@"
+    }
+
+    # Removes surplus servers, and adds those that have copied the data. Succeeds if nothing remains to do.
+    # All pods run this. So the change requires the version of the membership, which is read before the
+    # replicas: an outdated change fails.
+    reconcile() {
+        local current wanted members id next=() is_complete=true
+        current=$(zk config) && wanted=$(print_wanted_ids) || return
+        members=$(print_ids <<<"$current")
+        for id in $wanted; do
+            if grep -qx "$id" <<<"$members" || has_state "$id" serving; then
+                next+=("$(print_line "$id")")
+            else
+                is_complete=false
+            fi
+        done
+        if [[ $(printf '%s\n' "${next[@]}" | print_ids) != "$members" ]]; then
+            zk reconfig -v "${current##*version=}" -members "$(IFS=, && echo "${next[*]}")" || return
+        fi
+        $is_complete
+    }
+
+    manage() {
+        local wanted reached=
+        trap exit TERM
+        busybox nc -ll -p $report_port -e "$0" report &
+        while kill -0 $!; do
+            if wanted=$(print_wanted_ids) && [[ $wanted != "$reached" ]]; then
+                reached=
+                has_state $own_id serving && reconcile && reached=$wanted
+                sleep 1
+            else
+                sleep 5
+            fi
+        done
+    }
+
+    # A restarted pod has a new address. Until the other voters find it by its name, it cannot replace the next pod.
+    is_joined() {
+        local id answer
+        is_member || { echo "the ensemble has not added this server yet" && return 1; }
+        for id in $(print_own_members | grep :participant | print_ids); do
+            answer=$(ask "$id") || continue
+            if sed -n 's/^address //p' <<<"$answer" | grep -vxF "${POD_IPS//,/$'\n'}" >/dev/null; then
+                echo "$(print_host "$id") does not find this pod by its name yet"
+                return 1
+            fi
+        done
+    }
+
+    leave() {
+        local wanted
+        # The Service stops sending new clients here a moment after the pod has begun to end.
+        sleep 3
+        if wanted=$(print_wanted_ids) && ! grep -qx $own_id <<<"$wanted"; then
+            while is_member && ((SECONDS < 45)); do
+                reconcile || sleep 0.5
+            done
+        fi
+    }
+
+    "$@"
+
+---
+# The pods read how many replicas there should be.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: zookeeper
+  labels:
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
+rules:
+  - apiGroups: [apps]
+    resources: [statefulsets/scale]
+    resourceNames: [zookeeper, zookeeper-observer]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: zookeeper
+  labels:
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: zookeeper}
+subjects:
+  - {kind: ServiceAccount, name: zookeeper}
+
+---
+# Clients connect to this name.
+apiVersion: v1
+kind: Service
+metadata:
+  name: zookeeper
+  labels:
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
+spec:
+  selector: {app: zookeeper}
+  ports:
+    - {name: client, port: 2181}
+---
+# The names of the servers. Servers must find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
   name: zookeeper-servers
-  labels: {app: zookeeper}
+  labels:
+    app.kubernetes.io/component: servers
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -15,131 +349,112 @@ spec:
   ports:
     - {name: quorum, port: 2888}
     - {name: election, port: 3888}
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: zookeeper
-  labels: {app: zookeeper}
-spec:
-  selector: {app: zookeeper}
-  ports:
-    - {name: client, port: 2181}
----
-# Two of three servers are a quorum.
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: zookeeper
-  labels: {app: zookeeper}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app: zookeeper}
----
-# Servers do not authenticate each other, so only servers may reach the ports between them.
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: zookeeper
-  labels: {app: zookeeper}
-spec:
-  podSelector:
-    matchLabels: {app: zookeeper}
-  policyTypes: [Ingress]
-  ingress:
-    - ports:
-        - {port: 2181}
-    - from:
-        - podSelector:
-            matchLabels: {app: zookeeper}
-      ports:
-        - {port: 2888}
-        - {port: 3888}
+
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: zookeeper
-  labels: {app: zookeeper}
+  labels:
+    app.kubernetes.io/name: zk-server
+    app.kubernetes.io/instance: zookeeper
+  annotations:
+    zk-server/tls-servers: none
+    zk-server/sasl-servers: none
 spec:
   serviceName: zookeeper-servers
   replicas: 3
-  # No server becomes ready before a second one runs.
+  # No server becomes ready before a majority runs.
   podManagementPolicy: Parallel
-  selector:
-    matchLabels: {app: zookeeper}
+  selector: {matchLabels: {app: zookeeper, role: voter}}
   template:
     metadata:
-      labels: {app: zookeeper}
+      labels:
+        app: zookeeper
+        role: voter
+        app.kubernetes.io/name: zk-server
+        app.kubernetes.io/instance: zookeeper
+      annotations:
+        kubectl.kubernetes.io/default-container: zookeeper
+        checksum/config: f1a40ab38bbb942563e044c66417ea7c823b9136df23d951f1570640aacfca78
     spec:
-      terminationGracePeriodSeconds: 30
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 1000
-        runAsGroup: 1000
-        fsGroup: 1000
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
+      serviceAccountName: zookeeper
+      terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {app: zookeeper}
+            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: zookeeper, role: voter}}}
+      enableServiceLinks: false
+      securityContext: {"fsGroup":1000,"fsGroupChangePolicy":"OnRootMismatch","runAsGroup":1000,"runAsNonRoot":true,"runAsUser":1000,"seccompProfile":{"type":"RuntimeDefault"}}
+      volumes:
+        - name: chart
+          configMap: {name: zookeeper, defaultMode: 365} # r-xr-xr-x
       containers:
         - name: zookeeper
+          command: [/chart/member.sh, serve]
           image: zk-server
-          # zookeeper-0 is server 1.
-          command:
-            - bash
-            - -c
-            - ZOO_MY_ID=$((${HOSTNAME##*-} + 1)) exec /docker-entrypoint.sh zkServer.sh start-foreground
-          env:
-            - name: ZOO_SERVERS
-              value: >-
-                server.1=zookeeper-0.zookeeper-servers:2888:3888;2181
-                server.2=zookeeper-1.zookeeper-servers:2888:3888;2181
-                server.3=zookeeper-2.zookeeper-servers:2888:3888;2181
-            # The name of a new pod may have no address yet when the server opens its ports.
-            - name: ZOO_CFG_EXTRA
-              value: quorumListenOnAllIPs=true
-          ports:
-            - {name: client, containerPort: 2181}
-            - {name: quorum, containerPort: 2888}
-            - {name: election, containerPort: 3888}
-            - {name: admin, containerPort: 8080}
-          # A server without a quorum is not ready, and a restart would not help it.
-          readinessProbe:
-            httpGet: {path: /readyz, port: admin}
-            periodSeconds: 5
-            timeoutSeconds: 5
-          # Loading a large database takes time, and the port opens afterwards.
-          startupProbe:
-            httpGet: {path: /livez, port: admin}
-            periodSeconds: 5
-            timeoutSeconds: 10
-            failureThreshold: 120
-          livenessProbe:
-            httpGet: {path: /livez, port: admin}
-            periodSeconds: 10
-            timeoutSeconds: 10
-            failureThreshold: 6
-          resources:
-            requests: {cpu: 250m, memory: 256Mi}
+          imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
           volumeMounts:
+            - {name: chart, mountPath: /chart}
             - {name: data, mountPath: /data}
-            - {name: log, mountPath: /datalog}
+          env:
+            - {name: NAME, value: "zookeeper"}
+            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: DOMAIN, value: $(NAME)-servers.$(NAMESPACE).svc.cluster.local}
+            - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
+            - {name: LOG_DIR, value: /data}
+          ports:
+            - {name: client, containerPort: 2181}
+            - {name: admin, containerPort: 8080}
+          # Loading a large database takes time, and the port opens afterwards.
+          startupProbe:
+            httpGet: {path: /livez, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 10
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: {path: /livez, port: admin}
+            timeoutSeconds: 10
+            failureThreshold: 6
+          # A server without a quorum is not ready, and a restart would not help it.
+          readinessProbe:
+            httpGet: {path: /readyz, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          lifecycle:
+            preStop: {exec: {command: [/chart/member.sh, leave]}}
+          resources: {"requests":{"cpu":"250m","memory":"256Mi"}}
+        - name: membership
+          command: [/chart/member.sh, manage]
+          image: zk-server
+          imagePullPolicy: IfNotPresent
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: chart, mountPath: /chart}
+            - {name: data, mountPath: /data}
+          env:
+            - {name: NAME, value: "zookeeper"}
+            - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: DOMAIN, value: $(NAME)-servers.$(NAMESPACE).svc.cluster.local}
+            - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
+            - {name: LOG_DIR, value: /data}
+          startupProbe:
+            exec: {command: [/chart/member.sh, is_joined]}
+            periodSeconds: 2
+            timeoutSeconds: 30
+            failureThreshold: 1800
+          resources:
+            requests: {cpu: 10m, memory: 16Mi}
+            limits: {memory: 128Mi}
   volumeClaimTemplates:
     - metadata: {name: data}
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: 10Gi}}
-    - metadata: {name: log}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 10Gi}}

@@ -5,6 +5,7 @@ mod backup;
 pub(crate) mod changing_servers;
 pub(crate) mod client;
 pub(crate) mod crash;
+mod dashboard;
 mod documents;
 mod encodings;
 pub(crate) mod faults;

@@ -42,7 +42,7 @@ pub use load::{LoadSettings, WriteLedger, WriteLoad, prepare_load};
 pub use page::GuidePage;
 pub use process::{ServerKind, ServerProcess, ServerSettings, reserve_address};
 pub use session_names::SessionNames;
-pub use tools::{APACHE_CLASS_PATH, program_path, python_interpreter};
+pub use tools::{APACHE_CLASS_PATH, other_jars_folder, program_path, python_interpreter};
 pub use tree::{
     DumpedZnode, SUPER_DIGEST, TreeDump, assert_same_tree, become_super_user, read_tree,
 };

@@ -3,9 +3,9 @@
 //! ```text
 //! in the page                                  in the test
 //! zkN                                          the IP address of member N
-//! ssh zkN systemctl start|stop zookeeper       starts or stops member N
+//! ssh zkN systemctl start|stop zk-server       starts or stops member N
 //! ssh zkN COMMAND                              COMMAND, with the folder of member N in place of
-//!                                              /var/lib/zookeeper and /etc/zookeeper/conf
+//!                                              /var/lib/zk-server and /etc/zk-server
 //! export NAME=VALUE                            applies to all later commands
 //! ```
 
@@ -17,7 +17,7 @@ use crate::{Ensemble, program_path};
 
 /// As `ssh` does, this function passes its arguments through a second shell.
 const LOCAL_SSH: &str = "ssh() { shift; bash -euc \"$*\"; }\n";
-const MEMBER_FOLDERS: [&str; 2] = ["/var/lib/zookeeper", "/etc/zookeeper/conf"];
+const MEMBER_FOLDERS: [&str; 2] = ["/var/lib/zk-server", "/etc/zk-server"];
 
 /// A Markdown page with commands in blocks of the language `sh`.
 #[derive(Debug)]
@@ -97,8 +97,8 @@ impl GuidePage {
         }
         match *command.split_whitespace().collect::<Vec<_>>() {
             ["export", ..] => self.prelude.extend([&script, "\n"]),
-            ["ssh", host, "systemctl", "start", "zookeeper", ..] => ensemble.spawn(sid_of(host)),
-            ["ssh", host, "systemctl", "stop", "zookeeper", ..] => {
+            ["ssh", host, "systemctl", "start", "zk-server", ..] => ensemble.spawn(sid_of(host)),
+            ["ssh", host, "systemctl", "stop", "zk-server", ..] => {
                 if ensemble.running_sids().contains(&sid_of(host)) {
                     ensemble.stop(sid_of(host));
                 }

@@ -410,7 +410,8 @@ fn apache_command(settings: &ServerSettings, config: &Path) -> Command {
         .args(&settings.java_options)
         .arg("-cp")
         .arg(format!(
-            "{CLASSPATH}:{}",
+            "{}:{}",
+            crate::other_jars_folder().map_or(CLASSPATH.to_owned(), |it| format!("{it}/*")),
             compile_apache_launcher().display()
         ))
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")

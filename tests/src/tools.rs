@@ -6,6 +6,13 @@ use std::path::PathBuf;
 /// The Java class path with Debian's jars of Apache ZooKeeper and Curator.
 pub const APACHE_CLASS_PATH: &str = "/usr/share/java/*";
 
+/// The folder in `ZK_TESTS_JARS`, whose jars replace Debian's for Apache's server and in
+/// benchmarks.
+#[must_use]
+pub fn other_jars_folder() -> Option<String> {
+    env::var("ZK_TESTS_JARS").ok()
+}
+
 /// The path of `zk-server` or `zk`, built from the current source.
 ///
 /// Cargo does not build the programs of other packages for a test, so those in `target` may be

@@ -9,9 +9,13 @@ use serde_json::Value;
 /// The environment variable from which tests and benchmarks read the folder of the programs.
 pub(crate) const PROGRAMS_DIR_VARIABLE: &str = "ZK_TESTS_PROGRAMS";
 
+/// The packages of the container image, whose build is then reused.
+pub(crate) const RELEASE_PACKAGES: [&str; 3] =
+    ["-pzk-server", "-pzk-command", "--features=kerberos"];
+
 /// `cargo run` sets the variable. Its value during the build may name another checkout, if both
 /// share a target folder.
-fn workspace_root() -> PathBuf {
+pub(crate) fn workspace_root() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or(".".into(), |xtask| Path::new(&xtask).join("../.."))
 }
@@ -22,8 +26,7 @@ pub(crate) fn build_programs(profile: &str, names: &[&str]) -> Result<PathBuf> {
     // Without `--package`, the dependencies have the features of all packages. A development build
     // then reuses that of `cargo test`. A build to measure must not have the features for tests.
     if profile != "dev" {
-        // These are the packages of the container image, whose build is then reused.
-        build.args(["-pzk-server", "-pzk-command", "--features=kerberos"]);
+        build.args(RELEASE_PACKAGES);
         build.args(names.contains(&"zk-benches").then_some("-pzk-benches"));
     }
     run_build(build, names)

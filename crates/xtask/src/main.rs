@@ -1,8 +1,9 @@
 //! `cargo xtask`: everything that needs built programs or other tools than Rust.
 #![expect(clippy::print_stdout, reason = "a command line prints")]
-#![expect(clippy::disallowed_methods, reason = "measures how long suites take")]
+#![expect(clippy::disallowed_methods, reason = "reads clocks and writes files")]
 
 mod cargo;
+mod dist;
 mod soak;
 mod suites;
 mod tools;
@@ -28,6 +29,8 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Builds a tarball and a Debian package for this machine into target/dist.
+    Dist,
     /// Repeats the long campaigns with new seeds. Ctrl-C stops it at any time.
     Soak {
         /// No campaign begins after this time, such as `30m`. The build does not count.
@@ -70,6 +73,7 @@ fn main() -> ExitCode {
 fn run_task(task: Task) -> Result<()> {
     match task {
         Task::Test { suite, arguments } => suites::run_suite(suite, &arguments),
+        Task::Dist => dist::build_dist(),
         Task::Soak { duration, seed } => soak::run_campaigns(duration, seed),
         Task::Bench { profile, arguments } => {
             tools::require_tools(&[tools::APACHE, tools::CURATOR, tools::KAZOO])?;

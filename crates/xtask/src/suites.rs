@@ -9,9 +9,10 @@ use crate::cargo::{
     build_kerberos_programs, build_programs, cargo_command, nextest_command, read_output,
     run_command,
 };
+use crate::dist::build_dist;
 use crate::tools::{
-    self, APACHE, BROWSER, CURATOR, CURL, DOCKER, ExternalTool, KAZOO, KERBEROS, MOUNT_NAMESPACES,
-    NEXTEST, STRACE,
+    self, APACHE, BROWSER, CARGO_DEB, CURATOR, CURL, DOCKER, ExternalTool, KAZOO, KERBEROS,
+    KUBERNETES, MMDEBSTRAP, MOUNT_NAMESPACES, NEXTEST, PROMETHEUS, STRACE,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -24,7 +25,11 @@ pub(crate) enum Suite {
     Sim,
     /// The image, and ensembles in containers.
     Containers,
-    /// All of these.
+    /// The Debian package, in a new Debian system with systemd.
+    Package,
+    /// The Helm chart, in the cluster of KUBECONFIG, with the image in ZK_TESTS_IMAGE.
+    Kubernetes,
+    /// All suites that need no cluster.
     All,
 }
 
@@ -36,10 +41,15 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
         Suite::Interop => "interop",
         Suite::Sim => "sim",
         Suite::Containers => "containers",
+        Suite::Package => "package",
+        Suite::Kubernetes => "kubernetes",
         Suite::All => return run_all_suites(arguments),
     };
     if suite == Suite::Interop {
         build_kerberos_programs()?;
+    }
+    if suite == Suite::Package {
+        build_dist()?;
     }
     let programs = build_programs("dev", &["zk-server", "zk"])?;
     let mut tests = nextest_command(&programs);
@@ -59,7 +69,13 @@ fn run_all_suites(arguments: &[String]) -> Result<()> {
     let allow_empty = arguments.first().map(|_| "--no-tests=warn".to_owned());
     let arguments = &[allow_empty.as_slice(), arguments].concat();
     let mut failures = Vec::new();
-    for suite in [Suite::E2e, Suite::Interop, Suite::Sim, Suite::Containers] {
+    for suite in [
+        Suite::E2e,
+        Suite::Interop,
+        Suite::Sim,
+        Suite::Containers,
+        Suite::Package,
+    ] {
         println!("== {suite:?}");
         if let Err(error) = run_suite(suite, arguments) {
             failures.push(format!("{suite:?}: {error:#}"));
@@ -84,7 +100,7 @@ fn tests_outside_cargo_test() -> Result<String> {
 impl Suite {
     const fn required_tools(self) -> &'static [ExternalTool] {
         match self {
-            Self::E2e => &[NEXTEST, STRACE, CURL, MOUNT_NAMESPACES],
+            Self::E2e => &[NEXTEST, STRACE, CURL, MOUNT_NAMESPACES, PROMETHEUS],
             Self::Interop => &[
                 NEXTEST,
                 STRACE,
@@ -97,7 +113,12 @@ impl Suite {
             ],
             Self::Sim => &[NEXTEST],
             Self::Containers => &[NEXTEST, DOCKER, APACHE],
+            Self::Package => &[NEXTEST, DOCKER, MMDEBSTRAP],
+            Self::Kubernetes => &[NEXTEST, KUBERNETES],
             Self::All => &[
+                PROMETHEUS,
+                MMDEBSTRAP,
+                CARGO_DEB,
                 NEXTEST,
                 STRACE,
                 CURL,

@@ -76,6 +76,32 @@ pub(crate) const DOCKER: ExternalTool = ExternalTool {
     install_hint: "apt-get install docker.io docker-compose",
 };
 
+pub(crate) const PROMETHEUS: ExternalTool = ExternalTool {
+    name: "Prometheus",
+    probe: "prometheus --version",
+    install_hint: "apt-get install prometheus",
+};
+pub(crate) const GSSAPI: ExternalTool = ExternalTool {
+    name: "the headers of MIT Kerberos, and libclang",
+    probe: "krb5-config && dpkg -s libclang-dev",
+    install_hint: "apt-get install libkrb5-dev libclang-dev",
+};
+pub(crate) const CARGO_DEB: ExternalTool = ExternalTool {
+    name: "cargo-deb",
+    probe: "cargo deb --version && dpkg-shlibdeps --version",
+    install_hint: "apt-get install dpkg-dev && cargo install --locked cargo-deb",
+};
+pub(crate) const MMDEBSTRAP: ExternalTool = ExternalTool {
+    name: "mmdebstrap, and root",
+    probe: "mmdebstrap --version && test $(id -u) = 0",
+    install_hint: "apt-get install mmdebstrap, and run as root",
+};
+pub(crate) const KUBERNETES: ExternalTool = ExternalTool {
+    name: "Helm, kubectl, openssl and a cluster",
+    probe: "helm version && openssl version && kubectl get nodes",
+    install_hint: "see docs/contributors/testing.md, section Kubernetes",
+};
+
 /// Fails if tools are missing. The error names each of them, and how to install it.
 pub(crate) fn require_tools(tools: &[ExternalTool]) -> Result<()> {
     let missing: String = (tools.iter().filter(|tool| !tool.is_installed()))

@@ -114,6 +114,11 @@ fn repository_root() -> &'static Path {
     root.expect("this crate is tests/benches")
 }
 
+/// The folder with Apache ZooKeeper and Curator.
+fn jars_folder() -> String {
+    zk_tests::other_jars_folder().unwrap_or_else(|| "/usr/share/java".to_owned())
+}
+
 fn scratch_folder() -> PathBuf {
     repository_root().join("target/benchmarks")
 }

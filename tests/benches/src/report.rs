@@ -71,7 +71,7 @@ pub(crate) fn record_environment(
 /// Debian installs each jar also as `NAME-VERSION.jar`.
 fn read_jar_version(name: &str) -> Result<String> {
     let prefix = format!("{name}-");
-    let version = fs::read_dir("/usr/share/java")?.find_map(|entry| {
+    let version = fs::read_dir(crate::jars_folder())?.find_map(|entry| {
         let file = entry.ok()?.file_name().into_string().ok()?;
         let version = file.strip_prefix(&prefix)?.strip_suffix(".jar")?;
         Some(version.to_owned()).filter(|version| version.starts_with(char::is_numeric))

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, ensure};
 use tempfile::NamedTempFile;
 use zk_proto::Response;
 use zk_testkit::raw::{RawClient, get_data};
-use zk_tests::{APACHE_CLASS_PATH, ServerKind, compile_java, python_interpreter, wait_until};
+use zk_tests::{ServerKind, compile_java, python_interpreter, wait_until};
 
 use crate::deployment::{Deployment, SESSION_AND_START_TIMEOUT};
 use crate::results::{BenchmarkResults, to_millis};
@@ -26,8 +26,9 @@ const RECIPES: &str =
 
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) -> Result<()> {
     let agents = repository_root().join("tests/benches/agents");
-    let classes = compile_java(&agents.join("CuratorRecipes.java"), APACHE_CLASS_PATH);
-    let class_path = format!("{}:{APACHE_CLASS_PATH}", classes.path().display());
+    let jars = format!("{}/*", crate::jars_folder());
+    let classes = compile_java(&agents.join("CuratorRecipes.java"), &jars);
+    let class_path = format!("{}:{jars}", classes.path().display());
     let curator = ["java", "-cp", &class_path, "CuratorRecipes"].map(PathBuf::from);
     let kazoo = [python_interpreter(), agents.join("kazoo_recipes.py")];
     let ours = [std::env::current_exe()?, "recipe-agent".into()];

@@ -1,0 +1,7 @@
+apiVersion: v2
+name: zk-server
+description: An ensemble for the clients of Apache ZooKeeper
+type: application
+version: 0.1.0
+appVersion: 0.1.0
+kubeVersion: ">=1.27.0-0"

@@ -1,0 +1,99 @@
+{{- define "zk.labels" -}}
+app.kubernetes.io/name: zk-server
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+
+{{- define "zk.hasTls" -}}
+{{ if or (ne .Values.tls.clients "none") (ne .Values.tls.servers "none") }}true{{ end }}
+{{- end }}
+
+{{- define "zk.hasSasl" -}}
+{{ if or (ne .Values.sasl.clients "none") (ne .Values.sasl.servers "none") }}true{{ end }}
+{{- end }}
+
+{{- define "zk.tlsSecret" -}}
+{{ .Values.tls.existingSecret | default (printf "%s-tls" .Release.Name) }}
+{{- end }}
+
+{{- define "zk.clientPort" -}}
+{{ eq .Values.tls.clients "none" | ternary 2181 2281 }}
+{{- end }}
+
+{{- /* The fields that all pods share. The list of volumes comes last. */ -}}
+{{- define "zk.pod" -}}
+enableServiceLinks: false
+securityContext: {{ toJson .Values.podSecurityContext }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations: {{ toJson . }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . }}
+{{- end }}
+volumes:
+  - name: chart
+    configMap: {name: {{ .Release.Name }}, defaultMode: 365} # r-xr-xr-x
+  {{- if include "zk.hasTls" . }}
+  - name: tls
+    secret: {secretName: {{ include "zk.tlsSecret" . }}}
+  {{- end }}
+  {{- if include "zk.hasSasl" . }}
+  - name: sasl
+    secret: {secretName: {{ .Values.sasl.existingSecret }}}
+  {{- end }}
+{{- end }}
+
+{{- /* The fields that all containers share. The list of mounts comes last. */ -}}
+{{- define "zk.container" -}}
+image: {{ .Values.image.repository }}{{ with .Values.image.tag }}:{{ . }}{{ end }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+volumeMounts:
+  - {name: chart, mountPath: /chart}
+  {{- if include "zk.hasTls" . }}
+  - {name: tls, mountPath: /tls}
+  {{- end }}
+  {{- if include "zk.hasSasl" . }}
+  - {name: sasl, mountPath: /sasl}
+  {{- end }}
+{{- end }}
+
+{{- /* The variables with which zk logs in. */ -}}
+{{- define "zk.loginEnv" -}}
+{{- with .Values.superUser.existingSecret }}
+- name: SUPER_PASSWORD
+  valueFrom: {secretKeyRef: {name: {{ . }}, key: password}}
+{{- end }}
+{{- if eq .Values.sasl.clients "require" }}
+- {name: CLIENT_JVMFLAGS, value: -Djava.security.auth.login.config=/sasl/jaas.conf}
+{{- end }}
+{{- end }}
+
+{{- /* The variables with which zk connects from another pod. */ -}}
+{{- define "zk.clientEnv" -}}
+{{- include "zk.loginEnv" . }}
+{{- if ne .Values.tls.clients "none" }}
+- {name: ZK_TLS_CA, value: /tls/ca.crt}
+- {name: ZK_TLS_CERT, value: /tls/tls.crt}
+- {name: ZK_TLS_KEY, value: /tls/tls.key}
+{{- end }}
+{{- end }}
+
+{{- define "zk.claim" -}}
+accessModes: [ReadWriteOnce]
+resources: {requests: {storage: {{ .size }}}}
+{{- with .className }}
+storageClassName: {{ . }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,23 @@
+# `helm test` writes an ephemeral znode through the Service.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: {{ .Release.Name }}-test
+  labels: {{- include "zk.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: test
+spec:
+  restartPolicy: Never
+  automountServiceAccountToken: false
+  {{- include "zk.pod" . | nindent 2 }}
+  containers:
+    - name: test
+      command:
+        - bash
+        - -c
+        - exec zk ${SUPER_PASSWORD:+--auth "digest:super:$SUPER_PASSWORD"} --waitforconnection create -e -s /helm-test-
+      env:
+        - name: ZK_SERVER
+          value: {{ .Release.Name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ include "zk.clientPort" . }}
+        {{- with include "zk.clientEnv" . | trim }}{{ nindent 8 . }}{{ end }}
+      {{- include "zk.container" . | nindent 6 }}

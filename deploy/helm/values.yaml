@@ -1,0 +1,111 @@
+# docs/operators/kubernetes.md explains how to install, scale, secure and restore an ensemble.
+
+# The servers that vote. Use an odd number. You can change both numbers while clients work.
+replicas: 3
+# The servers that serve clients without a vote.
+observers: 0
+
+image:
+  repository: zk-server
+  tag: 0.1.0
+  pullPolicy: IfNotPresent
+  # Names of secrets.
+  pullSecrets: []
+
+# Lines of zoo.cfg. The chart sets the ports, the folders and the members itself.
+config:
+  tickTime: 2000
+  initLimit: 10
+  syncLimit: 5
+  maxSessionTimeout: 40000
+  4lw.commands.whitelist: srvr,ruok,mntr,conf,load
+
+# Each write waits for the disks of a majority, so choose a class with fast syncs. Kubernetes cannot
+# change these values after the installation.
+storage:
+  size: 10Gi
+  # Empty for the default class.
+  className: ""
+  # With a size, the transaction log gets a volume of its own.
+  logSize: ""
+
+# With a memory limit, a quarter of it is the budget for clients.
+resources:
+  requests: {cpu: 250m, memory: 256Mi}
+
+# `required` keeps voters on different nodes. `preferred` also works with fewer nodes than voters.
+podAntiAffinity: required
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 1000
+  runAsGroup: 1000
+  fsGroup: 1000
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+clusterDomain: cluster.local
+
+tls:
+  # none, accept (the ports 2181 and 2281), or require (only 2281).
+  clients: none
+  # none, accept, use, or require. A running ensemble needs one upgrade for each of these steps.
+  servers: none
+  # Whether clients need a certificate: need, want, or none.
+  clientAuth: need
+  # A secret with tls.crt, tls.key and ca.crt. The certificate must name
+  # *.RELEASE-servers.NAMESPACE.svc.cluster.local and RELEASE.NAMESPACE.svc.cluster.local.
+  existingSecret: ""
+  # Without a secret, this issuer of cert-manager creates one, such as {kind: Issuer, name: my-ca}.
+  issuerRef: {}
+
+sasl:
+  # none, accept, or require.
+  clients: none
+  # none, accept, use, or require. A running ensemble needs one upgrade for each of these steps.
+  servers: none
+  # A secret with jaas.conf, which appears in /sasl. Clients need its section Server, and servers
+  # its sections QuorumServer and QuorumLearner. With `clients: require`, the chart's own clients
+  # log in with its section Client.
+  existingSecret: ""
+
+superUser:
+  # A secret with the key `password`, for the digest user `super`. Without it, each pod has a random
+  # password that only the pod knows.
+  existingSecret: ""
+
+metrics:
+  # Opens port 7000 for Prometheus.
+  enabled: false
+  # These two objects need the Prometheus operator. It selects them by `labels`.
+  serviceMonitor: false
+  prometheusRule: false
+  labels: {}
+
+# Closes the ports between servers and the admin port to other pods.
+networkPolicy:
+  enabled: true
+  # Who may reach the client ports and the metrics, as the list `from` of a NetworkPolicy. An empty
+  # list admits everybody.
+  clientsFrom: []
+  metricsFrom: []
+
+# Lets a drain stop only one voter at a time.
+podDisruptionBudget:
+  enabled: true
+
+backup:
+  # This needs superUser.existingSecret.
+  enabled: false
+  schedule: "17 * * * *"
+  keep: 48
+  size: 10Gi
+  className: ""
+  # A backup needs about as much memory as a server.
+  resources: {}
+
+# With true, servers whose volumes are all empty wait for a backup instead of serving an empty tree.
+awaitRestore: false

@@ -1,0 +1,150 @@
+//! The Helm chart in the cluster of `KUBECONFIG`. No step may lose an acknowledged write, end a
+//! session, or stop writes for more than 5 s.
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    clippy::disallowed_methods,
+    reason = "a test"
+)]
+
+mod client;
+mod cluster;
+
+use std::process::Command;
+
+use jiff::SignedDuration;
+
+use crate::common::run_program;
+use client::{WritingClient, assert_has_writes};
+use cluster::{TestNamespace, wait_until};
+
+const PAUSE_MAX: SignedDuration = SignedDuration::from_secs(5);
+const THREE: &[u8] = &[1, 2, 3];
+const SECRETS: &str =
+    "tls.existingSecret=tls,sasl.existingSecret=sasl,superUser.existingSecret=super";
+
+const CREATE_SECRETS: &str = r#"
+domain=$1.svc.cluster.local
+openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=ca -keyout ca.key -out ca.crt
+openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -subj /CN=zookeeper \
+  -addext basicConstraints=CA:FALSE -keyout tls.key -out tls.crt \
+  -addext "subjectAltName=DNS:*.zookeeper-servers.$domain,DNS:zookeeper.$domain"
+module='org.apache.zookeeper.server.auth.DigestLoginModule required'
+for section in Server QuorumServer; do
+  echo "$section { $module user_zk=\"secret\"; };"
+done >jaas.conf
+for section in Client QuorumLearner; do
+  echo "$section { $module username=\"zk\" password=\"secret\"; };"
+done >>jaas.conf
+kubectl -n "$1" create secret generic tls --from-file tls.key --from-file tls.crt --from-file ca.crt
+kubectl -n "$1" create secret generic sasl --from-file jaas.conf
+kubectl -n "$1" create secret generic super --from-literal password=secret
+"#;
+
+#[test]
+fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
+    let namespace = &TestNamespace::create();
+    let folder = tempfile::tempdir().unwrap();
+    let mut script = Command::new("bash");
+    script.args(["-ec", CREATE_SECRETS, "-", &namespace.name]);
+    run_program(script.current_dir(&folder), "");
+    namespace.install(&format!("replicas=1,{SECRETS}"));
+    namespace.wait_for_members(&[1]);
+    namespace.helm("test zookeeper");
+
+    println!("| Step | Longest pause of writes |\n|---|---:|");
+    let client = WritingClient::start(namespace, false);
+    let upgrade = |client: &WritingClient<'_>, values: &str, members: &[u8]| {
+        check_step(client, values, || namespace.upgrade(values, members));
+    };
+    upgrade(&client, "replicas=3", THREE);
+    upgrade(&client, "replicas=5,observers=1", &[1, 2, 3, 4, 5, 101]);
+    upgrade(&client, "replicas=3,observers=0", THREE);
+    upgrade(&client, "metrics.enabled=true,backup.enabled=true", THREE);
+    check_step(&client, "drain the leader's node", || {
+        drain_leader(namespace)
+    });
+    check_step(&client, "replace the volume of pod 0", || {
+        replace_first_volume(namespace)
+    });
+
+    let refusal = namespace.upgrade_command("tls.servers=require").output();
+    let refusal = String::from_utf8(refusal.unwrap().stderr).unwrap();
+    assert!(refusal.contains("one upgrade for each"), "{refusal}");
+    let clients = "tls.clients=accept,sasl.clients=accept";
+    upgrade(
+        &client,
+        &format!("tls.servers=accept,sasl.servers=accept,{clients}"),
+        THREE,
+    );
+    upgrade(&client, "tls.servers=use,sasl.servers=use", THREE);
+    client.stop();
+    let client = WritingClient::start(namespace, true);
+    let secure =
+        "tls.servers=require,sasl.servers=require,tls.clients=require,sasl.clients=require";
+    upgrade(&client, secure, THREE);
+    namespace.helm("test zookeeper");
+    upgrade(&client, "replicas=1", &[1]);
+    // The pods return with their old volumes.
+    upgrade(&client, "replicas=3", THREE);
+
+    let writes = client.writes();
+    namespace.kubectl("create job backup --from cronjob/zookeeper-backups");
+    namespace.kubectl("wait job/backup --for condition=Complete --timeout 5m");
+    client.stop();
+    restore_into_empty_volumes(namespace, secure);
+    for pod in namespace.server_pods() {
+        assert_has_writes(namespace, &pod, &writes);
+    }
+}
+
+fn check_step(client: &WritingClient<'_>, name: &str, step: impl FnOnce()) {
+    let pause = client.write_during(step);
+    println!("| {name} | {:.1} s |", pause.as_secs_f64());
+    assert!(
+        pause <= PAUSE_MAX,
+        "{name} has stopped writes for {pause:#}"
+    );
+}
+
+/// Evicts only the leader, so that the client and the pods of others stay.
+fn drain_leader(namespace: &TestNamespace) {
+    let pod = namespace.leader_pod();
+    let node = namespace.kubectl(&format!(
+        "get pod {pod} --output jsonpath={{.spec.nodeName}}"
+    ));
+    let instance = "app.kubernetes.io/name=zk-server";
+    let selector = format!("{instance},statefulset.kubernetes.io/pod-name={pod}");
+    let is_drained = namespace.succeeds(&format!("drain {node} --pod-selector {selector}"));
+    namespace.kubectl(&format!("uncordon {node}"));
+    assert!(is_drained);
+    wait_for_pod(namespace, &pod);
+}
+
+/// Pod 0 begins a new ensemble only if no other pod has data.
+fn replace_first_volume(namespace: &TestNamespace) {
+    namespace.kubectl("delete pvc data-zookeeper-0 --wait=false");
+    namespace.kubectl("delete pod zookeeper-0");
+    wait_for_pod(namespace, "zookeeper-0");
+}
+
+fn wait_for_pod(namespace: &TestNamespace, pod: &str) {
+    let wait = format!("wait pod/{pod} --for condition=Ready");
+    wait_until("the pod is ready", || namespace.succeeds(&wait));
+    namespace.wait_for_members(THREE);
+}
+
+fn restore_into_empty_volumes(namespace: &TestNamespace, values: &str) {
+    namespace.helm("uninstall zookeeper --wait");
+    namespace.kubectl("delete job backup");
+    namespace.kubectl("delete pvc --selector app=zookeeper");
+    namespace.install(&format!(
+        "{SECRETS},{values},backup.enabled=true,awaitRestore=true"
+    ));
+    namespace.kubectl("rollout status deployment/zookeeper-backups --timeout 5m");
+    namespace.kubectl("wait pod/zookeeper-0 --for jsonpath={.status.phase}=Running --timeout 5m");
+    let copy = "kubectl -n $0 exec deployment/zookeeper-backups -- sh -c 'cat *.zk' \
+                | kubectl -n $0 exec -i zookeeper-0 -- /chart/member.sh restore";
+    run_program(Command::new("bash").args(["-c", copy, &namespace.name]), "");
+    namespace.wait_for_members(THREE);
+}
