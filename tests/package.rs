@@ -8,18 +8,14 @@ use crate::common::{WAIT_MAX, run_program};
 
 const DIST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/dist");
 
-/// Has the release of this machine, from the same mirror. Apache's server is only downloaded.
+/// A minimal system with the Debian release of this machine. Apache's server is only downloaded.
 const BUILD_IMAGE: &str = r#"
 . /etc/os-release
-sources=$(mktemp) && trap 'rm $sources' EXIT
-apt-get indextargets --format 'deb [trusted=yes] $(REPO_URI) $(RELEASE) main' \
-    'Identifier: Packages' | grep " $VERSION_CODENAME main" | sort -u >$sources
-apt-config dump Acquire | grep -i 'proxy\|cainfo' >$sources.conf || true
 mmdebstrap --quiet --variant=apt --include=systemd,systemd-sysv,dbus --skip=cleanup/apt \
-    --aptopt=$sources.conf \
+    --aptopt='APT::Install-Recommends "false"' \
     --customize-hook='APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install --quiet=2 --download-only \
-        --no-install-recommends zookeeperd libgssapi-krb5-2' \
-    $VERSION_CODENAME - $sources | docker import - zk-tests-debian
+        zookeeperd libgssapi-krb5-2' \
+    $VERSION_CODENAME - | docker import - zk-tests-debian
 "#;
 
 struct DebianSystem {
@@ -29,8 +25,8 @@ struct DebianSystem {
 impl DebianSystem {
     fn boot() -> Self {
         let options = "run --detach --label zk-testkit=package --network none --cap-add SYS_ADMIN \
-                       --security-opt apparmor=unconfined --cgroupns private --tmpfs /run \
-                       --env container=docker --volume";
+                       --cap-add SYS_PTRACE --security-opt apparmor=unconfined --cgroupns private \
+                       --tmpfs /run --env container=docker --volume";
         let boot = "mount -o remount,rw /sys/fs/cgroup; exec /sbin/init";
         let mut docker = Command::new("docker");
         docker
@@ -105,7 +101,7 @@ fn check_new_installation(system: &DebianSystem) {
 /// in its flags.
 fn check_take_over(system: &DebianSystem) {
     system.run(
-        "apt-get install --yes --no-install-recommends zookeeperd /dist/*.deb
+        "apt-get install --yes zookeeperd /dist/*.deb
         systemctl stop zookeeper && cd /etc/zookeeper/conf && echo 7 >myid
         printf '%s\\n' dataDir=/var/lib/zookeeper initLimit=5 syncLimit=5 reconfigEnabled=true \\
             standaloneEnabled=false 'server.7=localhost:2888:3888;2181' >zoo.cfg

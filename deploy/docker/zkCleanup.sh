@@ -3,7 +3,7 @@
 set -euo pipefail
 
 # The user zookeeper can write the configuration and the folders, unless the server is root.
-if ((EUID == 0)) && grep -qs "^Uid:.$(id -u zookeeper)\b" /proc/[0-9]*/status; then
+if ((EUID == 0)) && [[ $(stat -c %u "${ZOO_DATA_DIR:-/data}/version-2") != 0 ]]; then
     exec gosu zookeeper "$0" "$@"
 fi
 

@@ -21,8 +21,8 @@ find_server() {
 # The user zookeeper can write the files that this script reads. So root runs it only for a server
 # that is root itself.
 may_stay_root() {
-    ! grep -qs "^Uid:.$(id -u zookeeper)\b" /proc/[0-9]*/status &&
-        [[ " $* " == *\ @(start|start-foreground|restart)\ * || $(find_server) ]]
+    grep -qs '^Uid:.0\b' "/proc/$(find_server)/status" && return
+    [[ " $* " == *\ @(start|start-foreground|restart)\ * ]] && ! grep -qs "^Uid:.$(id -u zookeeper)\b" /proc/[0-9]*/status
 }
 
 start_server() {
@@ -61,7 +61,7 @@ check_alive() {
     pid=$(find_server)
     [[ $pid ]] || { echo "zk-server does not run" && exit 1; }
     cd "/proc/$pid/cwd" || exit
-    # Code 2 means that the file is not valid now, which says nothing about the running server.
+    # Code 2 means that the file is not valid now, or not without the server's flags.
     zk-server alive "$(print_argument "$pid" 3)" || (($? == 2))
 }
 
@@ -69,7 +69,10 @@ if ((EUID == 0)) && ! may_stay_root "$@"; then
     exec gosu zookeeper "$0" "$@"
 fi
 
-if [[ $1 == --config ]]; then
+if [[ $1 == alive ]]; then
+    check_alive
+    exit
+elif [[ $1 == --config ]]; then
     ZOOCFGDIR=${2:?--config needs a folder}
     folder=$ZOOCFGDIR
     shift 2
@@ -105,7 +108,6 @@ case $1 in
     stop) stop_server ;;
     restart) stop_server && start_server ;;
     status) zk-server status "$file" || exit 1 ;;
-    alive) check_alive ;;
     version) exec zk-server version ;;
     print-cmd) echo "zk-server start-foreground $file" ;;
     *)

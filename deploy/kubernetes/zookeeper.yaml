@@ -9,14 +9,14 @@ metadata:
     app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
 spec:
-  podSelector: {matchLabels: {app: zookeeper}}
+  podSelector: {matchLabels: {app.kubernetes.io/name: zk-server, app: "zookeeper"}}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 2181}, {port: 2281}]
       from: []
     # The quorum port, the reports of member.sh, and the election port.
     - ports: [{port: 2888}, {port: 2889}, {port: 3888}]
-      from: [{podSelector: {matchLabels: {app: zookeeper}}}]
+      from: [{podSelector: {matchLabels: {app.kubernetes.io/name: zk-server, app: "zookeeper"}}}]
     # Backups, tests and the web console.
     - ports: [{port: 2181}, {port: 2281}, {port: 8080}]
       from:
@@ -35,7 +35,7 @@ metadata:
     app.kubernetes.io/instance: zookeeper
 spec:
   maxUnavailable: 1
-  selector: {matchLabels: {app: zookeeper, role: voter}}
+  selector: {matchLabels: {app.kubernetes.io/name: zk-server, app: "zookeeper", role: voter}}
 
 ---
 apiVersion: v1
@@ -77,6 +77,7 @@ data:
     #   member.sh is_joined    succeeds if the other voters can rely on this server
     #   member.sh leave        removes this server from the ensemble, if its pod will not return
     #   member.sh restore      begins the ensemble with the backup on standard input
+    #   member.sh doctor       runs zk doctor on all servers
     #   member.sh zk ARGS      runs zk as the super user, on this server
     #
     # Callers test the results of most functions, so the option -e would have no effect.
@@ -146,7 +147,7 @@ data:
         if wget --quiet --timeout 2 --tries 1 --output-document /dev/null http://127.0.0.1:8080/readyz; then
             echo serving
             print_own_members
-        elif [[ ! -e $config && ! -e /data/version-2 ]]; then
+        elif [[ ! -e $config && (! -e /data/version-2 || -e /data/restore.zk) ]]; then
             echo empty
         fi
     }
@@ -171,12 +172,12 @@ data:
     }
 
     # Copies the membership of a server that serves, and adds this server, which then follows without a
-    # vote. Begins an ensemble of one only if all voters are empty: one that does not answer may have data.
+    # vote. Begins an ensemble of one only if all pods are empty: one that does not answer may have data.
     find_membership() {
         local wanted answer id is_new=true
         wanted=$(print_wanted_ids) || return
         for id in $wanted; do
-            ((id != own_id && id <= 100)) || continue
+            ((id != own_id)) || continue
             answer=$(ask "$id")
             if grep -q '^server\.' <<<"$answer"; then
                 { grep '^server\.' <<<"$answer" && print_line $own_id; } | sort -u | write_config
@@ -192,7 +193,7 @@ data:
     serve() {
         local members digest
         trap exit TERM
-        [[ -e $config ]] || echo "waiting until another server serves, all voters are empty, or a backup is restored"
+        [[ -e $config ]] || echo "waiting until another server serves, all pods are empty, or a backup is restored"
         until [[ -e $config ]]; do
             find_membership
             sleep 1
@@ -211,55 +212,63 @@ data:
             echo "restore needs the pod $NAME-0 of an empty ensemble with awaitRestore=true" >&2
             return 1
         fi
-        local wanted id
+        local wanted id timeout_ms
         wanted=$(print_wanted_ids) || return
         for id in $wanted; do
-            until ((id > 100)) || has_state "$id" empty; do
+            until has_state "$id" empty; do
                 ((SECONDS < 120)) || { echo "$(print_host "$id") has data or does not run" >&2 && return 1; }
                 sleep 1
             done
         done
-        cat >/data/restore.zk && command zk restore /data/restore.zk --data-dir /data --data-log-dir "$LOG_DIR" >/dev/null || return
-        rm /data/restore.zk
+        # While this file exists, the data counts as empty. So an interrupted restore can be repeated.
+        cat >/data/restore.zk || return
+        command zk restore /data/restore.zk --data-dir /data --data-log-dir "$LOG_DIR" --overwrite >/dev/null || return
         echo "waiting for maxSessionTimeout, because clients of the old ensemble may still rely on their locks"
-        sleep $(($(sed -n 's/^maxSessionTimeout=//p' /chart/zoo.cfg) / 1000))
-        print_line 1 | write_config
+        timeout_ms=$(sed -n 's/^maxSessionTimeout=//p' /chart/zoo.cfg)
+        sleep $((timeout_ms > 0 ? timeout_ms / 1000 : 60))
+        print_line 1 | write_config && rm /data/restore.zk
     }
 
-    # ---- Changes of the membership
+    # ---- Clients
 
     zk() {
         command zk --server 127.0.0.1:2181 --timeout 5s --auth "digest:super:$(<$password_file)" "$@"
     }
 
-    # Removes surplus servers, and adds those that have copied the data. Succeeds if nothing remains to do.
+    doctor() {
+        if grep -q ^secureClientPort /chart/zoo.cfg; then
+            zk --server "$(print_host $own_id):2281" --tls-ca /tls/ca.crt --tls-cert /tls/tls.crt --tls-key /tls/tls.key doctor "$@"
+        else
+            zk doctor "$@"
+        fi
+    }
+
+    # ---- Changes of the membership
+
+    # Removes surplus servers, and adds those that have copied the data.
     # All pods run this. So the change requires the version of the membership, which is read before the
     # replicas: an outdated change fails.
     reconcile() {
-        local current wanted members id next=() is_complete=true
+        local current wanted members id next=()
         current=$(zk config) && wanted=$(print_wanted_ids) || return
         members=$(print_ids <<<"$current")
         for id in $wanted; do
             if grep -qx "$id" <<<"$members" || has_state "$id" serving; then
                 next+=("$(print_line "$id")")
-            else
-                is_complete=false
             fi
         done
         if [[ $(printf '%s\n' "${next[@]}" | print_ids) != "$members" ]]; then
-            zk reconfig -v "${current##*version=}" -members "$(IFS=, && echo "${next[*]}")" || return
+            zk reconfig -v "${current##*version=}" -members "$(IFS=, && echo "${next[*]}")"
         fi
-        $is_complete
     }
 
     manage() {
-        local wanted reached=
+        local wanted
         trap exit TERM
         busybox nc -ll -p $report_port -e "$0" report &
         while kill -0 $!; do
-            if wanted=$(print_wanted_ids) && [[ $wanted != "$reached" ]]; then
-                reached=
-                has_state $own_id serving && reconcile && reached=$wanted
+            if wanted=$(print_wanted_ids) && [[ $wanted != "$(print_own_members | print_ids)" ]]; then
+                has_state $own_id serving && reconcile
                 sleep 1
             else
                 sleep 5
@@ -286,7 +295,8 @@ data:
         sleep 3
         if wanted=$(print_wanted_ids) && ! grep -qx $own_id <<<"$wanted"; then
             while is_member && ((SECONDS < 45)); do
-                reconcile || sleep 0.5
+                reconcile
+                sleep 0.5
             done
         fi
     }
@@ -329,7 +339,7 @@ metadata:
     app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
 spec:
-  selector: {app: zookeeper}
+  selector: {app.kubernetes.io/name: zk-server, app: "zookeeper"}
   ports:
     - {name: client, port: 2181}
 ---
@@ -345,7 +355,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app: zookeeper}
+  selector: {app.kubernetes.io/name: zk-server, app: "zookeeper"}
   ports:
     - {name: quorum, port: 2888}
     - {name: election, port: 3888}
@@ -366,7 +376,7 @@ spec:
   replicas: 3
   # No server becomes ready before a majority runs.
   podManagementPolicy: Parallel
-  selector: {matchLabels: {app: zookeeper, role: voter}}
+  selector: {matchLabels: {app.kubernetes.io/name: zk-server, app: "zookeeper", role: voter}}
   template:
     metadata:
       labels:
@@ -376,14 +386,14 @@ spec:
         app.kubernetes.io/instance: zookeeper
       annotations:
         kubectl.kubernetes.io/default-container: zookeeper
-        checksum/config: f1a40ab38bbb942563e044c66417ea7c823b9136df23d951f1570640aacfca78
+        checksum/config: 4fcf2c56dc6a54c7bddefebc0cc59b298c121bc56a19eb562b550b546b68f523
     spec:
       serviceAccountName: zookeeper
       terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
-            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: zookeeper, role: voter}}}
+            - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app.kubernetes.io/name: zk-server, app: "zookeeper", role: voter}}}
       enableServiceLinks: false
       securityContext: {"fsGroup":1000,"fsGroupChangePolicy":"OnRootMismatch","runAsGroup":1000,"runAsNonRoot":true,"runAsUser":1000,"seccompProfile":{"type":"RuntimeDefault"}}
       volumes:

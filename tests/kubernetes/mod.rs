@@ -26,7 +26,7 @@ const SECRETS: &str =
 const CREATE_SECRETS: &str = r#"
 domain=$1.svc.cluster.local
 openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=ca -keyout ca.key -out ca.crt
-openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -subj /CN=zookeeper \
+openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -days 90 -subj /CN=zookeeper \
   -addext basicConstraints=CA:FALSE -keyout tls.key -out tls.crt \
   -addext "subjectAltName=DNS:*.zookeeper-servers.$domain,DNS:zookeeper.$domain"
 module='org.apache.zookeeper.server.auth.DigestLoginModule required'
@@ -38,7 +38,7 @@ for section in Client QuorumLearner; do
 done >>jaas.conf
 kubectl -n "$1" create secret generic tls --from-file tls.key --from-file tls.crt --from-file ca.crt
 kubectl -n "$1" create secret generic sasl --from-file jaas.conf
-kubectl -n "$1" create secret generic super --from-literal password=secret
+kubectl -n "$1" create secret generic super --from-literal password=$'secret\n'
 "#;
 
 #[test]
@@ -68,6 +68,16 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
         replace_first_volume(namespace)
     });
 
+    check_step(&client, "remove a member by hand", || {
+        let (pod, removed) = match &*namespace.leader_pod() {
+            "zookeeper-2" => ("zookeeper-2", 1),
+            _ => ("zookeeper-0", 3),
+        };
+        namespace.zk(pod, &format!("reconfig -remove {removed}"));
+        let is_back = || namespace.zk(pod, "config").matches("server.").count() == 3;
+        wait_until("the pods add the member again", is_back);
+    });
+
     let refusal = namespace.upgrade_command("tls.servers=require").output();
     let refusal = String::from_utf8(refusal.unwrap().stderr).unwrap();
     assert!(refusal.contains("one upgrade for each"), "{refusal}");
@@ -84,6 +94,7 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
         "tls.servers=require,sasl.servers=require,tls.clients=require,sasl.clients=require";
     upgrade(&client, secure, THREE);
     namespace.helm("test zookeeper");
+    namespace.kubectl("exec zookeeper-0 -- /chart/member.sh doctor");
     upgrade(&client, "replicas=1", &[1]);
     // The pods return with their old volumes.
     upgrade(&client, "replicas=3", THREE);
@@ -136,7 +147,6 @@ fn wait_for_pod(namespace: &TestNamespace, pod: &str) {
 
 fn restore_into_empty_volumes(namespace: &TestNamespace, values: &str) {
     namespace.helm("uninstall zookeeper --wait");
-    namespace.kubectl("delete job backup");
     namespace.kubectl("delete pvc --selector app=zookeeper");
     namespace.install(&format!(
         "{SECRETS},{values},backup.enabled=true,awaitRestore=true"

@@ -29,7 +29,13 @@ pub(crate) fn build_dist() -> Result<()> {
     let root = dist.join("root");
     collect_files(&programs, &root)?;
 
-    let mut deb = cargo_command(&["deb", "--package=zk-server", "--no-build", "--no-strip"]);
+    let mut deb = cargo_command(&[
+        "deb",
+        "--package=zk-server",
+        "--no-build",
+        "--no-strip",
+        "--quiet",
+    ]);
     run_command(deb.arg("--output").arg(&dist))?;
     // Only the package has the unit in its place.
     let unit = fs::read_to_string(workspace_root().join("deploy/debian/zk-server.service"))?;

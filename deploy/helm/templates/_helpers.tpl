@@ -3,6 +3,11 @@ app.kubernetes.io/name: zk-server
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
+{{- /* Selects the servers. The label app alone is too common. */ -}}
+{{- define "zk.selector" -}}
+app.kubernetes.io/name: zk-server, app: {{ quote .Release.Name }}
+{{- end }}
+
 {{- define "zk.hasTls" -}}
 {{ if or (ne .Values.tls.clients "none") (ne .Values.tls.servers "none") }}true{{ end }}
 {{- end }}

@@ -17,10 +17,10 @@ metadata:
   labels: {{- include "zk.labels" . | nindent 4 }}
 spec:
   strategy: {type: Recreate}
-  selector: {matchLabels: {app: {{ $name }}}}
+  selector: {matchLabels: {app.kubernetes.io/name: zk-server-backups, app: {{ $name }}}}
   template:
     metadata:
-      labels: {app: {{ $name }}}
+      labels: {app.kubernetes.io/name: zk-server-backups, app: {{ $name }}}
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 1
@@ -58,7 +58,7 @@ spec:
           affinity:
             podAffinity:
               requiredDuringSchedulingIgnoredDuringExecution:
-                - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: {{ $name }}}}}
+                - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app.kubernetes.io/name: zk-server-backups, app: {{ $name }}}}}
           {{- include "zk.pod" . | nindent 10 }}
             - {name: backups, persistentVolumeClaim: {claimName: {{ $name }}}}
           containers:

@@ -6,5 +6,5 @@ metadata:
   labels: {{- include "zk.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  selector: {matchLabels: {app: {{ .Release.Name }}, role: voter}}
+  selector: {matchLabels: { {{- include "zk.selector" . }}, role: voter}}
 {{- end }}

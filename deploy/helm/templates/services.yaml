@@ -5,7 +5,7 @@ metadata:
   name: {{ .Release.Name }}
   labels: {{- include "zk.labels" . | nindent 4 }}
 spec:
-  selector: {app: {{ .Release.Name }}}
+  selector: { {{- include "zk.selector" . }}}
   ports:
     {{- if ne .Values.tls.clients "require" }}
     - {name: client, port: 2181}
@@ -25,7 +25,7 @@ metadata:
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app: {{ .Release.Name }}}
+  selector: { {{- include "zk.selector" . }}}
   ports:
     - {name: quorum, port: 2888}
     - {name: election, port: 3888}

@@ -3,7 +3,7 @@
 {{- range $role := .Values.observers | int | lt 0 | ternary (list "voter" "observer") (list "voter") }}
 {{- with $ }}
 {{- $isVoter := eq $role "voter" }}
-{{- $selector := printf "{matchLabels: {app: %s, role: %s}}" $name $role }}
+{{- $selector := printf "{matchLabels: {%s, role: %s}}" (include "zk.selector" .) $role }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet

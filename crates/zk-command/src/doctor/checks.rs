@@ -73,7 +73,9 @@ pub(super) fn run_checks(survey: &EnsembleSurvey) -> Vec<Finding> {
     let mut list = FindingList::default();
     let (serving, silent): (Vec<_>, Vec<_>) =
         survey.servers.iter().partition(|it| it.role().is_some());
-    check_availability(&serving, &silent, &mut list);
+    // A session shows that there is a leader, even if its address is unknown here.
+    let has_leader = !serving.is_empty() || survey.session_error.is_none();
+    check_availability(has_leader, &silent, &mut list);
     check_voters(survey, &mut list);
     check_zxids(&serving, &mut list);
     check_differences(&serving, &mut list);
@@ -89,8 +91,8 @@ pub(super) fn run_checks(survey: &EnsembleSurvey) -> Vec<Finding> {
     list.0
 }
 
-fn check_availability(serving: &[&ServerSurvey], silent: &[&ServerSurvey], list: &mut FindingList) {
-    if serving.is_empty() {
+fn check_availability(has_leader: bool, silent: &[&ServerSurvey], list: &mut FindingList) {
+    if !has_leader {
         let advice = "A majority of the voters must run and reach each other. Their logs name the \
                       servers that they cannot reach.";
         list.add(

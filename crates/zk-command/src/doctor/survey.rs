@@ -71,7 +71,7 @@ pub(super) async fn survey_ensemble(options: &GlobalOptions) -> Result<EnsembleS
         .flat_map(|it| it.servers().values());
     let members: Vec<_> = members.collect();
     let addresses = client_addresses(listed.hosts(), &members, connector.has_tls());
-    let servers = (addresses.iter()).map(|it| survey_server(&connector, it, wait_max));
+    let servers = survey_servers(&connector, &addresses, wait_max);
     let ports = members
         .iter()
         .flat_map(|it| it.addresses())
@@ -80,7 +80,7 @@ pub(super) async fn survey_ensemble(options: &GlobalOptions) -> Result<EnsembleS
             timeout(LAG_MAX, connecting).await.ok()?.ok()?;
             Some(it.election_address().to_string())
         });
-    let (servers, ports) = futures::join!(join_all(servers), join_all(ports));
+    let (servers, ports) = futures::join!(servers, join_all(ports));
     survey.servers = servers;
     survey.reachable_ports = ports.into_iter().flatten().collect();
     survey.now_s = Timestamp::now().as_second();
@@ -110,30 +110,42 @@ fn client_addresses(
     }
 }
 
-async fn survey_server(
+/// All earlier zxids are read before all later ones, so a slow answer makes no other server lag.
+async fn survey_servers(
     connector: &Connector,
-    address: &(String, u16),
+    addresses: &[(String, u16)],
     wait_max: Duration,
-) -> ServerSurvey {
-    let send = async |word| {
+) -> Vec<ServerSurvey> {
+    let send = async |address, word| {
         let answer = query_word(connector, address, word, wait_max).await;
         answer.unwrap_or_else(|reason| reason)
     };
-    let handshake = async {
-        let stream = timeout(wait_max, connector.connect(&address.0, address.1)).await;
-        Some(stream.ok()?.ok()?.peer_certificate()?.not_after_s)
-    };
-    let (earlier_srvr, mntr, conf, certificate_end_s) =
-        futures::join!(send(b"srvr"), send(b"mntr"), send(b"conf"), handshake);
+    let earlier = join_all(addresses.iter().map(|address| send(address, b"srvr"))).await;
     sleep(LAG_MAX).await;
-    ServerSurvey {
-        address: format!("{}:{}", address.0, address.1),
-        srvr: send(b"srvr").await,
-        earlier_srvr,
-        mntr,
-        conf,
-        certificate_end_s,
-    }
+    let surveys = addresses
+        .iter()
+        .zip(earlier)
+        .map(async |(address, earlier_srvr)| {
+            let handshake = async {
+                let stream = timeout(wait_max, connector.connect(&address.0, address.1)).await;
+                Some(stream.ok()?.ok()?.peer_certificate()?.not_after_s)
+            };
+            let words = futures::future::join3(
+                send(address, b"srvr"),
+                send(address, b"mntr"),
+                send(address, b"conf"),
+            );
+            let ((srvr, mntr, conf), certificate_end_s) = futures::join!(words, handshake);
+            ServerSurvey {
+                address: format!("{}:{}", address.0, address.1),
+                srvr,
+                earlier_srvr,
+                mntr,
+                conf,
+                certificate_end_s,
+            }
+        });
+    join_all(surveys).await
 }
 
 async fn read_tree(options: &GlobalOptions, survey: &mut EnsembleSurvey) -> Result {

@@ -15,7 +15,7 @@ spec:
       command:
         - bash
         - -c
-        - exec zk ${SUPER_PASSWORD:+--auth "digest:super:$SUPER_PASSWORD"} --waitforconnection create -e -s /helm-test-
+        - exec zk ${SUPER_PASSWORD:+--auth "digest:super:$(echo "$SUPER_PASSWORD")"} --waitforconnection create -e -s /helm-test-
       env:
         - name: ZK_SERVER
           value: {{ .Release.Name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ include "zk.clientPort" . }}
