@@ -87,7 +87,9 @@ impl HistoryGuard {
     ) -> Notification {
         let is_voter = ctx.member.membership.election_quorums().is_voter(from);
         if is_voter && reports_stage(&vote, HistoryStage::Unreplicated) {
-            self.awaited_server = Some(from);
+            // A learner has the id before it has the data.
+            let is_looking = vote.state == ServerState::Looking;
+            self.awaited_server = Some(if is_looking { from } else { vote.leader });
         } else if vote.zxid == Zxid::ZERO {
             // The awaited server has returned without its data.
             self.awaited_server.take_if(|awaited| *awaited == from);

@@ -728,6 +728,7 @@ impl QuorumPeer {
             last, self.state.flushed_zxid,
             "the tree and the log end with the same transaction"
         );
+        self.state.forget_id_without_data();
         let is_incomplete = self.state.history.is_incomplete;
         let lacks_data = is_incomplete || self.guard.awaits_data(&self.state);
         let read_only_after = self.state.settings.read_only_after.filter(|_| !lacks_data);

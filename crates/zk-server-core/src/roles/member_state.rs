@@ -141,14 +141,9 @@ impl MemberState {
             accepted_epoch >= current_epoch,
             "epoch {current_epoch} is current, {accepted_epoch} accepted"
         );
-        let mut history = settings.history;
-        // A server that ran alone and made no transaction has nothing to protect.
-        history
-            .tag
-            .take_if(|tag| tag.stage == HistoryStage::Unreplicated && last_zxid == Zxid::ZERO);
         Self {
             id: settings.id,
-            history,
+            history: settings.history,
             settings,
             membership,
             accepted_epoch,
@@ -195,6 +190,13 @@ impl MemberState {
     pub(crate) fn is_empty(&self) -> bool {
         (self.appended_zxid, self.current_epoch) == (Zxid::ZERO, 0)
             && !matches!(self.pending_epoch_update, Some(EpochUpdate::Current(_)))
+    }
+
+    /// A server without a transaction has no only copy to protect. It has run alone, or has
+    /// received an id but not the snapshot after it.
+    pub(crate) fn forget_id_without_data(&mut self) {
+        let has_no_data = self.flushed_zxid == Zxid::ZERO;
+        (self.history.tag).take_if(|tag| tag.stage == HistoryStage::Unreplicated && has_no_data);
     }
 
     /// Stores a leader's tag. A final id never changes, and never becomes a proposal again.

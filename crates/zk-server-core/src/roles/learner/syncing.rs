@@ -138,6 +138,10 @@ impl SyncPhase {
         packet: FromLeader,
     ) -> Result<SyncProgress, LeaveReason> {
         if self.awaits_sync_mode() {
+            if let FromLeader::History(tag) = packet {
+                ctx.member.store_history_tag(ctx.replica, tag);
+                return Ok(SyncProgress::InProgress);
+            }
             let active = packet.active_config().and_then(|text| text.parse().ok());
             ctx.on_membership_event(MembershipEvent::SyncBegan { active });
         }

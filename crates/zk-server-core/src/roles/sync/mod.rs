@@ -57,6 +57,13 @@ impl SyncSource<'_> {
         let stage = ctx.member.history.tag.map(|tag| tag.stage);
         let is_first_copy =
             peer == Zxid::ZERO && last.counter() != 0 && stage != Some(HistoryStage::Established);
+        // With the data but without its id, a majority would begin another history.
+        if is_first_copy
+            && stage == Some(HistoryStage::Unreplicated)
+            && let Some(tag) = learner.history.and(ctx.member.history.tag)
+        {
+            send_packets(ctx.replica, link, FromLeader::History(tag).to_bytes());
+        }
         let plan = if is_first_copy || ctx.member.settings.force_snapshot_sync {
             SyncPlan::Snapshot
         } else {

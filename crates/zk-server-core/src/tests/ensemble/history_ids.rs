@@ -168,6 +168,20 @@ fn empty_members_receive_the_only_copy_in_one_piece() {
 }
 
 #[test]
+fn empty_members_store_the_id_of_the_only_copy_before_its_data() {
+    let mut ensemble = CoreEnsemble::with_old_data(0);
+    ensemble.disk_mut(FIRST).status.tag.as_mut().unwrap().stage = HistoryStage::Unreplicated;
+    ensemble.wipe([SECOND, THIRD]);
+    ensemble.faults.holds_snapshots = true;
+    ensemble.start_all(ensemble.ids());
+    ensemble.run_for(TICK);
+    assert_eq!(
+        ensemble.disk(SECOND).status.tag,
+        ensemble.disk(FIRST).status.tag
+    );
+}
+
+#[test]
 fn a_leader_without_an_id_takes_that_of_its_voters() {
     let mut ensemble = CoreEnsemble::with_old_data(0);
     let tag = ensemble.disk_mut(THIRD).status.tag.take();
