@@ -222,7 +222,9 @@ data:
         done
         # While this file exists, the data counts as empty. So an interrupted restore can be repeated.
         cat >/data/restore.zk || return
-        command zk restore /data/restore.zk --data-dir /data --data-log-dir "$LOG_DIR" --overwrite >/dev/null || return
+        # The other servers copy the data, and need no ticket.
+        command zk restore /data/restore.zk --data-dir /data --data-log-dir "$LOG_DIR" --overwrite 2>&1 >/dev/null |
+            sed 's/Restore all other members.*//' || return
         echo "waiting for maxSessionTimeout, because clients of the old ensemble may still rely on their locks"
         timeout_ms=$(sed -n 's/^maxSessionTimeout=//p' /chart/zoo.cfg)
         sleep $((timeout_ms > 0 ? timeout_ms / 1000 : 60))
@@ -386,7 +388,7 @@ spec:
         app.kubernetes.io/instance: zookeeper
       annotations:
         kubectl.kubernetes.io/default-container: zookeeper
-        checksum/config: 4fcf2c56dc6a54c7bddefebc0cc59b298c121bc56a19eb562b550b546b68f523
+        checksum/config: 7a8d2c065cdc4f51d2a599b87db22285f5e7800d19672cc2897929a1daec3bc3
     spec:
       serviceAccountName: zookeeper
       terminationGracePeriodSeconds: 90

@@ -15,8 +15,11 @@ use std::{env, fs};
 
 use crate::{Ensemble, program_path};
 
-/// As `ssh` does, this function passes its arguments through a second shell.
-const LOCAL_SSH: &str = "ssh() { shift; bash -euc \"$*\"; }\n";
+/// As `ssh` does, this function passes its arguments through a second shell. The test has only one
+/// user.
+const LOCAL_SSH: &str = r#"ssh() { shift; bash -euc "$*"; }
+runuser() { shift 3; "$@"; }; chown() { ls "$2" >/dev/null; }; export -f runuser chown
+"#;
 const MEMBER_FOLDERS: [&str; 2] = ["/var/lib/zk-server", "/etc/zk-server"];
 
 /// A Markdown page with commands in blocks of the language `sh`.

@@ -152,7 +152,9 @@ restore() {
     done
     # While this file exists, the data counts as empty. So an interrupted restore can be repeated.
     cat >/data/restore.zk || return
-    command zk restore /data/restore.zk --data-dir /data --data-log-dir "$LOG_DIR" --overwrite >/dev/null || return
+    # The other servers copy the data, and need no ticket.
+    command zk restore /data/restore.zk --data-dir /data --data-log-dir "$LOG_DIR" --overwrite 2>&1 >/dev/null |
+        sed 's/Restore all other members.*//' || return
     echo "waiting for maxSessionTimeout, because clients of the old ensemble may still rely on their locks"
     timeout_ms=$(sed -n 's/^maxSessionTimeout=//p' /chart/zoo.cfg)
     sleep $((timeout_ms > 0 ? timeout_ms / 1000 : 60))
