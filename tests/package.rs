@@ -80,9 +80,9 @@ fn the_release_files_work_on_debian() {
 
 fn check_new_installation(system: &DebianSystem) {
     system.run(
-        "cd /dist && sha256sum --check SHA256SUMS && apt-get install --yes ./*.deb
-        systemctl enable --now zk-server && zk create /a hello
-        cd /usr/share && ls man/man1/zk{,-server,-backup}.1* bash-completion/completions/zk*
+        "cd /dist; sha256sum --check SHA256SUMS; apt-get install --yes ./*.deb
+        systemctl enable --now zk-server; zk create /a hello
+        cd /usr/share; ls man/man1/zk{,-server,-backup}.1* bash-completion/completions/zk*
         zgrep -q '^======== tokio v' doc/zk-server/THIRD-PARTY-LICENSES*
         systemd-analyze security --threshold 20 zk-server
         systemctl kill --signal KILL zk-server",
@@ -91,8 +91,8 @@ fn check_new_installation(system: &DebianSystem) {
     // A member starts without a quorum.
     system.run(
         "printf 'server.%s=127.0.0.%s:2888:3888\\n' 1 1 2 2 3 3 >>/etc/zk-server/zoo.cfg
-        echo 1 >/var/lib/zk-server/myid && systemctl restart zk-server
-        apt-get purge --yes zk-server && ls /var/lib/zk-server/version-2/log.*
+        echo 1 >/var/lib/zk-server/myid; systemctl restart zk-server
+        apt-get purge --yes zk-server; ls /var/lib/zk-server/version-2/log.*
         if systemctl is-active zk-server; then exit 1; fi",
     );
 }
@@ -102,18 +102,18 @@ fn check_new_installation(system: &DebianSystem) {
 fn check_take_over(system: &DebianSystem) {
     system.run(
         "apt-get install --yes zookeeperd /dist/*.deb
-        systemctl stop zookeeper && cd /etc/zookeeper/conf && echo 7 >myid
+        systemctl stop zookeeper; cd /etc/zookeeper/conf; echo 7 >myid
         printf '%s\\n' dataDir=/var/lib/zookeeper initLimit=5 syncLimit=5 reconfigEnabled=true \\
             standaloneEnabled=false 'server.7=localhost:2888:3888;2181' >zoo.cfg
         echo 'JAVA_OPTS=\"-Xmx200m -Dzookeeper.extendedTypesEnabled=true\"' >/etc/default/zookeeper
-        chown -R zookeeper /etc/zookeeper/conf/. && systemctl start zookeeper
+        chown -R zookeeper /etc/zookeeper/conf/.; systemctl start zookeeper
         zk --waitforconnection --timeout 60s create -t 1h /a hello
-        zk-server-take-over && zk --waitforconnection set /a again
+        zk-server-take-over; zk --waitforconnection set /a again
         if zk-server-take-over; then exit 1; fi
-        apt-get purge --yes zookeeper zookeeperd && systemctl restart zk-server",
+        apt-get purge --yes zookeeper zookeeperd; systemctl restart zk-server",
     );
     assert_eq!(system.run("zk --waitforconnection get /a"), "again\n");
-    system.run("systemctl is-enabled zk-server && zk config | grep server.7=");
+    system.run("systemctl is-enabled zk-server; zk config | grep server.7=");
 }
 
 /// Runs the commands of the guide.
@@ -121,6 +121,6 @@ fn check_tarball(system: &DebianSystem) {
     let page = zk_tests::GuidePage::read("docs/operators/installing.md");
     let commands = page.commands("The tarball").concat();
     system.run(&format!(
-        "apt-get install --yes libgssapi-krb5-2 && cd /dist\n{commands}"
+        "apt-get install --yes libgssapi-krb5-2; cd /dist\n{commands}"
     ));
 }
