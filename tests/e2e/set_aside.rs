@@ -52,7 +52,7 @@ fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
     let (_, number) = copy.unwrap().rsplit_once('.').unwrap();
     let mut page = GuidePage::read("docs/operators/set-aside-copies.md")
         .replace("zk3:2181", &ensemble.address(3).to_string())
-        .replace("zookeeper 1", &format!("zookeeper {number}"))
+        .replace("zk-server 1", &format!("zk-server {number}"))
         .replace("set-aside.1.", &format!("set-aside.{number}."));
     let printed = page.follow("Look at the copies", &mut ensemble);
     assert!(
