@@ -150,7 +150,9 @@ async fn the_usual_health_checks_succeed() {
 #[tokio::test]
 async fn a_server_without_a_quorum_is_healthy_and_not_ready() {
     let members = "server.1=localhost:2888:3888;2181 server.2=unknown.invalid:2888:3888;2181";
-    let request = server_container_request().with_env_var("ZOO_SERVERS", members);
+    let request = app_container_request(&[])
+        .with_env_var("ZOO_SERVERS", members)
+        .with_ready_conditions(vec![WaitFor::healthcheck()]);
     let built_in = Healthcheck::empty().with_interval(Duration::from_secs(1));
     let server = request.with_health_check(built_in).start().await.unwrap();
     wait_until("the server answers", async || {
