@@ -62,13 +62,13 @@ impl Membership {
         self.voters.contains(&id)
     }
 
-    /// The weight of a server's vote. It is zero if the server is not a voter.
+    /// Whether this server is a voter whose weight is not zero.
     #[must_use]
-    pub fn weight(&self, id: ServerId) -> u64 {
+    pub fn can_lead(&self, id: ServerId) -> bool {
         match &self.rule {
-            QuorumRule::Majority => self.is_voter(id).into(),
+            QuorumRule::Majority => self.is_voter(id),
             QuorumRule::Hierarchical { voters, .. } => {
-                voters.get(&id).map_or(0, |&(_, weight)| weight)
+                voters.get(&id).is_some_and(|&(_, weight)| weight > 0)
             }
         }
     }
@@ -175,13 +175,18 @@ impl Quorums {
         self.voters.contains(&id)
     }
 
-    /// The weight of a server's vote. If the server votes in several memberships, the active one
-    /// counts.
+    /// The membership that other servers announced.
     #[must_use]
-    pub fn weight(&self, id: ServerId) -> u64 {
-        let mut memberships = self.active_and_proposed().chain(&self.announced);
-        let votes_in = memberships.find(|membership| membership.is_voter(id));
-        votes_in.map_or(0, |membership| membership.weight(id))
+    pub fn announced(&self) -> Option<&Membership> {
+        self.announced.as_ref()
+    }
+
+    /// Whether a server can lead. If it votes in the active membership, that one decides, otherwise
+    /// the proposed one. The announced one does not count.
+    #[must_use]
+    pub fn can_lead(&self, id: ServerId) -> bool {
+        let votes_in = self.active_and_proposed().find(|it| it.is_voter(id));
+        votes_in.is_some_and(|membership| membership.can_lead(id))
     }
 
     /// Whether the voters for which `has_acked` returns `true` contain a quorum of every
@@ -251,8 +256,8 @@ mod tests {
             let acks = server_ids(acks);
             assert_eq!(membership.is_quorum(&acks), is_quorum, "{acks:?}");
         }
-        assert_eq!(membership.weight(ServerId(1)), 1);
-        assert_eq!(membership.weight(ServerId(9)), 0);
+        assert!(membership.can_lead(ServerId(1)));
+        assert!(!membership.can_lead(ServerId(9)));
     }
 
     #[test]
@@ -293,8 +298,8 @@ mod tests {
             let acks = server_ids(acks);
             assert_eq!(membership.is_quorum(&acks), is_quorum, "{acks:?}");
         }
-        assert_eq!(membership.weight(ServerId(3)), 0);
-        assert_eq!(membership.weight(ServerId(6)), 3);
+        assert!(!membership.can_lead(ServerId(3)));
+        assert!(membership.can_lead(ServerId(6)));
     }
 
     #[test]
@@ -313,8 +318,8 @@ mod tests {
         assert!(quorums.is_joint_quorum_by(|id| [1, 3, 4].contains(&id.0)));
         assert_eq!(quorums.voters(), &server_ids(&[1, 2, 3, 4, 5]));
         assert!(quorums.is_voter(ServerId(1)) && quorums.is_voter(ServerId(5)));
-        assert_eq!(quorums.weight(ServerId(5)), 1);
-        assert_eq!(quorums.weight(ServerId(6)), 0);
+        assert!(quorums.can_lead(ServerId(5)));
+        assert!(!quorums.can_lead(ServerId(6)));
     }
 
     #[test]
@@ -377,7 +382,7 @@ mod tests {
         fn two_quorums_share_a_server_with_weight((text, [left, right]) in any_hierarchy()) {
             let membership = Membership::from_config(&config(&text));
             if membership.is_quorum(&left) && membership.is_quorum(&right) {
-                let shared = left.intersection(&right).any(|&id| membership.weight(id) > 0);
+                let shared = left.intersection(&right).any(|&id| membership.can_lead(id));
                 prop_assert!(shared, "{text} {left:?} {right:?}");
             }
         }

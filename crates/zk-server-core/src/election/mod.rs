@@ -93,7 +93,9 @@
 //! - An empty candidate waits for missing voters, which may have the only data: for
 //!   [`ElectionConfig::empty_candidate_wait`], or for [`ElectionConfig::start_grace`] if such a
 //!   voter accepts connections.
-//! - A server of weight zero cannot lead. No server votes for it once another candidate is known.
+//! - A server of weight zero cannot lead. No server votes for it, not even the server itself.
+//! - To follow a candidate whose epoch is later than a proposed membership, the server needs no
+//!   quorum of that membership.
 //! - If this server could not follow an elected leader, it does not vote for that leader for
 //!   [`ElectionConfig::exclusion_time`]. Otherwise an unreachable server with the highest vote
 //!   would win every election.
@@ -102,6 +104,8 @@
 //!   it never makes a server the leader. It becomes active only with the leader's history. If
 //!   this server has already logged the same membership, the notification shows that it is
 //!   committed.
+//! - The server votes for another server that can lead in its own membership or in the newer one.
+//!   If the two disagree and the election stalls, the server begins the next round.
 //! - The server enters the later round of a voter even if that voter's candidate is no voter.
 //! - A *non-voter* is a server that votes in no known membership, such as an observer. The server
 //!   answers a non-voter only while the non-voter is LOOKING, and answers repeated notifications at
@@ -499,13 +503,13 @@ impl Election {
         };
         if looking.resend_at <= now {
             let wait = (looking.resend_wait * 2).min(self.config.resend_max);
-            // The announced voters never adopt a vote for a server that they have removed. Only
-            // the next round frees this server from such a vote.
-            let leader = looking.proposal.leader;
-            let is_removed = (membership.known().announced())
-                .is_some_and(|config| config.participants().all(|(id, _)| id != leader));
+            // If the memberships disagree on the candidate, other voters may never adopt this vote.
+            // Only the next round frees this server from it.
+            let (quorums, leader) = (membership.election_quorums(), looking.proposal.leader);
+            let is_disputed = (quorums.announced())
+                .is_some_and(|announced| announced.can_lead(leader) != quorums.can_lead(leader));
             let is_stalled = wait >= STALLED_RESEND_WAIT.min(self.config.resend_max);
-            if is_removed && is_stalled && looking.proposal != looking.initial_vote {
+            if is_disputed && is_stalled && looking.proposal != looking.initial_vote {
                 return self.begin(membership, now, self.candidate);
             }
             looking.resend_wait = wait;
@@ -559,11 +563,11 @@ impl Election {
         self.round
     }
 
-    /// The first vote of this server in a round. It is [`Vote::NONE`] if this server is no voter or
+    /// The first vote of this server in a round. It is [`Vote::NONE`] if this server cannot lead or
     /// abstains.
     fn initial_vote(&self, membership: &MembershipState) -> Vote {
         let me = self.config.me;
-        if !membership.election_quorums().active().is_voter(me) || self.is_excluded(me) {
+        if !membership.election_quorums().active().can_lead(me) || self.is_excluded(me) {
             return Vote::NONE;
         }
         Vote {
@@ -634,16 +638,31 @@ impl Election {
         change
     }
 
-    /// Whether the voters for which `is_in` holds are a quorum of the membership that only peers
-    /// have reported. Such a quorum lets this server follow `leader`. It never makes this server
-    /// the leader.
-    fn has_announced_quorum(
+    /// Whether the voters for which `is_in` holds let this server follow the candidate, although
+    /// this server's memberships may be outdated. Such a quorum never makes this server the leader.
+    ///
+    /// A quorum of the announced membership is enough. So is a quorum of the active one, if the
+    /// candidate has a later epoch than the proposal: its history may have dropped the proposal.
+    fn has_quorum_to_follow(
         &self,
         membership: &MembershipState,
-        leader: ServerId,
+        vote: &Vote,
         is_in: impl Fn(ServerId) -> bool,
     ) -> bool {
-        leader != self.config.me && membership.election_quorums().is_announced_quorum_by(is_in)
+        let quorums = membership.election_quorums();
+        let is_later = |reconfig: Zxid| vote.epoch > i64::from(reconfig.epoch());
+        let may_be_dropped = membership.proposed_reconfig().is_some_and(is_later);
+        vote.leader != self.config.me
+            && (quorums.is_announced_quorum_by(&is_in)
+                || may_be_dropped && quorums.active().is_quorum_by(&is_in))
+    }
+
+    /// Whether this server may vote for `leader`. For another server, the announced membership is
+    /// enough, because this server's own membership may be outdated.
+    fn is_candidate(&self, membership: &MembershipState, leader: ServerId) -> bool {
+        let quorums = membership.election_quorums();
+        let announced = quorums.announced().filter(|_| leader != self.config.me);
+        quorums.can_lead(leader) || announced.is_some_and(|it| it.can_lead(leader))
     }
 
     /// Stores a peer's newest notification. Returns whether it differs from the one before. Returns
@@ -746,7 +765,7 @@ impl Election {
     /// excluded or has weight zero never wins.
     fn supersedes(&self, membership: &MembershipState, vote: &Vote, before: &Vote) -> bool {
         let may_win = |vote: &Vote| {
-            membership.election_quorums().weight(vote.leader) > 0 && !self.is_excluded(vote.leader)
+            self.is_candidate(membership, vote.leader) && !self.is_excluded(vote.leader)
         };
         may_win(vote) && (!may_win(before) || vote.is_higher_than(before))
     }
@@ -780,14 +799,13 @@ impl Election {
         };
         let supporters: BTreeSet<ServerId> = if received.round == self.round
             && (quorums.is_joint_quorum_by(in_round)
-                || self.has_announced_quorum(membership, received.vote.leader, in_round))
-            && self.is_leader_confirmed(membership, looking, received, |leader| {
-                leader.round == self.round
-            }) {
+                || self.has_quorum_to_follow(membership, &received.vote, in_round))
+            && self.is_leader_confirmed(looking, received, |leader| leader.round == self.round)
+        {
             filter_voters(membership, in_round)
         } else if (quorums.is_either_quorum_by(settled)
-            || self.has_announced_quorum(membership, received.vote.leader, settled))
-            && self.is_leader_confirmed(membership, looking, received, |_| true)
+            || self.has_quorum_to_follow(membership, &received.vote, settled))
+            && self.is_leader_confirmed(looking, received, |_| true)
         {
             filter_voters(membership, settled)
         } else {
@@ -808,7 +826,6 @@ impl Election {
     ///   election, for example from before a restart of this server.
     fn is_leader_confirmed(
         &self,
-        membership: &MembershipState,
         looking: &LookingState,
         received: &ReceivedVote,
         counts: impl Fn(&ReceivedVote) -> bool,
@@ -821,9 +838,7 @@ impl Election {
         let own = &looking.initial_vote;
         let is_own_log = received.vote.zxid == own.zxid
             && (received.version == 0 || received.vote.epoch == own.epoch);
-        let may_lead =
-            own.leader == self.config.me && membership.election_quorums().weight(own.leader) > 0;
-        may_lead && is_own_log && received.round == self.round
+        own.leader == self.config.me && is_own_log && received.round == self.round
     }
 
     /// Ends the election if a quorum agrees and need not wait any longer.
@@ -854,9 +869,9 @@ impl Election {
         let quorums = membership.election_quorums();
         let proposal = &looking.proposal;
         !looking.initial_vote.is_void()
-            && quorums.weight(proposal.leader) > 0
+            && self.is_candidate(membership, proposal.leader)
             && (quorums.is_joint_quorum_by(|id| self.supports_proposal(membership, id, proposal))
-                || self.has_announced_quorum(membership, proposal.leader, |id| {
+                || self.has_quorum_to_follow(membership, proposal, |id| {
                     self.supports_proposal(membership, id, proposal)
                 }))
     }
@@ -931,8 +946,7 @@ impl Election {
     ) {
         let state = self.state_under_leader(membership, vote.leader);
         assert!(
-            state != ServerState::Leading
-                || membership.election_quorums().weight(self.config.me) > 0,
+            state != ServerState::Leading || self.is_candidate(membership, self.config.me),
             "a server of weight zero must not lead: {vote:?}"
         );
         let round = self.round;

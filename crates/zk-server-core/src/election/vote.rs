@@ -9,7 +9,7 @@ use zk_proto::{ServerId, Zxid};
 /// A vote: the server that should lead, and the end of its log.
 ///
 /// Votes are ordered by epoch, then zxid, then server id. This order ignores weights: a vote for a
-/// server of weight zero never wins, see [`Quorums::weight`](crate::quorum::Quorums::weight).
+/// server of weight zero never wins, see [`can_lead`](crate::quorum::Quorums::can_lead).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Vote {
     /// The server that should lead.

@@ -32,7 +32,7 @@
 //! | 15 | `ReconfigLogged` | | propose it |
 //! | 16 | `ReconfigCommitted` | | activate it |
 //! | 17 | `SeenInVote` | it equals the proposal | activate it |
-//! | 18 | `SeenInVote` | it is newer than the history, and has other members | announce it |
+//! | 18 | `SeenInVote` | it is newer than the history, and changes a quorum | announce it |
 
 mod event;
 #[cfg(test)]
@@ -280,9 +280,9 @@ impl MembershipState {
             return self.activate(Some(config));
         }
         // The peer may lag behind and report a membership that is older than this server's history.
-        let active = self.active();
-        let is_newer = config.version() > active.version().max(self.recovered_version);
-        if is_newer && !have_same_members(active, &config) {
+        let is_newer = config.version() > self.active().version().max(self.recovered_version);
+        let own = [self.active(), self.latest()];
+        if is_newer && own.iter().any(|own| !have_same_members(own, &config)) {
             self.set_announced(Some(config))
         } else {
             MembershipChange::None

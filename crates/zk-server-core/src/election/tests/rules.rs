@@ -343,21 +343,31 @@ fn a_server_enters_the_round_of_a_voter_that_votes_for_a_removed_server() {
     assert_eq!((sent.leader, sent.round), (ServerId(1), 3));
 }
 
+/// Server 2 has an outdated membership, or the newer one is forged.
 #[test]
-fn a_server_gives_up_its_vote_for_a_server_that_the_others_have_removed() {
-    let (mut election, mut membership) = new_election(2, &["1", "2", "3", "7"]);
-    election.begin(&membership, millis(0), CANDIDATE_HISTORY);
-    let informed = Notification {
-        config: Some(parse_ensemble(&["1", "2", "3", "version=8"]).to_string()),
-        ..looking_vote(1, 8, 1)
-    };
-    for (from, vote) in [(7, looking_vote(7, 9, 1)), (1, informed)] {
-        election.on_notification(&mut membership, millis(0), ServerId(from), &vote);
+fn a_server_votes_for_a_disputed_candidate_until_the_election_stalls() {
+    let (with_weight, without_weight) = ("1 2 3 7", "1 2 3 7 group=1:2:3:7 weight=7:0");
+    for (own, announced) in [
+        (with_weight, "1 2 3"),
+        (with_weight, without_weight),
+        ("1 2 3", with_weight),
+        (without_weight, with_weight),
+    ] {
+        let (mut election, mut membership) = new_election(2, &Vec::from_iter(own.split(' ')));
+        election.begin(&membership, millis(0), CANDIDATE_HISTORY);
+        let words = Vec::from_iter(announced.split(' ').chain(["version=8"]));
+        let informed = Notification {
+            config: Some(parse_ensemble(&words).to_string()),
+            ..looking_vote(1, 8, 1)
+        };
+        for (from, vote) in [(1, informed), (7, looking_vote(7, 9, 1))] {
+            election.on_notification(&mut membership, millis(0), ServerId(from), &vote);
+        }
+        assert_eq!(election.vote().unwrap().leader, ServerId(7), "{own}");
+        for ms in (0..10_000).step_by(100) {
+            election.on_tick(&membership, millis(ms));
+        }
+        let (leader, round) = (election.vote().unwrap().leader, election.round());
+        assert_eq!((leader, round), (ServerId(2), 2), "{own} to {announced}");
     }
-    assert_eq!(election.vote().unwrap().leader, ServerId(7));
-    for ms in (0..10_000).step_by(100) {
-        election.on_tick(&membership, millis(ms));
-    }
-    assert_eq!(election.vote().unwrap().leader, ServerId(2));
-    assert_eq!(election.round(), 2);
 }

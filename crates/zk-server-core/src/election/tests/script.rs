@@ -64,6 +64,7 @@ scripts! {
     votes_of_non_voters_are_answered_but_not_counted
     three_servers_that_start_together_do_not_wait
     a_server_of_weight_zero_never_leads
+    a_weight_in_a_newer_membership_counts_for_other_servers
 }
 
 #[track_caller]

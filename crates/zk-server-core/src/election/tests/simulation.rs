@@ -181,10 +181,7 @@ fn observers_and_servers_of_weight_zero_never_lead() {
         for (&id, server) in &world.servers {
             let leads = |state| state == ServerState::Leading;
             let has_led = server.results.iter().any(|decision| leads(decision.state));
-            assert!(
-                !has_led || world.quorums.weight(id) > 0,
-                "seed {seed}: {id}"
-            );
+            assert!(!has_led || world.quorums.can_lead(id), "seed {seed}: {id}");
         }
     }
 }

@@ -85,9 +85,9 @@ impl BroadcastState {
         self.acked.remove(&server);
     }
 
-    /// The server that leads once `config` is active. It is this server if it remains a voter and
-    /// its quorum addresses do not change. Otherwise it is the voter that has acknowledged the
-    /// newest proposal.
+    /// The server that leads once `config` is active. It is this server if it can still lead and
+    /// its quorum addresses do not change. Otherwise it is the server that can lead and has
+    /// acknowledged the newest proposal.
     fn designated_leader(&self, member: &MemberState, config: &EnsembleConfig) -> ServerId {
         let me = member.id;
         let quorum_addresses = |config: &EnsembleConfig| {
@@ -96,13 +96,12 @@ impl BroadcastState {
             Some(quorum.collect::<Vec<_>>())
         };
         let stays = quorum_addresses(config) == quorum_addresses(member.membership.active());
-        let mut voters = config.participants().map(|(id, _)| id);
-        if stays && voters.any(|id| id == me) {
+        let membership = Membership::from_config(config);
+        if stays && membership.can_lead(me) {
             return me;
         }
-        let voters = config.participants().map(|(id, _)| id);
-        let acked = |id: ServerId| Some((*self.acked.get(&id)?, id));
-        let best = voters.filter(|&id| id != me).filter_map(acked).max();
+        let acked = self.acked.iter().map(|(&id, &zxid)| (zxid, id));
+        let best = (acked.filter(|&(_, id)| id != me && membership.can_lead(id))).max();
         best.map_or(me, |(_, id)| id)
     }
 

@@ -71,6 +71,6 @@ pub(super) fn is_learner_ahead(member: &MemberState, learner: &LearnerHandler, e
 
 fn is_future_voter(member: &MemberState, learner: &LearnerHandler) -> bool {
     let quorums = member.membership.quorums();
-    let cannot_lead = |id: ServerId| quorums.is_voter(id) && quorums.active().weight(id) == 0;
+    let cannot_lead = |id: ServerId| quorums.is_voter(id) && !quorums.active().can_lead(id);
     learner.server.is_some_and(cannot_lead)
 }

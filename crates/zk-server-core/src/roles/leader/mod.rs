@@ -639,7 +639,7 @@ impl Leader {
         let LeaderStage::AwaitingEpochAcks(EpochAcks { servers_ahead, .. }) = &self.stage else {
             return Ok(());
         };
-        let can_lead = |id| member.membership.quorums().active().weight(id) > 0;
+        let can_lead = |id| member.membership.quorums().active().can_lead(id);
         match servers_ahead.iter().find(|&(&id, _)| can_lead(id)) {
             Some((_, &(epoch, zxid))) => Err(LeaveReason::FollowerAhead { epoch, zxid }),
             None => Ok(()),
@@ -689,7 +689,7 @@ impl Leader {
             ctx.member.needs_snapshot = false;
             ctx.on_membership_event(MembershipEvent::QuorumSynced);
             ctx.member.write_config_node(ctx.replica, ctx.now);
-            if !ctx.member.membership.quorums().is_voter(ctx.member.id) {
+            if !ctx.member.membership.quorums().can_lead(ctx.member.id) {
                 return Err(LeaveReason::Reconfigured { leader: None });
             }
         }

@@ -131,15 +131,8 @@ impl PendingProposals {
                 self.unacked.push_back(zxid);
             }
             let is_reconfig = parse_reconfig(ctx.replica, &txn).is_some();
-            if is_reconfig
-                && ctx
-                    .member
-                    .membership
-                    .quorums()
-                    .active()
-                    .weight(ctx.member.id)
-                    == 0
-            {
+            let active = ctx.member.membership.quorums().active();
+            if is_reconfig && !active.can_lead(ctx.member.id) {
                 self.deferred = Some(DeferredProposals {
                     reconfig_zxid: zxid,
                     proposals: Vec::new(),

@@ -161,6 +161,26 @@ fn a_removed_leader_is_replaced_by_a_voter() {
 }
 
 #[test]
+fn a_leader_that_loses_its_weight_is_replaced_by_a_server_with_weight() {
+    let mut ensemble = with_reconfig_enabled(3, 0);
+    let (old, mut client) = ensemble.connect_to_leader();
+    let [heavy, light] = ensemble.follower_array();
+    let lines = Vec::from_iter(ensemble.ids().into_iter().map(participant_line)).join(",");
+    let request = Request::Reconfig(zk_proto::Reconfig {
+        joining: None,
+        leaving: None,
+        new_members: Some(format!(
+            "{lines},group.1=1:2:3,weight.{old}=0,weight.{light}=0"
+        )),
+        current_config: Zxid(-1),
+    });
+    let xid = ensemble.send_and_deliver(&mut client, request);
+    assert!(ensemble.find_reply(&client, xid).unwrap().0.err.is_ok());
+    ensemble.run_for(Duration::from_millis(300));
+    assert_eq!(ensemble.leader(), heavy);
+}
+
+#[test]
 fn a_leader_whose_address_changes_is_replaced() {
     let mut ensemble = with_reconfig_enabled(3, 0);
     let (old, mut client) = ensemble.connect_to_leader();

@@ -343,6 +343,57 @@ fn future_voters_that_have_restarted_as_observers_count_in_elections() {
     ensemble.assert_voters(&[1, 2, 5]);
 }
 
+/// Two of five servers log the addition of server 6 and stop. The others drop this reconfig, or
+/// commit and undo it. The two servers then return, and only one of the others still runs.
+#[test]
+fn an_outdated_proposal_needs_no_quorum() {
+    for is_committed in [true, false] {
+        let mut ensemble = with_reconfig_enabled(5, 1);
+        let (leader, mut client) = ensemble.connect_to_leader();
+        let [outdated, second, third, fourth] = ensemble.follower_array();
+        let joining = ServerId(6);
+        ensemble.kill(joining);
+        if !is_committed {
+            ensemble.faults.silent.extend([second, third, fourth]);
+        }
+        ensemble.send_with_slow_disks(&mut client, add_voter_request(joining));
+        let (stopped, rest) = if is_committed {
+            ([outdated, second], [leader, third, fourth])
+        } else {
+            ([outdated, leader], [second, third, fourth])
+        };
+        ensemble.faults.silent.extend(stopped);
+        ensemble.flush_all(stopped);
+        ensemble.kill_all(if is_committed {
+            stopped.to_vec()
+        } else {
+            ensemble.ids_except(joining)
+        });
+        ensemble.faults.silent.clear();
+        ensemble.resume_disks();
+        if is_committed {
+            ensemble.kill_all(rest);
+            ensemble.start(joining);
+        }
+        ensemble.start_all(rest);
+        ensemble.run_for(Duration::from_secs(5));
+        if is_committed {
+            let mut client = ensemble.connect(ensemble.leader());
+            let undo = reconfig_request(Some(&observer_line(joining)), None);
+            ensemble.call_ok(&mut client, undo);
+            ensemble.run_for(Duration::from_secs(1));
+            ensemble.kill(joining);
+        }
+        ensemble.kill_all([rest[1], rest[2]]);
+        for id in stopped {
+            assert!(ensemble.disk(id).next_config.is_some(), "{id}");
+        }
+        ensemble.start_all(stopped);
+        ensemble.run_for(Duration::from_secs(10));
+        ensemble.assert_voters(&[1, 2, 3, 4, 5]);
+    }
+}
+
 /// Without this server there is no quorum. Its additional transactions were never committed.
 #[test]
 fn a_future_voter_with_a_longer_log_does_not_stop_a_leader() {
