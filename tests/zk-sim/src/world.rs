@@ -18,6 +18,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use zk_proto::SessionId;
+use zk_proto::quorum::EnsembleConfig;
+use zk_server_core::membership::KnownMemberships;
 use zk_server_core::quorum::Membership;
 
 use zk_server_core::{ConnId, Input};
@@ -508,17 +510,22 @@ impl World {
             return BTreeSet::new();
         }
         let mut gone = self.draw_minority(&mut random);
-        while !self.has_quorums_without(&gone) && gone.pop_first().is_some() {}
+        while !self.can_serve_without(&gone) && gone.pop_first().is_some() {}
         gone
     }
 
-    /// Whether the other servers are a quorum of every membership that a running server knows.
-    fn has_quorums_without(&self, gone: &BTreeSet<ServerIndex>) -> bool {
-        let can_vote = |it: &SimServer| !gone.contains(&it.index) && !it.is_incomplete();
-        let is_up = |id| self.servers.iter().any(|it| it.id == id && can_vote(it));
-        let processes = self.servers.iter().filter_map(|it| it.process.as_ref());
-        let mut configs = processes.flat_map(|process| process.members.all());
-        configs.all(|config| Membership::from_config(config).is_quorum_by(is_up))
+    /// Whether the other servers are a quorum of the newest membership that one of them has
+    /// activated, and of each newer one that they know. A leader that serves no clients also needs
+    /// a learner.
+    fn can_serve_without(&self, gone: &BTreeSet<ServerIndex>) -> bool {
+        let others = || self.servers.iter().filter(|it| !gone.contains(&it.index));
+        let is_up = |id| others().any(|it| it.id == id && !it.is_incomplete());
+        let known = || others().filter_map(|it| Some(&it.process.as_ref()?.members));
+        let newest = known().map(|known| known.active().version()).max();
+        let mut configs = known().flat_map(KnownMemberships::all);
+        let is_outdated = |config: &EnsembleConfig| Some(config.version()) < newest;
+        (self.ctx.plan.leader_serves || others().count() > 1)
+            && configs.all(|it| is_outdated(it) || Membership::from_config(it).is_quorum_by(is_up))
     }
 
     /// Starts the servers that stayed down.
@@ -543,9 +550,7 @@ impl World {
                 self.start_servers_kept_down();
             }
             // A leader can accept a reconfig that needs servers which have just crashed.
-            WorldPhase::RecoveringQuorum(_)
-                if !self.has_quorums_without(&self.servers_kept_down) =>
-            {
+            WorldPhase::RecoveringQuorum(_) if !self.can_serve_without(&self.servers_kept_down) => {
                 self.start_servers_kept_down();
             }
             WorldPhase::RecoveringAll(_) if problem.is_none() => {

@@ -108,7 +108,6 @@ pub(crate) struct InvariantChecker {
     /// Whether the first server runs standalone, so that its own disk commits transactions.
     pub(crate) is_first_server_standalone: bool,
     tick: Duration,
-    leader_serves: bool,
     sync_asks_quorum: bool,
     has_local_sessions: bool,
     txn_bytes_max: Option<usize>,
@@ -143,7 +142,6 @@ impl InvariantChecker {
             is_ledger_closed: false,
             is_first_server_standalone: plan.is_standalone(),
             tick: plan.tick,
-            leader_serves: plan.leader_serves,
             sync_asks_quorum: plan.sync_asks_quorum,
             has_local_sessions: plan.local_sessions != LocalSessions::Off,
             txn_bytes_max: plan.txn_bytes_max,

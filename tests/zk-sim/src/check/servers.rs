@@ -409,13 +409,9 @@ impl InvariantChecker {
         local: InputTime,
     ) {
         let is_leading = is_leading(core);
-        // If a leader serves no clients, its followers show its history.
-        let has_followers = || {
-            let mut learners = core.learners().into_iter();
-            learners.any(|learner| learner.is_synced && !learner.is_observer)
-        };
-        let is_serving = core.is_serving() && !core.is_read_only()
-            || is_leading && !self.leader_serves && has_followers();
+        // A leader that serves no clients still commits transactions and expires sessions.
+        let makes_txns = core.change_counts().is_some();
+        let is_serving = core.is_serving() && !core.is_read_only() || makes_txns;
         let last = core.last_zxid();
         let observed = self.observed_server(no);
         if is_leading && is_serving {

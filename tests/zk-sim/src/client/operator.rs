@@ -60,13 +60,17 @@ pub(super) fn draw_request(
 
 /// Draws a membership, as the lines of a configuration.
 fn draw_members(servers: usize, random: &mut Random) -> String {
-    let mut members = BTreeMap::new();
+    let (mut members, mut weights) = (BTreeMap::new(), BTreeMap::new());
     for id in (0..servers).map(server_id_of) {
-        match random.index(10) {
-            0 => {}
-            1 => _ = members.insert(id, server_line(id, ServerRole::Observer)),
-            _ => _ = members.insert(id, server_line(id, ServerRole::Participant)),
-        }
+        let (role, weight) = match random.index(10) {
+            0 => continue,
+            1 => (ServerRole::Observer, 1),
+            2..5 => (ServerRole::Participant, 0),
+            5 => (ServerRole::Participant, 2),
+            _ => (ServerRole::Participant, 1),
+        };
+        members.insert(id, server_line(id, role));
+        weights.insert(id, weight);
     }
     let voters = members
         .values()
@@ -74,10 +78,11 @@ fn draw_members(servers: usize, random: &mut Random) -> String {
     if voters.count() == 0 {
         let first = server_id_of(0);
         members.insert(first, server_line(first, ServerRole::Participant));
+        weights.insert(first, 1);
     }
     let hierarchy = random.chance(200).then(|| Hierarchy {
         groups: members.keys().map(|&id| (id, GroupId(id.0 % 3))).collect(),
-        weights: members.keys().map(|&id| (id, 1)).collect(),
+        weights,
     });
     let config = EnsembleConfig::new(members, hierarchy, Zxid::ZERO).expect("there is a voter");
     let text = config.to_string();
