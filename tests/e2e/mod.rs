@@ -17,6 +17,7 @@ pub(crate) mod leases;
 pub(crate) mod local_sessions;
 mod lost_disks;
 pub(crate) mod model;
+mod pages;
 mod quorums;
 pub(crate) mod read_only;
 mod recipe_metrics;
