@@ -8,7 +8,7 @@ use zk_proto::Zxid;
 use super::survey::{EnsembleSurvey, SEARCHED_NODES_MAX, ServerSurvey};
 use crate::args::parse_hex;
 use crate::ensemble::parse_lines;
-use Severity::{Problem, Skipped, Warning};
+use FindingSeverity::{Problem, Skipped, Warning};
 
 /// The same thresholds as in the alert rules.
 const SYNC_MS_MAX: f64 = 50.0;
@@ -31,7 +31,7 @@ const SHARED_SETTINGS: [&str; 8] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Severity {
+pub(super) enum FindingSeverity {
     /// Clients or data are affected now, or will be soon.
     Problem,
     Warning,
@@ -40,8 +40,8 @@ pub(super) enum Severity {
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Finding {
-    pub(super) severity: Severity,
+pub(super) struct CheckFinding {
+    pub(super) severity: FindingSeverity,
     /// A fixed name, for scripts.
     check: &'static str,
     pub(super) found: String,
@@ -49,17 +49,17 @@ pub(super) struct Finding {
 }
 
 #[derive(Default)]
-struct FindingList(Vec<Finding>);
+struct FindingList(Vec<CheckFinding>);
 
 impl FindingList {
     fn add(
         &mut self,
-        severity: Severity,
+        severity: FindingSeverity,
         check: &'static str,
         found: String,
         advice: &'static str,
     ) {
-        self.0.push(Finding {
+        self.0.push(CheckFinding {
             severity,
             check,
             found,
@@ -69,7 +69,7 @@ impl FindingList {
 }
 
 /// Returns the findings, the worst first.
-pub(super) fn run_checks(survey: &EnsembleSurvey) -> Vec<Finding> {
+pub(super) fn run_checks(survey: &EnsembleSurvey) -> Vec<CheckFinding> {
     let mut list = FindingList::default();
     let (serving, silent): (Vec<_>, Vec<_>) =
         survey.servers.iter().partition(|it| it.role().is_some());

@@ -16,12 +16,12 @@ use serde::Serialize;
 use crate::args::GlobalOptions;
 use crate::error::Result;
 use crate::output::{Printable, Printer, start_spinner};
-use checks::{Finding, Severity};
+use checks::{CheckFinding, FindingSeverity};
 
 #[derive(Debug, Serialize)]
 struct DoctorReport {
     servers: Vec<String>,
-    findings: Vec<Finding>,
+    findings: Vec<CheckFinding>,
 }
 
 /// Prints the findings, the worst first. Returns the exit code.
@@ -34,11 +34,11 @@ pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
         servers: survey.servers.into_iter().map(|it| it.address).collect(),
     };
     Printer::new(options.json).print(&report)?;
-    Ok(u8::from(report.count(Severity::Problem) > 0))
+    Ok(u8::from(report.count(FindingSeverity::Problem) > 0))
 }
 
 impl DoctorReport {
-    fn count(&self, severity: Severity) -> usize {
+    fn count(&self, severity: FindingSeverity) -> usize {
         let findings = self.findings.iter();
         findings.filter(|it| it.severity == severity).count()
     }
@@ -48,13 +48,14 @@ impl Printable for DoctorReport {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         for finding in &self.findings {
             let label = match finding.severity {
-                Severity::Problem => "problem",
-                Severity::Warning => "warning",
-                Severity::Skipped => "skipped",
+                FindingSeverity::Problem => "problem",
+                FindingSeverity::Warning => "warning",
+                FindingSeverity::Skipped => "skipped",
             };
             writeln!(out, "{label}: {}\n  {}\n", finding.found, finding.advice)?;
         }
-        let [problems, warnings] = [Severity::Problem, Severity::Warning].map(|it| self.count(it));
+        let [problems, warnings] =
+            [FindingSeverity::Problem, FindingSeverity::Warning].map(|it| self.count(it));
         let servers = self.servers.join(", ");
         writeln!(
             out,
