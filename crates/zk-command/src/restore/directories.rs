@@ -106,7 +106,8 @@ fn check_owner(dir: &Path) -> anyhow::Result<()> {
         let owner = dir.metadata()?.uid();
         ensure!(
             owner == 0,
-            "{} belongs to user {owner}, who could not read files of root: run zk as that user",
+            "{} belongs to user {owner}, who could not read files of root: run this command with \
+             sudo -u '#{owner}'",
             dir.display()
         );
     }
