@@ -94,7 +94,7 @@
 //!   [`ElectionConfig::empty_candidate_wait`], or for [`ElectionConfig::start_grace`] if such a
 //!   voter accepts connections.
 //! - A server of weight zero cannot lead. No server votes for it, not even the server itself.
-//! - To follow a candidate whose epoch is later than a proposed membership, the server needs no
+//! - To join a leader whose epoch is later than a proposed membership, the server needs no
 //!   quorum of that membership.
 //! - If this server could not follow an elected leader, it does not vote for that leader for
 //!   [`ElectionConfig::exclusion_time`]. Otherwise an unreachable server with the highest vote
@@ -105,7 +105,7 @@
 //!   this server has already logged the same membership, the notification shows that it is
 //!   committed.
 //! - The server votes for another server that can lead in its own membership or in the newer one.
-//!   If the two disagree and the election stalls, the server begins the next round.
+//!   If the election stalls on a server that cannot lead in both, the server begins the next round.
 //! - The server enters the later round of a voter even if that voter's candidate is no voter.
 //! - A *non-voter* is a server that votes in no known membership, such as an observer. The server
 //!   answers a non-voter only while the non-voter is LOOKING, and answers repeated notifications at
@@ -503,11 +503,11 @@ impl Election {
         };
         if looking.resend_at <= now {
             let wait = (looking.resend_wait * 2).min(self.config.resend_max);
-            // If the memberships disagree on the candidate, other voters may never adopt this vote.
-            // Only the next round frees this server from it.
+            // Other voters may never adopt a vote for a server that cannot lead in some membership.
+            // Only the next round frees this server from such a vote.
             let (quorums, leader) = (membership.election_quorums(), looking.proposal.leader);
-            let is_disputed = (quorums.announced())
-                .is_some_and(|announced| announced.can_lead(leader) != quorums.can_lead(leader));
+            let is_disputed = !quorums.active().can_lead(leader)
+                || quorums.announced().is_some_and(|it| !it.can_lead(leader));
             let is_stalled = wait >= STALLED_RESEND_WAIT.min(self.config.resend_max);
             if is_disputed && is_stalled && looking.proposal != looking.initial_vote {
                 return self.begin(membership, now, self.candidate);
@@ -638,12 +638,13 @@ impl Election {
         change
     }
 
-    /// Whether the voters for which `is_in` holds let this server follow the candidate, although
-    /// this server's memberships may be outdated. Such a quorum never makes this server the leader.
+    /// Whether the voters for which `is_in` holds let this server join a leader, although this
+    /// server's memberships may be outdated. Such a quorum counts only once that leader reports
+    /// LEADING. Earlier, this server would exclude a candidate that still waits for other voters.
     ///
     /// A quorum of the announced membership is enough. So is a quorum of the active one, if the
-    /// candidate has a later epoch than the proposal: its history may have dropped the proposal.
-    fn has_quorum_to_follow(
+    /// leader has a later epoch than the proposal: its history may have dropped the proposal.
+    fn has_quorum_to_join(
         &self,
         membership: &MembershipState,
         vote: &Vote,
@@ -799,12 +800,12 @@ impl Election {
         };
         let supporters: BTreeSet<ServerId> = if received.round == self.round
             && (quorums.is_joint_quorum_by(in_round)
-                || self.has_quorum_to_follow(membership, &received.vote, in_round))
+                || self.has_quorum_to_join(membership, &received.vote, in_round))
             && self.is_leader_confirmed(looking, received, |leader| leader.round == self.round)
         {
             filter_voters(membership, in_round)
         } else if (quorums.is_either_quorum_by(settled)
-            || self.has_quorum_to_follow(membership, &received.vote, settled))
+            || self.has_quorum_to_join(membership, &received.vote, settled))
             && self.is_leader_confirmed(looking, received, |_| true)
         {
             filter_voters(membership, settled)
@@ -870,10 +871,7 @@ impl Election {
         let proposal = &looking.proposal;
         !looking.initial_vote.is_void()
             && self.is_candidate(membership, proposal.leader)
-            && (quorums.is_joint_quorum_by(|id| self.supports_proposal(membership, id, proposal))
-                || self.has_quorum_to_follow(membership, proposal, |id| {
-                    self.supports_proposal(membership, id, proposal)
-                }))
+            && quorums.is_joint_quorum_by(|id| self.supports_proposal(membership, id, proposal))
     }
 
     /// Whether server `id` votes for `proposal` in the current round. `proposal` must be this

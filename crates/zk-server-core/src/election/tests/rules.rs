@@ -371,3 +371,24 @@ fn a_server_votes_for_a_disputed_candidate_until_the_election_stalls() {
         assert_eq!((leader, round), (ServerId(2), 2), "{own} to {announced}");
     }
 }
+
+#[test]
+fn a_server_gives_up_its_vote_for_a_candidate_that_a_later_hint_omits() {
+    let (mut election, mut membership) = new_election(1, &["1", "2", "3"]);
+    election.begin(&membership, millis(0), CANDIDATE_HISTORY);
+    for members in [
+        &["1", "98", "99", "version=8"][..],
+        &["1", "98", "version=8"],
+    ] {
+        let forged = Notification {
+            config: Some(parse_ensemble(members).to_string()),
+            ..looking_vote(99, 9, 1)
+        };
+        election.on_notification(&mut membership, millis(0), ServerId(98), &forged);
+    }
+    assert_eq!(election.vote().unwrap().leader, ServerId(99));
+    for ms in (0..10_000).step_by(100) {
+        election.on_tick(&membership, millis(ms));
+    }
+    assert_eq!(election.vote().unwrap().leader, ServerId(1));
+}

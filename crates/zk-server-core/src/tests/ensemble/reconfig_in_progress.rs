@@ -343,6 +343,31 @@ fn future_voters_that_have_restarted_as_observers_count_in_elections() {
     ensemble.assert_voters(&[1, 2, 5]);
 }
 
+/// The candidate has logged the addition of server 4, which is down. So it needs both other voters
+/// in the same round, although each of them sees a quorum without the other.
+#[test]
+fn a_candidate_is_elected_whenever_its_last_necessary_voter_starts() {
+    for (have_all_logged, delay_ms) in (0..35).map(|step| (step % 2 == 0, step * 100)) {
+        let mut ensemble = with_reconfig_enabled(3, 1);
+        let (candidate, mut client) = ensemble.connect_to_leader();
+        let [early, late] = ensemble.follower_array();
+        if !have_all_logged {
+            ensemble.faults.silent.extend([early, late]);
+        }
+        ensemble.send_with_slow_disks(&mut client, add_voter_request(ServerId(4)));
+        ensemble.flush_all([candidate, early, late]);
+        ensemble.lose_power();
+        ensemble.faults = InjectedFaults::default();
+        // It was elected again, and the power failed after it had written its epoch.
+        ensemble.disk_mut(candidate).accepted_epoch += 1;
+        ensemble.disk_mut(candidate).current_epoch += 1;
+        ensemble.start_all([candidate, early]);
+        ensemble.run_for(Duration::from_millis(delay_ms));
+        ensemble.start_and_run(late, Duration::from_secs(10));
+        assert!(ensemble.core(late).is_serving(), "{delay_ms} ms");
+    }
+}
+
 /// Two of five servers log the addition of server 6 and stop. The others drop this reconfig, or
 /// commit and undo it. The two servers then return, and only one of the others still runs.
 #[test]
