@@ -44,6 +44,8 @@ pub(super) struct MasterDialler {
     master: ServerId,
     /// The number of attempts to connect.
     dial_count: u32,
+    /// When an observer gives up the follower that it has chosen. `None` if the master leads.
+    follower_deadline: Option<Duration>,
 }
 
 /// The content of a LEADERINFO whose epoch the learner may join.
@@ -110,6 +112,7 @@ impl MasterDialler {
         Self {
             master: leader,
             dial_count: 0,
+            follower_deadline: None,
         }
     }
 
@@ -117,12 +120,17 @@ impl MasterDialler {
         self.master
     }
 
+    pub(super) const fn follower_deadline(&self) -> Option<Duration> {
+        self.follower_deadline
+    }
+
     /// Whether the learner has used all its attempts to connect to the leader.
     pub(super) const fn is_exhausted(&self) -> bool {
         self.dial_count >= DIAL_ATTEMPTS_MAX
     }
 
-    /// Begins another attempt to connect. The learner leaves its role at `deadline`.
+    /// Begins another attempt to connect. The learner leaves its role at `deadline`. An observer
+    /// keeps the second half of its time for the leader.
     pub(super) fn dial(
         &mut self,
         ctx: &mut RoleContext<'_>,
@@ -131,7 +139,10 @@ impl MasterDialler {
     ) -> ConnectPhase {
         self.dial_count += 1;
         let attempt = ctx.member.next_dial_attempt();
-        let (to, port) = match observer_master(ctx, role, deadline, attempt) {
+        let until = deadline.saturating_sub(ctx.member.settings.answer_timeout() / 2);
+        let follower = observer_master(ctx, role, attempt).filter(|_| ctx.now.monotonic < until);
+        self.follower_deadline = follower.map(|_| until);
+        let (to, port) = match follower {
             Some(follower) => (follower, LearnerPort::Observers),
             None => (role.leader, LearnerPort::Quorum),
         };
@@ -198,22 +209,15 @@ impl EpochOffer {
 }
 
 /// The follower that an observer connects to, or `None` for the leader. The choice spreads the
-/// observers over the followers, and changes with each attempt. After half of the time limit, the
-/// observer connects to the leader instead.
-fn observer_master(
-    ctx: &RoleContext<'_>,
-    role: LearnerRole,
-    deadline: Duration,
-    attempt: u64,
-) -> Option<ServerId> {
+/// observers over the followers, and changes with each attempt.
+fn observer_master(ctx: &RoleContext<'_>, role: LearnerRole, attempt: u64) -> Option<ServerId> {
     let member = &ctx.member;
-    let until = deadline.saturating_sub(member.settings.answer_timeout() / 2);
     // If a reconfig makes this observer a voter, the leader may need it for a quorum. Followers
     // accept no observers until then.
     let may_use_follower = member.settings.has_observer_masters
         && !member.skips_observer_masters
         && !member.membership.quorums().is_voter(member.id);
-    if !role.is_observer || !may_use_follower || ctx.now.monotonic >= until {
+    if !role.is_observer || !may_use_follower {
         return None;
     }
     let voters = member.membership.active().participants().map(|(id, _)| id);

@@ -187,12 +187,12 @@ impl Learner {
 
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
         match &self.phase {
-            LearnerPhase::Connecting(ConnectPhase::BackingOff { until }) => {
-                Some(self.deadline.min(*until))
+            LearnerPhase::Connecting(_) => {
+                self.next_dial_at().into_iter().chain([self.deadline]).min()
             }
             // Loading a state from the disk has no time limit.
             LearnerPhase::Syncing(syncing) if syncing.is_reloading() => None,
-            LearnerPhase::Connecting(_) | LearnerPhase::Syncing(_) => Some(self.deadline),
+            LearnerPhase::Syncing(_) => Some(self.deadline),
             LearnerPhase::Serving(serving) => Some(self.deadline.min(serving.next_deadline())),
         }
     }
@@ -204,14 +204,24 @@ impl Learner {
                 self.master() != self.role.leader && matches!(self.phase, LearnerPhase::Syncing(_));
             return Err(LeaveReason::LeaderSilent);
         }
-        match &mut self.phase {
-            LearnerPhase::Connecting(ConnectPhase::BackingOff { until }) if now >= *until => {
-                self.dial(ctx)
+        if self.next_dial_at().is_some_and(|at| at <= now) {
+            if let Some(link) = self.link() {
+                ctx.push_effect(QuorumEffect::Close(link));
             }
-            LearnerPhase::Connecting(_) | LearnerPhase::Syncing(_) => {}
-            LearnerPhase::Serving(serving) => serving.on_tick(ctx),
+            self.dial(ctx);
+        } else if let LearnerPhase::Serving(serving) = &mut self.phase {
+            serving.on_tick(ctx);
         }
         Ok(())
+    }
+
+    /// When the next attempt to connect begins: after a pause, or if a follower does not answer.
+    fn next_dial_at(&self) -> Option<Duration> {
+        match &self.phase {
+            LearnerPhase::Connecting(ConnectPhase::BackingOff { until }) => Some(*until),
+            LearnerPhase::Connecting(_) => self.dialler.follower_deadline(),
+            LearnerPhase::Syncing(_) | LearnerPhase::Serving(_) => None,
+        }
     }
 
     /// Handles an input from the leader or from an observer. Ignores those of closed links.

@@ -15,6 +15,8 @@ pub(super) struct InjectedFaults {
     pub(super) silent: BTreeSet<ServerId>,
     /// No server can open a link to this one, so no server can learn from it.
     pub(super) unreachable: Option<ServerId>,
+    /// Attempts to connect to this server neither succeed nor fail.
+    pub(super) drops_dials: Option<ServerId>,
     /// The packets from and to this learner overtake all others.
     pub(super) fastest_learner: Option<ServerId>,
     /// These learners receive no packet after LEADERINFO.

@@ -93,6 +93,9 @@ impl CoreEnsemble {
         port: LearnerPort,
         attempt: u64,
     ) {
+        if self.faults.drops_dials == Some(to) {
+            return;
+        }
         if self.can_reach(learner, to) && self.faults.unreachable != Some(to) {
             let link = self.new_link(learner, to);
             self.handle_quorum_input(learner, QuorumInput::Dialled { attempt, link });

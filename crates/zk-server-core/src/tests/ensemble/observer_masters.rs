@@ -222,6 +222,18 @@ fn an_observer_whose_follower_is_gone_learns_from_another_and_then_from_the_lead
     assert_eq!(ensemble.observer_masters()[&observer], ensemble.leader());
 }
 
+/// The observer may have missed a reconfig that makes it a voter. The leader then waits for it.
+#[test]
+fn an_observer_whose_follower_does_not_answer_reaches_the_leader_in_time() {
+    let mut ensemble = with_observer_masters(1);
+    let (observer, follower) = (ServerId(4), ensemble.observer_masters()[&ServerId(4)]);
+    ensemble.faults.drops_dials = Some(follower);
+    ensemble.restart(observer);
+    ensemble.run_for(ensemble.settings.answer_timeout() * 3 / 4);
+    assert_eq!(ensemble.observer_masters()[&observer], ensemble.leader());
+    assert!(ensemble.core(observer).is_serving());
+}
+
 #[test]
 fn a_late_request_of_a_client_that_has_changed_servers_is_not_applied() {
     let mut ensemble = with_observer_masters(2);
