@@ -1,9 +1,8 @@
 //! A million children are listed in pages, with constant memory in the client and the server.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
-use procfs::process::Process;
 use zk_client::Client;
-use zk_tests::{ServerKind, ServerProcess, ServerSettings};
+use zk_tests::{ServerKind, ServerProcess, ServerSettings, peak_memory_bytes};
 
 const CHILDREN: usize = 1_000_000;
 const CHILDREN_PER_TXN: usize = 10_000;
@@ -46,9 +45,4 @@ async fn a_million_children_are_listed_in_constant_memory() {
 fn reset_peak_memory(pid: u32) -> u64 {
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5").unwrap();
     peak_memory_bytes(pid)
-}
-
-fn peak_memory_bytes(pid: u32) -> u64 {
-    let status = Process::new(pid.cast_signed()).unwrap().status().unwrap();
-    status.vmhwm.unwrap() * 1024
 }

@@ -40,7 +40,7 @@ pub use java::{compile_java, java_command};
 pub use kdc::Kdc;
 pub use load::{LoadSettings, WriteLedger, WriteLoad, prepare_load};
 pub use page::GuidePage;
-pub use process::{ServerKind, ServerProcess, ServerSettings, reserve_address};
+pub use process::{ServerKind, ServerProcess, ServerSettings, peak_memory_bytes, reserve_address};
 pub use session_names::SessionNames;
 pub use tools::{APACHE_CLASS_PATH, other_jars_folder, program_path, python_interpreter};
 pub use tree::{

@@ -208,10 +208,7 @@ impl ServerProcess {
     /// If the process is gone.
     #[must_use]
     pub fn peak_memory_bytes(&self) -> u64 {
-        let process = procfs::process::Process::new(self.pid().cast_signed());
-        let status = process.and_then(|process| process.status());
-        let kib = status.expect("the process runs").vmhwm;
-        kib.expect("a running process has memory") * 1024
+        peak_memory_bytes(self.pid())
     }
 
     /// Sends a four-letter word and reads the answer.
@@ -316,6 +313,18 @@ impl Drop for ServerProcess {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// The largest amount of memory that a process has used so far, in bytes.
+///
+/// # Panics
+/// If the process is gone.
+#[must_use]
+pub fn peak_memory_bytes(pid: u32) -> u64 {
+    let process = procfs::process::Process::new(pid.cast_signed());
+    let status = process.and_then(|process| process.status());
+    let kib = status.expect("the process runs").vmhwm;
+    kib.expect("a running process has memory") * 1024
 }
 
 /// Reserves a port of 127.0.0.1 until this process ends, so a server can also restart on it.

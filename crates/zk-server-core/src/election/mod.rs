@@ -105,7 +105,8 @@
 //!   this server has already logged the same membership, the notification shows that it is
 //!   committed.
 //! - The server votes for another server that can lead in its own membership or in the newer one.
-//!   If the election stalls on a server that cannot lead in both, the server begins the next round.
+//!   If one of the two gives the candidate no weight and the election stalls, the server begins the
+//!   next round.
 //! - The server enters the later round of a voter even if that voter's candidate is no voter.
 //! - A *non-voter* is a server that votes in no known membership, such as an observer. The server
 //!   answers a non-voter only while the non-voter is LOOKING, and answers repeated notifications at
@@ -640,7 +641,8 @@ impl Election {
 
     /// Whether the voters for which `is_in` holds let this server join a leader, although this
     /// server's memberships may be outdated. Such a quorum counts only once that leader reports
-    /// LEADING. Earlier, this server would exclude a candidate that still waits for other voters.
+    /// LEADING. A follower excludes a candidate that stays LOOKING, even if the candidate only
+    /// waits for other voters.
     ///
     /// A quorum of the announced membership is enough. So is a quorum of the active one, if the
     /// leader has a later epoch than the proposal: its history may have dropped the proposal.

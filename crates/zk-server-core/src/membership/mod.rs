@@ -32,7 +32,7 @@
 //! | 15 | `ReconfigLogged` | | propose it |
 //! | 16 | `ReconfigCommitted` | | activate it |
 //! | 17 | `SeenInVote` | it equals the proposal | activate it |
-//! | 18 | `SeenInVote` | it is newer than the history, and changes a quorum | announce it |
+//! | 18 | `SeenInVote` | it is newer than the history, and its members differ | announce it |
 
 mod event;
 #[cfg(test)]
@@ -281,6 +281,7 @@ impl MembershipState {
         }
         // The peer may lag behind and report a membership that is older than this server's history.
         let is_newer = config.version() > self.active().version().max(self.recovered_version);
+        // A membership that undoes this server's proposal has the members of the active one.
         let own = [self.active(), self.latest()];
         if is_newer && own.iter().any(|own| !have_same_members(own, &config)) {
             self.set_announced(Some(config))

@@ -346,7 +346,7 @@ fn future_voters_that_have_restarted_as_observers_count_in_elections() {
 /// The candidate has logged the addition of server 4, which is down. So it needs both other voters
 /// in the same round, although each of them sees a quorum without the other.
 #[test]
-fn a_candidate_is_elected_whenever_its_last_necessary_voter_starts() {
+fn a_leader_is_elected_whenever_the_last_necessary_voter_starts() {
     for (have_all_logged, delay_ms) in (0..35).map(|step| (step % 2 == 0, step * 100)) {
         let mut ensemble = with_reconfig_enabled(3, 1);
         let (candidate, mut client) = ensemble.connect_to_leader();
@@ -368,55 +368,70 @@ fn a_candidate_is_elected_whenever_its_last_necessary_voter_starts() {
     }
 }
 
-/// Two of five servers log the addition of server 6 and stop. The others drop this reconfig, or
-/// commit and undo it. The two servers then return, and only one of the others still runs.
+/// Two of five servers log the addition of server 6. The others continue without this reconfig.
 #[test]
-fn an_outdated_proposal_needs_no_quorum() {
-    for is_committed in [true, false] {
-        let mut ensemble = with_reconfig_enabled(5, 1);
-        let (leader, mut client) = ensemble.connect_to_leader();
-        let [outdated, second, third, fourth] = ensemble.follower_array();
-        let joining = ServerId(6);
-        ensemble.kill(joining);
-        if !is_committed {
-            ensemble.faults.silent.extend([second, third, fourth]);
-        }
-        ensemble.send_with_slow_disks(&mut client, add_voter_request(joining));
-        let (stopped, rest) = if is_committed {
-            ([outdated, second], [leader, third, fourth])
-        } else {
-            ([outdated, leader], [second, third, fourth])
-        };
-        ensemble.faults.silent.extend(stopped);
-        ensemble.flush_all(stopped);
-        ensemble.kill_all(if is_committed {
-            stopped.to_vec()
-        } else {
-            ensemble.ids_except(joining)
-        });
-        ensemble.faults.silent.clear();
-        ensemble.resume_disks();
-        if is_committed {
-            ensemble.kill_all(rest);
-            ensemble.start(joining);
-        }
-        ensemble.start_all(rest);
-        ensemble.run_for(Duration::from_secs(5));
-        if is_committed {
-            let mut client = ensemble.connect(ensemble.leader());
-            let undo = reconfig_request(Some(&observer_line(joining)), None);
-            ensemble.call_ok(&mut client, undo);
-            ensemble.run_for(Duration::from_secs(1));
-            ensemble.kill(joining);
-        }
-        ensemble.kill_all([rest[1], rest[2]]);
-        for id in stopped {
-            assert!(ensemble.disk(id).next_config.is_some(), "{id}");
-        }
-        ensemble.start_all(stopped);
-        ensemble.run_for(Duration::from_secs(10));
-        ensemble.assert_voters(&[1, 2, 3, 4, 5]);
+fn a_dropped_proposal_needs_no_quorum() {
+    let mut ensemble = with_reconfig_enabled(5, 1);
+    let (leader, mut client) = ensemble.connect_to_leader();
+    let [follower, rest @ ..] = ensemble.follower_array::<4>();
+    ensemble.faults.silent.extend(rest);
+    log_addition_and_stop(&mut ensemble, &mut client, [follower, leader], rest);
+    ensemble.start_all(rest);
+    ensemble.run_for(Duration::from_secs(5));
+    assert_outdated_servers_return(ensemble, [follower, leader], rest);
+}
+
+/// Two of five servers log the addition of server 6. The others commit this reconfig, and undo it.
+#[test]
+fn an_undone_proposal_needs_no_quorum() {
+    let mut ensemble = with_reconfig_enabled(5, 1);
+    let (leader, mut client) = ensemble.connect_to_leader();
+    let [first, second, third, fourth] = ensemble.follower_array();
+    let (outdated, rest) = ([first, second], [leader, third, fourth]);
+    log_addition_and_stop(&mut ensemble, &mut client, outdated, rest);
+    ensemble.start(JOINING);
+    ensemble.start_all(rest);
+    ensemble.run_for(Duration::from_secs(5));
+    let mut client = ensemble.connect(ensemble.leader());
+    let undo = reconfig_request(Some(&observer_line(JOINING)), None);
+    ensemble.call_ok(&mut client, undo);
+    ensemble.run_for(Duration::from_secs(1));
+    ensemble.kill(JOINING);
+    assert_outdated_servers_return(ensemble, outdated, rest);
+}
+
+const JOINING: ServerId = ServerId(6);
+
+/// The `outdated` servers log the addition, but not its commit. In the end, all servers are down.
+fn log_addition_and_stop(
+    ensemble: &mut CoreEnsemble,
+    client: &mut EnsembleClient,
+    outdated: [ServerId; 2],
+    rest: [ServerId; 3],
+) {
+    ensemble.kill(JOINING);
+    ensemble.send_with_slow_disks(client, add_voter_request(JOINING));
+    ensemble.faults.silent.extend(outdated);
+    ensemble.flush_all(outdated);
+    ensemble.kill_all(outdated);
+    ensemble.resume_disks();
+    ensemble.kill_all(rest);
+    ensemble.faults.silent.clear();
+}
+
+/// The `outdated` servers and one other server are a quorum of five, but not of six.
+fn assert_outdated_servers_return(
+    mut ensemble: CoreEnsemble,
+    outdated: [ServerId; 2],
+    [_, second, third]: [ServerId; 3],
+) {
+    ensemble.kill_all([second, third]);
+    for id in outdated {
+        assert!(ensemble.disk(id).next_config.is_some(), "{id}");
     }
+    ensemble.start_all(outdated);
+    ensemble.run_for(Duration::from_secs(10));
+    ensemble.assert_voters(&[1, 2, 3, 4, 5]);
 }
 
 /// Without this server there is no quorum. Its additional transactions were never committed.
