@@ -1,4 +1,5 @@
-# Runs all checks. A tag such as v0.1.0 also publishes a release.
+# Runs .ci/run for each change. A manual start also runs .ci/release. A tag such as v0.1.0 runs both,
+# and then publishes a release.
 name: CI
 
 on:
@@ -6,6 +7,7 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -15,6 +17,10 @@ env:
 
 jobs:
   test:
+    strategy:
+      fail-fast: false
+      matrix:
+        script: ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'workflow_dispatch') && '["run", "release"]' || '["run"]') }}
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     steps:
@@ -25,14 +31,14 @@ jobs:
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /opt/ghc
       # The checks need Debian and root. They use the Docker engine of the runner, so their files
       # must have the same paths on both sides.
-      - name: Run .ci/run
+      - name: Run .ci/${{ matrix.script }}
         run: >-
           docker run --rm --init --privileged --network host
           --volume /var/run/docker.sock:/var/run/docker.sock --volume /tmp:/tmp
           --volume /usr/bin/docker:/usr/local/bin/docker:ro
           --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
           --volume "$PWD:$PWD" --workdir "$PWD" rust:1.95-bookworm
-          bash -c 'git config --global safe.directory "*" && rustup component add clippy rustfmt && .ci/run'
+          bash -c 'git config --global safe.directory "*" && rustup component add clippy rustfmt && .ci/${{ matrix.script }}'
 
   build:
     if: github.ref_type == 'tag'

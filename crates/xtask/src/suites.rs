@@ -11,7 +11,7 @@ use crate::cargo::{
 };
 use crate::dist::build_dist;
 use crate::tools::{
-    self, APACHE, BROWSER, CARGO_DEB, CURATOR, CURL, DOCKER, ExternalTool, KAZOO, KERBEROS,
+    self, APACHE, BROWSER, CARGO_DEB, CURATOR, CURL, DOCKER, ExternalTool, GSSAPI, KAZOO, KERBEROS,
     KUBERNETES, MMDEBSTRAP, MOUNT_NAMESPACES, NEXTEST, PROMETHEUS, STRACE,
 };
 
@@ -21,10 +21,14 @@ pub(crate) enum Suite {
     E2e,
     /// Apache ZooKeeper's server and tools, Curator, kazoo and a browser.
     Interop,
-    /// Hundreds of simulated worlds, the planted bugs, and power cuts on simulated disks.
+    /// Hundreds of simulated worlds with fixed seeds, and power cuts on simulated disks.
     Sim,
-    /// The image, and ensembles in containers.
+    /// The bugs that are planted in the simulator. Its checks must find each of them.
+    Planted,
+    /// The image, and ensembles in containers, with a development build of the programs.
     Containers,
+    /// The image with a release build of the programs.
+    Image,
     /// The Debian package, in a new Debian system with systemd.
     Package,
     /// The Helm chart, in the cluster of KUBECONFIG, with the image in ZK_TESTS_IMAGE.
@@ -40,7 +44,9 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
         Suite::E2e => "e2e",
         Suite::Interop => "interop",
         Suite::Sim => "sim",
+        Suite::Planted => "planted",
         Suite::Containers => "containers",
+        Suite::Image => "image",
         Suite::Package => "package",
         Suite::Kubernetes => "kubernetes",
         Suite::All => return run_all_suites(arguments),
@@ -51,10 +57,12 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
     if suite == Suite::Package {
         build_dist()?;
     }
-    let programs = build_programs("dev", &["zk-server", "zk"])?;
+    let programs = build_programs(suite.cargo_profile(), &["zk-server", "zk"])?;
     let mut tests = nextest_command(&programs);
-    if suite == Suite::Containers {
-        run_command(Command::new("bash").arg("deploy/docker/build"))?;
+    if matches!(suite, Suite::Containers | Suite::Image) {
+        let mut build_image = Command::new("bash");
+        build_image.arg("deploy/docker/build");
+        run_command(build_image.env("PROGRAMS_DIR", &programs))?;
         tests.args(["--features", "container", "--test", "containers"]);
     } else {
         tests.args(["--features", "suites", "--run-ignored", "all"]);
@@ -73,7 +81,9 @@ fn run_all_suites(arguments: &[String]) -> Result<()> {
         Suite::E2e,
         Suite::Interop,
         Suite::Sim,
+        Suite::Planted,
         Suite::Containers,
+        Suite::Image,
         Suite::Package,
     ] {
         println!("== {suite:?}");
@@ -98,6 +108,14 @@ fn tests_outside_cargo_test() -> Result<String> {
 }
 
 impl Suite {
+    /// The Cargo profile of the programs that the tests start.
+    const fn cargo_profile(self) -> &'static str {
+        match self {
+            Self::Image => "release",
+            _ => "dev",
+        }
+    }
+
     const fn required_tools(self) -> &'static [ExternalTool] {
         match self {
             Self::E2e => &[NEXTEST, STRACE, CURL, MOUNT_NAMESPACES, PROMETHEUS],
@@ -111,8 +129,9 @@ impl Suite {
                 KERBEROS,
                 BROWSER,
             ],
-            Self::Sim => &[NEXTEST],
+            Self::Sim | Self::Planted => &[NEXTEST],
             Self::Containers => &[NEXTEST, DOCKER, APACHE],
+            Self::Image => &[NEXTEST, DOCKER, GSSAPI],
             Self::Package => &[NEXTEST, DOCKER, MMDEBSTRAP],
             Self::Kubernetes => &[NEXTEST, KUBERNETES],
             Self::All => &[
