@@ -8,11 +8,13 @@
 //!
 //! The module `check` lists the rules that must hold, `plan` the settings that a seed draws,
 //! `faults` the random faults, and `incidents` the losses of data with which worlds end.
+//! `elections` and `targeted_faults` run worlds by a script.
 
 mod apps;
 mod check;
 mod client;
 mod context;
+mod elections;
 mod faults;
 mod file_damage;
 mod incidents;
@@ -29,6 +31,7 @@ mod world;
 
 pub use apps::workloads::RecipeWorkload;
 pub use check::{Coverage, CoveragePoint, Violation};
+pub use elections::{ElectionTimes, measure_elections};
 pub use faults::{FaultKind, FaultKinds};
 pub use planted::PlantedBug;
 pub use real_clients::RealClients;

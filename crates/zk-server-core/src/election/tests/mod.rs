@@ -1,7 +1,5 @@
-//! Tests of elections: readable scripts, single rules, and a simulation with faults.
+//! Tests of elections: readable scripts and single rules. `zk-sim` runs elections under faults.
 
 mod links;
 mod rules;
 mod script;
-mod simulation;
-mod world;
