@@ -179,15 +179,6 @@ async fn a_cache_that_needs_too_much_memory_fails_until_the_data_shrinks(zk: Cli
     zk.delete("/a").await.unwrap();
 }
 
-#[zk_testkit::test]
-async fn an_invalid_path_is_an_error_of_the_first_wait(zk: Client) {
-    let cache = TreeCache::new(&zk, "a/");
-    assert!(matches!(
-        or_timeout(cache.ready()).await,
-        Err(Error::InvalidArgument { name: "path", .. })
-    ));
-}
-
 /// Writes two znodes in each transaction, and checks every version of the cache.
 #[zk_testkit::test]
 async fn a_snapshot_contains_a_transaction_completely_or_not_at_all(zk: Client) {

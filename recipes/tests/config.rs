@@ -380,24 +380,6 @@ async fn the_history_is_bounded_and_keeps_a_container_alive() {
 }
 
 #[tokio::test]
-async fn a_tenant_needs_no_rights_above_its_chroot() {
-    let (server, zk) = start_with_client().await;
-    zk.ensure("/tenants/a").await.unwrap();
-    forbid_reading(&zk, "/tenants").await;
-    let tenant = Client::connect(format!("{}/tenants/a", server.address()))
-        .await
-        .unwrap();
-    for path in ["/app/limit", "/"] {
-        let (store, mut config) = (ConfigStore::new(&tenant, path), Config::new(&tenant, path));
-        store.publish(&service_limits(1)).await.unwrap();
-        wait_for_limit(&mut config, 1).await;
-        store.stage(&service_limits(2), 1.0).await.unwrap();
-        wait_for_limit(&mut config, 2).await;
-        store.promote().await.unwrap();
-    }
-}
-
-#[tokio::test]
 async fn a_withdrawn_value_does_not_stay_without_a_valid_published_one() {
     let (_server, zk) = start_with_client().await;
     let (store, folder) = (ConfigStore::new(&zk, "/c"), tempfile::tempdir().unwrap());

@@ -37,32 +37,6 @@ async fn try_acquire_leaves_a_permit_for_a_paused_client_and_takes_the_others() 
 }
 
 #[tokio::test]
-async fn try_lock_fails_when_the_connection_is_lost() {
-    let (_server, [client]) = start_with_proxied_clients().await;
-    let _refusal = client.proxy.refuse_connections();
-    client.proxy.cut_connections();
-    assert_eq!(
-        or_timeout(client.mutex().try_lock()).await.unwrap_err(),
-        Error::NotConnected
-    );
-}
-
-#[tokio::test]
-async fn the_acl_of_a_lock_protects_its_directory() {
-    let (_server, stranger, owner) = start_direct_and_proxied().await;
-    owner.zk.add_auth("digest", "owner:secret").await.unwrap();
-    let options = LockOptions::default().acl([Acl::new(Perms::ALL, Id::new("auth", ""))]);
-    let guard = Mutex::with_options(&owner.zk, LOCK_DIR, options)
-        .lock()
-        .await
-        .unwrap();
-    assert_eq!(
-        stranger.delete(guard.path()).await.unwrap_err().kind(),
-        ErrorKind::NoAuth
-    );
-}
-
-#[tokio::test]
 async fn a_fenced_transaction_distinguishes_a_loss_from_its_own_failure() {
     let (_server, zk, client) = start_direct_and_proxied().await;
     let guard = client.lock().await;

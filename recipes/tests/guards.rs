@@ -1,10 +1,10 @@
-//! Generic code can use and release every guard.
+//! Generic code can use and release every guard, and compare its fencing token.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 
 use zk_client::Client;
-use zk_recipes::{Guard, LeaderLatch, Mutex, Queue, Result, TimeLease, WorkerIds};
+use zk_recipes::{FencingToken, Guard, LeaderLatch, Mutex, Queue, Result, TimeLease, WorkerIds};
 
 use crate::common::{or_timeout, start_with_client};
 
@@ -38,4 +38,12 @@ async fn generic_code_releases_any_guard() {
     let obtain = async |id| TimeLease::new(&zk, "/lease", id).try_acquire(hour).await;
     release_guard(&zk, obtain("a").await.transpose().unwrap()).await;
     assert!(obtain("b").await.unwrap().is_some());
+}
+
+#[test]
+fn tokens_are_ordered_and_written_as_numbers() {
+    let token = FencingToken::from(zk_client::Zxid(7));
+    assert!(token < FencingToken::from(zk_client::Zxid(10)));
+    assert_eq!(serde_json::to_string(&token).unwrap(), "7");
+    assert_eq!(token.to_string(), "7");
 }

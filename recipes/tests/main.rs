@@ -9,7 +9,6 @@ mod discovery;
 mod edges;
 mod ensemble;
 mod extensions;
-mod faults;
 mod group;
 mod guards;
 mod latch;

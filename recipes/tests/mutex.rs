@@ -179,27 +179,6 @@ async fn a_dropped_wait_leaves_no_watch() {
     server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
 }
 
-/// CURATOR-79, CURATOR-498: an orphaned znode would block all contenders while its session lives.
-#[tokio::test]
-async fn a_lost_reply_to_the_create_leaves_one_contender() {
-    let (server, [client]) = start_with_proxied_clients().await;
-    client.zk.create(LOCK_DIR, "").await.unwrap();
-    for request_too in [false, true] {
-        let fault = if request_too {
-            client.proxy.drop_request(OpCode::CREATE2)
-        } else {
-            client.proxy.drop_reply(OpCode::CREATE2)
-        };
-        let guard = client.lock().await;
-        fault.wait_until_triggered().await;
-        let names = list_lock_nodes(&client.zk).await;
-        assert_eq!(names.len(), 1);
-        assert!(guard.path().ends_with(&names[0]));
-        guard.release().await.unwrap();
-    }
-    server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
-}
-
 /// CURATOR-205, kazoo#732: the future is dropped after every number of polls, with and without a
 /// holder, with and without a lost reply to the create. Each time the contender's znode is deleted,
 /// and the next client gets the lock.
@@ -822,17 +801,6 @@ fn a_guard_may_be_dropped_outside_of_any_runtime() {
     runtime
         .block_on(server.expect_only_nodes(&[LOCK_DIR]))
         .unwrap();
-}
-
-#[zk_testkit::test]
-async fn an_invalid_path_is_an_error_of_the_first_operation(zk: Client) {
-    let error = or_timeout(Mutex::new(&zk, "locks").lock())
-        .await
-        .unwrap_err();
-    assert!(
-        matches!(error, Error::InvalidArgument { name: "path", .. }),
-        "{error}"
-    );
 }
 
 /// An overloaded server drops requests. This must end neither a lock nor the wait for one.

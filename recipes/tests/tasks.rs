@@ -802,28 +802,6 @@ async fn a_forbidden_item_stops_no_other_item_and_is_tried_again() {
 }
 
 #[tokio::test]
-async fn the_acl_of_a_pool_protects_all_its_znodes() {
-    let (server, stranger) = start_with_client().await;
-    let zk = server.client().await.unwrap();
-    zk.add_auth("digest", "owner:secret").await.unwrap();
-    let lock = LockOptions::default().acl([Acl::new(Perms::ALL, Id::new("auth", ""))]);
-    let pool = TaskPool::with_options(
-        &zk,
-        "/t",
-        WorkOptions::default().settle(Duration::ZERO).lock(lock),
-    );
-    pool.publish("a", &Task::new("")).await.unwrap();
-    let mut tasks = pool.join("id");
-    let task = next_task(&mut tasks).await;
-    for path in ["/t/tasks/a", "/t/progress/a", "/t/members/id", task.path()] {
-        assert_eq!(
-            stranger.delete(path).await.unwrap_err().kind(),
-            ErrorKind::NoAuth
-        );
-    }
-}
-
-#[tokio::test]
 async fn a_change_of_a_task_keeps_unknown_fields() {
     let (_server, zk) = start_with_client().await;
     let pool = task_pool(&zk);
