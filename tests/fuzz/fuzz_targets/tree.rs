@@ -1,10 +1,6 @@
 //! Requests of several clients, compared with a simple model of the tree. The disk flushes only
-//! from time to time.
-//!
-//! - The reply to a write must be the same as if all writes ran one after the other.
-//! - The reply to a read must show the state after the transaction that the reply names. This state
-//!   must include all earlier writes of the session.
-//! - The logged transactions must produce the same tree again.
+//! from time to time. `ExpectedReplies` checks each reply, and the logged transactions must produce
+//! the same tree again.
 //!
 //! ```text
 //! input = byte options, step*
@@ -12,15 +8,14 @@
 //! ```
 #![no_main]
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use zk_fuzz::{FuzzInput, TreeContents};
-use zk_model::{TreeModel, TxnContext, choose_extended_op, choose_extended_read};
+use zk_model::{ExpectedReplies, TxnContext, choose_extended_op, choose_extended_read};
 use zk_proto::{
-    Acl, ConnectRequest, Create, MultiOp, OpCode, Reader, Record, Request, RequestHeader, Response,
+    Acl, ConnectRequest, Create, MultiOp, OpCode, Reader, Record, Request, RequestHeader,
     SessionId, TxnRecord, Xid, Zxid,
 };
 use zk_server_core::tree::{LogReplay, TreeOptions};
@@ -51,11 +46,6 @@ fuzz_target!(|input: &[u8]| {
     comparison.finish();
 });
 
-enum ExpectedReply {
-    Write(Zxid, Result<Response, zk_proto::ErrorCode>),
-    Read { request: Request, not_before: Zxid },
-}
-
 struct ModelComparison {
     core: Core,
     options: TreeOptions,
@@ -64,12 +54,9 @@ struct ModelComparison {
     last_conn_id: u64,
     xid: i32,
     log: Vec<TxnRecord>,
-    /// The expected tree after each transaction.
-    model: TreeModel,
     /// The newest transaction that the core has made.
     prepared_zxid: Zxid,
-    expected: BTreeMap<(ConnId, Xid), ExpectedReply>,
-    last_write: BTreeMap<SessionId, Zxid>,
+    replies: ExpectedReplies,
     accepted_session: Option<SessionId>,
 }
 
@@ -98,10 +85,8 @@ impl ModelComparison {
             last_conn_id: 0,
             xid: 0,
             log: Vec::new(),
-            model: TreeModel::new(),
             prepared_zxid: Zxid::ZERO,
-            expected: BTreeMap::new(),
-            last_write: BTreeMap::new(),
+            replies: ExpectedReplies::default(),
             accepted_session: None,
         };
         for client in 0..CLIENT_COUNT {
@@ -201,7 +186,7 @@ impl ModelComparison {
         self.handle(Input::Connect {
             conn,
             peer,
-subject: None,
+            subject: None,
             request,
         });
         self.flush();
@@ -212,47 +197,42 @@ subject: None,
     fn write(&mut self, client: usize, request: Request) {
         let (_, session) = self.clients[client];
         self.prepared_zxid = self.prepared_zxid.next();
-        let zxid = self.prepared_zxid;
         let context = TxnContext {
-            zxid,
+            zxid: self.prepared_zxid,
             time_ms: self.now.wall_ms,
             session,
             extended_types: self.options.extended_types,
             is_local: false,
         };
-        let result = if request == Request::CloseSession {
-            self.model.close_session(context);
-            Ok(Response::Empty)
-        } else {
-            self.model.write(&request, context)
-        };
-        self.last_write.insert(session, zxid);
-        self.send(client, request, ExpectedReply::Write(zxid, result));
+        let xid = self.next_xid();
+        self.replies.expect_write(xid, request.clone(), context);
+        self.send(client, xid, request);
+        // The model needs the order of sending, but a write waits for reads that set a watch.
+        if self.logged_zxid() < self.prepared_zxid {
+            self.flush();
+        }
     }
 
     fn read(&mut self, client: usize, request: Request) {
         let (_, session) = self.clients[client];
-        let not_before = self.last_write.get(&session).copied().unwrap_or(Zxid::ZERO);
-        self.send(
-            client,
-            request.clone(),
-            ExpectedReply::Read {
-                request,
-                not_before,
-            },
-        );
+        let xid = self.next_xid();
+        self.replies.expect_read(xid, request.clone(), session);
+        self.send(client, xid, request);
     }
 
-    fn send(&mut self, client: usize, request: Request, expected: ExpectedReply) {
+    fn next_xid(&mut self) -> Xid {
         self.xid += 1;
-        let (conn, xid) = (self.clients[client].0, Xid(self.xid));
-        self.expected.insert((conn, xid), expected);
+        Xid(self.xid)
+    }
+
+    fn send(&mut self, client: usize, xid: Xid, request: Request) {
+        let (conn, _) = self.clients[client];
         let header = RequestHeader {
             xid,
             op: request.op(),
         };
         let requests = vec![IncomingRequest {
-sasl: None,
+            sasl: None,
             header,
             request: Ok(request),
         }];
@@ -261,8 +241,12 @@ sasl: None,
 
     fn flush(&mut self) {
         self.handle(Input::Flushed {
-            zxid: self.prepared_zxid,
+            zxid: self.logged_zxid(),
         });
+    }
+
+    fn logged_zxid(&self) -> Zxid {
+        self.log.last().map_or(Zxid::ZERO, |last| last.header.zxid)
     }
 
     fn handle(&mut self, input: Input) {
@@ -291,18 +275,8 @@ sasl: None,
                     header,
                     response,
                 } => {
-                    let result = if header.err.is_ok() {
-                        Ok(response)
-                    } else {
-                        Err(header.err)
-                    };
-                    let expected = self.expected.remove(&(conn, header.xid)).unwrap();
-                    let op = match &expected {
-                        ExpectedReply::Read { request, .. } => request.op(),
-                        ExpectedReply::Write(..) => OpCode::MULTI,
-                    };
-                    let result = result.map(|response| sort_response(op, response));
-                    self.check_reply(conn, header.zxid, result, expected);
+                    let (_, session) = self.clients.iter().find(|client| client.0 == conn).unwrap();
+                    self.replies.check_reply(*session, &header, &response);
                 }
                 Effect::AwaitWritten(conn) => written.push(conn),
                 Effect::Quorum(_) | Effect::Halt(_) => panic!("unexpected {effect:?}"),
@@ -314,33 +288,9 @@ sasl: None,
         }
     }
 
-    fn check_reply(
-        &self,
-        conn: ConnId,
-        zxid: Zxid,
-        result: Result<Response, zk_proto::ErrorCode>,
-        expected: ExpectedReply,
-    ) {
-        match expected {
-            ExpectedReply::Write(at, expected) => assert_eq!((zxid, result), (at, expected)),
-            ExpectedReply::Read {
-                request,
-                not_before,
-            } => {
-                assert!(
-                    zxid >= not_before,
-                    "{request:?} at {zxid}, after {not_before}"
-                );
-                let client = self.clients.iter().find(|client| client.0 == conn).unwrap();
-                let expected = self.model.read(&request, client.1, zxid);
-                assert_eq!(result, expected, "{request:?}");
-            }
-        }
-    }
-
     fn finish(mut self) {
         self.flush();
-        assert!(self.expected.is_empty());
+        assert_eq!(self.replies.unanswered().next(), None);
         let mut replay = LogReplay::empty(self.options);
         for record in &self.log {
             replay.replay(record).unwrap();
@@ -350,14 +300,13 @@ sasl: None,
         assert_eq!(recovered.tree.digest(), self.core.tree().digest());
         assert_eq!(recovered.last_zxid, self.prepared_zxid);
         let contents = TreeContents::from_recovered(&recovered);
+        let model = self.replies.model();
         for (path, (data, _, stat)) in &contents.nodes {
-            let state = self
-                .model
-                .latest_node(if path.is_empty() { "/" } else { path });
+            let state = model.latest_node(if path.is_empty() { "/" } else { path });
             let expected = state.map(|state| (state.data.as_deref(), state.persisted_stat()));
             assert_eq!(Some((data.as_deref(), *stat)), expected, "{path}");
         }
-        for (path, _) in self.model.client_nodes() {
+        for (path, _) in model.client_nodes() {
             assert!(contents.nodes.contains_key(path), "{path} is missing");
         }
     }
@@ -421,18 +370,4 @@ fn choose_multi_op(choices: &mut FuzzInput<'_>) -> MultiOp {
         },
         _ => MultiOp::Check { path, version },
     }
-}
-
-fn sort_response(op: OpCode, mut response: Response) -> Response {
-    if let Response::Encoded(pieces) = response {
-        let content = Bytes::from(pieces.concat());
-        let mut reader = Reader::new(&content);
-        response = Response::decode(op, &mut reader).unwrap();
-    }
-    match &mut response {
-        Response::Children(names) | Response::ChildrenAndStat(names, _) => names.sort_unstable(),
-        Response::Ephemerals(paths) => paths.sort_unstable(),
-        _ => {}
-    }
-    response
 }

@@ -10,6 +10,7 @@ mod choose;
 mod extended;
 mod quota;
 mod read;
+mod replies;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use zk_proto::{Acl, Id, Perms, SessionId, Stat, StatPersisted, Zxid};
 
 pub use choose::{choose_extended_op, choose_extended_read};
 pub use read::{normalize_error, normalize_response};
+pub use replies::ExpectedReplies;
 pub use write::TxnContext;
 
 /// The tree, and the open sessions.

@@ -1,10 +1,7 @@
 //! Compares the server with a model of the tree. Several clients send random requests without
 //! waiting for replies, and the disk flushes now and then. These rules must hold:
 //!
-//! - The result of each write is the same as if all writes ran one after the other, in the order of
-//!   their zxids.
-//! - Each read shows the state after the transaction in its reply header. That transaction is not
-//!   older than the session's earlier writes.
+//! - Each reply has the result that [`ExpectedReplies`] demands.
 //! - Replies come in the order of the requests, and zxids never decrease on a connection.
 //! - A one-shot data watch reports the first change after it was set, before any reply shows the
 //!   change.
@@ -15,10 +12,12 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use proptest::prelude::*;
-use zk_model::{NodeChangeKind, TreeModel, TxnContext, choose_extended_op, choose_extended_read};
-use zk_proto::{CreateMode, ErrorCode, EventType, Request, Response, SessionId, Zxid};
+use zk_model::{
+    ExpectedReplies, NodeChangeKind, TxnContext, choose_extended_op, choose_extended_read,
+};
+use zk_proto::{CreateMode, EventType, Request, Xid, Zxid};
 
-use super::standalone::{StandaloneClient, StandaloneWorld, decode_response};
+use super::standalone::{StandaloneClient, StandaloneWorld};
 use super::{
     check_op, create_ephemeral_request, create_mode_op, create_mode_request, delete_op,
     exists_request, get_children_request, get_data_request, set_data_op,
@@ -27,12 +26,6 @@ use crate::{ConnId, Effect, Input};
 
 const PATHS: [&str; 7] = ["/a", "/b", "/a/a", "/a/b", "/a/a/a", "/b/a", "/b/a/b"];
 const CLIENT_COUNT: usize = 3;
-
-#[derive(Debug)]
-enum ExpectedReply {
-    Write(Zxid, Result<Response, ErrorCode>),
-    Read { request: Request, not_before: Zxid },
-}
 
 /// The steps of a play: client, action, path, argument, and the options of an extension.
 #[derive(Debug, Clone)]
@@ -57,9 +50,8 @@ impl RandomScenario {
             world,
             clients,
             steps: self.0.clone().into_iter(),
-            model: TreeModel::new(),
-            expected: BTreeMap::new(),
-            last_write: BTreeMap::new(),
+            replies: ExpectedReplies::default(),
+            senders: BTreeMap::new(),
             last_replies: BTreeMap::new(),
             watches: BTreeMap::new(),
             effects: Vec::new(),
@@ -73,9 +65,9 @@ pub(super) struct ScenarioRun {
     pub(super) effects: Vec<Effect>,
     clients: Vec<StandaloneClient>,
     steps: vec::IntoIter<(usize, u8, usize, i32, u32)>,
-    model: TreeModel,
-    expected: BTreeMap<(ConnId, i32), ExpectedReply>,
-    last_write: BTreeMap<SessionId, Zxid>,
+    replies: ExpectedReplies,
+    /// The client of each request.
+    senders: BTreeMap<Xid, StandaloneClient>,
     /// The xid and the zxid of the last reply on each connection.
     last_replies: BTreeMap<ConnId, (i32, Zxid)>,
     /// The watches that are set, with the zxid at which each was set.
@@ -168,52 +160,37 @@ impl ScenarioRun {
         self.world.log.last().unwrap().header.zxid
     }
 
-    /// The client's next transaction.
-    fn next_txn(&mut self, client: &StandaloneClient) -> TxnContext {
-        let zxid = self.logged_zxid().next();
-        self.last_write.insert(client.session, zxid);
-        TxnContext {
-            zxid,
+    fn write(&mut self, client: &StandaloneClient, request: Request) {
+        let context = TxnContext {
+            zxid: self.logged_zxid().next(),
             time_ms: self.world.now.wall_ms,
             session: client.session,
             extended_types: false,
             is_local: false,
+        };
+        let xid = self.send(client, request.clone());
+        self.replies.expect_write(xid, request, context);
+        // The model needs the order of sending, but a write waits for reads that set a watch.
+        if context.zxid > self.logged_zxid() {
+            self.world.flush();
         }
-    }
-
-    fn write(&mut self, client: &StandaloneClient, request: Request) {
-        let context = self.next_txn(client);
-        let result = self.model.write(&request, context);
-        self.send(client, request, ExpectedReply::Write(context.zxid, result));
     }
 
     fn read(&mut self, client: &StandaloneClient, request: Request) {
-        let last_write = self.last_write.get(&client.session);
-        let expected = ExpectedReply::Read {
-            request: request.clone(),
-            not_before: last_write.copied().unwrap_or_default(),
-        };
-        self.send(client, request, expected);
+        let xid = self.send(client, request.clone());
+        self.replies.expect_read(xid, request, client.session);
     }
 
-    fn send(&mut self, client: &StandaloneClient, request: Request, expected: ExpectedReply) {
-        // The reply may come before its expected result is known here, so effects are checked
-        // later.
+    fn send(&mut self, client: &StandaloneClient, request: Request) -> Xid {
         let xid = self.world.send(client, request);
-        // The model needs the order of sending, but a write waits for reads that set a watch.
-        if matches!(expected, ExpectedReply::Write(zxid, _) if zxid > self.logged_zxid()) {
-            self.world.flush();
-        }
-        self.expected.insert((client.conn, xid.0), expected);
+        self.senders.insert(xid, client.clone());
+        xid
     }
 
     /// Closes the session of a client, and opens another one for it.
     fn replace_session(&mut self, who: usize) {
         let client = self.clients[who].clone();
-        let context = self.next_txn(&client);
-        self.model.close_session(context);
-        let expected = ExpectedReply::Write(context.zxid, Ok(Response::Empty));
-        self.send(&client, Request::CloseSession, expected);
+        self.write(&client, Request::CloseSession);
         self.world.flush();
         self.check_effects();
         self.clients[who] = self.world.connect();
@@ -232,19 +209,19 @@ impl ScenarioRun {
                         self.last_replies.get(conn).copied().unwrap_or_default();
                     assert!(last_xid < xid && last_zxid <= zxid, "order of {effect:?}");
                     self.last_replies.insert(*conn, (xid, zxid));
-                    let result = if header.err.is_ok() {
-                        let mut response = match &self.expected[&(*conn, xid)] {
-                            ExpectedReply::Read { request, .. } => {
-                                decode_response(request.op(), response)
-                            }
-                            ExpectedReply::Write(..) => response.clone(),
-                        };
-                        zk_model::normalize_response(&mut response);
-                        Ok(response)
-                    } else {
-                        Err(header.err)
+                    let sender = &self.senders[&header.xid];
+                    assert_eq!(*conn, sender.conn);
+                    let read = self.replies.check_reply(sender.session, header, response);
+                    let watched_path = match read {
+                        Some(Request::GetData { path, watch: true }) if header.err.is_ok() => {
+                            Some(path)
+                        }
+                        Some(Request::Exists { path, watch: true }) => Some(path),
+                        _ => None,
                     };
-                    self.check_reply(*conn, xid, zxid, &result);
+                    if let Some(path) = watched_path {
+                        self.watches.entry((*conn, path)).or_insert(zxid);
+                    }
                     self.check_no_event_is_late(*conn, zxid);
                 }
                 Effect::Notify { conn, notification } => {
@@ -258,40 +235,8 @@ impl ScenarioRun {
         }
     }
 
-    fn check_reply(
-        &mut self,
-        conn: ConnId,
-        xid: i32,
-        zxid: Zxid,
-        result: &Result<Response, ErrorCode>,
-    ) {
-        match self.expected.remove(&(conn, xid)).unwrap() {
-            ExpectedReply::Write(at, expected) => {
-                assert_eq!((zxid, result), (at, &expected));
-            }
-            ExpectedReply::Read {
-                request,
-                not_before,
-            } => {
-                assert!(
-                    zxid >= not_before,
-                    "{request:?} at {zxid}, after {not_before}"
-                );
-                // Only requests for ephemerals depend on the session.
-                let expected = self.model.read(&request, SessionId(0), zxid);
-                assert_eq!(result, &expected, "{request:?} at {zxid}");
-                if let Request::GetData { path, watch: true }
-                | Request::Exists { path, watch: true } = &request
-                    && (result.is_ok() || matches!(request, Request::Exists { .. }))
-                {
-                    self.watches.entry((conn, path.clone())).or_insert(zxid);
-                }
-            }
-        }
-    }
-
     fn first_change(&self, path: &str, after: Zxid) -> Option<(Zxid, EventType)> {
-        let mut changes = self.model.changes.iter();
+        let mut changes = self.replies.model().changes.iter();
         let first = changes.find(|change| change.zxid > after && change.path == path)?;
         let event = match first.kind {
             NodeChangeKind::Created => EventType::NodeCreated,
@@ -333,19 +278,14 @@ proptest! {
     fn replies_match_those_of_the_model(scene in random_scenario()) {
         let mut play = scene.start();
         while play.step() {}
-        prop_assert!(play.expected.len() <= unanswered_count(&play));
+        // Only a request whose connection has ended may stay without a reply.
+        for (_, xid) in play.replies.unanswered() {
+            let conn = play.senders[&xid].conn;
+            prop_assert!(play.clients.iter().all(|client| client.conn != conn));
+        }
         prop_assert!(play.world.server.is_idle());
         let recovered = play.world.recover();
         prop_assert_eq!(recovered.digest_mismatches, 0);
         prop_assert_eq!(recovered.tree.digest(), play.world.server.tree().digest());
     }
-}
-
-/// The number of requests whose connections ended before the reply.
-fn unanswered_count(play: &ScenarioRun) -> usize {
-    let is_left = |conn: &ConnId| play.clients.iter().all(|client| client.conn != *conn);
-    play.expected
-        .keys()
-        .filter(|(conn, _)| is_left(conn))
-        .count()
 }
