@@ -1,8 +1,6 @@
 //! Code that the example programs share. It starts a server if the arguments name none, and it
 //! merges the output of several processes into one timeline.
 
-#[cfg(doctest)]
-mod documents;
 mod timeline;
 
 pub use timeline::{OutputLine, ProcessTimeline};
