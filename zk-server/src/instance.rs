@@ -110,7 +110,7 @@ impl ServerInstance {
             None => None,
         };
         let (storage, storage_thread) =
-            StorageThread::start(opened.disk, &config, &stats, &to_loop)?;
+            StorageThread::start(opened.storage, &config, &stats, &to_loop)?;
         let (to_core, messages) = mpsc::channel(MESSAGES_WAITING_MAX);
         let (to_queries, queries) = mpsc::channel(QUERIES_WAITING_MAX);
         let mut server = ServerContext::new(config, clock, stats, to_core, to_queries);

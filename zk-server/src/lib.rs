@@ -1,18 +1,17 @@
-//! A ZooKeeper server: sockets, configuration, timers and storage threads around zk-server-core.
+//! A ZooKeeper server: sockets, timers and storage threads around zk-server-core.
 //!
 //! [`Server`] runs a server within a process. The program `zk-server` adds a command line. To
 //! embed a server, disable the default feature `program`. The feature `console` adds the web
 //! console to the admin port, and the feature `kerberos` adds that SASL mechanism.
 //!
 //! This crate contains everything that waits for sockets, disks or clocks. zk-server-core decides
-//! what a request does, and zk-storage decides what survives a crash.
+//! what a request does, zk-storage decides what survives a crash, and zk-startup reads the
+//! configuration and decides how a server starts.
 
 mod admin;
 mod audit;
-pub mod backup;
 mod clients;
 mod clock;
-pub mod config;
 mod context;
 mod driver;
 mod error;
@@ -25,8 +24,6 @@ mod log_limit;
 #[cfg(feature = "program")]
 #[doc(hidden)]
 pub mod logging;
-#[cfg(feature = "manuals")]
-mod manuals;
 mod memory;
 mod messages;
 mod metrics;
@@ -46,24 +43,12 @@ mod storage;
 mod supervisor;
 mod version;
 
-pub use config::{Config, ConfigError};
 pub use error::ServerError;
 pub use local_ensemble::{LocalMember, local_ensemble};
-#[cfg(feature = "manuals")]
-pub use manuals::write_manuals;
 pub use peers::PeerListeners;
 pub use probe::query_role;
-pub use security::{describe_security, restart_with_krb5_conf};
+pub use security::describe_security;
 pub use server::{RunningServer, Server, ServerBuilder};
 pub use status::ServerStatus;
 pub use version::{APACHE_VERSION, FULL_VERSION};
-
-/// The parts of the server that the simulator runs on its own disks. They are not a stable API.
-#[doc(hidden)]
-pub mod simulation {
-    pub use crate::recovery::{
-        RestoreRules, SnapshotViewSource, TreeRestorer, disk_usage, membership_files,
-        write_snapshot,
-    };
-    pub use crate::storage::ServerStorageHost;
-}
+pub use zk_startup::{Config, ConfigError, DataError, backup, config};

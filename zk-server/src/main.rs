@@ -23,9 +23,9 @@ use zk_server::config::{FourLetterWords, JVM_VARIABLES, ListenAddress, LoadedCon
 use zk_server::logging::{LogFormat, LogWriter};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
-    ServerError, describe_security, local_ensemble, query_role, restart_with_krb5_conf,
-    write_manuals,
+    ServerError, describe_security, local_ensemble, query_role,
 };
+use zk_startup::{DataError, restart_with_krb5_conf, write_manuals};
 use zk_storage::OpenError;
 use zk_tls::GeneratedFiles;
 
@@ -125,7 +125,7 @@ impl DevArgs {
     /// Returns advice if the error means that these servers are already running.
     fn already_running_hint(&self, error: &ServerError) -> Option<String> {
         let is_running = match error {
-            ServerError::DataDir(OpenError::Locked { .. }) => true,
+            ServerError::Data(DataError::DataDir(OpenError::Locked { .. })) => true,
             ServerError::Listen { source, .. } => source.kind() == io::ErrorKind::AddrInUse,
             _ => false,
         };

@@ -14,14 +14,13 @@ use tokio::sync::oneshot;
 use zk_proto::quorum::HistoryId;
 use zk_proto::{EphemeralOwner, Zxid};
 use zk_server_core::Core;
+use zk_startup::{DataError, storage_config};
 use zk_storage::{FileSystem, OpenError, RestoreTarget};
 
 use crate::backup::{
     Backup, BackupError, RESTORED_EPOCH_MAX, creation_epoch, epoch_above, generate_history_id,
 };
 use crate::config::Config;
-use crate::error::ServerError;
-use crate::recovery::storage_config;
 
 /// Why a checked backup was not written.
 #[derive(Debug, thiserror::Error)]
@@ -88,7 +87,7 @@ impl RestoredHistory {
 }
 
 /// Fails if a server with this configuration would refuse to start on `backup`.
-pub(crate) fn check_extended_types(backup: &Backup, config: &Config) -> Result<(), ServerError> {
+pub(crate) fn check_extended_types(backup: &Backup, config: &Config) -> Result<(), DataError> {
     if config.core.extended_types {
         return Ok(());
     }
@@ -97,7 +96,7 @@ pub(crate) fn check_extended_types(backup: &Backup, config: &Config) -> Result<(
     while let Some(node) = nodes.next_node() {
         if let EphemeralOwner::Ttl(_) = EphemeralOwner::from_raw(node.stat.ephemeral_owner, true) {
             let path = node.path.to_owned();
-            return Err(ServerError::TtlWithoutExtendedTypes { path });
+            return Err(DataError::TtlWithoutExtendedTypes { path });
         }
     }
     Ok(())

@@ -35,19 +35,20 @@ use zk_proto::quorum::{EnsembleConfig, HistoryStatus};
 use zk_proto::{TxnDigest, Zxid};
 use zk_server_core::tree::RecoveredState;
 use zk_server_core::{EpochUpdate, QuorumLink, SnapshotView};
+use zk_startup::{
+    DataError, ServerStorageHost, SnapshotViewSource, StorageHandles, complete_state,
+    write_snapshot,
+};
 use zk_storage::{
     FinalState, HistoryReader, JobOutcome, LogReadLimits, MARK_SYNC_IDLE_DELAY, ReclaimOutcome,
     RecoveryReport, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError,
     SnapshotStore, SpaceReclaimer, StorageJob, StorageWorker,
 };
 
-use crate::config::{Config, MembershipFiles, StorageConfig};
+use crate::config::{Config, StorageConfig};
 use crate::error::ServerError;
 use crate::peers::SnapshotStream;
-use crate::recovery::{
-    DiskWriters, RestoreRules, SnapshotViewSource, TreeRestorer, disk_usage, log_damage,
-    log_report, write_snapshot,
-};
+use crate::recovery::{RecoveryProgress, log_report};
 use crate::stats::{ServerStats, count_writes, to_millis};
 
 /// The log thread flushes a batch once it has this size.
@@ -217,17 +218,15 @@ impl StorageThread {
     /// Starts the threads. When the handle is dropped, the log thread writes everything to disk and
     /// ends. The other threads end after it.
     pub(crate) fn start(
-        disk: DiskWriters,
+        disk: StorageHandles<RecoveryProgress>,
         config: &Config,
         stats: &Arc<ServerStats>,
         to_loop: &UnboundedSender<FromStorage>,
     ) -> Result<(Self, StorageJoinHandle), ServerError> {
-        let DiskWriters {
-            log,
+        let StorageHandles {
+            worker,
             snapshots,
             history,
-            epochs,
-            membership,
             space,
             set_aside,
         } = disk;
@@ -251,12 +250,8 @@ impl StorageThread {
             snapshot_thread.run(jobs)
         })?;
         let (to_log, waiting) = channel();
-        let host = ServerStorageHost {
-            rules: RestoreRules::of(config),
-            membership,
-        };
         let log_thread = LogThread {
-            worker: StorageWorker::new(host, log, epochs),
+            worker,
             final_state,
             committed_zxid: Arc::clone(&committed_zxid),
             files_checked_at: Instant::now(),
@@ -392,7 +387,7 @@ fn spawn<T: Send + 'static>(
 }
 
 struct LogThread {
-    worker: StorageWorker<ServerStorageHost>,
+    worker: StorageWorker<ServerStorageHost<RecoveryProgress>>,
     final_state: Receiver<SnapshotView>,
     committed_zxid: Arc<AtomicI64>,
     files_checked_at: Instant,
@@ -411,9 +406,10 @@ struct LogThread {
 impl LogThread {
     fn run(mut self, waiting: &Receiver<RequestBatch>) -> Result<(), ServerError> {
         match self.serve_requests(waiting) {
-            Ok(()) => Ok(self.worker.close()?),
-            Err(ServerError::Log(lost)) if lost.is_file_lost() => {
+            Ok(()) => Ok(self.worker.close().map_err(DataError::from)?),
+            Err(ServerError::Data(DataError::Log(lost))) if lost.is_file_lost() => {
                 let cause = lost.to_string();
+                let lost = DataError::Log(lost);
                 // The loop stops because of this error, unless it is stopping already.
                 let reported = self.to_loop.send(FromStorage::Failed(lost.into()));
                 if let Err(error) = self.rescue_final_state(&cause) {
@@ -458,7 +454,7 @@ impl LogThread {
             };
             if batch.is_err() || self.files_checked_at.elapsed() >= FILE_CHECK_INTERVAL {
                 self.take_committed_zxid();
-                self.worker.check_needed_files()?;
+                self.worker.check_needed_files().map_err(DataError::Log)?;
                 self.files_checked_at = Instant::now();
             }
             match batch {
@@ -602,7 +598,7 @@ impl LogThread {
                 Ok(())
             }
             Err(SnapshotTransferError::Invalid(SnapshotFeedError::Disk(error))) => {
-                Err(error.into())
+                Err(DataError::from(error).into())
             }
             Err(reason) => {
                 warn!(%zxid, %reason, "incomplete snapshot from the leader");
@@ -621,14 +617,12 @@ impl LogThread {
     ) -> Result<Option<RecoveryReport>, ServerError> {
         let (snapshots, report, message) = match self.worker.perform_job(job)? {
             JobOutcome::Reloaded {
-                mut state,
+                state: (mut state, _),
                 report,
                 snapshots,
             } => {
-                log_damage(&state);
-                state.committed_zxid = report.committed_zxid;
+                complete_state(&mut state, &report);
                 wake_reclaim_thread(&self.to_reclaim_thread);
-                state.recovery_size = disk_usage(&report);
                 let message = FromStorage::Reloaded(Box::new(state));
                 (snapshots, Some(report), message)
             }
@@ -711,7 +705,7 @@ enum SnapshotTransferError {
 /// Passes the snapshot from the link to the worker. Returns the bytes after the snapshot, which
 /// belong to the next packets.
 fn feed_snapshot(
-    worker: &mut StorageWorker<ServerStorageHost>,
+    worker: &mut StorageWorker<ServerStorageHost<RecoveryProgress>>,
     chunks: &mut mpsc::Receiver<Bytes>,
 ) -> Result<Bytes, SnapshotTransferError> {
     loop {
@@ -727,49 +721,6 @@ fn feed_snapshot(
             following.extend_from_slice(&chunk);
         }
         return Ok(following.freeze());
-    }
-}
-
-/// The parts of the storage worker that depend on this server.
-#[derive(Debug)]
-pub struct ServerStorageHost {
-    /// The rules for every history that the worker loads.
-    pub rules: RestoreRules,
-    /// The membership files, if this server is in an ensemble that can be reconfigured.
-    pub membership: Option<MembershipFiles>,
-}
-
-impl zk_storage::WorkerHost for ServerStorageHost {
-    type Restorer = TreeRestorer;
-    type State = RecoveredState;
-    type Error = ServerError;
-
-    fn new_restorer(&self) -> TreeRestorer {
-        TreeRestorer::new(self.rules)
-    }
-
-    fn finish_restore(&self, restorer: TreeRestorer) -> Result<RecoveredState, ServerError> {
-        restorer.finish()
-    }
-
-    fn store_snapshot_membership(&mut self, state: &RecoveredState) -> Result<(), ServerError> {
-        match (&mut self.membership, state.tree.config()) {
-            (Some(files), Some(config)) => files
-                .save_as_proposed(&config)
-                .map_err(ServerError::Membership),
-            _ => Ok(()),
-        }
-    }
-
-    fn store_membership(
-        &mut self,
-        active_config: &EnsembleConfig,
-        proposed: Option<&EnsembleConfig>,
-    ) -> Result<(), ServerError> {
-        let files = self.membership.as_mut();
-        let files = files.expect("the membership changes only if there are files for it");
-        let kept = files.save(active_config, proposed);
-        kept.map_err(ServerError::Membership)
     }
 }
 
@@ -831,7 +782,7 @@ impl SnapshotThread {
         let is_wanted = || !self.to_loop.is_closed();
         let file = match write_snapshot(&mut self.snapshots, view, &is_wanted) {
             Err(SnapshotError::Cancelled) => return Ok(()),
-            written => written?,
+            written => written.map_err(DataError::Snapshot)?,
         };
         (self.stats.snapshot_time).add(to_millis(start.elapsed()));
         info!(

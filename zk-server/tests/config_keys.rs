@@ -12,7 +12,7 @@ use zk_proto::{
     TxnRecord, Zxid, session_password,
 };
 use zk_server::config::ConfigSources;
-use zk_server::{Config, RunningServer, Server, ServerError};
+use zk_server::{Config, DataError, RunningServer, Server, ServerError};
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{TxnLogItem, TxnLogReader};
 use zk_testkit::ReservedPort;
@@ -165,7 +165,10 @@ async fn autocreate_false_rejects_missing_directories_and_an_empty_database() {
     let disk = Arc::new(MemoryFileSystem::new());
     let refusal = try_start_on_disk(&disk, "datadir.autocreate=false", "").await;
     let error = refusal.unwrap_err();
-    assert!(matches!(error, ServerError::DataDir(_)), "{error}");
+    assert!(
+        matches!(error, ServerError::Data(DataError::DataDir(_))),
+        "{error}"
+    );
     assert_eq!(error.exit_code(), 3);
 
     let refusal = try_start_on_disk(&disk, "", "-Dzookeeper.db.autocreate=false").await;
@@ -195,7 +198,10 @@ async fn a_log_without_a_snapshot_is_rejected_unless_trust_empty_is_set() {
         disk.lose_file(&snapshot);
     }
     let refusal = try_start_on_disk(&disk, "", "").await;
-    assert!(matches!(refusal.unwrap_err(), ServerError::Recover(_)));
+    assert!(matches!(
+        refusal.unwrap_err(),
+        ServerError::Data(DataError::Recover(_))
+    ));
     let server = start_on_disk(&disk, "snapshot.trust.empty=true").await;
     let mut client = open_session(loopback_address(&server)).await;
     client.call_ok(get_data("/a")).await.unwrap();

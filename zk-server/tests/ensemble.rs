@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use zk_proto::quorum::{Address, InitialMessage, InitialMessageFormat};
 use zk_proto::{Request, Response, ServerId};
 use zk_server::config::ListenAddress;
-use zk_server::{Config, Server, ServerError, ServerStatus, local_ensemble};
+use zk_server::{Config, DataError, Server, ServerError, ServerStatus, local_ensemble};
 use zk_storage::RealFileSystem;
 use zk_testkit::Ensemble;
 use zk_testkit::raw::{AsyncRawClient, get_data, set_data};
@@ -256,7 +256,7 @@ async fn a_server_does_not_run_alone_on_the_data_of_a_member() {
     let alone = || start_when_unlocked(Config::dev(&data, 0));
     let refused = alone().await.unwrap_err();
     assert!(
-        matches!(refused, ServerError::DataOfMember { .. }),
+        matches!(refused, ServerError::Data(DataError::DataOfMember { .. })),
         "{refused}"
     );
     for file in ["acceptedEpoch", "currentEpoch"] {
@@ -296,6 +296,9 @@ async fn reconfig_needs_a_configuration_file() {
     config.core.reconfig_enabled = true;
     let builder = Server::builder().config(config).member(member.membership);
     let refused = builder.start().await.unwrap_err();
-    assert!(matches!(refused, ServerError::NoConfigFile), "{refused}");
+    assert!(
+        matches!(refused, ServerError::Data(DataError::NoConfigFile)),
+        "{refused}"
+    );
     assert_eq!(refused.exit_code(), 2);
 }

@@ -8,7 +8,7 @@ use tempfile::tempdir;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 use zk_proto::{CreateMode, ErrorCode, Request, Response, Zxid};
-use zk_server::{Config, Server, ServerError};
+use zk_server::{Config, DataError, Server, ServerError};
 use zk_storage::FileSystem as _;
 use zk_storage::memory::{FaultRates, MemoryFileSystem};
 use zk_testkit::raw::get_data;
@@ -108,7 +108,10 @@ async fn a_data_directory_is_locked_until_its_server_has_stopped() {
     let config = Config::dev(dir.path(), 0);
     let second = Server::builder().config(config).start().await;
     let error = second.expect_err("the directory is in use");
-    assert!(matches!(error, ServerError::DataDir(_)), "{error}");
+    assert!(
+        matches!(error, ServerError::Data(DataError::DataDir(_))),
+        "{error}"
+    );
     assert_eq!(error.exit_code(), 3);
     server.shutdown().await.unwrap();
     let server = start_server(dir.path(), |_| {}).await;
@@ -150,7 +153,10 @@ async fn a_failed_sync_stops_the_server_without_an_acknowledgement() {
     client.send(&[create_request("/b", b"")]).await.unwrap();
     client.wait_for_close().await.unwrap();
     let error = timeout(WAIT_MAX, server.wait()).await.unwrap().unwrap_err();
-    assert!(matches!(error, ServerError::Log(_)), "{error}");
+    assert!(
+        matches!(error, ServerError::Data(DataError::Log(_))),
+        "{error}"
+    );
     assert_eq!(error.exit_code(), 1);
     server.shutdown().await.unwrap();
 }
@@ -184,7 +190,10 @@ async fn a_server_with_a_failed_log_unlocks_its_directory_before_it_ends() {
         gated.open_gate();
     });
     let ended = timeout(WAIT_MAX, running.wait()).await.unwrap();
-    assert!(matches!(ended, Err(ServerError::Log(_))), "{ended:?}");
+    assert!(
+        matches!(ended, Err(ServerError::Data(DataError::Log(_)))),
+        "{ended:?}"
+    );
     disk.disk.set_fault_rates(0, FaultRates::default());
     let again = server(disk).await;
     gate_opener.await.unwrap();
@@ -314,7 +323,10 @@ async fn fail_disk_under_load(rounds: u64) {
         disk.disk.set_fault_rates(round, FAILING_FILE_CREATION);
         disk.open_gate();
         let error = timeout(WAIT_MAX, server.wait()).await.unwrap().unwrap_err();
-        assert!(matches!(error, ServerError::Log(_)), "{round}: {error}");
+        assert!(
+            matches!(error, ServerError::Data(DataError::Log(_))),
+            "{round}: {error}"
+        );
         clients.join_all().await;
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use zk_client::{ClientConfig, ClientLogin, StoreFile, TlsConfig};
 use zk_sasl::JaasFile;
-use zk_server::config::{JVM_VARIABLES, JvmFlags, parse_jaas_path, parse_properties};
+use zk_startup::config::{JVM_VARIABLES, JvmFlags, parse_jaas_path, parse_properties};
 
 use crate::error::{CliError, Result};
 
@@ -231,7 +231,7 @@ fn check_krb5_conf(named: Option<PropertyValue>) -> Result {
     };
     Err(usage(
         origin,
-        zk_server::restart_with_krb5_conf(Path::new(&text)),
+        zk_startup::restart_with_krb5_conf(Path::new(&text)),
     ))
 }
 

@@ -104,7 +104,7 @@ fn run(cli: Cli) -> Result<u8> {
             block_on(run_until_ctrl_c(member::run(&options, &verb))).map(|()| 0)
         }
         Some(CliCommand::Manuals { share }) => {
-            zk_server::write_manuals(Cli::definition(), &share)?;
+            zk_startup::write_manuals(Cli::definition(), &share)?;
             Ok(0)
         }
         Some(CliCommand::Doctor) => block_on(run_until_ctrl_c(doctor::run(&options))),

@@ -143,7 +143,6 @@ pub enum JobOutcome<S> {
 
 /// Why a job failed. The server must stop, because only a restart can find out what is on disk.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum JobError {
     /// The log cannot be written.
     #[error(transparent)]

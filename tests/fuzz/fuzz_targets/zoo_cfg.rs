@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use libfuzzer_sys::fuzz_target;
-use zk_server::Config;
-use zk_server::config::{ConfigError, ConfigSources, LoadedConfig};
+use zk_startup::Config;
+use zk_startup::config::{ConfigError, ConfigSources, LoadedConfig};
 
 /// Separates the texts in the input. They are the file, `SERVER_JVMFLAGS`, the overrides (one in
 /// each line), `myid` and `JVMFLAGS`.

@@ -21,11 +21,11 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 use zk_proto::Zxid;
 use zk_server_core::Core;
+use zk_startup::SnapshotViewSource;
 
 use super::access::{AdminCaller, AdminError, RateLimiter, authorize};
 use super::commands::success_response;
 use crate::context::ServerContext;
-use crate::recovery::SnapshotViewSource;
 
 /// Chunks that wait for the client. Each has about 64 KiB, or one larger znode.
 const QUEUED_CHUNKS_MAX: usize = 4;

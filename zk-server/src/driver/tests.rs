@@ -29,7 +29,7 @@ async fn standalone_driver(clock: ServerClock) -> ServerDriver {
     };
     let opened = opening.await.unwrap().unwrap();
     let (to_loop, from_storage) = mpsc::unbounded_channel();
-    let (storage, _) = StorageThread::start(opened.disk, &config, &stats, &to_loop).unwrap();
+    let (storage, _) = StorageThread::start(opened.storage, &config, &stats, &to_loop).unwrap();
     let (to_core, messages) = mpsc::channel(MESSAGES_WAITING_MAX);
     let (to_queries, queries) = mpsc::channel(QUERIES_WAITING_MAX);
     ServerDriver {

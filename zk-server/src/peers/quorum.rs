@@ -26,6 +26,7 @@ use tracing::{debug, info};
 use zk_proto::quorum::{FromLeader, FromLearner, Packet, split_packet};
 use zk_proto::{DecodeError, ServerId};
 use zk_server_core::{LearnerPort, QuorumLink, SnapshotView};
+use zk_startup::SnapshotViewSource;
 use zk_storage::send_snapshot;
 use zk_tls::MaybeTlsStream;
 
@@ -34,7 +35,6 @@ use super::{FromPeer, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses
 use crate::log_limit::warn_limited;
 use crate::net;
 use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
-use crate::recovery::SnapshotViewSource;
 use crate::stats::LearnerStats;
 
 /// Maximum number of connected learners. Members and other servers are counted separately.

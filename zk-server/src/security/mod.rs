@@ -7,10 +7,6 @@ mod handshake_worker;
 mod port_tls;
 mod report;
 
-use std::io;
-use std::os::unix::process::CommandExt as _;
-use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -187,22 +183,6 @@ impl Security {
         }
         self.has_stale_stores.store(is_stale, Relaxed);
     }
-}
-
-/// Replaces this process by the same command with `KRB5_CONFIG`. The Kerberos library finds its
-/// configuration only there, and a process with threads cannot change its environment safely.
-/// Returns only after an error.
-#[doc(hidden)]
-#[must_use]
-pub fn restart_with_krb5_conf(path: &Path) -> io::Error {
-    let mut again = match std::env::current_exe() {
-        Ok(program) => Command::new(program),
-        Err(error) => return error,
-    };
-    again
-        .args(std::env::args_os().skip(1))
-        .env("KRB5_CONFIG", path)
-        .exec()
 }
 
 #[expect(

@@ -10,7 +10,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::{TempDir, tempdir};
 use tokio::time::{sleep, timeout};
 use zk_proto::{Auth, ConnectRequest, Create, CreateMode, ErrorCode, OpCode, Request, Xid};
-use zk_server::{Config, RunningServer, Server, ServerError, ServerStatus};
+use zk_server::{Config, DataError, RunningServer, Server, ServerError, ServerStatus};
 use zk_storage::OpenError;
 use zk_testkit::raw::{AsyncRawClient, create_op, is_disconnect, send_four_letter_word_async};
 use zk_testkit::{Ensemble, Member};
@@ -49,7 +49,7 @@ pub(crate) async fn start_when_unlocked(config: Config) -> Result<RunningServer,
     let start = async {
         loop {
             match Server::builder().config(config.clone()).start().await {
-                Err(ServerError::DataDir(OpenError::Locked { .. })) => {}
+                Err(ServerError::Data(DataError::DataDir(OpenError::Locked { .. }))) => {}
                 result => return result,
             }
         }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow};
 use clap::Args;
 use serde_json::json;
 use tokio::sync::mpsc;
-use zk_server::backup::{Backup, BackupError};
+use zk_startup::backup::{Backup, BackupError};
 use zk_storage::RealFileSystem;
 
 use crate::args::GlobalOptions;

@@ -9,8 +9,8 @@ use anyhow::{anyhow, ensure};
 use jiff::Timestamp;
 use serde_json::json;
 use zk_proto::Zxid;
-use zk_server::Config;
-use zk_server::backup::{Backup, BackupError, clock_epoch, generate_history_id};
+use zk_startup::Config;
+use zk_startup::backup::{Backup, BackupError, clock_epoch, generate_history_id};
 use zk_storage::{RealFileSystem, RestoreTarget, SetAsideStore, StorageConfig};
 
 use super::RestoreArgs;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use zk_proto::Zxid;
-use zk_server::backup::{Backup, BackupError, ReplayEnd};
+use zk_startup::backup::{Backup, BackupError, ReplayEnd};
 use zk_storage::{RealFileSystem, StoredHistory};
 
 use crate::args::{ExistingNodePolicy, GlobalOptions, parse_hex, parse_znode_path};

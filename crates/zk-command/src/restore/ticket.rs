@@ -9,7 +9,7 @@ use std::str::FromStr;
 use anyhow::{Result, ensure};
 use zk_proto::Zxid;
 use zk_proto::quorum::HistoryId;
-use zk_server::backup::epoch_above;
+use zk_startup::backup::epoch_above;
 
 /// A restore waits at most this long until the clock has reached its epoch.
 pub(super) const CLOCK_WAIT_SECONDS_MAX: u32 = 30;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use zk_client::Client;
 use zk_proto::{EphemeralOwner, Zxid};
-use zk_server::backup::Backup;
+use zk_startup::backup::Backup;
 use zk_storage::RealFileSystem;
 use zk_testkit::TestServer;
 

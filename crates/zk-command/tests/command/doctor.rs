@@ -1,6 +1,6 @@
 //! `zk doctor` finds what is wrong with real servers.
 
-use zk_server::config::FourLetterWords;
+use zk_startup::config::FourLetterWords;
 use zk_testkit::Ensemble;
 
 use super::*;

@@ -1,6 +1,6 @@
 //! zk honours the options and the flags for TLS and SASL, and its advice fits the error.
 
-use zk_server::config::{ServerLogin, TlsConfig};
+use zk_startup::config::{ServerLogin, TlsConfig};
 use zk_testkit::Ensemble;
 
 use super::*;

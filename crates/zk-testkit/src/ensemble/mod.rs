@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use zk_client::{Client, ClientBuilder, ClientConfig};
 use zk_proto::SessionId;
-use zk_server::{Config, RunningServer, ServerError};
+use zk_server::{Config, DataError, RunningServer, ServerError};
 use zk_storage::{FileSystem, OpenError};
 
 use crate::server::expire_session;
@@ -300,7 +300,9 @@ impl Member {
                     self.process = Some(process);
                 }
                 // The storage threads of a killed member end shortly after its tasks.
-                Err(Error::Server(ServerError::DataDir(OpenError::Locked { .. })))
+                Err(Error::Server(ServerError::Data(DataError::DataDir(OpenError::Locked {
+                    ..
+                }))))
                     if Instant::now() < deadline =>
                 {
                     sleep(POLL_INTERVAL).await

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use zk_server::backup::{Backup, ReplayEnd};
+use zk_startup::backup::{Backup, ReplayEnd};
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{
     SetAsideCopy, SetAsideKind, SetAsideStore, StoredHistory, TxnLogItem, TxnLogReader,

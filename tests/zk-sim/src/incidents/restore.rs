@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use zk_proto::quorum::HistoryId;
-use zk_server::backup::epoch_above;
+use zk_startup::backup::epoch_above;
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{RestoreTarget, StorageConfig};
 

@@ -11,13 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use zk_proto::Zxid;
 use zk_proto::quorum::{EnsembleConfig, HistoryStatus};
-use zk_server::simulation::{disk_usage, write_snapshot};
 use zk_server_core::tree::RecoveredState;
 use zk_server_core::{EpochUpdate, SnapshotView};
+use zk_startup::{StorageHandles, complete_state, write_snapshot};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-    Epochs, HistoryError, HistoryReader, LogReadLimits, LogWriter, ReclaimOutcome,
-    SnapshotFeedError, SnapshotStore, SpaceReclaimer, StorageWorker,
+    Epochs, HistoryError, HistoryReader, LogReadLimits, ReclaimOutcome, SnapshotFeedError,
+    SnapshotStore, SpaceReclaimer, StorageWorker,
 };
 
 use super::planted_storage::ShadowStorage;
@@ -120,24 +120,21 @@ pub(crate) struct SimStorage {
 impl SimStorage {
     pub(super) fn new(
         plan: &WorldPlan,
-        host: SimStorageHost,
+        handles: StorageHandles<RecoveredHistory>,
         shadow_storage: ShadowStorage,
-        epochs: Option<Epochs>,
-        log: LogWriter,
-        snapshots: SnapshotStore,
-        (history, space): (HistoryReader, SpaceReclaimer),
+        last_zxid: Zxid,
     ) -> Self {
         Self {
             plan: plan.disk.clone(),
-            last_zxid: log.flushed_zxid(),
+            last_zxid,
             newest_snapshot: Zxid::ZERO,
             planted_bug: plan.planted_bug,
             shadow_storage,
             is_reported_early: false,
-            worker: StorageWorker::new(host, log, epochs),
-            snapshots: Some(snapshots),
-            history,
-            space,
+            worker: handles.worker,
+            snapshots: Some(handles.snapshots),
+            history: handles.history,
+            space: handles.space,
             is_receiving_snapshot: false,
             queued_requests: VecDeque::new(),
             current_work: None,
@@ -315,8 +312,7 @@ impl SimStorage {
                 self.return_snapshot_store(snapshots);
                 self.last_zxid = report.last_zxid;
                 self.newest_snapshot = read.snapshot_zxid;
-                recovered.recovery_size = disk_usage(&report);
-                recovered.committed_zxid = report.committed_zxid;
+                complete_state(&mut recovered, &report);
                 read.set_aside = report.set_aside.map(|copy| copy.kind);
                 DiskOutcome::Reloaded(Box::new(recovered), read)
             }

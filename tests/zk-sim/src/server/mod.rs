@@ -21,22 +21,15 @@ use std::time::Duration;
 
 use zk_proto::quorum::{HistoryId, ServerState};
 use zk_proto::{ServerId, Zxid};
-use zk_server::simulation::{
-    RestoreRules, ServerStorageHost, disk_usage, membership_files, write_snapshot,
-};
-use zk_server_core::election::ElectionConfig;
 use zk_server_core::election::links::{ElectionLinks, LinksConfig};
 use zk_server_core::membership::KnownMemberships;
-use zk_server_core::tree::RecoveredState;
-use zk_server_core::{
-    AuthConfig, Core, CoreConfig, Effect, Input, InputTime, MemberSettings, ReaperConfig,
-};
+use zk_server_core::{Core, Input, InputTime};
+use zk_startup::{LoadedMember, LoadedServer, LockedDirectories, StartEntropy, storage_config};
+use zk_storage::FileSystem;
 use zk_storage::memory::MemoryFileSystem;
-use zk_storage::{FileSystem, RecoveredFrom, Storage, StorageConfig, WorkerHost as _};
 
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
-use crate::file_damage::DATA_DIR;
 use crate::plan::{WorldPlan, server_id_of};
 use crate::schedule::{Incarnation, ServerIndex, SimEvent};
 use clock::MachineClock;
@@ -48,9 +41,8 @@ pub(crate) use restore::RecoveredHistory;
 use restore::SimStorageHost;
 pub(crate) use volume::VolumeState;
 
-/// The credentials of the super user, and the digest of them that the servers know.
+/// The credentials of the super user.
 pub(crate) const SUPER_USER: &str = "super:secret";
-const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 /// The largest number of operations in a multi.
 pub(crate) const MULTI_OPS_MAX: usize = 1_000;
 
@@ -156,87 +148,43 @@ impl SimServer {
         }
     }
 
+    /// Runs the production start.
     fn recover_process(
-        &mut self,
+        &self,
         ctx: &mut SimContext,
         now: InputTime,
     ) -> Result<(SimProcess, RecoveredHistory), StorageFailure> {
-        let plan = &ctx.plan;
-        let file_system = self.file_system(plan);
-        let storage = Storage::open(Arc::clone(&file_system), storage_config(plan))?;
-        let config = self.load_config(plan, &*file_system)?;
-        let members = config.membership.as_ref().ok_or("no members")?.to_known();
-        let host = SimStorageHost {
-            server: ServerStorageHost {
-                rules: RestoreRules::of(&config),
-                membership: membership_files(&config, file_system)?,
-            },
-            hash_seed: plan.seed,
-        };
-        let mut restorer = host.new_restorer();
-        let is_standalone = ctx.checker.is_first_server_standalone && self.index == 0;
-        let mut on_disk = if is_standalone {
-            storage.recover(&mut restorer)?
-        } else {
-            storage.recover_or_set_aside(&mut restorer)?
-        };
-        let (mut recovered, read) = host.finish_restore(restorer)?;
-        recovered.recovery_size = disk_usage(&on_disk.report);
-        recovered.committed_zxid = on_disk.report.committed_zxid;
-        ctx.checker.on_recovered(ctx.now, self.index, &recovered);
-        let epochs = if is_standalone {
-            on_disk
-                .epochs
-                .tag_as_standalone(self.unused_history_id(plan))?;
-            None
-        } else {
-            Some(on_disk.epochs.load()?)
-        };
-        if on_disk.report.from == RecoveredFrom::Empty {
-            self.write_first_snapshot(plan, &mut on_disk.snapshots, &host, now)?;
-        }
-        let mut core = match &epochs {
-            None => Core::standalone(self.core_config(plan), recovered, now),
-            Some(epochs) => self.new_member_core(ctx, &members, epochs, recovered, now),
-        };
-        core.begin_snapshot_if_due();
+        let file_system = self.file_system(&ctx.plan);
+        let config = self.load_config(ctx, &*file_system)?;
+        let entropy = self.start_entropy(&ctx.plan);
+        let directories = LockedDirectories::open(&config, file_system)?;
+        let mut loaded = directories.load::<RecoveredHistory>(entropy)?;
+        ctx.checker.on_recovered(ctx.now, self.index, &loaded.state);
+        record_start_coverage(ctx, &loaded);
         let mut links = ElectionLinks::new(LinksConfig::new(self.id, ctx.random.next()));
-        if !is_standalone {
-            links.set_members(now.monotonic, members.voters());
-        }
-        ctx.net.machine_mut(self.index.into()).has_peer_ports = !is_standalone;
-        if members.proposed().is_some() {
-            ctx.checker
-                .record_coverage(CoveragePoint::RestartDuringReconfig);
-        }
-        if read.is_snapshot_from_leader {
-            ctx.checker.record_coverage(CoveragePoint::RestartAfterSnap);
-        }
-        if on_disk.report.torn_tail.is_some() {
-            ctx.checker.record_coverage(CoveragePoint::LogTorn);
-        }
-        if !on_disk.report.skipped_snapshots.is_empty() {
-            ctx.checker
-                .record_coverage(CoveragePoint::SnapshotUnreadable);
-        }
-        let apart = ShadowStorage {
+        let members = match &mut loaded.member {
+            Some(member) => {
+                self.adjust_member(ctx, member);
+                links.set_members(now.monotonic, member.memberships.voters());
+                member.memberships.clone()
+            }
+            None => KnownMemberships::new(ctx.plan.initial_membership(), None),
+        };
+        let has_peer_ports = loaded.member.is_some();
+        let last_zxid = loaded.report.last_zxid;
+        let read = std::mem::take(&mut loaded.observer);
+        let started = loaded.start(now)?;
+        ctx.net.machine_mut(self.index.into()).has_peer_ports = has_peer_ports;
+        let shadow = ShadowStorage {
             disk: self.disk.clone(),
-            config: storage_config(plan),
-            host: host.to_reader(),
+            config: storage_config(&config),
+            host: SimStorageHost::new(&config, entropy.hash_seed),
             received_snapshot: (Zxid::ZERO, Vec::new()),
         };
-        let mut disk = SimStorage::new(
-            plan,
-            host,
-            apart,
-            epochs,
-            on_disk.log,
-            on_disk.snapshots,
-            (on_disk.history, on_disk.space),
-        );
+        let mut disk = SimStorage::new(&ctx.plan, started.storage, shadow, last_zxid);
         disk.slowdown = self.disk_slowdown;
         disk.newest_snapshot = read.snapshot_zxid;
-        Ok((SimProcess::new(core, links, disk, members), read))
+        Ok((SimProcess::new(started.core, links, disk, members), read))
     }
 
     fn file_system(&self, plan: &WorldPlan) -> Arc<dyn FileSystem> {
@@ -247,109 +195,32 @@ impl SimServer {
         }
     }
 
-    /// Writes a snapshot of the empty tree. A log never exists without a snapshot.
-    fn write_first_snapshot(
-        &self,
-        plan: &WorldPlan,
-        snapshots: &mut zk_storage::SnapshotStore,
-        host: &SimStorageHost,
-        now: InputTime,
-    ) -> Result<(), StorageFailure> {
-        let (empty, _) = host.finish_restore(host.new_restorer())?;
-        let mut core = Core::standalone(self.core_config(plan), empty, now);
-        core.begin_snapshot();
-        let effects: Vec<_> = core.drain_effects().collect();
-        for effect in effects {
-            let Effect::Snapshot(view) = effect else {
-                unreachable!("nothing else was asked for");
-            };
-            write_snapshot(snapshots, view, &|| true)?;
-        }
-        Ok(())
-    }
-
-    fn core_config(&self, plan: &WorldPlan) -> CoreConfig {
-        let mut defaults = CoreConfig::default();
-        if let Some(bytes) = plan.txn_bytes_max {
-            defaults.limits.txn_bytes_max = bytes;
-        }
-        CoreConfig {
-            server_id: u8::try_from(self.id.0).expect("few servers"),
-            seed: plan.seed ^ u64::from(self.incarnation) << 8 ^ u64::from(self.index),
-            session_id_key: (u128::from(plan.seed) << 64 | u128::from(self.incarnation))
-                .to_le_bytes(),
-            tick: plan.tick,
-            session_timeout_min: plan.tick * 2,
-            session_timeout_max: plan.tick * 20,
-            extended_types: plan.extended_types,
-            digest: plan.digest,
-            close_session_paths: plan.close_session_paths,
-            snapshot_txns: plan.snapshot_txns,
-            turn_steps: plan.turn_steps,
-            long_write_steps: plan.turn_steps.max(100),
-            reconfig_enabled: plan.has_reconfigs,
-            auth: AuthConfig {
-                super_digest: Some(SUPER_DIGEST.into()),
-                ..defaults.auth
-            },
-            reaper: ReaperConfig {
-                check_interval: plan.reap_interval,
-                ..ReaperConfig::default()
-            },
-            ..defaults
+    fn start_entropy(&self, plan: &WorldPlan) -> StartEntropy {
+        let core_seed = plan.seed ^ u64::from(self.incarnation) << 8 ^ u64::from(self.index);
+        let session_id_key = u128::from(plan.seed) << 64 | u128::from(self.incarnation);
+        StartEntropy {
+            hash_seed: plan.seed,
+            core_seed,
+            session_id_key: session_id_key.to_le_bytes(),
+            unused_history_id: HistoryId(u128::from(core_seed) << 64),
         }
     }
 
-    fn unused_history_id(&self, plan: &WorldPlan) -> HistoryId {
-        HistoryId(u128::from(self.core_config(plan).seed) << 64)
-    }
-
-    fn new_member_core(
-        &self,
-        ctx: &SimContext,
-        members: &KnownMemberships,
-        epochs: &zk_storage::Epochs,
-        recovered: RecoveredState,
-        now: InputTime,
-    ) -> Core {
+    /// Changes the settings that no key of `zoo.cfg` can, and does the part of the start that needs
+    /// the network.
+    fn adjust_member(&self, ctx: &SimContext, member: &mut LoadedMember) {
         let plan = &ctx.plan;
-        let mut settings = MemberSettings {
-            id: self.id,
-            tick: plan.tick,
-            init_limit: plan.init_limit,
-            sync_limit: plan.sync_limit,
-            leader_serves: plan.leader_serves,
-            recent_txns: plan.recent_txns,
-            dial_delay: Duration::from_millis(100),
-            force_snapshot_sync: false,
-            sync_asks_quorum: plan.sync_asks_quorum,
-            voters_min: 2,
-            // A server that reaches no other one cannot know that its volume is wrong.
-            read_only_after: plan.read_only_after.filter(|_| !self.has_wrong_volume()),
-            has_observer_masters: plan.observer_masters,
-            epoch_txns_max: plan.epoch_txns_max,
-            history: epochs.history(),
-            unused_history_id: self.unused_history_id(plan),
-            // The real server finds this out with `srvr`.
-            awaited_server: (ctx.checker.is_first_server_standalone).then_some(ServerId(1)),
-        };
-        if let Some(planted) = plan.planted_bug {
-            planted::distort_settings(planted, &mut settings);
+        let settings = &mut member.settings;
+        settings.epoch_txns_max = plan.epoch_txns_max;
+        // A server that reaches no other one cannot know that its volume is wrong.
+        settings.read_only_after = plan.read_only_after.filter(|_| !self.has_wrong_volume());
+        // The real server finds this out with `srvr`.
+        if member.is_empty && ctx.checker.is_first_server_standalone {
+            settings.awaited_server = Some(ServerId(1));
         }
-        let core_config = CoreConfig {
-            local_sessions: plan.local_sessions,
-            ..self.core_config(plan)
-        };
-        let election = ElectionConfig::new(self.id);
-        Core::ensemble_member(
-            core_config,
-            settings,
-            election,
-            members.clone(),
-            (epochs.accepted(), epochs.current()),
-            recovered,
-            now,
-        )
+        if let Some(planted) = plan.planted_bug {
+            planted::distort_settings(planted, settings);
+        }
     }
 
     /// Crashes the server. The current work of its storage has taken effect in part.
@@ -466,10 +337,19 @@ pub(crate) fn is_leading(core: &Core) -> bool {
     matches!(core.state(), None | Some(ServerState::Leading))
 }
 
-fn storage_config(plan: &WorldPlan) -> StorageConfig {
-    StorageConfig {
-        pre_alloc_bytes: plan.disk.pre_alloc_bytes,
-        txn_log_size_limit_bytes: plan.disk.log_bytes_max,
-        ..StorageConfig::new(DATA_DIR)
+fn record_start_coverage(ctx: &mut SimContext, loaded: &LoadedServer<RecoveredHistory>) {
+    let checker = &mut ctx.checker;
+    let member = loaded.member.as_ref();
+    if member.is_some_and(|member| member.memberships.proposed().is_some()) {
+        checker.record_coverage(CoveragePoint::RestartDuringReconfig);
+    }
+    if loaded.observer.is_snapshot_from_leader {
+        checker.record_coverage(CoveragePoint::RestartAfterSnap);
+    }
+    if loaded.report.torn_tail.is_some() {
+        checker.record_coverage(CoveragePoint::LogTorn);
+    }
+    if !loaded.report.skipped_snapshots.is_empty() {
+        checker.record_coverage(CoveragePoint::SnapshotUnreadable);
     }
 }

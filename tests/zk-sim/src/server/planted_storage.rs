@@ -5,10 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use zk_proto::Zxid;
 use zk_server_core::tree::RecoveredState;
+use zk_startup::DataError;
 use zk_storage::memory::MemoryFileSystem;
-use zk_storage::{JobOutcome, Storage, StorageConfig, StorageJob, StorageWorker, WorkerHost as _};
+use zk_storage::{
+    JobError, JobOutcome, Storage, StorageConfig, StorageJob, StorageWorker, WorkerHost as _,
+};
 
-use super::disk::StorageFailure;
 use super::restore::{RecoveredHistory, SimStorageHost};
 use crate::planted::PlantedBug;
 
@@ -33,7 +35,7 @@ impl ShadowStorage {
         worker: &mut StorageWorker<SimStorageHost>,
         job: StorageJob,
         last: Zxid,
-    ) -> Result<JobOutcome<RestoredState>, StorageFailure> {
+    ) -> Result<JobOutcome<RestoredState>, DataError> {
         match (planted, job) {
             (PlantedBug::MembersForgotten, StorageJob::StoreMembership { .. }) => {
                 Ok(JobOutcome::Completed)
@@ -71,26 +73,28 @@ impl ShadowStorage {
         self.received_snapshot.1.push(bytes.clone());
     }
 
-    fn open_storage(&self) -> Result<Storage, StorageFailure> {
+    fn open_storage(&self) -> Result<Storage, DataError> {
         let disk = self.disk.fork();
         disk.kill_process();
         Ok(Storage::open(Arc::new(disk), self.config.clone())?)
     }
 
-    fn recover_state(&self) -> Result<RestoredState, StorageFailure> {
+    fn recover_state(&self) -> Result<RestoredState, DataError> {
         let mut restorer = self.host.new_restorer();
         self.open_storage()?.recover(&mut restorer)?;
         self.host.finish_restore(restorer)
     }
 
-    fn restore_received_snapshot(&self) -> Result<RestoredState, StorageFailure> {
+    fn restore_received_snapshot(&self) -> Result<RestoredState, DataError> {
         let (zxid, pieces) = &self.received_snapshot;
         let mut restorer = self.host.new_restorer();
         let mut install = self
             .open_storage()?
-            .receive_snapshot(*zxid, &mut restorer)?;
+            .receive_snapshot(*zxid, &mut restorer)
+            .map_err(JobError::from)?;
         for piece in pieces {
-            install.feed(piece.clone(), &mut restorer)?;
+            let fed = install.feed(piece.clone(), &mut restorer);
+            fed.expect("the worker has accepted these bytes");
         }
         self.host.finish_restore(restorer)
     }

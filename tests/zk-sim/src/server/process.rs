@@ -8,13 +8,13 @@ use zk_proto::{
     ConnectRequest, ErrorCode, Reader, Record as _, ReplyHeader, Request, RequestHeader, Response,
     ServerId, TxnHeader, Xid, split_frame, write_frame,
 };
-use zk_server::simulation::SnapshotViewSource;
 use zk_server_core::election::links::ElectionLinks;
 use zk_server_core::membership::KnownMemberships;
 use zk_server_core::{
     ConnId, Core, Effect, EpochUpdate, HaltReason, IncomingRequest, Input, LeaveReason,
     QuorumEffect, QuorumInput, QuorumLink, QuorumWarning, WatchNotification,
 };
+use zk_startup::SnapshotViewSource;
 
 use super::disk::{DiskOutcome, DiskRequest, SimStorage};
 use super::{MULTI_OPS_MAX, SimServer};

@@ -64,15 +64,13 @@ pub use admin::{AdminConfig, ConsoleMode};
 pub use client_port::{ClientPortConfig, SecurePortConfig};
 pub use document::reference_markdown;
 pub use effective::{EffectiveConfig, EffectiveSetting};
-pub use error::ConfigError;
-pub(crate) use error::invalid;
+pub use error::{ConfigError, invalid};
 pub use four_letter::FourLetterWords;
 pub use jvm_flags::{JVM_VARIABLES, JvmFlags};
 pub use limits::LimitsConfig;
 pub use load::{ConfigSources, LoadedConfig};
 pub use membership_files::MembershipFileError;
-#[doc(hidden)]
-pub use membership_files::MembershipFiles;
+pub(crate) use membership_files::MembershipFiles;
 pub use metrics::MetricsConfig;
 pub use properties::{InvalidEscapeError, Property, parse as parse_properties};
 pub use quorum::{Membership, QuorumConfig};
@@ -130,5 +128,5 @@ pub struct Config {
     pub metrics: MetricsConfig,
     /// The settings that were given, as names and texts, without secrets. The admin server shows
     /// them.
-    pub(crate) explicit_settings: Vec<(String, String)>,
+    pub explicit_settings: Vec<(String, String)>,
 }

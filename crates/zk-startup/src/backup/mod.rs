@@ -16,9 +16,10 @@ use zk_storage::{
     StoredHistoryError,
 };
 
-use crate::recovery::SnapshotViewSource;
-pub(crate) use epoch::creation_epoch;
-pub use epoch::{RESTORED_EPOCH_MAX, clock_epoch, epoch_above, generate_history_id};
+use crate::SnapshotViewSource;
+pub use epoch::{
+    RESTORED_EPOCH_MAX, clock_epoch, creation_epoch, epoch_above, generate_history_id,
+};
 use loader::BackupLoader;
 
 /// The tree and the sessions of a backup, in memory.

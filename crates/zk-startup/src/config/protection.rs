@@ -25,8 +25,8 @@ impl Config {
     }
 
     /// Whether no client can connect without a certificate.
-    #[cfg(feature = "console")]
-    pub(crate) fn requires_client_certificates(&self) -> bool {
+    #[must_use]
+    pub fn requires_client_certificates(&self) -> bool {
         let port = &self.client_port;
         let has_only_tls = port.address == super::ListenAddress::Nowhere && port.secure.is_some();
         has_only_tls && port.tls.client_auth == ClientAuth::Need
@@ -47,7 +47,8 @@ impl Config {
     }
 
     /// Whether every other server must show a certificate or log in.
-    pub(crate) fn authenticates_members(&self) -> bool {
+    #[must_use]
+    pub fn authenticates_members(&self) -> bool {
         let quorum = &self.quorum;
         let has_only_tls = quorum.dials_tls && !quorum.accepts_tls_and_plain;
         self.sasl.requires_peer_login || has_only_tls && quorum.tls.client_auth == ClientAuth::Need

@@ -5,7 +5,6 @@ use zk_proto::quorum::Host;
 
 /// The address part of a listening socket.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum ListenAddress {
     /// Every interface, IPv4 and IPv6.
     ///

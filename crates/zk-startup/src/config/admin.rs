@@ -41,13 +41,15 @@ pub struct AdminConfig {
 }
 
 impl AdminConfig {
-    pub(crate) const fn has_tls(&self) -> bool {
+    /// Whether the admin server runs and accepts HTTPS.
+    #[must_use]
+    pub const fn has_tls(&self) -> bool {
         self.is_enabled && (self.forces_https || self.accepts_https)
     }
 
     /// Whether only programs on this machine can connect.
-    #[cfg(feature = "console")]
-    pub(crate) fn is_private(&self) -> bool {
+    #[must_use]
+    pub fn is_private(&self) -> bool {
         match &self.address {
             ListenAddress::Host(host) => ["localhost", "127.0.0.1", "::1"].contains(&&**host),
             address => *address == ListenAddress::Loopback,

@@ -69,7 +69,7 @@ pub enum MembershipFileError {
 
 /// The files, and the versions of the memberships in them.
 #[derive(Debug)]
-pub struct MembershipFiles {
+pub(crate) struct MembershipFiles {
     file_system: Arc<dyn FileSystem>,
     /// `zoo.cfg`.
     path: PathBuf,

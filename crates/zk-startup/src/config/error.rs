@@ -29,7 +29,8 @@ pub enum ConfigError {
 }
 
 /// Creates a [`ConfigError::Invalid`].
-pub(crate) fn invalid(place: impl Display, message: impl Display) -> ConfigError {
+#[must_use]
+pub fn invalid(place: impl Display, message: impl Display) -> ConfigError {
     ConfigError::Invalid {
         place: place.to_string(),
         message: message.to_string(),

@@ -30,7 +30,8 @@ impl Membership {
 
     /// Returns `None` if no file has a line for `id`. A server that is not a member yet must be
     /// able to start, because a reconfig in progress may need its vote.
-    pub(crate) fn from_files(
+    #[must_use]
+    pub fn from_files(
         id: ServerId,
         ensemble: EnsembleConfig,
         proposed: Option<EnsembleConfig>,
@@ -52,7 +53,6 @@ impl Membership {
     }
 
     /// The memberships with which the core starts.
-    #[doc(hidden)]
     #[must_use]
     pub fn to_known(&self) -> KnownMemberships {
         KnownMemberships::new(self.ensemble.clone(), self.proposed.clone())

@@ -20,24 +20,32 @@ pub struct TlsSettings {
 }
 
 impl TlsSettings {
-    pub(crate) fn for_accepting(&self) -> TlsConfig {
+    /// The stores and rules for the connections that this server accepts.
+    #[must_use]
+    pub fn for_accepting(&self) -> TlsConfig {
         let mut config = self.files.clone();
         config.trust_store = self.accept_trust_store.clone().or(config.trust_store);
         config
     }
 
-    pub(crate) fn for_dialling(&self) -> TlsConfig {
+    /// The stores and rules for the connections that this server opens.
+    #[must_use]
+    pub fn for_dialling(&self) -> TlsConfig {
         let mut config = self.files.clone();
         config.key_store = self.dial_key_store.clone().or(config.key_store);
         config
     }
 
     /// Whether this server requests a certificate when it accepts a connection.
-    pub(crate) fn requests_certificates(&self) -> bool {
+    #[must_use]
+    pub fn requests_certificates(&self) -> bool {
         self.client_auth != ClientAuth::None && self.for_accepting().trust_store.is_some()
     }
 
-    pub(crate) const fn checks_client_host(&self) -> bool {
+    /// Whether the certificate of the other side must name its host, when this server accepts a
+    /// connection.
+    #[must_use]
+    pub const fn checks_client_host(&self) -> bool {
         self.verifies_client_host && self.files.verifies_host_name
     }
 }

@@ -88,7 +88,7 @@ mod tests {
     )]
     fn the_document_shows_the_key_table() {
         let path =
-            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/operators/configuration.md");
+            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/operators/configuration.md");
         let expected = reference_markdown();
         if std::env::var("ZK_WRITE_DOCS").is_ok() {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -98,7 +98,7 @@ mod tests {
         assert!(
             actual == expected,
             "docs/operators/configuration.md is out of date; write it by\n\
-             ZK_WRITE_DOCS=1 cargo test -p zk-server config::document"
+             ZK_WRITE_DOCS=1 cargo test -p zk-startup config::document"
         );
     }
 }

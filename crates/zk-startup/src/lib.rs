@@ -1,0 +1,33 @@
+//! The part of a server between its files and its core: the configuration, the start, and backups.
+//!
+//! ```text
+//! zoo.cfg ── Config ── LockedDirectories ── LoadedServer ── StartedServer: a core and its storage
+//! ```
+//!
+//! The server, the simulator and `zk` share this crate. It opens no socket, starts no thread and
+//! has no `async` function. The start reads no clock and draws no random number, so the simulator
+//! can repeat it.
+
+pub mod backup;
+pub mod config;
+mod error;
+mod kerberos;
+#[cfg(feature = "manuals")]
+mod manuals;
+mod snapshot;
+mod start;
+mod storage;
+mod tree_restorer;
+
+pub use config::{Config, ConfigError};
+pub use error::DataError;
+pub use kerberos::restart_with_krb5_conf;
+#[cfg(feature = "manuals")]
+pub use manuals::write_manuals;
+pub use snapshot::{SnapshotViewSource, write_snapshot};
+pub use start::{
+    LoadedMember, LoadedServer, LockedDirectories, StartEntropy, StartedServer, StorageHandles,
+    storage_config,
+};
+pub use storage::ServerStorageHost;
+pub use tree_restorer::{RecoveryObserver, TreeRestorer, complete_state};

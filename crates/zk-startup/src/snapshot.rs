@@ -1,0 +1,79 @@
+//! Encodes a view of the core's state as a snapshot.
+
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+
+use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnDigest};
+use zk_server_core::SnapshotView;
+use zk_storage::{SnapshotError, SnapshotFile, SnapshotSource, SnapshotStore, SnapshotTrailer};
+
+/// Writes a view of the core's state as a snapshot.
+///
+/// # Errors
+/// If the disk fails, or if the snapshot is no longer wanted.
+pub fn write_snapshot(
+    snapshots: &mut SnapshotStore,
+    view: SnapshotView,
+    is_wanted: &dyn Fn() -> bool,
+) -> Result<SnapshotFile, SnapshotError> {
+    let source = SnapshotViewSource(view);
+    snapshots.write(&source, source.0.zxid, Some(source.digest()), is_wanted)
+}
+
+/// Passes a view of the core's state to the writer of a snapshot.
+#[derive(Debug)]
+pub struct SnapshotViewSource(pub SnapshotView);
+
+impl SnapshotViewSource {
+    /// The digest of the tree.
+    #[must_use]
+    pub const fn digest(&self) -> TxnDigest {
+        TxnDigest {
+            version: TxnDigest::VERSION,
+            tree_digest: self.0.tree.digest(),
+        }
+    }
+
+    /// Passes the bytes of a snapshot file to `sink`, piece by piece.
+    ///
+    /// # Errors
+    /// The error of the sink.
+    pub fn encode_file<E>(&self, sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+        let trailer = SnapshotTrailer {
+            digest: Some((self.0.zxid, self.digest())),
+            last_zxid: Some(self.0.zxid),
+        };
+        zk_storage::encode_snapshot_file(self, trailer, sink)
+    }
+
+    /// The length of the snapshot file. This encodes the whole tree.
+    #[must_use]
+    pub fn file_bytes(&self) -> u64 {
+        let mut bytes = 0;
+        let Ok(()) = self.encode_file::<Infallible>(|chunk| {
+            bytes += chunk.len() as u64;
+            Ok(())
+        });
+        bytes
+    }
+}
+
+impl SnapshotSource for SnapshotViewSource {
+    fn sessions(&self) -> Vec<SnapshotSession> {
+        self.0.sessions.clone()
+    }
+
+    fn acls(&self) -> Vec<(i64, Vec<Acl>)> {
+        let acls = self.0.tree.acls();
+        acls.map(|(id, acl)| (id, acl.to_vec())).collect()
+    }
+
+    fn visit_nodes(&self, visit: &mut dyn FnMut(SnapshotNode<'_>) -> ControlFlow<()>) {
+        let mut nodes = self.0.tree.nodes();
+        while let Some(node) = nodes.next_node() {
+            if visit(node).is_break() {
+                return;
+            }
+        }
+    }
+}

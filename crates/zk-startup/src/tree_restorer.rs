@@ -1,0 +1,186 @@
+//! Builds the tree while storage reads a history: at a start, after TRUNC, and during SNAP.
+
+use tracing::{error, warn};
+use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
+use zk_server_core::RecoverySize;
+use zk_server_core::tree::{LogReplay, RecoveredState, RecoveryError, TreeLoader, TreeOptions};
+use zk_storage::{RecoveredFrom, RecoveryReport, Restore, RestoreError, SnapshotTrailer};
+
+use crate::DataError;
+
+/// Watches one history being read. The server logs the progress, and the simulator checks the
+/// transactions.
+pub trait RecoveryObserver: Default {
+    /// A znode of the snapshot was read.
+    fn on_node(&mut self) {}
+
+    /// The whole snapshot was read.
+    fn on_snapshot_loaded(&mut self, _zxid: Zxid, _trailer: &SnapshotTrailer) {}
+
+    /// A transaction of the log was read.
+    fn on_txn(&mut self, _record: &TxnRecord) {}
+}
+
+impl RecoveryObserver for () {}
+
+/// Builds the tree while recovery reads the files.
+#[derive(Debug)]
+pub struct TreeRestorer<O> {
+    options: TreeOptions,
+    accepts_holes: bool,
+    /// Collects the snapshot that recovery is reading.
+    loader: TreeLoader,
+    /// Applies the transactions of the log. It starts from the snapshot, or from an empty tree if
+    /// there is no snapshot.
+    replay: Option<LogReplay>,
+    observer: O,
+}
+
+impl<O: RecoveryObserver> TreeRestorer<O> {
+    pub(crate) fn new(options: TreeOptions, accepts_holes: bool) -> Self {
+        Self {
+            options,
+            accepts_holes,
+            loader: TreeLoader::new(options),
+            replay: None,
+            observer: O::default(),
+        }
+    }
+
+    fn begin_replay(&self, mut replay: LogReplay) -> LogReplay {
+        if self.accepts_holes {
+            replay.accept_zxid_gaps();
+        }
+        replay
+    }
+
+    /// Returns the recovered state. Fails if the tree contains TTL nodes but extended types are
+    /// disabled.
+    pub(crate) fn finish(self) -> Result<(RecoveredState, O), DataError> {
+        let replay = self.replay;
+        let replay = replay.unwrap_or_else(|| LogReplay::empty(self.options));
+        let mut recovered = replay.finish();
+        match recovered.deleted_ttl_path.take() {
+            Some(path) => Err(DataError::TtlWithoutExtendedTypes { path }),
+            None => Ok((recovered, self.observer)),
+        }
+    }
+}
+
+impl<O: RecoveryObserver> Restore for TreeRestorer<O> {
+    fn begin(&mut self) {
+        self.loader = TreeLoader::new(self.options);
+        self.replay = None;
+        self.observer = O::default();
+    }
+
+    fn restore_session(&mut self, session: SnapshotSession) -> Result<(), RestoreError> {
+        self.loader.add_session(session);
+        Ok(())
+    }
+
+    fn restore_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), RestoreError> {
+        self.loader.add_acl(id, &acl);
+        Ok(())
+    }
+
+    fn restore_node(&mut self, node: SnapshotNode<'_>) -> Result<(), RestoreError> {
+        self.observer.on_node();
+        Ok(self.loader.add_node(&node)?)
+    }
+
+    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), RestoreError> {
+        let loader = std::mem::replace(&mut self.loader, TreeLoader::new(self.options));
+        let replay = loader.finish_snapshot(zxid, trailer.digest)?;
+        self.replay = Some(self.begin_replay(replay));
+        self.observer.on_snapshot_loaded(zxid, &trailer);
+        Ok(())
+    }
+
+    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), RestoreError> {
+        self.observer.on_txn(record);
+        let replay = self.replay.take();
+        let replay = replay.unwrap_or_else(|| self.begin_replay(LogReplay::empty(self.options)));
+        match self.replay.insert(replay).replay(record) {
+            Err(gap @ RecoveryError::Gap { .. }) => Err(Box::new(LogGapError::PossiblyLost(gap))),
+            Err(lost @ RecoveryError::LostTxns { .. }) => Err(Box::new(LogGapError::Lost(lost))),
+            replayed => Ok(replayed?),
+        }
+    }
+
+    fn detects_missing_txns(&self) -> bool {
+        true
+    }
+
+    fn on_torn_log(&mut self) {
+        if let Some(replay) = &mut self.replay {
+            replay.mark_possible_gap();
+        }
+    }
+}
+
+/// An error for a gap in the log. The message includes what the operator can do.
+#[derive(Debug, thiserror::Error)]
+enum LogGapError {
+    /// The files do not show whether a transaction is missing.
+    #[error(
+        "{0}; Apache ZooKeeper sometimes skips zxids although nothing is missing: if it wrote this \
+         log, start once with txnLog.acceptHoles=true"
+    )]
+    PossiblyLost(RecoveryError),
+    /// A transaction is missing.
+    #[error(
+        "{0}; Apache ZooKeeper before 3.9.3 writes such a log if it loses its leader while it \
+         catches up (ZOOKEEPER-4712): move the directory version-2 away, and the member receives \
+         all data from its ensemble"
+    )]
+    Lost(RecoveryError),
+}
+
+/// Adds the facts that only storage knows to a recovered state.
+pub fn complete_state(state: &mut RecoveredState, report: &RecoveryReport) {
+    state.committed_zxid = report.committed_zxid;
+    state.recovery_size = RecoverySize {
+        snapshot_bytes: match report.from {
+            RecoveredFrom::Snapshot { bytes, .. } => bytes,
+            RecoveredFrom::Empty | RecoveredFrom::UnexpectedlyEmpty => 0,
+        },
+        log_txns: report.txns,
+        log_bytes: report.log_bytes,
+    };
+    log_damage(state);
+}
+
+/// Logs contradictions between the files. The server then serves the data anyway, as Apache's
+/// server does.
+fn log_damage(recovered: &RecoveredState) {
+    if let Some(zxid) = recovered.digest_mismatch_at() {
+        let count = recovered.digest_mismatches.max(1);
+        error!(
+            %zxid, count,
+            "digest mismatch: from this transaction on, the tree differs from the digests on disk"
+        );
+    }
+    let shown = recovered.fuzzy.and_then(|fuzzy| fuzzy.snapshot_trailer());
+    if let Some((shown, _)) = shown.filter(|(shown, _)| *shown > recovered.last_zxid) {
+        let last = recovered.last_zxid;
+        error!(
+            %last, %shown,
+            "the snapshot contains changes of transactions that are missing in the log"
+        );
+    }
+    if let Some((after, before)) = recovered.first_zxid_gap {
+        let count = recovered.zxid_gaps;
+        warn!(
+            %after, %before, count,
+            "the log skips zxids, as Apache ZooKeeper sometimes does; this is the first gap"
+        );
+    }
+    if recovered.nodes_without_acl > 0 {
+        let count = recovered.nodes_without_acl;
+        warn!(
+            count,
+            "some znodes have no ACL on disk; only the super user can access them"
+        );
+    }
+}
