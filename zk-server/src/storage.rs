@@ -31,18 +31,16 @@ use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio::task::spawn_blocking;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info, warn};
-use zk_proto::quorum::{EnsembleConfig, HistoryStatus};
 use zk_proto::{TxnDigest, Zxid};
-use zk_server_core::tree::RecoveredState;
-use zk_server_core::{EpochUpdate, QuorumLink, SnapshotView};
+use zk_server_core::{Input, QuorumInput, QuorumLink, SnapshotView};
 use zk_startup::{
-    DataError, ServerStorageHost, SnapshotViewSource, StorageHandles, complete_state,
-    write_snapshot,
+    DataError, ServerJob, ServerJobOutcome, ServerStorageHost, SnapshotViewSource, StorageHandles,
+    finish_job, write_snapshot,
 };
 use zk_storage::{
     FinalState, HistoryReader, JobOutcome, LogReadLimits, MARK_SYNC_IDLE_DELAY, ReclaimOutcome,
-    RecoveryReport, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError,
-    SnapshotStore, SpaceReclaimer, StorageJob, StorageWorker,
+    SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError, SnapshotStore,
+    SpaceReclaimer, StorageJob, StorageWorker,
 };
 
 use crate::config::{Config, StorageConfig};
@@ -63,106 +61,34 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// get about a quarter of it.
 const BACKGROUND_NICE: i32 = 5;
 
-/// Requests from the loop to storage.
-#[derive(Debug)]
-pub(crate) enum ToStorage {
-    /// Append a transaction.
-    Append {
-        /// The transaction's id.
-        zxid: Zxid,
-        /// Its record.
-        record: Bytes,
-    },
-    /// Start another log and write a snapshot.
-    Snapshot(SnapshotView),
-    /// Make an epoch durable, after all earlier requests.
-    WriteEpoch(EpochUpdate),
-    /// Make the status durable, after all earlier requests and before all later ones.
-    WriteHistory(HistoryStatus),
-    /// Save the membership. Storage does this after all earlier requests and before all later ones.
-    Membership {
-        /// The current membership.
-        active_config: EnsembleConfig,
-        /// A newer membership that is proposed but not committed.
-        proposed: Option<EnsembleConfig>,
-    },
-    /// Remove all transactions after this zxid, and read the remaining history from disk.
-    Truncate(Zxid),
-    /// Replace the history with a leader's snapshot.
-    ReceiveSnapshot {
-        /// The zxid of the snapshot.
-        zxid: Zxid,
-        /// A committed transaction that the snapshot is known to lack.
-        lost_zxid: Option<Zxid>,
-        /// The content of the snapshot, as it arrives.
-        snapshot: SnapshotStream,
-    },
-}
-
-impl ToStorage {
-    /// The encoded transaction, if this is one.
-    pub(crate) const fn txn_record(&self) -> Option<&Bytes> {
-        match self {
-            Self::Append { record, .. } => Some(record),
-            _ => None,
-        }
-    }
-
-    /// The bytes that this request adds to the unflushed bytes.
-    pub(crate) fn unflushed_bytes(&self) -> usize {
-        match self {
-            Self::Append { record, .. } => record.len(),
-            Self::Snapshot(_)
-            | Self::WriteEpoch(_)
-            | Self::WriteHistory(_)
-            | Self::Membership { .. }
-            | Self::Truncate(_)
-            | Self::ReceiveSnapshot { .. } => 0,
-        }
-    }
-}
-
 /// Messages from storage to the loop.
 #[derive(Debug)]
 pub(crate) enum FromStorage {
-    /// Transactions are on disk.
-    Flushed {
-        /// The newest of these transactions.
-        zxid: Zxid,
-        /// The size of their records.
-        bytes: usize,
-    },
-    /// A snapshot is on disk.
-    SnapshotWritten {
-        /// The snapshot's zxid.
-        zxid: Zxid,
-        /// The size of the file.
-        bytes: u64,
-    },
-    /// The requested epoch is on disk.
-    EpochWritten,
-    /// The history was replaced. This is the state that was read from it.
-    Reloaded(Box<RecoveredState>),
-    /// The history is unchanged, because the log could not be truncated or the snapshot did not
-    /// arrive completely.
-    ReloadFailed,
-    /// The transactions that a learner lacks.
-    LogRead {
-        /// The link to the learner.
-        link: QuorumLink,
-        /// The transactions. `None` if the log does not reach back far enough, or if they are too
-        /// many.
-        txns: Option<Vec<(Zxid, Bytes)>>,
+    /// An answer to the core.
+    Input {
+        input: Input,
+        /// The size of the records that the input reports as flushed.
+        flushed_bytes: usize,
     },
     /// Storage failed, and the server must stop.
     Failed(ServerError),
 }
 
+impl From<Input> for FromStorage {
+    fn from(input: Input) -> Self {
+        Self::Input {
+            input,
+            flushed_bytes: 0,
+        }
+    }
+}
+
 /// The loop's handle to the storage threads.
 #[derive(Debug)]
 pub(crate) struct StorageThread {
-    to_log: Sender<RequestBatch>,
+    to_log: Sender<JobBatch>,
     to_final_state: Sender<SnapshotView>,
+    to_snapshot_streams: Sender<SnapshotStream>,
     /// The newest committed zxid, until the log thread takes it. A message would wake that thread
     /// once more for each write.
     committed_zxid: Arc<AtomicI64>,
@@ -206,10 +132,10 @@ impl StorageJoinHandle {
     }
 }
 
-/// Requests that the loop sent together.
+/// Jobs that the loop sent together.
 #[derive(Debug)]
-struct RequestBatch {
-    items: Vec<ToStorage>,
+struct JobBatch {
+    jobs: Vec<ServerJob>,
     txns: u64,
     sent_time: Instant,
 }
@@ -231,6 +157,7 @@ impl StorageThread {
             set_aside,
         } = disk;
         let (to_final_state, final_state) = channel();
+        let (to_snapshot_streams, snapshot_streams) = channel();
         let committed_zxid = Arc::default();
         let space_stats = Arc::clone(stats);
         let (to_reclaim_thread, space_waiting) = sync_channel(1);
@@ -253,6 +180,7 @@ impl StorageThread {
         let log_thread = LogThread {
             worker,
             final_state,
+            snapshot_streams,
             committed_zxid: Arc::clone(&committed_zxid),
             files_checked_at: Instant::now(),
             batch: Vec::new(),
@@ -274,6 +202,7 @@ impl StorageThread {
         let storage = Self {
             to_log,
             to_final_state,
+            to_snapshot_streams,
             committed_zxid,
             reported_zxid: Zxid::ZERO,
             stats: Arc::clone(stats),
@@ -289,7 +218,7 @@ impl StorageThread {
         Ok((storage, join))
     }
 
-    /// Reads the log for a learner in the background. The answer is [`FromStorage::LogRead`].
+    /// Reads the log for a learner in the background. The answer is [`QuorumInput::LogRead`].
     pub(crate) fn read_log(&self, link: QuorumLink, after: Zxid, to: Zxid) {
         let (history, limits) = (self.history.clone(), self.log_read_limits);
         let to_loop = self.to_loop.clone();
@@ -305,8 +234,9 @@ impl StorageThread {
                     None
                 }
             };
+            let input = Input::Quorum(QuorumInput::LogRead { link, txns });
             // If the loop has ended, no learner is connected.
-            _ = to_loop.send(FromStorage::LogRead { link, txns });
+            _ = to_loop.send(input.into());
         });
     }
 
@@ -324,17 +254,22 @@ impl StorageThread {
         _ = self.to_final_state.send(view);
     }
 
-    /// Sends a batch of requests to the log thread.
-    pub(crate) fn send(&self, items: Vec<ToStorage>) {
-        let is_txn = |item: &&ToStorage| matches!(item, ToStorage::Append { .. });
-        let txns = items.iter().filter(is_txn).count() as u64;
+    /// Sends the bytes for the next [`StorageJob::ReceiveSnapshot`].
+    pub(crate) fn send_snapshot_stream(&self, stream: SnapshotStream) {
+        // If the thread has ended, it has already reported its error to the loop.
+        _ = self.to_snapshot_streams.send(stream);
+    }
+
+    /// Sends a batch of jobs to the log thread.
+    pub(crate) fn send(&self, jobs: Vec<ServerJob>) {
+        let txns = jobs.iter().map(|job| job.txns().len() as u64).sum();
         let log = &self.stats.log;
         log.txns.fetch_add(txns, Relaxed);
         log.queued_txns.fetch_add(txns, Relaxed);
         let sent_time = Instant::now();
         // If the thread has ended, it has already reported its error to the loop.
-        _ = self.to_log.send(RequestBatch {
-            items,
+        _ = self.to_log.send(JobBatch {
+            jobs,
             txns,
             sent_time,
         });
@@ -389,6 +324,7 @@ fn spawn<T: Send + 'static>(
 struct LogThread {
     worker: StorageWorker<ServerStorageHost<RecoveryProgress>>,
     final_state: Receiver<SnapshotView>,
+    snapshot_streams: Receiver<SnapshotStream>,
     committed_zxid: Arc<AtomicI64>,
     files_checked_at: Instant,
     /// Transactions that are not written yet.
@@ -404,7 +340,7 @@ struct LogThread {
 }
 
 impl LogThread {
-    fn run(mut self, waiting: &Receiver<RequestBatch>) -> Result<(), ServerError> {
+    fn run(mut self, waiting: &Receiver<JobBatch>) -> Result<(), ServerError> {
         match self.serve_requests(waiting) {
             Ok(()) => Ok(self.worker.close().map_err(DataError::from)?),
             Err(ServerError::Data(DataError::Log(lost))) if lost.is_file_lost() => {
@@ -444,7 +380,7 @@ impl LogThread {
             .record_committed(Zxid(self.committed_zxid.swap(0, Relaxed)));
     }
 
-    fn serve_requests(&mut self, waiting: &Receiver<RequestBatch>) -> Result<(), ServerError> {
+    fn serve_requests(&mut self, waiting: &Receiver<JobBatch>) -> Result<(), ServerError> {
         let mut is_settled = true;
         loop {
             let batch = if is_settled {
@@ -480,9 +416,9 @@ impl LogThread {
         }
     }
 
-    fn process_batch(&mut self, sent: RequestBatch) -> Result<(), ServerError> {
-        let RequestBatch {
-            items,
+    fn process_batch(&mut self, sent: JobBatch) -> Result<(), ServerError> {
+        let JobBatch {
+            jobs,
             txns,
             sent_time,
         } = sent;
@@ -492,154 +428,127 @@ impl LogThread {
         stats
             .queue_time
             .add_many(to_millis(sent_time.elapsed()), txns);
-        let records = items.iter().filter_map(ToStorage::txn_record);
+        let records = jobs.iter().flat_map(StorageJob::txns);
+        let records = records.map(|(_, record)| record);
         count_writes(records, &self.stats.write_per_namespace);
-        self.batch.reserve(items.len());
-        for item in items {
-            if let ToStorage::Append { zxid, record } = item {
-                self.batch_bytes += record.len();
-                self.batch.push((zxid, record));
-                match self.send_times.last_mut() {
-                    Some((txns, sent_at)) if *sent_at == sent_time => *txns += 1,
-                    _ => self.send_times.push((1, sent_time)),
-                }
-                if self.batch_bytes >= BATCH_BYTES_MAX {
-                    self.flush()?;
-                }
+        for job in jobs {
+            if let StorageJob::Append(txns) = job {
+                self.add_to_batch(txns, sent_time)?;
             } else {
                 self.flush()?;
-                self.perform_request(item)?;
+                self.perform_job(job)?;
             }
         }
         Ok(())
     }
 
-    /// Performs a request that is not a transaction, between two batches.
-    fn perform_request(&mut self, item: ToStorage) -> Result<(), ServerError> {
-        match item {
-            ToStorage::Append { .. } => unreachable!("transactions are written in batches"),
-            ToStorage::Snapshot(view) => {
-                self.worker.perform_job(StorageJob::RollLog)?;
-                wake_reclaim_thread(&self.to_reclaim_thread);
-                self.to_snapshots
-                    .send(SnapshotJob::Write(view))
-                    .map_err(|_| ServerError::UnexpectedExit("the snapshot thread"))?;
+    fn add_to_batch(
+        &mut self,
+        txns: Vec<(Zxid, Bytes)>,
+        sent_time: Instant,
+    ) -> Result<(), ServerError> {
+        self.batch.reserve(txns.len());
+        for (zxid, record) in txns {
+            self.batch_bytes += record.len();
+            self.batch.push((zxid, record));
+            match self.send_times.last_mut() {
+                Some((txns, sent_at)) if *sent_at == sent_time => *txns += 1,
+                _ => self.send_times.push((1, sent_time)),
             }
-            ToStorage::WriteHistory(history) => {
-                self.worker.perform_job(StorageJob::StoreHistory(history))?;
-                if let Some(tag) = history.tag.filter(|tag| tag.is_final()) {
-                    info!(id = %tag.id, "stored the id of the history");
-                }
+            if self.batch_bytes >= BATCH_BYTES_MAX {
+                self.flush()?;
             }
-            ToStorage::WriteEpoch(promise) => {
-                self.worker.perform_job(match promise {
-                    EpochUpdate::Accepted(epoch) => StorageJob::AcceptEpoch(epoch),
-                    EpochUpdate::Current(epoch) => StorageJob::SetCurrentEpoch(epoch),
-                })?;
-                // The job may have set damaged files aside, which changes the metrics.
-                wake_reclaim_thread(&self.to_reclaim_thread);
-                self.send_to_loop(FromStorage::EpochWritten);
+        }
+        Ok(())
+    }
+
+    /// Performs a job that appends no transactions, between two batches.
+    fn perform_job(&mut self, job: ServerJob) -> Result<(), ServerError> {
+        let ended = || ServerError::UnexpectedExit("the snapshot thread");
+        let start = Instant::now();
+        let mut give_back = None;
+        if job.needs_snapshot_store() {
+            let (snapshots, sender) = self.borrow_snapshot_store()?;
+            self.worker.lend_snapshot_store(snapshots);
+            give_back = Some(sender);
+        }
+        let mut trailing_bytes = None;
+        let outcome = match job {
+            StorageJob::ReceiveSnapshot { zxid, .. } => {
+                self.worker.perform_job(job)?;
+                let stream = self.snapshot_streams.try_recv();
+                let mut stream = stream.expect("the loop sends the stream before the job");
+                let (outcome, bytes) = self.receive_snapshot(zxid, &mut stream.chunks)?;
+                trailing_bytes = bytes.map(|bytes| (stream.trailing_bytes, bytes));
+                outcome
             }
-            ToStorage::Membership {
-                active_config,
-                proposed,
-            } => {
-                self.worker.perform_job(StorageJob::StoreMembership {
-                    active_config,
-                    proposed,
-                })?;
-            }
-            ToStorage::Truncate(target) => {
-                let start = Instant::now();
-                let (snapshots, lent) = self.borrow_snapshot_store()?;
-                let report =
-                    self.change_history(StorageJob::Truncate { target, snapshots }, &lent)?;
-                if let Some(report) = report {
-                    log_report(&report, start.elapsed());
+            StorageJob::Truncate(target) => {
+                let outcome = self.worker.perform_job(job)?;
+                if let JobOutcome::Reloaded { report, .. } = &outcome {
+                    log_report(report, start.elapsed());
                     warn!(
                         zxid = %target,
                         "removed the transactions after this one, which no quorum had"
                     );
                 }
+                outcome
             }
-            ToStorage::ReceiveSnapshot {
-                zxid,
-                lost_zxid,
-                snapshot,
-            } => {
-                if let Some(lost) = lost_zxid {
-                    self.worker.record_lost_txn(lost);
+            StorageJob::StoreHistory(history) => {
+                let outcome = self.worker.perform_job(job)?;
+                if let Some(tag) = history.tag.filter(|tag| tag.is_final()) {
+                    info!(id = %tag.id, "stored the id of the history");
                 }
-                self.receive_snapshot(zxid, snapshot)?
+                outcome
             }
+            _ => self.worker.perform_job(job)?,
+        };
+        let finished = finish_job(outcome);
+        if let (Some(snapshots), Some(sender)) = (finished.returned_store, give_back) {
+            sender.send(snapshots).map_err(|_| ended())?;
+        }
+        // The job may have left space to free, or a set-aside copy for the metrics.
+        wake_reclaim_thread(&self.to_reclaim_thread);
+        if let Some(view) = finished.snapshot {
+            let write = SnapshotJob::Write(view);
+            self.to_snapshots.send(write).map_err(|_| ended())?;
+        }
+        if let Some(input) = finished.input {
+            self.send_to_loop(input.into());
+        }
+        // The link passes on no further packet before the loop has the answer.
+        if let Some((link, bytes)) = trailing_bytes {
+            // If the link broke in the meantime, the loop already knows it.
+            _ = link.send(bytes);
         }
         Ok(())
     }
 
-    /// Replaces the history with a leader's snapshot, if the snapshot arrives completely.
+    /// Replaces the history with a leader's snapshot, if the snapshot arrives completely. In that
+    /// case, also returns the bytes after the snapshot.
     fn receive_snapshot(
         &mut self,
         zxid: Zxid,
-        mut snapshot: SnapshotStream,
-    ) -> Result<(), ServerError> {
+        chunks: &mut mpsc::Receiver<Bytes>,
+    ) -> Result<(ServerJobOutcome<RecoveryProgress>, Option<Bytes>), DataError> {
         let start = Instant::now();
-        let (snapshots, lent) = self.borrow_snapshot_store()?;
-        self.worker
-            .perform_job(StorageJob::ReceiveSnapshot { zxid, snapshots })?;
-        match feed_snapshot(&mut self.worker, &mut snapshot.chunks) {
+        match feed_snapshot(&mut self.worker, chunks) {
             Ok(trailing_bytes) => {
-                self.change_history(StorageJob::InstallSnapshot, &lent)?;
+                let outcome = self.worker.perform_job(StorageJob::InstallSnapshot)?;
                 info!(
                     %zxid, took = ?start.elapsed(),
                     "replaced the history with the leader's snapshot"
                 );
-                // If the link broke in the meantime, the loop already knows it.
-                _ = snapshot.trailing_bytes.send(trailing_bytes);
-                Ok(())
+                Ok((outcome, Some(trailing_bytes)))
             }
             Err(SnapshotTransferError::Invalid(SnapshotFeedError::Disk(error))) => {
-                Err(DataError::from(error).into())
+                Err(error.into())
             }
             Err(reason) => {
                 warn!(%zxid, %reason, "incomplete snapshot from the leader");
-                self.change_history(StorageJob::AbandonSnapshot, &lent)?;
-                Ok(())
+                let outcome = self.worker.perform_job(StorageJob::AbandonSnapshot)?;
+                Ok((outcome, None))
             }
         }
-    }
-
-    /// Performs the job that completes a change of the history, and reports the result to the loop.
-    /// Returns the recovery report if the history has changed.
-    fn change_history(
-        &mut self,
-        job: StorageJob,
-        lent: &Sender<SnapshotStore>,
-    ) -> Result<Option<RecoveryReport>, ServerError> {
-        let (snapshots, report, message) = match self.worker.perform_job(job)? {
-            JobOutcome::Reloaded {
-                state: (mut state, _),
-                report,
-                snapshots,
-            } => {
-                complete_state(&mut state, &report);
-                wake_reclaim_thread(&self.to_reclaim_thread);
-                let message = FromStorage::Reloaded(Box::new(state));
-                (snapshots, Some(report), message)
-            }
-            JobOutcome::HistoryUnchanged { reason, snapshots } => {
-                if let Some(reason) = reason {
-                    warn!(%reason, "cannot truncate the log; requesting a snapshot");
-                }
-                (snapshots, None, FromStorage::ReloadFailed)
-            }
-            JobOutcome::Flushed(_) | JobOutcome::Completed => {
-                unreachable!("the job changes the history")
-            }
-        };
-        lent.send(snapshots)
-            .map_err(|_| ServerError::UnexpectedExit("the snapshot thread"))?;
-        self.send_to_loop(message);
-        Ok(report)
     }
 
     /// Borrows the snapshots from the snapshot thread, which first finishes the current snapshot.
@@ -667,9 +576,7 @@ impl LogThread {
         }
         let start = Instant::now();
         let batch = std::mem::take(&mut self.batch);
-        let JobOutcome::Flushed(zxid) = self.worker.perform_job(StorageJob::Append(batch))? else {
-            unreachable!("the job appends transactions");
-        };
+        let outcome = self.worker.perform_job(StorageJob::Append(batch))?;
         let took = start.elapsed();
         let log = &self.stats.log;
         log.flush_time.add_many(to_millis(took), 1);
@@ -687,8 +594,12 @@ impl LogThread {
                 "writing the transaction log is slow, which delays every write"
             );
         }
-        let bytes = std::mem::take(&mut self.batch_bytes);
-        self.send_to_loop(FromStorage::Flushed { zxid, bytes });
+        let input = finish_job(outcome).input;
+        let flushed_bytes = std::mem::take(&mut self.batch_bytes);
+        self.send_to_loop(FromStorage::Input {
+            input: input.expect("the core learns of each flush"),
+            flushed_bytes,
+        });
         Ok(())
     }
 }
@@ -790,8 +701,8 @@ impl SnapshotThread {
             "snapshot written"
         );
         let bytes = file.bytes;
-        let written = FromStorage::SnapshotWritten { zxid, bytes };
-        _ = self.to_loop.send(written);
+        let written = Input::SnapshotWritten { zxid, bytes };
+        _ = self.to_loop.send(written.into());
         Ok(())
     }
 

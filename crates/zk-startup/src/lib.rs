@@ -29,5 +29,7 @@ pub use start::{
     LoadedMember, LoadedServer, LockedDirectories, StartEntropy, StartedServer, StorageHandles,
     storage_config,
 };
-pub use storage::ServerStorageHost;
-pub use tree_restorer::{RecoveryObserver, TreeRestorer, complete_state};
+pub use storage::{
+    FinishedJob, ServerJob, ServerJobOutcome, ServerStorageHost, finish_job, push_storage_job,
+};
+pub use tree_restorer::{RecoveryObserver, TreeRestorer};

@@ -24,7 +24,8 @@ use zk_storage::{
 
 use crate::backup::generate_history_id;
 use crate::config::{Config, Membership, MembershipFiles};
-use crate::{DataError, RecoveryObserver, ServerStorageHost, complete_state, write_snapshot};
+use crate::tree_restorer::complete_state;
+use crate::{DataError, RecoveryObserver, ServerStorageHost, write_snapshot};
 
 /// Minimum time for which a member without a leader waits before it serves reads (`QuorumPeer.run`,
 /// 3.9.5).

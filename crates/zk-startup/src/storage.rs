@@ -1,13 +1,105 @@
-//! Connects the storage worker with the core.
+//! Connects the core with the storage worker.
+//!
+//! ```text
+//! Effect ── push_storage_job ──> StorageJob ── worker ──> JobOutcome ── finish_job ──> Input
+//! ```
+//!
+//! The server and the simulator only decide when the worker runs.
 
 use std::marker::PhantomData;
 
+use tracing::warn;
 use zk_proto::quorum::EnsembleConfig;
 use zk_server_core::tree::{RecoveredState, TreeOptions};
-use zk_storage::WorkerHost;
+use zk_server_core::{Effect, EpochUpdate, Input, QuorumEffect, QuorumInput, SnapshotView};
+use zk_storage::{JobOutcome, RecoveryReport, SnapshotStore, StorageJob, WorkerHost};
 
 use crate::config::MembershipFiles;
+use crate::tree_restorer::complete_state;
 use crate::{Config, DataError, RecoveryObserver, TreeRestorer};
+
+/// A job of a server's storage worker.
+pub type ServerJob = StorageJob<SnapshotView>;
+
+/// The outcome of a [`ServerJob`].
+pub type ServerJobOutcome<O> = JobOutcome<(RecoveredState, O), SnapshotView>;
+
+/// The things that the caller must pass on after a job.
+#[derive(Debug, Default)]
+pub struct FinishedJob<O> {
+    /// The answer to the core.
+    pub input: Option<Input>,
+    /// A snapshot to write in the background.
+    pub snapshot: Option<SnapshotView>,
+    /// The store that the worker has borrowed.
+    pub returned_store: Option<SnapshotStore>,
+    /// The history that the worker has read after it changed the files.
+    pub reloaded: Option<(RecoveryReport, O)>,
+}
+
+/// Adds the job that carries out `effect`. Consecutive transactions share one job.
+///
+/// # Panics
+/// If the effect writes nothing to disk.
+pub fn push_storage_job(jobs: &mut Vec<ServerJob>, effect: Effect) {
+    let job = match effect {
+        Effect::Append { zxid, record } => match jobs.last_mut() {
+            Some(StorageJob::Append(txns)) => return txns.push((zxid, record)),
+            _ => StorageJob::Append(vec![(zxid, record)]),
+        },
+        Effect::Snapshot(view) => StorageJob::RollLog(view),
+        Effect::Quorum(QuorumEffect::PersistEpoch(update)) => match update {
+            EpochUpdate::Accepted(epoch) => StorageJob::AcceptEpoch(epoch),
+            EpochUpdate::Current(epoch) => StorageJob::SetCurrentEpoch(epoch),
+        },
+        Effect::Quorum(QuorumEffect::PersistHistory(status)) => StorageJob::StoreHistory(status),
+        Effect::Quorum(QuorumEffect::PersistMembership {
+            active_config,
+            proposed,
+        }) => StorageJob::StoreMembership {
+            active_config,
+            proposed,
+        },
+        Effect::Quorum(QuorumEffect::Truncate(target)) => StorageJob::Truncate(target),
+        Effect::Quorum(QuorumEffect::ReceiveSnapshot {
+            zxid, lost_zxid, ..
+        }) => StorageJob::ReceiveSnapshot { zxid, lost_zxid },
+        effect => panic!("storage cannot carry out {effect:?}"),
+    };
+    jobs.push(job);
+}
+
+/// Turns the outcome of a job into the answer to the core.
+#[must_use]
+pub fn finish_job<O: RecoveryObserver>(outcome: ServerJobOutcome<O>) -> FinishedJob<O> {
+    let mut finished = FinishedJob::default();
+    match outcome {
+        JobOutcome::Flushed(zxid) => finished.input = Some(Input::Flushed { zxid }),
+        JobOutcome::EpochStored => {
+            finished.input = Some(Input::Quorum(QuorumInput::EpochPersisted));
+        }
+        JobOutcome::LogRolled(view) => finished.snapshot = Some(view),
+        JobOutcome::Completed => {}
+        JobOutcome::Reloaded {
+            state: (mut state, observer),
+            report,
+            snapshots,
+        } => {
+            complete_state(&mut state, &report);
+            finished.input = Some(Input::Quorum(QuorumInput::Reloaded(Box::new(state))));
+            finished.returned_store = Some(snapshots);
+            finished.reloaded = Some((report, observer));
+        }
+        JobOutcome::HistoryUnchanged { reason, snapshots } => {
+            if let Some(reason) = reason {
+                warn!(%reason, "cannot truncate the log; requesting a snapshot");
+            }
+            finished.input = Some(Input::Quorum(QuorumInput::ReloadFailed));
+            finished.returned_store = Some(snapshots);
+        }
+    }
+    finished
+}
 
 /// The parts of the storage worker that depend on the server: the tree and the membership files.
 #[derive(Debug)]
@@ -38,6 +130,7 @@ impl<O> ServerStorageHost<O> {
 impl<O: RecoveryObserver> WorkerHost for ServerStorageHost<O> {
     type Restorer = TreeRestorer<O>;
     type State = (RecoveredState, O);
+    type View = SnapshotView;
     type Error = DataError;
 
     fn new_restorer(&self) -> TreeRestorer<O> {

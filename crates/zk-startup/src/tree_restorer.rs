@@ -138,7 +138,7 @@ enum LogGapError {
 }
 
 /// Adds the facts that only storage knows to a recovered state.
-pub fn complete_state(state: &mut RecoveredState, report: &RecoveryReport) {
+pub(crate) fn complete_state(state: &mut RecoveredState, report: &RecoveryReport) {
     state.committed_zxid = report.committed_zxid;
     state.recovery_size = RecoverySize {
         snapshot_bytes: match report.from {

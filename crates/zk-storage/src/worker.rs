@@ -5,16 +5,17 @@
 //!
 //! ```text
 //! Append ──────────────────────────────────────────────────> Flushed
-//! epochs, StoreMembership, SyncFlushedMark ────────────────> Completed, and durable
-//! RollLog ─────────────────────────────────────────────────> Completed
+//! AcceptEpoch, SetCurrentEpoch ────────────────────────────> EpochStored
+//! StoreHistory, StoreMembership, SyncFlushedMark ──────────> Completed, and durable
+//! RollLog ─────────────────────────────────────────────────> LogRolled
 //! Truncate ────────────────────────────────────────────────> Reloaded or HistoryUnchanged
 //! ReceiveSnapshot ──> feed_snapshot … ──> InstallSnapshot ─> Reloaded
 //!                                    └──> AbandonSnapshot ─> HistoryUnchanged
 //! ```
 //!
 //! [`SnapshotStore::write`](crate::SnapshotStore::write) writes snapshots in parallel to the
-//! worker. A job that changes the history takes the [`SnapshotStore`] and returns it when it is
-//! done. No snapshot can be written in the meantime.
+//! worker. A job that changes the history borrows the [`SnapshotStore`], and its outcome returns
+//! it. No snapshot can be written in the meantime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,8 @@ pub trait WorkerHost {
     type Restorer: Restore;
     /// The state in memory after the last transaction of a history.
     type State;
+    /// The state in memory at one zxid, from which the server writes a snapshot.
+    type View;
     /// Why the server must stop.
     type Error: From<JobError>;
 
@@ -72,9 +75,9 @@ pub trait WorkerHost {
     ) -> Result<(), Self::Error>;
 }
 
-/// A job for the worker.
+/// A job for the worker. `V` is [`WorkerHost::View`].
 #[derive(Debug)]
-pub enum StorageJob {
+pub enum StorageJob<V> {
     /// Append transactions with one write and one sync.
     Append(Vec<(Zxid, Bytes)>),
     /// Promise to follow no leader of an older epoch (`acceptedEpoch`).
@@ -90,25 +93,20 @@ pub enum StorageJob {
         /// The proposed membership, if there is one.
         proposed: Option<EnsembleConfig>,
     },
-    /// End the current log file. The server then writes a snapshot of its last transaction.
-    RollLog,
+    /// End the current log file. The server then writes this view as a snapshot.
+    RollLog(V),
     /// Make the flushed mark durable. The server sends this when nothing was appended for
     /// [`MARK_SYNC_IDLE_DELAY`].
     SyncFlushedMark,
-    /// Remove the transactions after `target` (TRUNC).
-    Truncate {
-        /// The last transaction to keep.
-        target: Zxid,
-        /// Taken, so that no snapshot is written during the job.
-        snapshots: SnapshotStore,
-    },
+    /// Remove the transactions after this one (TRUNC).
+    Truncate(Zxid),
     /// Start to receive a leader's snapshot (SNAP). [`StorageWorker::feed_snapshot`] takes its
     /// bytes.
     ReceiveSnapshot {
         /// The zxid of the snapshot.
         zxid: Zxid,
-        /// Taken, so that no snapshot is written during the job.
-        snapshots: SnapshotStore,
+        /// A committed transaction of this server that the snapshot is known to lack.
+        lost_zxid: Option<Zxid>,
     },
     /// Replace the history with the received snapshot.
     InstallSnapshot,
@@ -116,11 +114,31 @@ pub enum StorageJob {
     AbandonSnapshot,
 }
 
+impl<V> StorageJob<V> {
+    /// Whether the job begins a change of the history. No snapshot may be written during such a
+    /// change, so the server first calls [`StorageWorker::lend_snapshot_store`].
+    pub const fn needs_snapshot_store(&self) -> bool {
+        matches!(self, Self::Truncate(_) | Self::ReceiveSnapshot { .. })
+    }
+
+    /// The transactions that the job appends.
+    pub fn txns(&self) -> &[(Zxid, Bytes)] {
+        match self {
+            Self::Append(txns) => txns,
+            _ => &[],
+        }
+    }
+}
+
 /// The result of a job.
 #[derive(Debug)]
-pub enum JobOutcome<S> {
+pub enum JobOutcome<S, V> {
     /// The transactions up to this one are on disk.
     Flushed(Zxid),
+    /// The epoch is on disk.
+    EpochStored,
+    /// The log file has ended. The server now writes this view as a snapshot.
+    LogRolled(V),
     /// The job is done.
     Completed,
     /// The history was truncated or replaced.
@@ -186,6 +204,8 @@ pub struct StorageWorker<H: WorkerHost> {
     log: Option<LogWriter>,
     /// The epochs, if this server is a member of an ensemble.
     epochs: Option<Epochs>,
+    /// The store that the server has lent for the next job.
+    lent_snapshots: Option<SnapshotStore>,
     incoming_snapshot: Option<(SnapshotInstall, H::Restorer)>,
     /// The last transaction of the log that the worker closed to change the history.
     closed_log_zxid: Zxid,
@@ -200,6 +220,7 @@ impl<H: WorkerHost> StorageWorker<H> {
             host,
             log: Some(log),
             epochs,
+            lent_snapshots: None,
             incoming_snapshot: None,
             closed_log_zxid: Zxid::ZERO,
             sync_finding: None,
@@ -224,10 +245,9 @@ impl<H: WorkerHost> StorageWorker<H> {
         }
     }
 
-    /// Notes that the leader's next snapshot lacks this committed transaction.
-    pub fn record_lost_txn(&mut self, zxid: Zxid) {
-        let text = format!("the leader has another transaction with the committed zxid {zxid}");
-        self.sync_finding = Some(SetAsideReason::new(SetAsideKind::Committed, text));
+    /// Takes the store for a job that [needs it](StorageJob::needs_snapshot_store).
+    pub fn lend_snapshot_store(&mut self, snapshots: SnapshotStore) {
+        self.lent_snapshots = Some(snapshots);
     }
 
     /// See [`LogWriter::check_needed_files`].
@@ -271,10 +291,15 @@ impl<H: WorkerHost> StorageWorker<H> {
     /// # Panics
     /// If the job is not allowed now, such as [`StorageJob::InstallSnapshot`] without
     /// [`StorageJob::ReceiveSnapshot`].
-    pub fn perform_job(&mut self, job: StorageJob) -> Result<JobOutcome<H::State>, H::Error> {
+    pub fn perform_job(
+        &mut self,
+        job: StorageJob<H::View>,
+    ) -> Result<JobOutcome<H::State, H::View>, H::Error> {
         if !matches!(
             job,
-            StorageJob::SyncFlushedMark | StorageJob::RollLog | StorageJob::StoreMembership { .. }
+            StorageJob::SyncFlushedMark
+                | StorageJob::RollLog(_)
+                | StorageJob::StoreMembership { .. }
         ) {
             self.perform_pending_repair().map_err(JobError::from)?;
         }
@@ -291,10 +316,12 @@ impl<H: WorkerHost> StorageWorker<H> {
             StorageJob::AcceptEpoch(epoch) => {
                 let written = self.epoch_files().set_accepted(epoch);
                 written.map_err(JobError::Epoch)?;
+                return Ok(JobOutcome::EpochStored);
             }
             StorageJob::SetCurrentEpoch(epoch) => {
                 let written = self.epoch_files().set_current(epoch);
                 written.map_err(JobError::Epoch)?;
+                return Ok(JobOutcome::EpochStored);
             }
             StorageJob::StoreHistory(history) => {
                 let written = self.epoch_files().set_history(history);
@@ -307,15 +334,21 @@ impl<H: WorkerHost> StorageWorker<H> {
                 self.host
                     .store_membership(&active_config, proposed.as_ref())?;
             }
-            StorageJob::RollLog => self.log_writer().roll().map_err(JobError::from)?,
+            StorageJob::RollLog(view) => {
+                self.log_writer().roll().map_err(JobError::from)?;
+                return Ok(JobOutcome::LogRolled(view));
+            }
             StorageJob::SyncFlushedMark => self
                 .log_writer()
                 .sync_flushed_mark()
                 .map_err(JobError::from)?,
-            StorageJob::Truncate { target, snapshots } => return self.truncate(target, snapshots),
-            StorageJob::ReceiveSnapshot { zxid, snapshots } => {
+            StorageJob::Truncate(target) => return self.truncate(target),
+            StorageJob::ReceiveSnapshot { zxid, lost_zxid } => {
+                if let Some(lost) = lost_zxid {
+                    self.record_lost_txn(lost);
+                }
                 let mut restorer = self.host.new_restorer();
-                let install = self.take_storage(snapshots)?;
+                let install = self.take_storage()?;
                 let install = install.receive_snapshot(zxid, &mut restorer);
                 self.incoming_snapshot = Some((install.map_err(JobError::from)?, restorer));
             }
@@ -357,6 +390,12 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(self.log.map_or(Ok(()), LogWriter::close)?)
     }
 
+    /// Notes that the leader's snapshot lacks this committed transaction.
+    fn record_lost_txn(&mut self, zxid: Zxid) {
+        let text = format!("the leader has another transaction with the committed zxid {zxid}");
+        self.sync_finding = Some(SetAsideReason::new(SetAsideKind::Committed, text));
+    }
+
     /// Sets damaged files aside. An incomplete member stores nothing before it has a leader.
     fn perform_pending_repair(&mut self) -> Result<(), RecoverError> {
         let Some(log) = &mut self.log else {
@@ -371,12 +410,8 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(())
     }
 
-    fn truncate(
-        &mut self,
-        target: Zxid,
-        snapshots: SnapshotStore,
-    ) -> Result<JobOutcome<H::State>, H::Error> {
-        let mut storage = self.take_storage(snapshots)?;
+    fn truncate(&mut self, target: Zxid) -> Result<JobOutcome<H::State, H::View>, H::Error> {
+        let mut storage = self.take_storage()?;
         match storage.truncate(target) {
             Ok(()) => {}
             Err(reason) if reason.needs_snapshot() => {
@@ -391,7 +426,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(self.finish_reload(state, recovered))
     }
 
-    fn install_snapshot(&mut self) -> Result<JobOutcome<H::State>, H::Error> {
+    fn install_snapshot(&mut self) -> Result<JobOutcome<H::State, H::View>, H::Error> {
         let (mut install, restorer) = self.take_incoming_snapshot();
         if let Some(reason) = self.sync_finding.take() {
             install.explain(reason);
@@ -406,7 +441,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         &mut self,
         state: H::State,
         recovered: RecoveredStorage,
-    ) -> JobOutcome<H::State> {
+    ) -> JobOutcome<H::State, H::View> {
         self.log = Some(recovered.log);
         JobOutcome::Reloaded {
             state,
@@ -420,7 +455,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         &mut self,
         storage: Storage,
         reason: Option<TruncateError>,
-    ) -> Result<JobOutcome<H::State>, H::Error> {
+    ) -> Result<JobOutcome<H::State, H::View>, H::Error> {
         let handles = storage.into_handles(self.closed_log_zxid);
         let (log, snapshots) = handles.map_err(|error| JobError::Log(error.into()))?;
         self.log = Some(log);
@@ -437,7 +472,9 @@ impl<H: WorkerHost> StorageWorker<H> {
         epochs.expect("only a member of an ensemble has epochs")
     }
 
-    fn take_storage(&mut self, snapshots: SnapshotStore) -> Result<Storage, JobError> {
+    fn take_storage(&mut self) -> Result<Storage, JobError> {
+        let snapshots = self.lent_snapshots.take();
+        let snapshots = snapshots.expect("the server has lent the snapshot store");
         let log = self.log.take();
         let log = log.expect("only one job at a time changes the history");
         self.closed_log_zxid = log.flushed_zxid();

@@ -9,6 +9,7 @@ use zk_proto::quorum::ServerState;
 use zk_server_core::{
     CloseReason, ConnId, Effect, HaltReason, LeaveReason, Limit, QuorumEffect, QuorumWarning,
 };
+use zk_startup::{ServerJob, push_storage_job};
 
 use super::ensemble::EnsembleLinks;
 use crate::audit::AuditLog;
@@ -18,7 +19,7 @@ use crate::error::ServerError;
 use crate::log_limit::{WarningLimiter, warn_limited};
 use crate::peers::ToPeer;
 use crate::quota_log::QuotaLog;
-use crate::storage::{StorageThread, ToStorage};
+use crate::storage::StorageThread;
 
 /// The effects of one turn, collected by destination.
 pub(super) struct EffectDispatcher {
@@ -28,7 +29,7 @@ pub(super) struct EffectDispatcher {
     dirty_clients: Vec<ConnId>,
     pub(super) audit: Option<AuditLog>,
     pub(super) storage: StorageThread,
-    to_storage: Vec<ToStorage>,
+    to_storage: Vec<ServerJob>,
     /// The other servers, if this server is in an ensemble.
     pub(super) ensemble: Option<EnsembleLinks>,
     /// The reason why the server must stop.
@@ -105,18 +106,18 @@ impl EffectDispatcher {
                     log_close(&client.link, &reason);
                 }
             }
-            Effect::Append { zxid, record } => {
+            Effect::Append { ref record, .. } => {
                 if let Some(audit) = &self.audit {
-                    audit.log_session_end(&record);
+                    audit.log_session_end(record);
                 }
-                self.to_storage.push(ToStorage::Append { zxid, record });
+                push_storage_job(&mut self.to_storage, effect);
             }
             Effect::Audit(write) => {
                 if let Some(audit) = &self.audit {
                     audit.log_write(write);
                 }
             }
-            Effect::Snapshot(view) => self.to_storage.push(ToStorage::Snapshot(view)),
+            Effect::Snapshot(_) => push_storage_job(&mut self.to_storage, effect),
             Effect::Quorum(effect) => self.collect_quorum_effect(effect),
             Effect::Halt(reason) => _ = self.halt_reason.get_or_insert(reason),
             Effect::WatchesTriggered { .. } => {}
@@ -156,41 +157,24 @@ impl EffectDispatcher {
                 ensemble.send(link, ToPeer::Snapshot(view));
             }
             QuorumEffect::Close(link) => ensemble.close(link),
-            QuorumEffect::PersistEpoch(promise) => {
-                self.to_storage.push(ToStorage::WriteEpoch(promise))
+            QuorumEffect::PersistEpoch(_)
+            | QuorumEffect::PersistHistory(_)
+            | QuorumEffect::PersistMembership { .. }
+            | QuorumEffect::Truncate(_) => {
+                push_storage_job(&mut self.to_storage, Effect::Quorum(effect));
             }
-            QuorumEffect::Truncate(to) => self.to_storage.push(ToStorage::Truncate(to)),
-            QuorumEffect::ReceiveSnapshot {
-                link,
-                zxid,
-                lost_zxid,
-            } => {
-                let snapshot = ensemble.take_snapshot(link);
-                self.to_storage.push(ToStorage::ReceiveSnapshot {
-                    zxid,
-                    lost_zxid,
-                    snapshot,
-                });
+            QuorumEffect::ReceiveSnapshot { link, .. } => {
+                let stream = ensemble.take_snapshot(link);
+                self.storage.send_snapshot_stream(stream);
+                push_storage_job(&mut self.to_storage, Effect::Quorum(effect));
             }
             QuorumEffect::ReadLog { link, after, to } => self.storage.read_log(link, after, to),
-            QuorumEffect::PersistMembership {
-                active_config,
-                proposed,
-            } => {
-                self.to_storage.push(ToStorage::Membership {
-                    active_config,
-                    proposed,
-                });
-            }
             QuorumEffect::MembershipChanged(known) => {
                 let now = self.server.clock.elapsed();
                 let moves = ensemble.set_membership(now, known);
                 for (port, moved) in self.server.client_ports.iter().zip(moves) {
                     moved.inspect(|address| port.move_to(address));
                 }
-            }
-            QuorumEffect::PersistHistory(history) => {
-                self.to_storage.push(ToStorage::WriteHistory(history))
             }
             QuorumEffect::Warn(warning) => log_warning(&warning),
             QuorumEffect::StateChanged(role) => log_role(role),
@@ -229,7 +213,7 @@ impl EffectDispatcher {
         }
     }
 
-    /// Sends the collected requests to storage as one batch. Returns the size of its transactions.
+    /// Sends the collected jobs to storage as one batch. Returns the size of its transactions.
     ///
     /// # Errors
     /// [`ServerError::Halted`] if the server must stop.
@@ -240,9 +224,9 @@ impl EffectDispatcher {
         if self.to_storage.is_empty() {
             return Ok(0);
         }
-        let next = Vec::with_capacity(self.to_storage.len());
-        let batch = std::mem::replace(&mut self.to_storage, next);
-        let bytes = batch.iter().map(ToStorage::unflushed_bytes).sum();
+        let batch = std::mem::take(&mut self.to_storage);
+        let txns = batch.iter().flat_map(ServerJob::txns);
+        let bytes = txns.map(|(_, record)| record.len()).sum();
         self.storage.send(batch);
         Ok(bytes)
     }

@@ -33,7 +33,7 @@ use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 use zk_proto::quorum::ServerState;
-use zk_server_core::{Core, Input, InputTime, QuorumInput};
+use zk_server_core::{Core, Input, InputTime};
 
 use crate::audit::AuditLog;
 use crate::context::{ServerContext, UNFLUSHED_BYTES_SOFT_LIMIT};
@@ -295,21 +295,14 @@ impl LoopState {
 
     fn on_storage_message(&mut self, now: InputTime, from: FromStorage) -> Result<(), ServerError> {
         let input = match from {
-            FromStorage::Flushed { zxid, bytes } => {
-                self.server.unflushed_bytes.fetch_sub(bytes, Relaxed);
-                Input::Flushed { zxid }
-            }
-            FromStorage::SnapshotWritten { zxid, bytes } => {
+            FromStorage::Input {
+                input,
+                flushed_bytes,
+            } => {
                 self.server
-                    .newest_snapshot
-                    .send_replace(Some((zxid, bytes)));
-                Input::SnapshotWritten { zxid, bytes }
-            }
-            FromStorage::EpochWritten => Input::Quorum(QuorumInput::EpochPersisted),
-            FromStorage::Reloaded(recovered) => Input::Quorum(QuorumInput::Reloaded(recovered)),
-            FromStorage::ReloadFailed => Input::Quorum(QuorumInput::ReloadFailed),
-            FromStorage::LogRead { link, txns } => {
-                Input::Quorum(QuorumInput::LogRead { link, txns })
+                    .unflushed_bytes
+                    .fetch_sub(flushed_bytes, Relaxed);
+                input
             }
             FromStorage::Failed(error) => {
                 if error.is_file_lost() {
@@ -318,6 +311,10 @@ impl LoopState {
                 return Err(error);
             }
         };
+        if let Input::SnapshotWritten { zxid, bytes } = input {
+            let newest_snapshot = &self.server.newest_snapshot;
+            newest_snapshot.send_replace(Some((zxid, bytes)));
+        }
         self.handle_input(now, input);
         Ok(())
     }

@@ -49,14 +49,18 @@ fn truncate_then_install(disk: &MemoryFileSystem, damage: impl FnOnce()) {
     let (mut worker, snapshots) = start_worker(disk);
     damage();
     let target = Zxid(EPOCH_3 + 2);
-    let outcome = worker.perform_job(StorageJob::Truncate { target, snapshots });
+    worker.lend_snapshot_store(snapshots);
+    let outcome = worker.perform_job(StorageJob::Truncate(target));
     let JobOutcome::HistoryUnchanged { snapshots, .. } = outcome.unwrap() else {
         panic!("the history was truncated");
     };
     let zxid = Zxid(EPOCH_5 + 1);
-    worker
-        .perform_job(StorageJob::ReceiveSnapshot { zxid, snapshots })
-        .unwrap();
+    worker.lend_snapshot_store(snapshots);
+    let job = StorageJob::ReceiveSnapshot {
+        zxid,
+        lost_zxid: None,
+    };
+    worker.perform_job(job).unwrap();
     worker
         .feed_snapshot(encode_snapshot(&TestState::default()).into())
         .unwrap();

@@ -25,6 +25,7 @@ pub(crate) struct RecordingHost {
 impl WorkerHost for RecordingHost {
     type Restorer = TestState;
     type State = TestState;
+    type View = ();
     type Error = BoxedError;
 
     fn new_restorer(&self) -> TestState {
@@ -64,7 +65,11 @@ pub(crate) fn start_worker(
 
 fn start_receiving_snapshot(disk: &MemoryFileSystem, zxid: Zxid) -> StorageWorker<RecordingHost> {
     let (mut worker, snapshots) = start_worker(disk);
-    let job = StorageJob::ReceiveSnapshot { zxid, snapshots };
+    worker.lend_snapshot_store(snapshots);
+    let job = StorageJob::ReceiveSnapshot {
+        zxid,
+        lost_zxid: None,
+    };
     worker.perform_job(job).unwrap();
     worker
 }
@@ -143,13 +148,15 @@ fn a_truncation_reports_success_or_the_reason() {
     let disk = disk_with_three_epochs();
     let (mut worker, snapshots) = start_worker(&disk);
     let target = Zxid(EPOCH_2 + 1);
-    let done = worker.perform_job(StorageJob::Truncate { target, snapshots });
+    worker.lend_snapshot_store(snapshots);
+    let done = worker.perform_job(StorageJob::Truncate(target));
     let JobOutcome::HistoryUnchanged { reason, snapshots } = done.unwrap() else {
         panic!("the history does not go through {target}");
     };
     assert!(reason.unwrap().to_string().contains("not in the log"));
     let target = Zxid(EPOCH_1 + 3);
-    let done = worker.perform_job(StorageJob::Truncate { target, snapshots });
+    worker.lend_snapshot_store(snapshots);
+    let done = worker.perform_job(StorageJob::Truncate(target));
     let JobOutcome::Reloaded { state, .. } = done.unwrap() else {
         panic!("the history was cut");
     };

@@ -3,26 +3,24 @@
 //! The log thread does one job after the other, in the order of the requests, and writes all
 //! waiting transactions at once. The other thread writes snapshots. Each job takes some time, and
 //! takes effect at the end of it. A crash before that leaves the first part of the effect. The
-//! [`Worker`] of the real server does the actual work.
+//! [`StorageWorker`] of the real server does the actual work.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::Zxid;
-use zk_proto::quorum::{EnsembleConfig, HistoryStatus};
-use zk_server_core::tree::RecoveredState;
-use zk_server_core::{EpochUpdate, SnapshotView};
-use zk_startup::{StorageHandles, complete_state, write_snapshot};
+use zk_proto::quorum::HistoryStatus;
+use zk_server_core::{Effect, Input, QuorumInput, QuorumLink, SnapshotView};
+use zk_startup::{ServerJob, StorageHandles, finish_job, push_storage_job, write_snapshot};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
     Epochs, HistoryError, HistoryReader, LogReadLimits, ReclaimOutcome, SnapshotFeedError,
-    SnapshotStore, SpaceReclaimer, StorageWorker,
+    SnapshotStore, SpaceReclaimer, StorageJob, StorageWorker,
 };
 
 use super::planted_storage::ShadowStorage;
 use super::restore::{RecoveredHistory, SimStorageHost};
-use crate::net::ConnNumber;
 use crate::plan::{DiskPlan, WorldPlan};
 use crate::planted::PlantedBug;
 use crate::random::Random;
@@ -33,58 +31,35 @@ const FS_CALLS_PER_JOB: u64 = 16;
 /// The longest time that a job takes on a slow disk.
 const JOB_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Requests of the core to storage.
+/// The work of the log thread. The real server reads the log for learners on another thread.
 #[derive(Debug)]
-pub(super) enum DiskRequest {
-    Append {
-        zxid: Zxid,
-        record: Bytes,
-    },
-    Snapshot(SnapshotView),
-    StoreEpoch(EpochUpdate),
-    Truncate(Zxid),
-    /// Begin to receive a snapshot from the leader.
-    ReceiveSnapshot {
-        zxid: Zxid,
-    },
-    /// The snapshot is complete: replace the history with it.
-    InstallSnapshot,
-    /// The rest of the snapshot will not arrive: delete what has arrived.
-    AbandonSnapshot,
+enum LogThreadWork {
+    Job(ServerJob),
     ReadLog {
-        link: ConnNumber,
+        link: QuorumLink,
         after: Zxid,
         to: Zxid,
     },
-    SyncFlushedMark,
-    StoreHistory(HistoryStatus),
-    /// Write the membership.
-    StoreMembership {
-        active_config: EnsembleConfig,
-        proposed: Option<EnsembleConfig>,
-    },
-}
-
-/// The current work of the log thread.
-#[derive(Debug)]
-enum LogThreadWork {
-    Append(Vec<(Zxid, Bytes)>),
-    Other(DiskRequest),
 }
 
 /// The result of the log thread's work.
-#[derive(Debug)]
-pub(crate) enum DiskOutcome {
-    Flushed(Zxid),
-    EpochStored,
-    Reloaded(Box<RecoveredState>, RecoveredHistory),
-    ReloadFailed,
-    ReadyForSnapshot,
-    LogRead {
-        link: ConnNumber,
-        txns: Option<Vec<(Zxid, Bytes)>>,
-    },
-    Completed,
+#[derive(Debug, Default)]
+pub(crate) struct DiskOutcome {
+    /// The answer to the core.
+    pub(super) input: Option<Input>,
+    /// The history that the worker has read after it changed the files.
+    pub(super) reloaded: Option<RecoveredHistory>,
+    /// Whether the worker now waits for the bytes of the leader's snapshot.
+    pub(super) is_ready_for_snapshot: bool,
+}
+
+impl From<Input> for DiskOutcome {
+    fn from(input: Input) -> Self {
+        Self {
+            input: Some(input),
+            ..Self::default()
+        }
+    }
 }
 
 /// An error of the storage. The server must stop after it.
@@ -98,8 +73,7 @@ pub(crate) struct SimStorage {
     snapshots: Option<SnapshotStore>,
     history: HistoryReader,
     space: SpaceReclaimer,
-    is_receiving_snapshot: bool,
-    queued_requests: VecDeque<DiskRequest>,
+    queued_work: VecDeque<LogThreadWork>,
     current_work: Option<LogThreadWork>,
     queued_snapshots: VecDeque<SnapshotView>,
     current_snapshot: Option<SnapshotView>,
@@ -135,8 +109,7 @@ impl SimStorage {
             snapshots: Some(handles.snapshots),
             history: handles.history,
             space: handles.space,
-            is_receiving_snapshot: false,
-            queued_requests: VecDeque::new(),
+            queued_work: VecDeque::new(),
             current_work: None,
             queued_snapshots: VecDeque::new(),
             current_snapshot: None,
@@ -157,35 +130,36 @@ impl SimStorage {
 
     /// The newest flushed transaction; `None` while the history is being replaced or truncated.
     pub(super) fn flushed_zxid(&self) -> Option<Zxid> {
-        let changes = |job: &DiskRequest| {
-            matches!(
-                job,
-                DiskRequest::Truncate(_)
-                    | DiskRequest::ReceiveSnapshot { .. }
-                    | DiskRequest::InstallSnapshot
-                    | DiskRequest::AbandonSnapshot
-            )
-        };
-        let is_changing = match &self.current_work {
-            Some(LogThreadWork::Other(job)) => changes(job),
-            _ => false,
-        };
-        let is_certain = !self.is_receiving_snapshot
-            && !is_changing
-            && !self.queued_requests.iter().any(changes);
+        let mut work = self.current_work.iter().chain(&self.queued_work);
+        let is_certain = self.snapshots.is_some() && !work.any(LogThreadWork::needs_snapshot_store);
         is_certain.then_some(self.last_zxid)
-    }
-
-    pub(super) fn record_lost_txn(&mut self, zxid: Zxid) {
-        self.worker.record_lost_txn(zxid);
     }
 
     pub(super) fn record_committed(&mut self, zxid: Zxid) {
         self.worker.record_committed(zxid);
     }
 
-    pub(super) fn enqueue(&mut self, job: DiskRequest) {
-        self.queued_requests.push_back(job);
+    /// Queues the job that carries out an effect.
+    pub(super) fn enqueue_effect(&mut self, effect: Effect) {
+        let mut jobs = Vec::new();
+        push_storage_job(&mut jobs, effect);
+        for job in jobs {
+            self.enqueue_job(job);
+        }
+    }
+
+    pub(super) fn enqueue_job(&mut self, job: ServerJob) {
+        match (self.queued_work.back_mut(), job) {
+            (Some(LogThreadWork::Job(StorageJob::Append(batch))), StorageJob::Append(txns)) => {
+                batch.extend(txns);
+            }
+            (_, job) => self.queued_work.push_back(LogThreadWork::Job(job)),
+        }
+    }
+
+    pub(super) fn enqueue_log_read(&mut self, link: QuorumLink, after: Zxid, to: Zxid) {
+        let work = LogThreadWork::ReadLog { link, after, to };
+        self.queued_work.push_back(work);
     }
 
     /// Begins the next job if the log thread is idle. Returns how long the job takes.
@@ -193,60 +167,36 @@ impl SimStorage {
         if self.current_work.is_some() {
             return None;
         }
-        let has_to_wait = matches!(
-            self.queued_requests.front()?,
-            DiskRequest::Truncate(_) | DiskRequest::ReceiveSnapshot { .. }
-        );
         // The snapshot thread must give the directory back first.
-        if has_to_wait && (self.current_snapshot.is_some() || !self.queued_snapshots.is_empty()) {
+        let has_snapshot = self.current_snapshot.is_some() || !self.queued_snapshots.is_empty();
+        if has_snapshot && self.queued_work.front()?.needs_snapshot_store() {
             return None;
         }
-        let (work, syncs) = match self.queued_requests.pop_front()? {
-            DiskRequest::Append { zxid, record } => {
-                let mut txns = vec![(zxid, record)];
-                while let Some(DiskRequest::Append { zxid, record }) = self
-                    .queued_requests
-                    .pop_front_if(|job| matches!(job, DiskRequest::Append { .. }))
-                {
-                    txns.push((zxid, record));
-                }
-                (LogThreadWork::Append(txns), 1)
-            }
-            job => {
-                let syncs = match &job {
-                    DiskRequest::Append { .. }
-                    | DiskRequest::SyncFlushedMark
-                    | DiskRequest::ReadLog { .. }
-                    | DiskRequest::ReceiveSnapshot { .. } => 1,
-                    DiskRequest::Snapshot(_) => 0,
-                    DiskRequest::StoreEpoch(_)
-                    | DiskRequest::StoreHistory(_)
-                    | DiskRequest::AbandonSnapshot => 2,
-                    DiskRequest::StoreMembership { .. } => 4,
-                    DiskRequest::Truncate(_) | DiskRequest::InstallSnapshot => 6,
-                };
-                (LogThreadWork::Other(job), syncs)
-            }
-        };
+        let work = self.queued_work.pop_front()?;
+        let syncs = 0..work.sync_count();
         self.current_work = Some(work);
-        let takes = (0..syncs).map(|_| random.exponential_delay(self.plan.sync_time));
+        let takes = syncs.map(|_| random.exponential_delay(self.plan.sync_time));
         let takes: Duration = takes.sum();
         Some(self.apply_slowdown(takes))
     }
 
     /// The result that a planted bug reports while the log thread is still at work.
     pub(crate) fn planted_early_outcome(&mut self) -> Option<DiskOutcome> {
-        let done = match (self.planted_bug?, self.current_work.as_ref()?) {
-            (PlantedBug::AckBeforeFlush, LogThreadWork::Append(txns)) => {
-                txns.last().map(|&(zxid, _)| DiskOutcome::Flushed(zxid))
+        let LogThreadWork::Job(job) = self.current_work.as_ref()? else {
+            return None;
+        };
+        let input = match (self.planted_bug?, job) {
+            (PlantedBug::AckBeforeFlush, StorageJob::Append(txns)) => {
+                txns.last().map(|&(zxid, _)| Input::Flushed { zxid })
             }
-            (PlantedBug::PromiseBeforeFile, LogThreadWork::Other(DiskRequest::StoreEpoch(_))) => {
-                Some(DiskOutcome::EpochStored)
-            }
+            (
+                PlantedBug::PromiseBeforeFile,
+                StorageJob::AcceptEpoch(_) | StorageJob::SetCurrentEpoch(_),
+            ) => Some(Input::Quorum(QuorumInput::EpochPersisted)),
             _ => None,
         };
-        self.is_reported_early = done.is_some();
-        done
+        self.is_reported_early = input.is_some();
+        input.map(DiskOutcome::from)
     }
 
     fn apply_slowdown(&self, takes: Duration) -> Duration {
@@ -265,29 +215,28 @@ impl SimStorage {
     /// Finishes the current work of the log thread.
     pub(crate) fn finish_current_job(&mut self) -> Result<DiskOutcome, StorageFailure> {
         let work = self.current_work.take().expect("the thread is at work");
-        self.is_mark_synced = matches!(work, LogThreadWork::Other(DiskRequest::SyncFlushedMark));
-        let done = self.finish_work(work)?;
+        self.is_mark_synced = matches!(work, LogThreadWork::Job(StorageJob::SyncFlushedMark));
+        let outcome = match work {
+            LogThreadWork::Job(job) => self.perform_job(job)?,
+            LogThreadWork::ReadLog { link, after, to } => {
+                let txns = self.read_log(after, to);
+                Input::Quorum(QuorumInput::LogRead { link, txns }).into()
+            }
+        };
         if std::mem::take(&mut self.is_reported_early) {
-            Ok(DiskOutcome::Completed)
+            Ok(DiskOutcome::default())
         } else {
-            Ok(done)
+            Ok(outcome)
         }
     }
 
-    fn finish_work(&mut self, work: LogThreadWork) -> Result<DiskOutcome, StorageFailure> {
-        let job = match work {
-            LogThreadWork::Append(txns) => zk_storage::StorageJob::Append(txns),
-            LogThreadWork::Other(job) => match self.prepare_worker_job(job) {
-                Ok(job) => job,
-                Err(done) => return Ok(done),
-            },
-        };
-        let is_promise = matches!(
-            job,
-            zk_storage::StorageJob::AcceptEpoch(_) | zk_storage::StorageJob::SetCurrentEpoch(_)
-        );
-        let is_receive = matches!(job, zk_storage::StorageJob::ReceiveSnapshot { .. });
-        let done = match self.planted_bug {
+    fn perform_job(&mut self, job: ServerJob) -> Result<DiskOutcome, StorageFailure> {
+        if job.needs_snapshot_store() {
+            let snapshots = self.snapshots.take().expect("the history is in use");
+            self.worker.lend_snapshot_store(snapshots);
+        }
+        let is_ready_for_snapshot = matches!(job, StorageJob::ReceiveSnapshot { .. });
+        let outcome = match self.planted_bug {
             None => self.worker.perform_job(job)?,
             Some(planted) => self.shadow_storage.perform_with_bug(
                 planted,
@@ -296,84 +245,26 @@ impl SimStorage {
                 self.last_zxid,
             )?,
         };
-        Ok(match done {
-            zk_storage::JobOutcome::Flushed(zxid) => {
-                self.last_zxid = zxid;
-                DiskOutcome::Flushed(zxid)
-            }
-            zk_storage::JobOutcome::Completed if is_promise => DiskOutcome::EpochStored,
-            zk_storage::JobOutcome::Completed if is_receive => DiskOutcome::ReadyForSnapshot,
-            zk_storage::JobOutcome::Completed => DiskOutcome::Completed,
-            zk_storage::JobOutcome::Reloaded {
-                state: (mut recovered, mut read),
-                report,
-                snapshots,
-            } => {
-                self.return_snapshot_store(snapshots);
-                self.last_zxid = report.last_zxid;
-                self.newest_snapshot = read.snapshot_zxid;
-                complete_state(&mut recovered, &report);
-                read.set_aside = report.set_aside.map(|copy| copy.kind);
-                DiskOutcome::Reloaded(Box::new(recovered), read)
-            }
-            zk_storage::JobOutcome::HistoryUnchanged { snapshots, .. } => {
-                self.return_snapshot_store(snapshots);
-                DiskOutcome::ReloadFailed
-            }
+        let finished = finish_job(outcome);
+        self.queued_snapshots.extend(finished.snapshot);
+        if let Some(snapshots) = finished.returned_store {
+            self.snapshots = Some(snapshots);
+        }
+        if let Some(Input::Flushed { zxid }) = finished.input {
+            self.last_zxid = zxid;
+        }
+        let mut reloaded = None;
+        if let Some((report, mut read)) = finished.reloaded {
+            self.last_zxid = report.last_zxid;
+            self.newest_snapshot = read.snapshot_zxid;
+            read.set_aside = report.set_aside.map(|copy| copy.kind);
+            reloaded = Some(read);
+        }
+        Ok(DiskOutcome {
+            input: finished.input,
+            reloaded,
+            is_ready_for_snapshot,
         })
-    }
-
-    /// Converts a job for the worker. Returns the result instead if the worker has nothing to do.
-    fn prepare_worker_job(
-        &mut self,
-        job: DiskRequest,
-    ) -> Result<zk_storage::StorageJob, DiskOutcome> {
-        Ok(match job {
-            DiskRequest::Append { .. } => unreachable!("it is done in batches"),
-            DiskRequest::Snapshot(view) => {
-                self.queued_snapshots.push_back(view);
-                zk_storage::StorageJob::RollLog
-            }
-            DiskRequest::StoreEpoch(EpochUpdate::Accepted(epoch)) => {
-                zk_storage::StorageJob::AcceptEpoch(epoch)
-            }
-            DiskRequest::StoreEpoch(EpochUpdate::Current(epoch)) => {
-                zk_storage::StorageJob::SetCurrentEpoch(epoch)
-            }
-            DiskRequest::StoreHistory(history) => zk_storage::StorageJob::StoreHistory(history),
-            DiskRequest::Truncate(target) => {
-                let snapshots = self.take_snapshot_store();
-                zk_storage::StorageJob::Truncate { target, snapshots }
-            }
-            DiskRequest::ReceiveSnapshot { zxid } => {
-                self.is_receiving_snapshot = true;
-                let snapshots = self.take_snapshot_store();
-                zk_storage::StorageJob::ReceiveSnapshot { zxid, snapshots }
-            }
-            DiskRequest::InstallSnapshot => zk_storage::StorageJob::InstallSnapshot,
-            DiskRequest::AbandonSnapshot => zk_storage::StorageJob::AbandonSnapshot,
-            DiskRequest::ReadLog { link, after, to } => {
-                let txns = self.read_log(after, to);
-                return Err(DiskOutcome::LogRead { link, txns });
-            }
-            DiskRequest::SyncFlushedMark => zk_storage::StorageJob::SyncFlushedMark,
-            DiskRequest::StoreMembership {
-                active_config,
-                proposed,
-            } => zk_storage::StorageJob::StoreMembership {
-                active_config,
-                proposed,
-            },
-        })
-    }
-
-    fn take_snapshot_store(&mut self) -> SnapshotStore {
-        self.snapshots.take().expect("the history is in use")
-    }
-
-    fn return_snapshot_store(&mut self, snapshots: SnapshotStore) {
-        self.snapshots = Some(snapshots);
-        self.is_receiving_snapshot = false;
     }
 
     /// The transactions in the log after `after`, up to `to`; `None` if the learner needs a
@@ -432,8 +323,8 @@ impl SimStorage {
     pub(crate) fn needs_flushed_mark_sync(&self) -> bool {
         !self.is_mark_synced
             && self.current_work.is_none()
-            && self.queued_requests.is_empty()
-            && !self.is_receiving_snapshot
+            && self.queued_work.is_empty()
+            && self.snapshots.is_some()
     }
 
     /// Ends both threads, because the process or the machine goes down. Their current work has
@@ -462,6 +353,31 @@ impl SimStorage {
             } else {
                 self.finish_snapshot().is_ok()
             };
+        }
+    }
+}
+
+impl LogThreadWork {
+    const fn needs_snapshot_store(&self) -> bool {
+        matches!(self, Self::Job(job) if job.needs_snapshot_store())
+    }
+
+    /// The work takes as long as this number of syncs.
+    const fn sync_count(&self) -> u32 {
+        let Self::Job(job) = self else {
+            return 1;
+        };
+        match job {
+            StorageJob::RollLog(_) => 0,
+            StorageJob::Append(_)
+            | StorageJob::SyncFlushedMark
+            | StorageJob::ReceiveSnapshot { .. } => 1,
+            StorageJob::AcceptEpoch(_)
+            | StorageJob::SetCurrentEpoch(_)
+            | StorageJob::StoreHistory(_)
+            | StorageJob::AbandonSnapshot => 2,
+            StorageJob::StoreMembership { .. } => 4,
+            StorageJob::Truncate(_) | StorageJob::InstallSnapshot => 6,
         }
     }
 }

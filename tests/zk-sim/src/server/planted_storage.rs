@@ -5,11 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use zk_proto::Zxid;
 use zk_server_core::tree::RecoveredState;
-use zk_startup::DataError;
+use zk_startup::{DataError, ServerJob, ServerJobOutcome};
 use zk_storage::memory::MemoryFileSystem;
-use zk_storage::{
-    JobError, JobOutcome, Storage, StorageConfig, StorageJob, StorageWorker, WorkerHost as _,
-};
+use zk_storage::{JobOutcome, Storage, StorageConfig, StorageJob, StorageWorker, WorkerHost as _};
 
 use super::restore::{RecoveredHistory, SimStorageHost};
 use crate::planted::PlantedBug;
@@ -33,18 +31,17 @@ impl ShadowStorage {
         &mut self,
         planted: PlantedBug,
         worker: &mut StorageWorker<SimStorageHost>,
-        job: StorageJob,
+        job: ServerJob,
         last: Zxid,
-    ) -> Result<JobOutcome<RestoredState>, DataError> {
+    ) -> Result<ServerJobOutcome<RecoveredHistory>, DataError> {
         match (planted, job) {
             (PlantedBug::MembersForgotten, StorageJob::StoreMembership { .. }) => {
                 Ok(JobOutcome::Completed)
             }
-            (PlantedBug::TruncForgotten, StorageJob::Truncate { snapshots, .. }) => {
-                let target = last;
-                worker.perform_job(StorageJob::Truncate { target, snapshots })
+            (PlantedBug::TruncForgotten, StorageJob::Truncate(_)) => {
+                worker.perform_job(StorageJob::Truncate(last))
             }
-            (PlantedBug::TruncatedInMemory, job @ StorageJob::Truncate { .. }) => {
+            (PlantedBug::TruncatedInMemory, job @ StorageJob::Truncate(_)) => {
                 let before = self.recover_state()?;
                 Ok(with_restored_state(worker.perform_job(job)?, before))
             }
@@ -55,8 +52,8 @@ impl ShadowStorage {
                 else {
                     unreachable!("the snapshot was given up");
                 };
-                let target = last;
-                let unchanged = worker.perform_job(StorageJob::Truncate { target, snapshots })?;
+                worker.lend_snapshot_store(snapshots);
+                let unchanged = worker.perform_job(StorageJob::Truncate(last))?;
                 Ok(with_restored_state(unchanged, received))
             }
             (_, job) => {
@@ -90,8 +87,7 @@ impl ShadowStorage {
         let mut restorer = self.host.new_restorer();
         let mut install = self
             .open_storage()?
-            .receive_snapshot(*zxid, &mut restorer)
-            .map_err(JobError::from)?;
+            .receive_snapshot(*zxid, &mut restorer)?;
         for piece in pieces {
             let fed = install.feed(piece.clone(), &mut restorer);
             fed.expect("the worker has accepted these bytes");
@@ -102,9 +98,9 @@ impl ShadowStorage {
 
 /// Replaces the state that the core will load. The disk keeps its own state.
 fn with_restored_state(
-    done: JobOutcome<RestoredState>,
+    done: ServerJobOutcome<RecoveredHistory>,
     state: RestoredState,
-) -> JobOutcome<RestoredState> {
+) -> ServerJobOutcome<RecoveredHistory> {
     match done {
         JobOutcome::Reloaded {
             report, snapshots, ..

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{EnsembleConfig, Notification, ServerState};
 use zk_proto::{
     ConnectRequest, ErrorCode, Reader, Record as _, ReplyHeader, Request, RequestHeader, Response,
-    ServerId, TxnHeader, Xid, split_frame, write_frame,
+    ServerId, TxnHeader, Xid, Zxid, split_frame, write_frame,
 };
 use zk_server_core::election::links::ElectionLinks;
 use zk_server_core::membership::KnownMemberships;
@@ -15,8 +15,9 @@ use zk_server_core::{
     QuorumEffect, QuorumInput, QuorumLink, QuorumWarning, WatchNotification,
 };
 use zk_startup::SnapshotViewSource;
+use zk_storage::StorageJob;
 
-use super::disk::{DiskOutcome, DiskRequest, SimStorage};
+use super::disk::{DiskOutcome, SimStorage};
 use super::{MULTI_OPS_MAX, SimServer};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
@@ -259,18 +260,18 @@ impl SimServer {
                 ctx.trace_server(no, || format!("  closes {}: {reason:?}", conn.0));
                 self.close_connection(ctx, conn_of_client(conn), true);
             }
-            Effect::Append { zxid, record } => {
+            Effect::Append { zxid, ref record } => {
                 ctx.trace_server(no, || {
-                    let header = TxnHeader::decode(&mut Reader::new(&record));
+                    let header = TxnHeader::decode(&mut Reader::new(record));
                     let header = header.expect("a transaction has a header");
                     let (session, xid) = (header.session, header.cxid.0);
                     format!("  appends {zxid}: {session} {xid} {}", header.op)
                 });
-                process.disk.enqueue(DiskRequest::Append { zxid, record });
+                process.disk.enqueue_effect(effect);
             }
-            Effect::Snapshot(view) => {
+            Effect::Snapshot(ref view) => {
                 ctx.trace_server(no, || format!("  snapshot {}", view.zxid));
-                process.disk.enqueue(DiskRequest::Snapshot(view));
+                process.disk.enqueue_effect(effect);
             }
             Effect::QuotaExceeded(_)
             | Effect::LimitReached { .. }
@@ -316,26 +317,22 @@ impl SimServer {
             }
             QuorumEffect::PersistHistory(history) => {
                 ctx.trace_server(no, || format!("  stores {history:?}"));
-                process.disk.enqueue(DiskRequest::StoreHistory(history));
+                process.disk.enqueue_effect(Effect::Quorum(effect));
             }
             QuorumEffect::Close(link) => {
                 ctx.trace_server(no, || format!("  closes link {}", link.0));
                 self.close_connection(ctx, conn_of_link(link), true);
             }
             QuorumEffect::PersistMembership {
-                active_config,
-                proposed,
+                ref active_config,
+                ref proposed,
             } => {
                 ctx.trace_server(no, || {
                     let proposed = proposed.as_ref().map(EnsembleConfig::version);
                     let active_config = active_config.version();
                     format!("  membership {active_config} is in force, proposed {proposed:?}")
                 });
-                let request = DiskRequest::StoreMembership {
-                    active_config,
-                    proposed,
-                };
-                process.disk.enqueue(request);
+                process.disk.enqueue_effect(Effect::Quorum(effect));
             }
             QuorumEffect::MembershipChanged(known) => {
                 let now = self.clock.now(ctx.now).monotonic;
@@ -344,7 +341,7 @@ impl SimServer {
             }
             QuorumEffect::PersistEpoch(promise) => {
                 ctx.trace_server(no, || format!("  promises {promise:?}"));
-                process.disk.enqueue(DiskRequest::StoreEpoch(promise));
+                process.disk.enqueue_effect(Effect::Quorum(effect));
                 let begins_epoch = matches!(promise, EpochUpdate::Accepted(_));
                 if begins_epoch && process.role == ServerState::Leading {
                     let is_learner = |&(_, end): &(_, &RemotePeer)| *end == RemotePeer::Learner;
@@ -359,19 +356,12 @@ impl SimServer {
                     ctx.checker
                         .record_coverage(CoveragePoint::TruncWithNewerSnapshot);
                 }
-                process.disk.enqueue(DiskRequest::Truncate(zxid));
+                process.disk.enqueue_effect(Effect::Quorum(effect));
             }
-            QuorumEffect::ReceiveSnapshot {
-                link,
-                zxid,
-                lost_zxid,
-            } => {
-                if let Some(lost) = lost_zxid {
-                    process.disk.record_lost_txn(lost);
-                }
+            QuorumEffect::ReceiveSnapshot { link, zxid, .. } => {
                 ctx.trace_server(no, || format!("  receives a snapshot of {zxid}"));
                 ctx.checker.record_coverage(CoveragePoint::Snap);
-                process.disk.enqueue(DiskRequest::ReceiveSnapshot { zxid });
+                process.disk.enqueue_effect(Effect::Quorum(effect));
                 process.incoming_snapshot = Some(SnapshotReception {
                     link: conn_of_link(link),
                     stage: ReceptionStage::Preparing,
@@ -379,10 +369,7 @@ impl SimServer {
                 });
             }
             QuorumEffect::ReadLog { link, after, to } => {
-                let link = conn_of_link(link);
-                process
-                    .disk
-                    .enqueue(DiskRequest::ReadLog { link, after, to });
+                process.disk.enqueue_log_read(link, after, to);
             }
             QuorumEffect::Warn(warning) => {
                 ctx.trace_server(no, || format!("  warns: {warning}"));
@@ -648,46 +635,47 @@ impl SimServer {
     }
 
     fn on_disk_outcome(&mut self, ctx: &mut SimContext, done: DiskOutcome) {
-        let process = self.process.as_mut().expect("it is up");
-        let input = match done {
-            DiskOutcome::Flushed(zxid) => {
-                ctx.checker.on_flushed(self.index, zxid);
-                if process.log_idle_check_at.is_none() {
-                    ctx.schedule_after(
-                        FLUSHED_MARK_SYNC_DELAY,
-                        SimEvent::LogIdle(self.index, self.incarnation),
-                    );
-                }
-                process.log_idle_check_at = Some(ctx.now + FLUSHED_MARK_SYNC_DELAY);
-                Some(Input::Flushed { zxid })
-            }
-            DiskOutcome::EpochStored => Some(Input::Quorum(QuorumInput::EpochPersisted)),
-            DiskOutcome::Reloaded(recovered, read) => {
-                ctx.checker.on_recovered(ctx.now, self.index, &recovered);
+        if done.is_ready_for_snapshot {
+            return self.on_ready_for_snapshot(ctx);
+        }
+        let Some(input) = done.input else {
+            return self.begin_storage_jobs(ctx);
+        };
+        match &input {
+            Input::Flushed { zxid } => self.on_flushed(ctx, *zxid),
+            Input::Quorum(QuorumInput::Reloaded(recovered)) => {
+                let read = done.reloaded.expect("the worker has read a history");
+                ctx.checker.on_recovered(ctx.now, self.index, recovered);
                 self.check_volume_after_reload(ctx, &read);
                 if self.is_compared_with_ledger(ctx) {
                     ctx.checker.on_history_reloaded(ctx.now, self.index, &read);
                 }
-                return self.on_history_reloaded(ctx, QuorumInput::Reloaded(recovered));
+                return self.on_history_reloaded(ctx, input);
             }
-            DiskOutcome::ReloadFailed => {
-                return self.on_history_reloaded(ctx, QuorumInput::ReloadFailed);
+            Input::Quorum(QuorumInput::ReloadFailed) => {
+                return self.on_history_reloaded(ctx, input);
             }
-            DiskOutcome::ReadyForSnapshot => return self.on_ready_for_snapshot(ctx),
-            DiskOutcome::LogRead { link, txns } => {
+            Input::Quorum(QuorumInput::LogRead { txns, .. }) => {
                 ctx.checker.record_coverage(match txns {
                     Some(_) => CoveragePoint::DiffFromLog,
                     None => CoveragePoint::DiffNotInLog,
                 });
-                let link = QuorumLink(link.into());
-                Some(Input::Quorum(QuorumInput::LogRead { link, txns }))
             }
-            DiskOutcome::Completed => None,
-        };
-        match input {
-            Some(input) => self.handle_input(ctx, input),
-            None => self.begin_storage_jobs(ctx),
+            _ => {}
         }
+        self.handle_input(ctx, input);
+    }
+
+    fn on_flushed(&mut self, ctx: &mut SimContext, zxid: Zxid) {
+        let process = self.process.as_mut().expect("it is up");
+        ctx.checker.on_flushed(self.index, zxid);
+        if process.log_idle_check_at.is_none() {
+            ctx.schedule_after(
+                FLUSHED_MARK_SYNC_DELAY,
+                SimEvent::LogIdle(self.index, self.incarnation),
+            );
+        }
+        process.log_idle_check_at = Some(ctx.now + FLUSHED_MARK_SYNC_DELAY);
     }
 
     pub(crate) fn on_snapshot_done(&mut self, ctx: &mut SimContext) {
@@ -709,7 +697,7 @@ impl SimServer {
             ctx.schedule
                 .add(at, SimEvent::LogIdle(self.index, self.incarnation));
         } else if process.disk.needs_flushed_mark_sync() {
-            process.disk.enqueue(DiskRequest::SyncFlushedMark);
+            process.disk.enqueue_job(StorageJob::SyncFlushedMark);
             self.begin_storage_jobs(ctx);
         }
     }

@@ -4,9 +4,11 @@ use bytes::BytesMut;
 use zk_proto::DecodeError;
 use zk_proto::quorum::{FromLeader, Packet, split_packet};
 use zk_server_core::{Input, QuorumInput, QuorumLink};
+use zk_startup::ServerJob;
+use zk_storage::StorageJob;
 
 use super::SimServer;
-use super::disk::{DiskRequest, StorageFailure};
+use super::disk::StorageFailure;
 use super::process::{ReceptionStage, RemotePeer, SnapshotReception};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
@@ -73,7 +75,7 @@ impl SimServer {
             Ok(None) => {}
             Ok(Some(rest)) => {
                 *input = BytesMut::from(rest);
-                self.finish_snapshot_reception(ctx, DiskRequest::InstallSnapshot);
+                self.finish_snapshot_reception(ctx, StorageJob::InstallSnapshot);
             }
             Err(error) => {
                 let failure: StorageFailure = error.into();
@@ -93,21 +95,21 @@ impl SimServer {
             link, is_link_lost, ..
         } = *receiving;
         if is_link_lost {
-            self.finish_snapshot_reception(ctx, DiskRequest::AbandonSnapshot);
+            self.finish_snapshot_reception(ctx, StorageJob::AbandonSnapshot);
         } else {
             receiving.stage = ReceptionStage::Receiving;
             self.feed_snapshot(ctx, link);
         }
     }
 
-    fn finish_snapshot_reception(&mut self, ctx: &mut SimContext, job: DiskRequest) {
+    fn finish_snapshot_reception(&mut self, ctx: &mut SimContext, job: ServerJob) {
         let process = self.process.as_mut().expect("it is up");
         let receiving = process
             .incoming_snapshot
             .as_mut()
             .expect("a snapshot was to come");
         receiving.stage = ReceptionStage::Ending;
-        process.disk.enqueue(job);
+        process.disk.enqueue_job(job);
         self.begin_storage_jobs(ctx);
     }
 
@@ -126,19 +128,19 @@ impl SimServer {
         receiving.is_link_lost = true;
         if receiving.stage == ReceptionStage::Receiving {
             ctx.checker.record_coverage(CoveragePoint::SnapCutOff);
-            self.finish_snapshot_reception(ctx, DiskRequest::AbandonSnapshot);
+            self.finish_snapshot_reception(ctx, StorageJob::AbandonSnapshot);
         }
     }
 
     /// Handles the end of a change to the history on disk, even if the history is the same as
     /// before.
-    pub(super) fn on_history_reloaded(&mut self, ctx: &mut SimContext, input: QuorumInput) {
+    pub(super) fn on_history_reloaded(&mut self, ctx: &mut SimContext, input: Input) {
         let process = self.process.as_mut().expect("it is up");
         let link = process
             .incoming_snapshot
             .take()
             .map(|receiving| receiving.link);
-        self.handle_input(ctx, Input::Quorum(input));
+        self.handle_input(ctx, input);
         if let Some(link) = link {
             self.read_quorum_packets(ctx, link);
         }
