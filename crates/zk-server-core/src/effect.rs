@@ -394,6 +394,18 @@ pub enum QuorumWarning {
     /// A vote does not count in this server's election.
     #[error("ignoring a vote: {0}")]
     VoteIgnored(HistoryConflict),
+    /// The history contains a reconfig that is newer than the configuration file.
+    #[error(
+        "ignoring the members in the configuration file, version {in_file}: the data has newer \
+         ones, from the reconfig {in_data}. To change the members, run `zk member`. To force those \
+         of the file, stop all servers and run `zk restore`"
+    )]
+    ConfiguredMembersIgnored {
+        /// The version in the file. It is zero for `server.N` lines in `zoo.cfg`.
+        in_file: Zxid,
+        /// The version in the history.
+        in_data: Zxid,
+    },
     /// As a leader: a learner reports an accepted epoch that is too high to come from elections of
     /// this ensemble.
     #[error(

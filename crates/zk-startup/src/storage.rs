@@ -153,8 +153,10 @@ impl<O: RecoveryObserver> WorkerHost for ServerStorageHost<O> {
         active_config: &EnsembleConfig,
         proposed: Option<&EnsembleConfig>,
     ) -> Result<(), DataError> {
-        let files = self.membership.as_mut();
-        let files = files.expect("the membership changes only if there are files for it");
+        // With reconfig disabled, the server leaves its files alone. The history has each reconfig.
+        let Some(files) = &mut self.membership else {
+            return Ok(());
+        };
         Ok(files.save(active_config, proposed)?)
     }
 }

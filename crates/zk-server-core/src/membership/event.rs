@@ -3,19 +3,14 @@
 use zk_proto::Zxid;
 use zk_proto::quorum::EnsembleConfig;
 
+use super::is_reconfig_zxid;
+
 /// An event that can change the memberships. The [module](super) has the rules.
 #[derive(Debug, Clone)]
 pub enum MembershipEvent<'a> {
-    /// The server has started, and has read its history from the disk.
+    /// The server has read its history from the disk: at its start, after a truncation, or after
+    /// a leader's snapshot.
     Recovered(HistoryEnd),
-    /// A leader's snapshot or a truncation has replaced the history.
-    HistoryReplaced {
-        /// The last membership in the history. It counts before any further packet of the leader,
-        /// because this server may have to elect the next leader.
-        config: Option<EnsembleConfig>,
-        /// The end of the history.
-        history: HistoryEnd,
-    },
     /// This server leads, and has chosen this epoch.
     EpochChosen(u32),
     /// This server leads, and a quorum has acknowledged NEWLEADER.
@@ -51,16 +46,61 @@ pub enum MembershipEvent<'a> {
     SeenInVote(&'a str),
 }
 
+impl MembershipEvent<'_> {
+    /// Whether the event brings a reconfig from this server's history or from its leader's.
+    pub(super) fn contains_reconfig(&self) -> bool {
+        match self {
+            Self::Recovered(history) => history.last_reconfig().is_some(),
+            Self::SyncBegan { active } => active.as_ref().is_some_and(is_from_reconfig),
+            Self::ReconfigLogged(_) => true,
+            _ => false,
+        }
+    }
+}
+
 /// The end of the history on a server's disk.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct HistoryEnd {
     /// The last transaction.
     pub last_zxid: Zxid,
+    /// The newest transaction that is known to be committed.
+    pub committed_zxid: Zxid,
     /// The epoch of the last leader that the server has acknowledged.
     pub current_epoch: u32,
-    /// The version of the last membership. It can be higher than the active version, because an
-    /// operator can configure an older membership.
-    pub config_version: Zxid,
+    /// The membership in `/zookeeper/config` after the last transaction.
+    pub config: Option<EnsembleConfig>,
+    /// The membership before the last reconfig. `None` if that reconfig is not in the log after the
+    /// snapshot.
+    pub previous_config: Option<EnsembleConfig>,
+}
+
+impl HistoryEnd {
+    /// The membership of the last reconfig. Servers write other memberships to the znode without a
+    /// transaction, so these are no part of the history.
+    pub(super) fn last_reconfig(&self) -> Option<&EnsembleConfig> {
+        self.config.as_ref().filter(|last| is_from_reconfig(last))
+    }
+
+    /// The membership of the newest reconfig that is certainly committed.
+    pub(super) fn committed_reconfig(&self) -> Option<&EnsembleConfig> {
+        let last = self.last_reconfig()?;
+        let zxid = last.version();
+        // A leader commits its history before it makes a transaction in its own epoch. A membership
+        // after the end of the log was written to the znode as the active one.
+        let may_be_uncommitted = zxid > self.committed_zxid
+            && zxid.epoch() == self.last_zxid.epoch()
+            && zxid <= self.last_zxid;
+        if !may_be_uncommitted {
+            return Some(last);
+        }
+        // A leader proposes a reconfig only after the previous one is committed.
+        let previous = self.previous_config.as_ref();
+        previous.filter(|previous| is_from_reconfig(previous) && previous.version() < zxid)
+    }
+}
+
+fn is_from_reconfig(config: &EnsembleConfig) -> bool {
+    is_reconfig_zxid(config.version())
 }
 
 /// The membership that an event has changed. A later variant may include the earlier ones.

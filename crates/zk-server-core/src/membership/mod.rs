@@ -7,7 +7,8 @@
 //!   reaches the disk.
 //!
 //! A membership from a configuration file has version zero. The first leader gives it the first
-//! zxid of its epoch as a version. Every later version is the zxid of a reconfig.
+//! zxid of its epoch as a version. Every later version is the zxid of a reconfig. The history
+//! contains each reconfig, so an older file cannot undo one.
 //!
 //! To *propose* a membership has no effect unless it is newer than the active and the proposed one.
 //! To *activate* a membership has no effect unless it is newer than the active one. It ends a
@@ -15,10 +16,10 @@
 //!
 //! | Row | [Event](MembershipEvent) | Condition | Result |
 //! |---|---|---|---|
-//! | 1 | any | reconfig is disabled | nothing |
+//! | 1 | any | reconfig is disabled, and the history has none | nothing |
 //! | 2 | `Recovered` | the log ends before the proposal, in its epoch | drop the proposal |
 //! | 3 | `Recovered` | the history passes the proposal without containing it | drop the proposal |
-//! | 4 | `HistoryReplaced` | | propose the history's membership, then rows 2 and 3 |
+//! | 4 | `Recovered` | | activate the history's last committed reconfig, propose a later one |
 //! | 5 | `EpochChosen` | no membership has a version | propose the active one with a version |
 //! | 6 | `QuorumSynced` | | activate the proposal, drop the announcement |
 //! | 7 | `SyncBegan` | | activate the leader's active membership, forget the last NEWLEADER |
@@ -97,14 +98,12 @@ impl KnownMemberships {
 }
 
 /// The owner of a server's memberships. Only [`on`](Self::on) changes them.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct MembershipState {
     is_reconfig_enabled: bool,
     known: KnownMemberships,
     /// The membership in the current leader's NEWLEADER, until this server activates it.
     leader_config: Option<EnsembleConfig>,
-    /// [`HistoryEnd::config_version`] at the last recovery.
-    recovered_version: Zxid,
     quorums: Quorums,
     election_quorums: Quorums,
 }
@@ -118,7 +117,6 @@ impl MembershipState {
             is_reconfig_enabled,
             known,
             leader_config: None,
-            recovered_version: Zxid::ZERO,
             quorums,
             election_quorums,
         }
@@ -126,14 +124,11 @@ impl MembershipState {
 
     /// Applies the [table](self) to an event.
     pub fn on(&mut self, event: MembershipEvent<'_>) -> MembershipChange {
-        if !self.is_reconfig_enabled {
+        if !self.is_dynamic() && !event.contains_reconfig() {
             return MembershipChange::None;
         }
         let change = match event {
-            MembershipEvent::Recovered(history) => self.on_recovered(history),
-            MembershipEvent::HistoryReplaced { config, history } => {
-                self.propose(config).max(self.on_recovered(history))
-            }
+            MembershipEvent::Recovered(history) => self.on_recovered(&history),
             MembershipEvent::EpochChosen(epoch) => self.on_epoch_chosen(epoch),
             MembershipEvent::QuorumSynced => {
                 let proposed = self.known.proposed.clone();
@@ -192,9 +187,9 @@ impl MembershipState {
     }
 
     /// The text of the active membership, for the first packet of a synchronization. `None` if
-    /// reconfig is disabled.
+    /// each server takes the membership from its own file.
     pub(crate) fn text_for_learners(&self) -> Option<String> {
-        self.is_reconfig_enabled.then(|| self.active().to_string())
+        self.is_dynamic().then(|| self.active().to_string())
     }
 
     /// Whether the server is a member of the active membership or of the proposed one.
@@ -214,8 +209,20 @@ impl MembershipState {
         &self.election_quorums
     }
 
-    fn on_recovered(&mut self, history: HistoryEnd) -> MembershipChange {
-        self.recovered_version = history.config_version;
+    /// Whether the leader's membership counts, and not the one in this server's file. An old file
+    /// may disable reconfig too, so the setting cannot undo a reconfig that has happened.
+    fn is_dynamic(&self) -> bool {
+        self.is_reconfig_enabled || is_reconfig_zxid(self.latest().version())
+    }
+
+    fn on_recovered(&mut self, history: &HistoryEnd) -> MembershipChange {
+        let dropped = self.drop_proposal_outside(history);
+        let activated = self.activate(history.committed_reconfig().cloned());
+        let proposed = self.propose(history.last_reconfig().cloned());
+        dropped.max(activated).max(proposed)
+    }
+
+    fn drop_proposal_outside(&mut self, history: &HistoryEnd) -> MembershipChange {
         let Some(zxid) = self.proposed_reconfig() else {
             return MembershipChange::None;
         };
@@ -225,7 +232,8 @@ impl MembershipState {
         let is_unlogged = zxid > history.last_zxid && zxid.epoch() == history.current_epoch;
         // The server crashed after it had replaced the history, and before it had replaced the
         // membership file. The reconfig was never committed.
-        let is_skipped = history.config_version < zxid && zxid <= history.last_zxid;
+        let last_reconfig = history.last_reconfig().map(EnsembleConfig::version);
+        let is_skipped = last_reconfig < Some(zxid) && zxid <= history.last_zxid;
         if is_unlogged || is_skipped {
             self.set_proposed(None)
         } else {
@@ -279,8 +287,7 @@ impl MembershipState {
         if self.proposed() == Some(&config) {
             return self.activate(Some(config));
         }
-        // The peer may lag behind and report a membership that is older than this server's history.
-        let is_newer = config.version() > self.active().version().max(self.recovered_version);
+        let is_newer = config.version() > self.active().version();
         // A membership that undoes this server's proposal has the members of the active one.
         let own = [self.active(), self.latest()];
         if is_newer && own.iter().any(|own| !have_same_members(own, &config)) {
@@ -348,6 +355,7 @@ const fn is_reconfig_zxid(version: Zxid) -> bool {
     version.counter() != 0
 }
 
-fn have_same_members(left: &EnsembleConfig, right: &EnsembleConfig) -> bool {
+/// Whether two memberships differ at most in their versions.
+pub(crate) fn have_same_members(left: &EnsembleConfig, right: &EnsembleConfig) -> bool {
     left.servers() == right.servers() && left.hierarchy() == right.hierarchy()
 }

@@ -30,11 +30,14 @@ fn state(active: Version, proposed: Option<Version>) -> MembershipState {
     MembershipState::new(known(active, proposed), true)
 }
 
-fn history(last: Version, current_epoch: u32, config: Version) -> HistoryEnd {
+/// A history whose last reconfig is in the snapshot, and without a known commit.
+fn history(last: Version, current_epoch: u32, version: Version) -> HistoryEnd {
     HistoryEnd {
         last_zxid: zxid(last),
+        committed_zxid: Zxid::ZERO,
         current_epoch,
-        config_version: zxid(config),
+        config: Some(config(version)),
+        previous_config: None,
     }
 }
 
@@ -78,11 +81,20 @@ impl MembershipState {
 }
 
 #[test]
-fn row_01_nothing_changes_while_reconfig_is_disabled() {
-    MembershipState::new(known(FROM_FILE, None), false)
+fn row_01_only_a_reconfig_in_the_history_counts_while_reconfig_is_disabled() {
+    let disabled = MembershipState::new(known(FROM_FILE, None), false)
+        .check(Recovered(history((1, 4), 1, FIRST)), FROM_FILE, None)
+        .check(new_leader(FIRST, FIRST, 1), FROM_FILE, None)
         .check(EpochChosen(1), FROM_FILE, None)
         .check(SeenInVote(&config(SECOND).to_string()), FROM_FILE, None)
         .check(ReconfigCommitted(config(SECOND)), FROM_FILE, None);
+    let active = Some(config(SECOND));
+    disabled.clone().check(SyncBegan { active }, SECOND, None);
+    let recovered = Recovered(history((2, 1), 2, SECOND));
+    disabled.clone().check(recovered, SECOND, None);
+    disabled
+        .check(ReconfigLogged(config(SECOND)), FROM_FILE, Some(SECOND))
+        .check(ReconfigCommitted(config(SECOND)), SECOND, None);
 }
 
 #[test]
@@ -97,19 +109,31 @@ fn row_02_recovery_drops_a_proposal_that_was_never_logged() {
 #[test]
 fn row_03_recovery_drops_a_proposal_that_the_history_skips() {
     state(FIRST, Some(SECOND))
-        .check(Recovered(history((2, 1), 2, SECOND)), FIRST, Some(SECOND))
+        .check(Recovered(history((1, 9), 2, SECOND)), FIRST, Some(SECOND))
         .check(Recovered(history((2, 1), 2, FIRST)), FIRST, None);
 }
 
 #[test]
-fn row_04_a_replaced_history_decides_the_proposal() {
-    let replaced = |last, version| HistoryReplaced {
-        config: Some(config(version)),
-        history: history(last, 1, version),
+fn row_04_the_reconfigs_in_the_history_replace_an_older_file() {
+    let uncommitted = HistoryEnd {
+        previous_config: Some(config(SECOND)),
+        ..history((2, 9), 2, THIRD)
     };
-    state(FIRST, None)
-        .check(replaced((1, 9), SECOND), FIRST, Some(SECOND))
-        .check(replaced((1, 4), FIRST), FIRST, None);
+    let committed = HistoryEnd {
+        committed_zxid: zxid(THIRD),
+        ..uncommitted.clone()
+    };
+    for (history, active, proposed) in [
+        (uncommitted, SECOND, Some(THIRD)),
+        (committed, THIRD, None),
+        (history((3, 1), 3, THIRD), THIRD, None),
+        (history((2, 6), 2, THIRD), THIRD, None),
+        (history((2, 9), 2, THIRD), FROM_FILE, Some(THIRD)),
+        (history((2, 9), 2, FIRST), FROM_FILE, None),
+    ] {
+        state(FROM_FILE, None).check(Recovered(history), active, proposed);
+    }
+    state(THIRD, None).check(Recovered(history((2, 1), 2, SECOND)), THIRD, None);
 }
 
 #[test]
@@ -205,8 +229,7 @@ fn row_17_a_vote_with_the_proposal_commits_it() {
 #[test]
 fn row_18_a_newer_membership_in_a_vote_counts_only_in_elections() {
     let state = state(FIRST, None)
-        .check(Recovered(history((1, 9), 1, SECOND)), FIRST, None)
-        .check(SeenInVote(&config(SECOND).to_string()), FIRST, None)
+        .check(SeenInVote(&config(FROM_FILE).to_string()), FIRST, None)
         .check(SeenInVote(&config((3, 0)).to_string()), FIRST, None)
         .check(SeenInVote("server.x"), FIRST, None)
         .announce(THIRD);

@@ -93,12 +93,11 @@ pub(crate) struct LookingRole {
 
 impl QuorumPeer {
     pub(crate) fn new(
-        mut state: MemberState,
+        state: MemberState,
         election: ElectionConfig,
         replica: &mut Replica,
         now: InputTime,
     ) -> Self {
-        state.on_recovered(replica, now);
         let mut member = Self {
             guard: HistoryGuard::new(state.settings.awaited_server),
             election: Election::new(election),
@@ -769,14 +768,16 @@ impl LookingRole {
 }
 
 /// Replaces the state by the one that storage has loaded.
-fn replace_state(ctx: &mut RoleContext<'_>, recovered: RecoveredState) {
+fn replace_state(ctx: &mut RoleContext<'_>, mut recovered: RecoveredState) {
     ctx.member.appended_zxid = recovered.last_zxid;
     ctx.member.flushed_zxid = recovered.last_zxid;
     ctx.member.committed_zxid = recovered.committed_zxid;
     ctx.member.needs_snapshot = false;
     ctx.member.lost_zxid = None;
+    let previous_config = recovered.previous_config.take();
     ctx.replica.replace_state(recovered);
-    ctx.member.on_state_replaced(ctx.replica, ctx.now);
+    ctx.member
+        .on_recovered(ctx.replica, previous_config, ctx.now);
 }
 
 fn halt(replica: &mut Replica, conflict: HistoryConflict) {

@@ -7,13 +7,19 @@ use core::time::Duration;
 use bytes::Bytes;
 use zk_proto::Record as _;
 use zk_proto::quorum::{
-    FromLeader, HistoryId, HistoryStage, HistoryStatus, HistoryTag, LearnerInfo, PROTOCOL_VERSION,
+    EnsembleConfig, FromLeader, HistoryId, HistoryStage, HistoryStatus, HistoryTag, LearnerInfo,
+    PROTOCOL_VERSION,
 };
 use zk_proto::{ServerId, Zxid};
 
-use crate::membership::{HistoryEnd, MembershipChange, MembershipEvent, MembershipState};
+use super::sync::push_effect;
+use crate::membership::{
+    HistoryEnd, MembershipChange, MembershipEvent, MembershipState, have_same_members,
+};
 use crate::replica::Replica;
-use crate::{Effect, EpochUpdate, HistoryConflict, InputTime, LeaveReason, QuorumEffect};
+use crate::{
+    Effect, EpochUpdate, HistoryConflict, InputTime, LeaveReason, QuorumEffect, QuorumWarning,
+};
 
 /// How long a write to a slow disk may take.
 const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(10);
@@ -307,28 +313,42 @@ impl MemberState {
         }
     }
 
-    /// Handles the replacement of the history by a leader's snapshot or by a truncation.
-    pub(crate) fn on_state_replaced(&mut self, replica: &mut Replica, now: InputTime) {
-        let (config, history) = (replica.tree.config(), self.history_end(replica));
-        self.on_membership_event(
-            replica,
-            MembershipEvent::HistoryReplaced { config, history },
-        );
-        self.write_config_node(replica, now);
-    }
-
-    /// Handles the state that the server loaded at its start.
-    pub(crate) fn on_recovered(&mut self, replica: &mut Replica, now: InputTime) {
-        let history = self.history_end(replica);
+    /// Handles the history that the server has read from its disk: at its start, after a
+    /// truncation, or after a leader's snapshot.
+    pub(crate) fn on_recovered(
+        &mut self,
+        replica: &mut Replica,
+        previous_config: Option<EnsembleConfig>,
+        now: InputTime,
+    ) {
+        let history = HistoryEnd {
+            last_zxid: self.appended_zxid,
+            committed_zxid: self.committed_zxid,
+            current_epoch: self.current_epoch,
+            config: replica.tree.config(),
+            previous_config,
+        };
         self.on_membership_event(replica, MembershipEvent::Recovered(history));
         self.write_config_node(replica, now);
     }
 
-    fn history_end(&self, replica: &Replica) -> HistoryEnd {
-        HistoryEnd {
-            last_zxid: self.appended_zxid,
-            current_epoch: self.current_epoch,
-            config_version: replica.tree.config_version(),
+    /// Like [`on_recovered`](Self::on_recovered), and warns if the history has newer members than
+    /// the configuration. A server writes its configuration first, so someone has replaced it.
+    pub(crate) fn on_started(
+        &mut self,
+        replica: &mut Replica,
+        previous_config: Option<EnsembleConfig>,
+        now: InputTime,
+    ) {
+        let in_file = self.membership.latest().clone();
+        self.on_recovered(replica, previous_config, now);
+        let in_data = self.membership.latest();
+        if in_data.version() > in_file.version() && !have_same_members(in_data, &in_file) {
+            let warning = QuorumWarning::ConfiguredMembersIgnored {
+                in_file: in_file.version(),
+                in_data: in_data.version(),
+            };
+            push_effect(replica, QuorumEffect::Warn(warning));
         }
     }
 
@@ -336,8 +356,9 @@ impl MemberState {
     /// proposed membership from the history, it stays: a server that receives this state must know
     /// the proposal.
     pub(crate) fn write_config_node(&self, replica: &mut Replica, now: InputTime) {
-        let in_history = replica.tree.config_version();
-        if (self.membership.proposed()).is_some_and(|config| config.version() == in_history) {
+        let in_history = replica.tree.config().map(|config| config.version());
+        let proposed = self.membership.proposed().map(EnsembleConfig::version);
+        if proposed.is_some() && proposed == in_history {
             return;
         }
         let active = self.membership.active();

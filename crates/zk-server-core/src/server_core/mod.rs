@@ -81,10 +81,12 @@ impl Core {
         let membership = MembershipState::new(memberships, config.reconfig_enabled);
         let needs_snapshot = recovered.lacks_txns;
         let committed_zxid = recovered.committed_zxid;
+        let previous_config = recovered.previous_config.clone();
         let mut replica = Replica::new(config, recovered, settings.recent_txns, now);
         let mut member = MemberState::new(settings, membership, epochs, replica.tree.last_zxid());
         member.needs_snapshot = needs_snapshot;
         member.committed_zxid = committed_zxid;
+        member.on_started(&mut replica, previous_config, now);
         let member = QuorumPeer::new(member, election, &mut replica, now);
         Self {
             mode: CoreMode::Member(member),

@@ -436,8 +436,7 @@ impl Tree {
 
     /// Writes the configured membership to `/zookeeper/config`. Servers do this without a
     /// transaction as long as no reconfig has changed the membership
-    /// (`ZKDatabase.initConfigInZKDatabase`, 3.9.5). It triggers no watch. The mzxid never
-    /// decreases, so the tree still shows that there was a newer membership.
+    /// (`ZKDatabase.initConfigInZKDatabase`, 3.9.5). It triggers no watch.
     pub(crate) fn set_config(&mut self, config: &str, version: Zxid, time_ms: i64) {
         // Servers before ZooKeeper 3.5 had no such node.
         let found = self.find(CONFIG_PATH);
@@ -445,7 +444,7 @@ impl Tree {
             return;
         };
         self.update_node(id, |node| {
-            node.mzxid = version.max(node.mzxid);
+            node.mzxid = version;
             node.mtime = time_ms;
             node.version = -1;
             node.set_data(CONFIG_PATH, Some(config.as_bytes()));
@@ -457,11 +456,6 @@ impl Tree {
     pub fn config(&self) -> Option<EnsembleConfig> {
         let node = self.nodes.get(self.find(CONFIG_PATH)?);
         core::str::from_utf8(node.data()?).ok()?.parse().ok()
-    }
-
-    /// The newest version that the membership in `/zookeeper/config` ever had.
-    pub(crate) fn config_version(&self) -> Zxid {
-        (self.find(CONFIG_PATH)).map_or(Zxid::ZERO, |id| self.stat(id).mzxid)
     }
 
     fn set_data(

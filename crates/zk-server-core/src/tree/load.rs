@@ -5,9 +5,10 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{
-    Acl, EphemeralOwner, Id, Perms, SessionId, SnapshotNode, SnapshotSession, Txn, TxnDigest,
-    TxnHeader, TxnRecord, Zxid,
+    Acl, EphemeralOwner, Id, OpCode, Perms, SessionId, SnapshotNode, SnapshotSession, Txn,
+    TxnDigest, TxnHeader, TxnRecord, Zxid,
 };
 
 use super::acl::AclId;
@@ -141,6 +142,9 @@ pub struct RecoveredState {
     pub last_zxid: Zxid,
     /// The header of the last transaction, if the log contains it.
     pub last_txn: Option<TxnHeader>,
+    /// The membership before the last reconfig in the log. It is still the active one if that
+    /// reconfig is not committed.
+    pub previous_config: Option<EnsembleConfig>,
     /// Number of nodes without an ACL, because neither the snapshot nor the log contains it. This
     /// can happen with a fuzzy snapshot. Nobody has any permission on such a node.
     pub nodes_without_acl: usize,
@@ -365,6 +369,7 @@ impl LogReplay {
                 sessions: BTreeMap::new(),
                 last_zxid: zxid,
                 last_txn: None,
+                previous_config: None,
                 nodes_without_acl: 0,
                 deleted_ttl_path: None,
                 digest_mismatches: 0,
@@ -430,6 +435,9 @@ impl LogReplay {
             }
             Txn::CloseSession { .. } => {
                 self.recovered.sessions.remove(&header.session);
+            }
+            Txn::SetData { .. } if header.op == OpCode::RECONFIG => {
+                self.recovered.previous_config = self.recovered.tree.config();
             }
             _ => {}
         }

@@ -459,9 +459,6 @@ impl LearnerRole {
         config: Option<EnsembleConfig>,
         leader: ServerId,
     ) -> RoleResult {
-        if !ctx.replica.config.reconfig_enabled {
-            return Ok(());
-        }
         if let Some(config) = config {
             ctx.on_membership_event(MembershipEvent::ReconfigCommitted(config));
         }

@@ -58,10 +58,9 @@ pub(super) struct CommittedTxn {
 }
 
 impl CommittedTxn {
-    /// The membership that the transaction activates. `None` if it is no reconfig, or if
-    /// reconfig is disabled.
-    pub(super) fn config(&self, replica: &Replica) -> Option<EnsembleConfig> {
-        self.leader.and_then(|_| parse_reconfig(replica, &self.txn))
+    /// The membership that the transaction activates. `None` if it is no reconfig.
+    pub(super) fn config(&self) -> Option<EnsembleConfig> {
+        self.leader.and_then(|_| parse_reconfig(&self.txn))
     }
 }
 
@@ -130,7 +129,7 @@ impl PendingProposals {
             if !is_observer {
                 self.unacked.push_back(zxid);
             }
-            let is_reconfig = parse_reconfig(ctx.replica, &txn).is_some();
+            let is_reconfig = parse_reconfig(&txn).is_some();
             let active = ctx.member.membership.quorums().active();
             if is_reconfig && !active.can_lead(ctx.member.id) {
                 self.deferred = Some(DeferredProposals {
@@ -183,7 +182,7 @@ impl PendingProposals {
             return Err(LeaveReason::ZxidGap { after, seen: zxid });
         }
         // The membership must be on disk before this server acknowledges the reconfig.
-        ctx.on_membership_event(match parse_reconfig(ctx.replica, &txn) {
+        ctx.on_membership_event(match parse_reconfig(&txn) {
             Some(config) => MembershipEvent::ReconfigLogged(config),
             None => MembershipEvent::TxnLogged(zxid),
         });
@@ -234,15 +233,12 @@ impl PendingProposals {
     }
 }
 
-/// The membership in a reconfig's transaction. `None` for other transactions, or if reconfig is
-/// disabled.
-fn parse_reconfig(replica: &Replica, txn: &UnappliedTxn) -> Option<EnsembleConfig> {
+/// The membership in a reconfig's transaction. `None` for other transactions.
+fn parse_reconfig(txn: &UnappliedTxn) -> Option<EnsembleConfig> {
     match &txn.txn {
         Txn::SetData {
             data: Some(data), ..
-        } if txn.header.op == OpCode::RECONFIG && replica.config.reconfig_enabled => {
-            core::str::from_utf8(data).ok()?.parse().ok()
-        }
+        } if txn.header.op == OpCode::RECONFIG => core::str::from_utf8(data).ok()?.parse().ok(),
         _ => None,
     }
 }

@@ -170,7 +170,7 @@ impl ServingPhase {
     }
 
     fn on_committed(&mut self, ctx: &mut RoleContext<'_>, committed: CommittedTxn) -> RoleResult {
-        let config = committed.config(ctx.replica);
+        let config = committed.config();
         let CommittedTxn { txn, leader } = committed;
         let Some(leader) = leader else {
             if let Some(observers) = &mut self.observers {

@@ -268,7 +268,7 @@ impl SyncPhase {
         if matches!(self.stage, SyncStage::ReceivingTxns) {
             self.proposals.remove_unacked(zxid);
         }
-        let config = committed.config(ctx.replica);
+        let config = committed.config();
         if !self.proposals.is_in_snapshot(zxid) {
             ctx.replica.replay_txn(&committed.txn);
         }
@@ -360,9 +360,6 @@ impl SyncPhase {
 
     /// Activates the leader's membership.
     pub(super) fn activate_config(&mut self, ctx: &mut RoleContext<'_>) -> RoleResult {
-        if !ctx.replica.config.reconfig_enabled {
-            return Ok(());
-        }
         let (epoch, applied) = (self.epoch, ctx.replica.tree.last_zxid());
         ctx.on_membership_event(MembershipEvent::UpToDate { epoch, applied });
         self.role.activate_config(ctx, None, self.role.leader)?;

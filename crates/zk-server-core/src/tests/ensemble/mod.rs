@@ -20,6 +20,7 @@ mod histories;
 mod history_ids;
 mod local_sessions;
 mod observer_masters;
+mod old_files;
 mod read_only;
 mod reconfig;
 mod reconfig_in_progress;

@@ -621,15 +621,6 @@ fn deleting_a_node_with_children_reports_each_deletion() {
     assert_eq!(tree.get("/").unwrap().children().count(), 1);
 }
 
-/// An operator may start a server with an older membership in its configuration.
-#[test]
-fn the_version_of_the_newest_membership_survives_an_older_configuration() {
-    let mut tree = Tree::new(OPTIONS);
-    tree.set_config("version=7", Zxid(7), 1);
-    tree.set_config("version=0", Zxid(0), 2);
-    assert_eq!(tree.config_version(), Zxid(7));
-}
-
 /// Servers before ZooKeeper 3.5 had no `/zookeeper/config`.
 #[test]
 fn a_tree_without_a_config_node_gets_one_with_the_membership() {
