@@ -493,10 +493,11 @@ impl LogThread {
                 }
                 outcome
             }
-            StorageJob::StoreHistory(history) => {
+            StorageJob::StoreHistory(ref history) => {
+                let final_id = history.final_id();
                 let outcome = self.worker.perform_job(job)?;
-                if let Some(tag) = history.tag.filter(|tag| tag.is_final()) {
-                    info!(id = %tag.id, "stored the id of the history");
+                if let Some(id) = final_id {
+                    info!(%id, "stored the id of the history");
                 }
                 outcome
             }

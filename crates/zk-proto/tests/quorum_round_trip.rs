@@ -8,10 +8,11 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 use zk_proto::quorum::{
-    Address, EnsembleConfig, EnsembleServer, FromLeader, FromLearner, GroupId, Hierarchy,
-    HistoryId, HistoryStage, HistoryStatus, HistoryTag, Host, InitialMessage, InitialMessageFormat,
-    LearnerInfo, NOTIFICATION_BYTES_MAX, NOTIFICATION_VERSION, Notification, Packet, ServerAddress,
-    ServerRole, ServerState, split_packet,
+    Address, EnsembleConfig, EnsembleServer, EpochStart, FromLeader, FromLearner, GroupId,
+    Hierarchy, HistoryId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag, Host,
+    InitialMessage, InitialMessageFormat, LearnerInfo, Lineage, NOTIFICATION_BYTES_MAX,
+    NOTIFICATION_VERSION, Notification, Packet, ServerAddress, ServerRole, ServerState,
+    split_packet,
 };
 use zk_proto::{Id, OpCode, ServerId, SessionId, TxnHeader, Xid, Zxid, split_frame};
 
@@ -35,12 +36,30 @@ fn any_history_tag() -> impl Strategy<Value = HistoryTag> {
         Just(HistoryStage::Unreplicated),
         Just(HistoryStage::Established),
     ];
-    (any::<u128>().prop_map(HistoryId), stage).prop_map(|(id, stage)| HistoryTag { id, stage })
+    let id = any::<u128>().prop_map(HistoryId);
+    (id, stage, any_lineage()).prop_map(|(id, stage, lineage)| HistoryTag { id, stage, lineage })
 }
 
-fn any_history() -> impl Strategy<Value = Option<HistoryStatus>> {
-    let parts = (option::of(any_history_tag()), any::<bool>());
-    option::of(parts.prop_map(|(tag, is_incomplete)| HistoryStatus { tag, is_incomplete }))
+fn any_lineage() -> impl Strategy<Value = Lineage> {
+    let start = any::<(u32, i64, u64)>().prop_map(|(epoch, zxid, nonce)| EpochStart {
+        epoch,
+        previous_zxid: Zxid(zxid),
+        nonce,
+    });
+    vec(start, 0..4).prop_map(|starts| {
+        let continue_by = |lineage: Lineage, start| lineage.continued_by(start);
+        starts.into_iter().fold(Lineage::default(), continue_by)
+    })
+}
+
+fn any_history() -> impl Strategy<Value = Option<HistoryReport>> {
+    let parts = (option::of(any_history_tag()), any::<bool>(), any_zxid());
+    option::of(
+        parts.prop_map(|(tag, is_incomplete, committed_zxid)| HistoryReport {
+            status: HistoryStatus { tag, is_incomplete },
+            committed_zxid,
+        }),
+    )
 }
 
 fn any_learner_info() -> impl Strategy<Value = Option<LearnerInfo>> {

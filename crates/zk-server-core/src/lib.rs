@@ -41,11 +41,12 @@ pub use effect::{
     CloseReason, Effect, EpochUpdate, HaltReason, LeaveReason, Limit, QuorumEffect, QuorumWarning,
     QuotaExceeded, QuotaResource, SnapshotView, WatchNotification,
 };
+pub use election::history_guard::HistoryConflict;
 pub use history::snapshot_schedule::RecoverySize;
 pub use input::{
     ConnId, IncomingRequest, Input, InputTime, LearnerPort, QuorumInput, QuorumLink, SaslOutcome,
 };
-pub use roles::{HistoryConflict, MemberSettings};
+pub use roles::MemberSettings;
 pub use scheduler::rates::{RateLimit, RateLimits};
 pub use server_core::{AdminAccess, Core};
 pub use session::passwords::SessionPasswords;

@@ -64,7 +64,7 @@ impl EpochFiles {
         if let Some(tag) = history_files::read_tag(&self.dirs)?.filter(|tag| tag.stage == stage) {
             return Ok(tag.id);
         }
-        history_files::write_tag(&self.dirs, HistoryTag { id, stage })?;
+        history_files::write_tag(&self.dirs, &HistoryTag::new(id, stage))?;
         Ok(id)
     }
 
@@ -84,7 +84,7 @@ impl EpochFiles {
                 accepted: repair.accepted_epoch.unwrap_or(0),
                 current: 0,
                 history: HistoryStatus {
-                    tag: repair.tag,
+                    tag: repair.tag.clone(),
                     is_incomplete: true,
                 },
             });
@@ -119,7 +119,7 @@ impl EpochFiles {
             accepted,
             current,
         };
-        history_files::tag_log_dir(&epochs.dirs, epochs.history.tag)?;
+        history_files::tag_log_dir(&epochs.dirs, epochs.history.tag.as_ref())?;
         if current < of_history {
             tracing::warn!(
                 "raising currentEpoch from {current} to the epoch of the newest transaction, {}: a \
@@ -158,7 +158,7 @@ impl Epochs {
     /// The history to which the data belongs, and whether the data may be incomplete.
     #[must_use]
     pub fn history(&self) -> HistoryStatus {
-        self.history
+        self.history.clone()
     }
 
     /// Stores the tag, and marks the data as incomplete if `history` reports that. Only
@@ -172,7 +172,7 @@ impl Epochs {
             self.history.is_incomplete = true;
         }
         if let Some(tag) = history.tag {
-            history_files::write_tag(&self.dirs, tag)?;
+            history_files::write_tag(&self.dirs, &tag)?;
             self.history.tag = Some(tag);
         }
         Ok(())

@@ -1,21 +1,23 @@
 //! The files in `dataDir/version-2` that hold a server's [`HistoryStatus`]:
 //!
-//! - `historyId` has one line: the id, the stage, and the Adler-32 of the text before it. The stage
-//!   is `unreplicated`, `established`, or the epoch of a proposal.
+//! - `historyId` has a line with the id and the stage, a line for each entry of the lineage, and a
+//!   line with the Adler-32 of the text before it. The stage is `unreplicated`, `established`, or
+//!   the epoch of a proposal.
 //!   A separate log directory has a copy of this file, because it can be another volume.
 //! - `incomplete` exists while the server may lack transactions that it has acknowledged.
 
 use std::path::Path;
 
-use zk_proto::quorum::{HistoryStage, HistoryStatus, HistoryTag};
+use zk_proto::Zxid;
+use zk_proto::quorum::{EpochStart, HistoryStage, HistoryStatus, HistoryTag, Lineage};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::{EpochError, IoError, IoOp, OpenError, atomic, names};
 
-/// Only this many bytes are read. A valid line is shorter.
-const TAG_FILE_BYTES_MAX: usize = 64;
+/// Only this many bytes are read. A valid file is shorter.
+const TAG_FILE_BYTES_MAX: usize = 64 * (Lineage::ENTRIES_MAX + 1);
 
 pub(crate) fn read_status(dirs: &DataDirectories) -> Result<HistoryStatus, EpochError> {
     let marker = dirs.snap_dir.join(names::INCOMPLETE_FILE);
@@ -38,25 +40,25 @@ fn read_tag_in(dirs: &DataDirectories, dir: &Path) -> Result<Option<HistoryTag>,
     tag.map(Some).ok_or(EpochError::BadHistoryId { path })
 }
 
-pub(crate) fn write_tag(dirs: &DataDirectories, tag: HistoryTag) -> Result<(), IoError> {
-    let (name, line) = (names::HISTORY_ID_FILE, format_tag(tag));
+pub(crate) fn write_tag(dirs: &DataDirectories, tag: &HistoryTag) -> Result<(), IoError> {
+    let (name, text) = (names::HISTORY_ID_FILE, format_tag(tag));
     // A crash must not leave two different ids.
     if dirs.log_dir != dirs.snap_dir
         && atomic::remove_if_exists(&*dirs.fs, &dirs.log_dir.join(name))?
     {
         dirs.sync_log_dir()?;
     }
-    atomic::replace_file(&*dirs.fs, &dirs.snap_dir, name, line.as_bytes())?;
+    atomic::replace_file(&*dirs.fs, &dirs.snap_dir, name, text.as_bytes())?;
     tag_log_dir(dirs, Some(tag))
 }
 
 /// Gives a separate log directory the tag of the snapshot directory.
-pub(crate) fn tag_log_dir(dirs: &DataDirectories, tag: Option<HistoryTag>) -> Result<(), IoError> {
+pub(crate) fn tag_log_dir(dirs: &DataDirectories, tag: Option<&HistoryTag>) -> Result<(), IoError> {
     let Some(tag) = tag.filter(|_| dirs.log_dir != dirs.snap_dir) else {
         return Ok(());
     };
-    let (name, line) = (names::HISTORY_ID_FILE, format_tag(tag));
-    atomic::replace_file(&*dirs.fs, &dirs.log_dir, name, line.as_bytes())
+    let (name, text) = (names::HISTORY_ID_FILE, format_tag(tag));
+    atomic::replace_file(&*dirs.fs, &dirs.log_dir, name, text.as_bytes())
 }
 
 /// Rejects a log directory of another history. A damaged id proves nothing.
@@ -85,25 +87,43 @@ pub(crate) fn mark_complete(dirs: &DataDirectories) -> Result<(), IoError> {
     Ok(())
 }
 
-fn format_tag(HistoryTag { id, stage }: HistoryTag) -> String {
-    let text = match stage {
-        HistoryStage::Proposed(epoch) => format!("{id} {epoch}"),
-        HistoryStage::Unreplicated => format!("{id} unreplicated"),
-        HistoryStage::Established => format!("{id} established"),
+fn format_tag(HistoryTag { id, stage, lineage }: &HistoryTag) -> String {
+    let mut text = match stage {
+        HistoryStage::Proposed(epoch) => format!("{id} {epoch}\n"),
+        HistoryStage::Unreplicated => format!("{id} unreplicated\n"),
+        HistoryStage::Established => format!("{id} established\n"),
     };
+    for start in lineage.entries() {
+        let previous = start.previous_zxid.0;
+        text += &format!("{} {previous:x} {:016x}\n", start.epoch, start.nonce);
+    }
     let checksum = extend_checksum(INITIAL_CHECKSUM, text.as_bytes());
-    format!("{text} {checksum:08x}\n")
+    format!("{text}{checksum:08x}\n")
 }
 
-fn parse_tag(line: &str) -> Option<HistoryTag> {
-    let mut words = line.split(' ');
-    let id = words.next()?.parse().ok()?;
-    let stage = match words.next()? {
-        "unreplicated" => HistoryStage::Unreplicated,
-        "established" => HistoryStage::Established,
-        epoch => HistoryStage::Proposed(epoch.parse().ok()?),
+fn parse_tag(text: &str) -> Option<HistoryTag> {
+    let mut lines = text.lines();
+    let (id, stage) = lines.next()?.split_once(' ')?;
+    let _checksum = lines.next_back()?;
+    let tag = HistoryTag {
+        id: id.parse().ok()?,
+        stage: match stage {
+            "unreplicated" => HistoryStage::Unreplicated,
+            "established" => HistoryStage::Established,
+            epoch => HistoryStage::Proposed(epoch.parse().ok()?),
+        },
+        lineage: Lineage::new(lines.map(parse_epoch_start).collect::<Option<_>>()?)?,
     };
-    Some(HistoryTag { id, stage }).filter(|&tag| format_tag(tag) == line)
+    (format_tag(&tag) == text).then_some(tag)
+}
+
+fn parse_epoch_start(line: &str) -> Option<EpochStart> {
+    let mut words = line.split(' ');
+    Some(EpochStart {
+        epoch: words.next()?.parse().ok()?,
+        previous_zxid: Zxid(u64::from_str_radix(words.next()?, 16).ok()?.cast_signed()),
+        nonce: u64::from_str_radix(words.next()?, 16).ok()?,
+    })
 }
 
 #[cfg(test)]
@@ -116,12 +136,17 @@ mod tests {
     fn a_tag_reads_back_and_every_flipped_bit_is_detected() {
         use HistoryStage::{Established, Proposed, Unreplicated};
         for stage in [Proposed(u32::MAX), Unreplicated, Established] {
-            let id = HistoryId(0xabc << 70);
-            let line = format_tag(HistoryTag { id, stage });
-            assert!(line.len() < TAG_FILE_BYTES_MAX);
-            assert_eq!(parse_tag(&line), Some(HistoryTag { id, stage }));
-            for bit in 0..line.len() * 8 {
-                let mut damaged = line.clone().into_bytes();
+            let mut tag = HistoryTag::new(HistoryId(0xabc << 70), stage);
+            tag.lineage = tag.lineage.continued_by(EpochStart {
+                epoch: u32::MAX,
+                previous_zxid: Zxid(-1),
+                nonce: u64::MAX,
+            });
+            let text = format_tag(&tag);
+            assert!(text.len() < TAG_FILE_BYTES_MAX / Lineage::ENTRIES_MAX * 2);
+            assert_eq!(parse_tag(&text), Some(tag));
+            for bit in 0..text.len() * 8 {
+                let mut damaged = text.clone().into_bytes();
                 damaged[bit / 8] ^= 1 << (bit % 8);
                 assert_eq!(parse_tag(&String::from_utf8_lossy(&damaged)), None);
             }

@@ -152,7 +152,7 @@ impl RestoreIntent {
             dirs.sync_dir(dir)?;
         }
         let (id, stage) = (self.id, HistoryStage::Unreplicated);
-        history_files::write_tag(dirs, HistoryTag { id, stage })?;
+        history_files::write_tag(dirs, &HistoryTag::new(id, stage))?;
         set_aside::finish_move(dirs)?;
         dirs.remove_file(&dir.join(names::RESTORE_FILE))?;
         dirs.sync_dir(dir)

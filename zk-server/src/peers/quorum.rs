@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{debug, info};
-use zk_proto::quorum::{FromLeader, FromLearner, Packet, split_packet};
+use zk_proto::quorum::{FromLeader, FromLearner, HistoryReport, Packet, split_packet};
 use zk_proto::{DecodeError, ServerId};
 use zk_server_core::{LearnerPort, QuorumLink, SnapshotView};
 use zk_startup::SnapshotViewSource;
@@ -40,7 +40,7 @@ use crate::stats::LearnerStats;
 /// Maximum number of connected learners. Members and other servers are counted separately.
 const LEARNERS_MAX: usize = 1024;
 /// Maximum length of a learner's first packet, which identifies the learner.
-const FIRST_PACKET_BYTES_MAX: usize = 1024;
+const FIRST_PACKET_BYTES_MAX: usize = 1024 + HistoryReport::ENCODED_BYTES_MAX;
 /// Size of a read buffer, and the free space below which the task allocates another one.
 const READ_BUFFER_BYTES: usize = 128 << 10;
 const READ_SPACE_BYTES_MIN: usize = 4 << 10;
@@ -165,7 +165,7 @@ async fn serve_accepted(
     drop(place);
     let server = match &introduced {
         FromLearner::FollowerInfo { info, .. } | FromLearner::ObserverInfo { info, .. } => {
-            info.map(|info| info.server)
+            info.as_ref().map(|info| info.server)
         }
         _ => None,
     };

@@ -19,11 +19,11 @@ use core::fmt;
 use core::str::FromStr;
 
 use super::java_order::hash_map_order;
-use super::{EnsembleServer, NOTIFICATION_BYTES_MAX, ServerLineError, ServerRole};
+use super::{EnsembleServer, HistoryReport, NOTIFICATION_BYTES_MAX, ServerLineError, ServerRole};
 use crate::{ServerId, Zxid};
 
 /// The maximal length of the text, with any version. A notification has enough space for it.
-const TEXT_BYTES_MAX: usize = NOTIFICATION_BYTES_MAX - 128;
+const TEXT_BYTES_MAX: usize = NOTIFICATION_BYTES_MAX - 128 - HistoryReport::ENCODED_BYTES_MAX;
 const VERSION_DIGITS_MAX: usize = 16;
 
 /// Why a text or a set of members is not a valid [`EnsembleConfig`].

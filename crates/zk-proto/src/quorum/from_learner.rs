@@ -129,10 +129,10 @@ impl Record for FromLearner {
     fn encode(&self, out: &mut impl Writer) {
         match self {
             Self::FollowerInfo { accepted, info } => {
-                put_learner_info(out, kind::FOLLOWER_INFO, *accepted, *info);
+                put_learner_info(out, kind::FOLLOWER_INFO, *accepted, info.as_ref());
             }
             Self::ObserverInfo { accepted, info } => {
-                put_learner_info(out, kind::OBSERVER_INFO, *accepted, *info);
+                put_learner_info(out, kind::OBSERVER_INFO, *accepted, info.as_ref());
             }
             Self::AckEpoch {
                 last_zxid,
@@ -176,7 +176,7 @@ fn decode_learner_info(packet: &RawPacket) -> Result<Option<LearnerInfo>, Decode
     packet.data.as_ref().map(LearnerInfo::decode).transpose()
 }
 
-fn put_learner_info(out: &mut impl Writer, kind: i32, accepted: Zxid, info: Option<LearnerInfo>) {
+fn put_learner_info(out: &mut impl Writer, kind: i32, accepted: Zxid, info: Option<&LearnerInfo>) {
     match info.map(LearnerInfo::to_vec) {
         None => put_packet(out, kind, accepted, None, &[]),
         Some(data) => put_packet(out, kind, accepted, Some(&[&data]), &[]),
@@ -217,16 +217,16 @@ mod tests {
 
     #[test]
     fn an_epoch_below_minus_one_is_rejected() {
-        let epoch = |number: i32| match encode_and_decode(kind::ACK_EPOCH, &number.to_be_bytes()) {
-            Ok(FromLearner::AckEpoch { current_epoch, .. }) => Ok(current_epoch),
-            other => Err(other),
+        let epoch = |number: i32| match encode_and_decode(kind::ACK_EPOCH, &number.to_be_bytes())? {
+            FromLearner::AckEpoch { current_epoch, .. } => Ok(current_epoch),
+            other => panic!("{other:?}"),
         };
         assert_eq!(epoch(0), Ok(Some(0)));
         assert_eq!(epoch(i32::MAX), Ok(Some(0x7fff_ffff)));
         assert_eq!(epoch(-1), Ok(None));
         assert!(matches!(
             epoch(-2),
-            Err(Err(DecodeError::BadValue { seen: -2, .. }))
+            Err(DecodeError::BadValue { seen: -2, .. })
         ));
     }
 

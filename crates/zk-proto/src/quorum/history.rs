@@ -5,9 +5,10 @@ use core::fmt;
 use core::num::ParseIntError;
 use core::str::FromStr;
 
-use crate::{DecodeError, Reader, Record, Writer};
+use super::Lineage;
+use crate::{DecodeError, Reader, Record, Writer, Zxid};
 
-/// Distinguishes a [`HistoryStatus`] from other bytes at the end of a message.
+/// Distinguishes a [`HistoryReport`] from other bytes at the end of a message.
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKH1");
 
 /// The random id of a history. As text, it has 32 hexadecimal digits.
@@ -15,7 +16,7 @@ const MAGIC: i32 = i32::from_be_bytes(*b"ZKH1");
 pub struct HistoryId(pub u128);
 
 /// How many members have a [`HistoryId`]. A leader keeps the id with the highest stage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HistoryStage {
     /// The leader of this epoch has proposed the id. A later leader may replace it.
     Proposed(u32),
@@ -26,17 +27,19 @@ pub enum HistoryStage {
     Established,
 }
 
-/// A history id and its stage.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The marks that distinguish a history from all others.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct HistoryTag {
     /// The id.
     pub id: HistoryId,
     /// The stage.
     pub stage: HistoryStage,
+    /// The epochs since the history got this id.
+    pub lineage: Lineage,
 }
 
-/// A member's report about its data. It follows a vote, FOLLOWERINFO and OBSERVERINFO.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// The facts that a member stores beside its data.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct HistoryStatus {
     /// The history to which the data belongs. Empty data and data of Apache's server have no tag.
     pub tag: Option<HistoryTag>,
@@ -44,7 +47,24 @@ pub struct HistoryStatus {
     pub is_incomplete: bool,
 }
 
+/// A member's report about its data. It follows a vote, FOLLOWERINFO and OBSERVERINFO.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HistoryReport {
+    /// The history, and whether the member has all of it.
+    pub status: HistoryStatus,
+    /// The newest transaction that the member knows to be committed.
+    pub committed_zxid: Zxid,
+}
+
 impl HistoryId {
+    /// The id folded to 64 bits. A leader takes the [nonce](super::EpochStart::nonce) of its epoch
+    /// from an id that its process has generated.
+    #[must_use]
+    #[expect(clippy::cast_possible_truncation, reason = "both halves are used")]
+    pub const fn nonce(self) -> u64 {
+        (self.0 >> 64) as u64 ^ self.0 as u64
+    }
+
     /// The id of the history that replaces this one when an operator uploads the snapshot with
     /// `checksum` to each member. It differs from this id, and is [related](Self::is_related_to).
     #[must_use]
@@ -62,9 +82,16 @@ impl HistoryId {
 }
 
 impl HistoryTag {
+    /// The tag of a history that has had no epoch under this id.
+    #[must_use]
+    pub fn new(id: HistoryId, stage: HistoryStage) -> Self {
+        let lineage = Lineage::default();
+        Self { id, stage, lineage }
+    }
+
     /// Whether the id can no longer change.
     #[must_use]
-    pub const fn is_final(self) -> bool {
+    pub const fn is_final(&self) -> bool {
         !matches!(self.stage, HistoryStage::Proposed(_))
     }
 }
@@ -72,8 +99,33 @@ impl HistoryTag {
 impl HistoryStatus {
     /// The id, if it can no longer change.
     #[must_use]
-    pub fn final_id(self) -> Option<HistoryId> {
-        self.tag.filter(|tag| tag.is_final()).map(|tag| tag.id)
+    pub fn final_id(&self) -> Option<HistoryId> {
+        let tag = self.tag.as_ref()?;
+        tag.is_final().then_some(tag.id)
+    }
+
+    /// The stage of the id, if there is one.
+    #[must_use]
+    pub fn stage(&self) -> Option<HistoryStage> {
+        self.tag.as_ref().map(|tag| tag.stage)
+    }
+}
+
+impl HistoryReport {
+    /// The most bytes on the wire.
+    pub const ENCODED_BYTES_MAX: usize = 38 + Lineage::ENCODED_BYTES_MAX;
+
+    /// The first epoch which proves that two histories with the same id have diverged. The order of
+    /// the two reports does not matter.
+    #[must_use]
+    pub fn diverged_epoch(&self, other: &Self) -> Option<u32> {
+        let ours = self.status.tag.as_ref()?;
+        let theirs = other.status.tag.as_ref().filter(|tag| tag.id == ours.id)?;
+        let ours = &ours.lineage;
+        let theirs = &theirs.lineage;
+        let in_theirs = ours.first_contradiction(theirs, self.committed_zxid);
+        let in_ours = theirs.first_contradiction(ours, other.committed_zxid);
+        in_theirs.into_iter().chain(in_ours).min()
     }
 }
 
@@ -91,8 +143,8 @@ impl FromStr for HistoryId {
     }
 }
 
-/// Layout: 16 bytes id, long stage. The stage is the epoch of a proposal, −1 for unreplicated, or
-/// −2 for established.
+/// Layout: 16 bytes id, long stage, [`Lineage`]. The stage is the epoch of a proposal, −1 for
+/// unreplicated, or −2 for established.
 impl Record for HistoryTag {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let [high, low] = [reader.i64()?, reader.i64()?].map(i64::cast_unsigned);
@@ -108,7 +160,8 @@ impl Record for HistoryTag {
                 HistoryStage::Proposed(epoch?)
             }
         };
-        Ok(Self { id, stage })
+        let lineage = Lineage::decode(reader)?;
+        Ok(Self { id, stage, lineage })
     }
 
     fn encode(&self, out: &mut impl Writer) {
@@ -118,27 +171,34 @@ impl Record for HistoryTag {
             HistoryStage::Unreplicated => -1,
             HistoryStage::Established => -2,
         });
+        self.lineage.encode(out);
     }
 }
 
-/// Layout: int "ZKH1", bool is incomplete, bool has tag, and the tag if there is one.
-impl Record for HistoryStatus {
+/// Layout: int "ZKH1", long committed zxid, bool is incomplete, bool has tag, and the tag if there
+/// is one.
+impl Record for HistoryReport {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (what, seen) = ("history status", reader.i32()?.into());
+        let (what, seen) = ("history report", reader.i32()?.into());
         if seen != i64::from(MAGIC) {
             return Err(DecodeError::BadValue { what, seen });
         }
+        let committed_zxid = Zxid(reader.i64()?);
         let is_incomplete = reader.bool()?;
         let tag = reader.bool()?.then(|| HistoryTag::decode(reader));
         let tag = tag.transpose()?;
-        Ok(Self { tag, is_incomplete })
+        Ok(Self {
+            status: HistoryStatus { tag, is_incomplete },
+            committed_zxid,
+        })
     }
 
     fn encode(&self, out: &mut impl Writer) {
         out.put_int(MAGIC);
-        out.put_bool(self.is_incomplete);
-        out.put_bool(self.tag.is_some());
-        if let Some(tag) = self.tag {
+        out.put_long(self.committed_zxid.0);
+        out.put_bool(self.status.is_incomplete);
+        out.put_bool(self.status.tag.is_some());
+        if let Some(tag) = &self.status.tag {
             tag.encode(out);
         }
     }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::HistoryStatus;
+use super::HistoryReport;
 use crate::{DecodeError, Reader, Record as _, ServerId, Writer as _, Zxid};
 
 /// The protocol version since ZooKeeper 3.4. Older versions have no LEADERINFO and no ACKEPOCH, and
@@ -14,9 +14,9 @@ pub const PROTOCOL_VERSION: i32 = 0x1_0000;
 /// The version of a learner that does not send one (`LearnerHandler`, 3.9.5).
 const DEFAULT_PROTOCOL_VERSION: i32 = 1;
 
-/// Layout: long server id, int protocol version, long config version, [`HistoryStatus`].
+/// Layout: long server id, int protocol version, long config version, [`HistoryReport`].
 /// Apache's learners leave out the last field, and old ones up to two more.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LearnerInfo {
     /// The id of the learner.
     pub server: ServerId,
@@ -27,7 +27,7 @@ pub struct LearnerInfo {
     pub config_version: Zxid,
     /// The learner's report about its data. Only a learner that sends one understands
     /// [`FromLeader::History`](super::FromLeader::History).
-    pub history: Option<HistoryStatus>,
+    pub history: Option<HistoryReport>,
 }
 
 impl LearnerInfo {
@@ -37,16 +37,16 @@ impl LearnerInfo {
             server: ServerId(reader.i64()?),
             protocol_version: reader.i32().unwrap_or(DEFAULT_PROTOCOL_VERSION),
             config_version: Zxid(reader.i64().unwrap_or(0)),
-            history: HistoryStatus::decode(&mut reader).ok(),
+            history: HistoryReport::decode(&mut reader).ok(),
         })
     }
 
-    pub(super) fn to_vec(self) -> Vec<u8> {
+    pub(super) fn to_vec(&self) -> Vec<u8> {
         let mut data = Vec::new();
         data.put_long(self.server.0);
         data.put_int(self.protocol_version);
         data.put_long(self.config_version.0);
-        if let Some(history) = self.history {
+        if let Some(history) = &self.history {
             history.encode(&mut data);
         }
         data
@@ -66,7 +66,7 @@ mod tests {
             history: None,
         };
         let whole = Bytes::from(info.to_vec());
-        assert_eq!(LearnerInfo::decode(&whole), Ok(info));
+        assert_eq!(LearnerInfo::decode(&whole), Ok(info.clone()));
         let (config_version, protocol_version) = (Zxid(0), 1);
         let twelve = LearnerInfo {
             config_version,
@@ -74,14 +74,14 @@ mod tests {
         };
         let eight = LearnerInfo {
             protocol_version,
-            ..twelve
+            ..twelve.clone()
         };
         for length in 0..20 {
             let seen = LearnerInfo::decode(&whole.slice(..length));
             match length {
                 0..8 => assert!(matches!(seen, Err(DecodeError::Truncated { .. }))),
-                8..12 => assert_eq!(seen, Ok(eight)),
-                _ => assert_eq!(seen, Ok(twelve)),
+                8..12 => assert_eq!(seen, Ok(eight.clone())),
+                _ => assert_eq!(seen, Ok(twelve.clone())),
             }
         }
     }

@@ -22,6 +22,7 @@ mod history;
 mod initial_message;
 mod java_order;
 mod learner_info;
+mod lineage;
 mod notification;
 mod packet;
 mod server_line;
@@ -31,11 +32,12 @@ pub use auth_packet::{AuthPacket, AuthStatus};
 pub use ensemble_config::{EnsembleConfig, EnsembleConfigError, GroupId, Hierarchy};
 pub use from_leader::{FromLeader, SNAPSHOT_SIGNATURE, put_inform, put_proposal};
 pub use from_learner::FromLearner;
-pub use history::{HistoryId, HistoryStage, HistoryStatus, HistoryTag};
+pub use history::{HistoryId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag};
 pub use initial_message::{
     INITIAL_TEXT_BYTES_MAX, InitialMessage, InitialMessageError, InitialMessageFormat,
 };
 pub use learner_info::{LearnerInfo, PROTOCOL_VERSION};
+pub use lineage::{EpochStart, Lineage};
 pub use notification::{NOTIFICATION_BYTES_MAX, NOTIFICATION_VERSION, Notification, ServerState};
 pub use packet::{PACKET_IDS_MAX, Packet, split_packet};
 pub use server_line::{EnsembleServer, ServerAddress, ServerLineError, ServerRole};

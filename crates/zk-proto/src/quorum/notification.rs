@@ -11,7 +11,7 @@
 //!        36  int   version                             40 bytes: not read; before 3.5
 //!        40  int   length n of the text                version 2
 //!        44  n     text of an EnsembleConfig           version 2
-//!      44+n        HistoryStatus                       not from Apache's servers
+//!      44+n        HistoryReport                       not from Apache's servers
 //! ```
 //!
 //! Version 1 ends at 40 or at 44 bytes. Other bytes after the text are ignored.
@@ -21,7 +21,7 @@ use alloc::string::String;
 
 use bytes::{Bytes, BytesMut};
 
-use super::HistoryStatus;
+use super::HistoryReport;
 use crate::{DecodeError, Reader, Record as _, ServerId, Writer, Zxid, write_frame};
 
 /// The maximal length of a frame's body, for [`split_frame`](crate::split_frame).
@@ -96,7 +96,7 @@ pub struct Notification {
     /// The text may be invalid, and the vote counts nevertheless.
     pub config: Option<String>,
     /// The sender's report about its own data. Apache's servers send none.
-    pub history: Option<HistoryStatus>,
+    pub history: Option<HistoryReport>,
 }
 
 impl Notification {
@@ -128,7 +128,7 @@ impl Notification {
         }
         if notification.version >= NOTIFICATION_VERSION {
             notification.config = decode_config(&mut reader)?;
-            notification.history = HistoryStatus::decode(&mut reader).ok();
+            notification.history = HistoryReport::decode(&mut reader).ok();
         }
         Ok(notification)
     }
@@ -148,7 +148,7 @@ impl Notification {
             out.put_long(self.peer_epoch);
             out.put_int(NOTIFICATION_VERSION);
             out.put_string(self.config.as_deref().unwrap_or_default());
-            if let Some(history) = self.history {
+            if let Some(history) = &self.history {
                 history.encode(out);
             }
         });

@@ -113,6 +113,7 @@
 //!   a limited rate. Otherwise two servers that are non-voters to each other would answer each
 //!   other forever.
 
+pub mod history_guard;
 pub mod links;
 mod peers;
 mod vote;

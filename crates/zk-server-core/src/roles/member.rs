@@ -21,16 +21,16 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use zk_proto::quorum::{FromLearner, HistoryStage, Notification, ServerState};
+use zk_proto::quorum::{FromLearner, Notification, ServerState};
 use zk_proto::{ServerId, Zxid};
 
 use super::RequestProcessor;
 use super::context::RoleContext;
-use super::history_guard::{HistoryGuard, reports_stage};
 use super::leader::Leader;
 use super::learner::Learner;
 use super::member_state::{MemberState, RoleResult};
 use super::read_only::ReadOnlyRole;
+use crate::election::history_guard::HistoryGuard;
 use crate::election::{CandidateHistory, Election, ElectionConfig, ElectionEffect};
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::replica::{AppliedTxn, Replica};
@@ -38,7 +38,7 @@ use crate::sequencer::TxnSequencer;
 use crate::tree::RecoveredState;
 use crate::{
     CloseReason, Effect, HaltReason, HistoryConflict, InputTime, LearnerPort, LearnerStatus,
-    LeaveReason, QuorumEffect, QuorumInput, QuorumLink,
+    LeaveReason, QuorumEffect, QuorumInput, QuorumLink, QuorumWarning,
 };
 
 /// The most learners that may wait for this server to become the leader. Further ones are
@@ -457,26 +457,23 @@ impl QuorumPeer {
         now: InputTime,
     ) {
         (self.state).record_server_kind(from, vote.history.is_some());
-        if self.state.is_empty()
-            && !self.state.history.is_incomplete
-            && self.reveals_history(from, &vote)
-        {
+        // An empty server may have helped its present leader to begin the history.
+        let has_same_leader =
+            vote.state != ServerState::Looking && self.leader() == Some(vote.leader);
+        let is_voter = self.state.membership.election_quorums().is_voter(from);
+        if is_voter && !has_same_leader && self.state.own_history().may_be_lost(&vote) {
             self.state.mark_incomplete(replica);
             self.leave_role(LeaveReason::DataMissing, replica, now);
         }
-        let ctx = &mut RoleContext::new(&mut self.state, replica, now);
-        let vote = self.guard.filter_vote(ctx, from, vote);
+        let own = self.state.own_history();
+        let membership = &mut self.state.membership;
+        let filtered = self.guard.filter_vote(&own, membership, from, vote);
+        if let Some(conflict) = filtered.new_conflict {
+            let warning = QuorumEffect::Warn(QuorumWarning::VoteIgnored(conflict));
+            replica.effects.push(Effect::Quorum(warning));
+        }
         self.election
-            .on_notification(&mut self.state.membership, now.monotonic, from, &vote);
-    }
-
-    /// Whether a vote shows a history that a quorum had before this server chose its leader.
-    fn reveals_history(&self, from: ServerId, vote: &Notification) -> bool {
-        let has_same_leader =
-            vote.state != ServerState::Looking && self.leader() == Some(vote.leader);
-        reports_stage(vote, HistoryStage::Established)
-            && self.state.membership.election_quorums().is_voter(from)
-            && !has_same_leader
+            .on_notification(membership, now.monotonic, from, &filtered.vote);
     }
 
     fn on_role_result(&mut self, result: RoleResult, replica: &mut Replica, now: InputTime) {
@@ -498,7 +495,13 @@ impl QuorumPeer {
         self.perform_election_effects(replica, now);
         if self.leader().is_some() {
             self.guard.on_leader_known(is_active);
-        } else if let Err(conflict) = self.guard.check_quorum(&self.state, now.monotonic) {
+            return;
+        }
+        let own = self.state.own_history();
+        let checked = self
+            .guard
+            .check_quorum(&own, &self.state.membership, now.monotonic);
+        if let Err(conflict) = checked {
             halt(replica, conflict);
         }
     }
@@ -516,7 +519,7 @@ impl QuorumPeer {
                         to,
                         mut notification,
                     } => {
-                        notification.history = Some(self.state.history);
+                        notification.history = Some(self.state.history_report());
                         let vote = QuorumEffect::Vote { to, notification };
                         replica.effects.push(Effect::Quorum(vote));
                     }
@@ -697,10 +700,9 @@ impl QuorumPeer {
             // The other servers could begin an election before this server is certain.
             self.election.exclude_self(now);
         }
-        if let Err(conflict) = self
-            .guard
-            .check_older_leader(&self.state, epoch, has_quorum, now)
-        {
+        let limit = self.state.settings.sync_timeout() + self.state.settings.tick;
+        let checked = self.guard.check_older_leader(epoch, has_quorum, limit, now);
+        if let Err(conflict) = checked {
             halt(replica, conflict);
         }
     }
@@ -729,7 +731,7 @@ impl QuorumPeer {
         );
         self.state.forget_id_without_data();
         let is_incomplete = self.state.history.is_incomplete;
-        let lacks_data = is_incomplete || self.guard.awaits_data(&self.state);
+        let lacks_data = is_incomplete || self.guard.awaits_data(&self.state.own_history());
         let read_only_after = self.state.settings.read_only_after.filter(|_| !lacks_data);
         self.role = MemberRole::Looking(LookingRole {
             read_only_at: read_only_after.map(|wait| now.monotonic + wait),

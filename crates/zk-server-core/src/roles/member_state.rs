@@ -7,19 +7,18 @@ use core::time::Duration;
 use bytes::Bytes;
 use zk_proto::Record as _;
 use zk_proto::quorum::{
-    EnsembleConfig, FromLeader, HistoryId, HistoryStage, HistoryStatus, HistoryTag, LearnerInfo,
-    PROTOCOL_VERSION,
+    EnsembleConfig, FromLeader, HistoryId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag,
+    LearnerInfo, PROTOCOL_VERSION,
 };
 use zk_proto::{ServerId, Zxid};
 
 use super::sync::push_effect;
+use crate::election::history_guard::OwnHistory;
 use crate::membership::{
     HistoryEnd, MembershipChange, MembershipEvent, MembershipState, have_same_members,
 };
 use crate::replica::Replica;
-use crate::{
-    Effect, EpochUpdate, HistoryConflict, InputTime, LeaveReason, QuorumEffect, QuorumWarning,
-};
+use crate::{Effect, EpochUpdate, InputTime, LeaveReason, QuorumEffect, QuorumWarning};
 
 /// How long a write to a slow disk may take.
 const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(10);
@@ -149,7 +148,7 @@ impl MemberState {
         );
         Self {
             id: settings.id,
-            history: settings.history,
+            history: settings.history.clone(),
             settings,
             membership,
             accepted_epoch,
@@ -173,23 +172,28 @@ impl MemberState {
         info.protocol_version >= PROTOCOL_VERSION
             && info.config_version <= self.membership.latest().version()
             && info.server != self.id
-            && info
-                .history
-                .is_none_or(|theirs| self.conflict_with(info.server, theirs).is_none())
+            && (info.history.as_ref()).is_none_or(|theirs| {
+                self.own_history()
+                    .conflict_with(info.server, theirs)
+                    .is_none()
+            })
     }
 
-    /// The conflict with a server that reports `history`, if the two final ids differ.
-    pub(crate) fn conflict_with(
-        &self,
-        server: ServerId,
-        history: HistoryStatus,
-    ) -> Option<HistoryConflict> {
-        let (ours, theirs) = (self.history.final_id()?, history.final_id()?);
-        (ours != theirs).then_some(HistoryConflict::OtherHistory {
-            server,
-            theirs,
-            ours,
-        })
+    /// The report about this server's data, for votes and for its leader.
+    pub(crate) fn history_report(&self) -> HistoryReport {
+        HistoryReport {
+            status: self.history.clone(),
+            committed_zxid: self.committed_zxid,
+        }
+    }
+
+    pub(crate) fn own_history(&self) -> OwnHistory {
+        OwnHistory {
+            id: self.id,
+            report: self.history_report(),
+            current_epoch: self.current_epoch,
+            is_empty: self.is_empty(),
+        }
     }
 
     /// Whether this server has no transaction, and has never synchronized with a leader.
@@ -211,7 +215,8 @@ impl MemberState {
             .history
             .final_id()
             .is_none_or(|id| id == tag.id && tag.is_final());
-        if may_replace && self.history.tag.replace(tag) != Some(tag) {
+        if may_replace && self.history.tag.as_ref() != Some(&tag) {
+            self.history.tag = Some(tag.clone());
             // The mark stays as it is: a pending write of the current epoch may remove it.
             let update = HistoryStatus {
                 tag: Some(tag),
@@ -228,7 +233,9 @@ impl MemberState {
         self.history.is_incomplete = true;
         replica
             .effects
-            .push(Effect::Quorum(QuorumEffect::PersistHistory(self.history)));
+            .push(Effect::Quorum(QuorumEffect::PersistHistory(
+                self.history.clone(),
+            )));
     }
 
     /// Whether no member is Apache's server, as far as votes and the leader's pings show.

@@ -2,7 +2,6 @@
 //! committed.
 
 mod context;
-mod history_guard;
 mod leader;
 mod learner;
 mod member;
@@ -13,7 +12,6 @@ mod sync;
 
 use crate::sequencer::TxnSequencer;
 pub(crate) use context::RoleContext;
-pub use history_guard::HistoryConflict;
 use leader::Leader;
 use learner::ServingPhase;
 pub(crate) use member::QuorumPeer;

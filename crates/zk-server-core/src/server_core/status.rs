@@ -29,7 +29,7 @@ impl Core {
     /// server.
     #[must_use]
     pub fn history_status(&self) -> Option<HistoryStatus> {
-        Some(self.member()?.state.history)
+        Some(self.member()?.state.history.clone())
     }
 
     /// The zxid of the last applied transaction.

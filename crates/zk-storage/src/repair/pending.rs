@@ -38,7 +38,7 @@ impl PendingRepair {
         }
         history_files::mark_incomplete(dirs)?;
         let mut kept = vec![names::INCOMPLETE_FILE];
-        kept.extend(self.tag.map(|_| names::HISTORY_ID_FILE));
+        kept.extend(self.tag.as_ref().map(|_| names::HISTORY_ID_FILE));
         kept.extend(self.accepted_epoch.map(|_| names::ACCEPTED_EPOCH_FILE));
         let id = set_aside::move_all_files(dirs, &self.reason, &kept)?;
         set_aside::copy_member_files(dirs, id)?;
@@ -48,7 +48,7 @@ impl PendingRepair {
             self.accepted_epoch.unwrap_or(0),
         )?;
         write_epoch_file(dirs, names::CURRENT_EPOCH_FILE, 0)?;
-        history_files::tag_log_dir(dirs, self.tag)?;
+        history_files::tag_log_dir(dirs, self.tag.as_ref())?;
         dirs.remove_initialize_file()?;
         set_aside::finish_move(dirs)?;
         self.first_snapshot

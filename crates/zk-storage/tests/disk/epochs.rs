@@ -289,7 +289,7 @@ fn data_stays_incomplete_until_an_epoch_becomes_current() {
     };
     try_load_epochs(&disk)
         .unwrap()
-        .set_history(history)
+        .set_history(history.clone())
         .unwrap();
     let mut epochs = try_load_epochs(&disk).unwrap();
     assert_eq!(epochs.history(), history);

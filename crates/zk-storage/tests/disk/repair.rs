@@ -20,10 +20,9 @@ use crate::common::{
 use crate::worker::RecordingHost;
 
 const HISTORY: [i64; 4] = [EPOCH_1 + 1, EPOCH_1 + 2, EPOCH_1 + 3, EPOCH_3 + 1];
-const TAG: HistoryTag = HistoryTag {
-    id: HistoryId(7),
-    stage: HistoryStage::Established,
-};
+fn tag() -> HistoryTag {
+    HistoryTag::new(HistoryId(7), HistoryStage::Established)
+}
 
 #[derive(Debug)]
 struct RecoveredMember {
@@ -90,7 +89,7 @@ fn synchronize(disk: &MemoryFileSystem, config: &StorageConfig) {
     epochs.set_current(3).unwrap();
     epochs
         .set_history(HistoryStatus {
-            tag: Some(TAG),
+            tag: Some(tag()),
             is_incomplete: false,
         })
         .unwrap();
@@ -194,7 +193,7 @@ fn every_fault_in_every_file_is_repaired_or_harmless() {
                     "{case}"
                 );
                 assert_eq!(
-                    member.epochs().history().tag == Some(TAG),
+                    member.epochs().history().tag == Some(tag()),
                     name != "historyId",
                     "{case}"
                 );
@@ -257,7 +256,7 @@ fn a_crash_at_any_step_of_a_repair_loses_no_file(stride: usize) {
             assert_repaired(&member, &case);
             assert_eq!(
                 (member.epochs().accepted(), member.epochs().history().tag),
-                (4, Some(TAG))
+                (4, Some(tag()))
             );
             assert_eq!(data_contents(disk), before, "{case}");
             assert_eq!(set_aside_copies(disk, &config).len(), 1, "{case}");

@@ -1,7 +1,7 @@
 //! The bugs of [`PlantedBug`] in a server, except those of its disk and storage.
 
 use zk_proto::quorum::{
-    EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStage, ServerState,
+    EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStage, HistoryTag, ServerState,
 };
 use zk_proto::{EventType, Request, Xid, Zxid};
 use zk_server_core::{Effect, Input, InputTime, MemberSettings, QuorumEffect, QuorumInput};
@@ -32,7 +32,7 @@ pub(super) fn distort_settings(planted: PlantedBug, settings: &mut MemberSetting
         PlantedBug::HistoryIdIgnored => {
             settings.unused_history_id = HistoryId(0);
             if let Some(tag) = &mut settings.history.tag {
-                tag.id = HistoryId(0);
+                *tag = HistoryTag::new(HistoryId(0), tag.stage);
             }
         }
         PlantedBug::DamagedMemberVotes => {
@@ -92,7 +92,8 @@ impl SimProcess {
                 PlantedBug::DamagedMemberVotes,
                 Input::Quorum(QuorumInput::Vote { notification, .. }),
             ) => {
-                if let Some(tag) = notification.history.as_mut().and_then(|it| it.tag.as_mut()) {
+                let report = notification.history.as_mut();
+                if let Some(tag) = report.and_then(|report| report.status.tag.as_mut()) {
                     tag.stage = tag.stage.min(HistoryStage::Unreplicated);
                 }
             }

@@ -315,7 +315,7 @@ impl SimServer {
                 process.queue_bytes(conn_of_link(link), &bytes);
                 ctx.maybe_break_links([conn_of_link(link)]);
             }
-            QuorumEffect::PersistHistory(history) => {
+            QuorumEffect::PersistHistory(ref history) => {
                 ctx.trace_server(no, || format!("  stores {history:?}"));
                 process.disk.enqueue_effect(Effect::Quorum(effect));
             }

@@ -170,9 +170,10 @@ impl SimServer {
         if process.core.is_serving() && (self.is_incomplete() || self.has_wrong_volume()) {
             return self.fail_volume_check(ctx, "serves clients without the data of its ensemble");
         }
-        let is_established = process.disk.history_status().is_none_or(|status| {
-            (status.tag).is_some_and(|tag| tag.stage == HistoryStage::Established)
-        });
+        let is_established = process
+            .disk
+            .history_status()
+            .is_none_or(|status| status.stage() == Some(HistoryStage::Established));
         if is_established
             && self.is_serving(&ctx.plan)
             && !self.has_damaged_volume()

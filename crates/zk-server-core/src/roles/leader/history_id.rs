@@ -1,17 +1,18 @@
-//! The leader gives the history its id (ADR 14).
+//! The leader gives the history its id, and adds its epoch to the lineage (ADR 14).
 //!
-//! This is single-decree Paxos inside the phases of Zab, with the epoch as the ballot. The leader
-//! proposes the most advanced id of the voters that accepted its epoch. Each learner stores the id
-//! before it acknowledges NEWLEADER. The id is final once a quorum has stored it. Apache's servers
-//! store no id, so they do not count.
+//! The choice of the id is single-decree Paxos inside the phases of Zab, with the epoch as the
+//! ballot. The leader proposes the most advanced id of the voters that accepted its epoch. Each
+//! learner stores the id before it acknowledges NEWLEADER. The id is final once a quorum has stored
+//! it. Apache's servers store no id, so they do not count.
 
 use alloc::vec::Vec;
 
 use zk_proto::Record as _;
-use zk_proto::quorum::{FromLeader, HistoryStage, HistoryTag};
+use zk_proto::quorum::{EpochStart, FromLeader, HistoryStage, HistoryStatus, HistoryTag};
 
 use super::Leader;
 use crate::roles::context::RoleContext;
+use crate::roles::member_state::MemberState;
 use crate::roles::sync::{LearnerHandler, send_packets};
 
 impl Leader {
@@ -23,29 +24,38 @@ impl Leader {
         let quorums = ctx.member.membership.quorums();
         let voters = (self.learners.values())
             .filter(|learner| learner.server.is_some_and(|id| quorums.is_voter(id)));
-        let tags = voters.filter_map(|voter| voter.history?.tag);
+        let tags = voters.filter_map(|voter| voter.history.as_ref()?.tag.as_ref());
         let highest = tags
-            .chain(ctx.member.history.tag)
+            .chain(&ctx.member.history.tag)
             .max_by_key(|tag| tag.stage);
-        let id = highest.map_or(ctx.member.settings.unused_history_id, |tag| tag.id);
         let stage = HistoryStage::Proposed(self.epoch);
-        let proposal = HistoryTag { id, stage };
-        self.set_history_tag(
-            ctx,
-            highest.filter(|tag| tag.is_final()).unwrap_or(proposal),
-        );
+        let tag = match highest.cloned() {
+            Some(tag) if tag.is_final() => tag,
+            Some(tag) => HistoryTag { stage, ..tag },
+            None => HistoryTag::new(ctx.member.settings.unused_history_id, stage),
+        };
+        self.set_history_tag(ctx, &tag);
+    }
+
+    /// Adds this epoch to the lineage, after a quorum has acknowledged NEWLEADER. Until then,
+    /// another leader can commit transactions that this one lacks. Each learner receives the
+    /// lineage before any transaction of this epoch.
+    pub(super) fn extend_lineage(&mut self, ctx: &mut RoleContext<'_>) {
+        let mut tag = chosen_tag(ctx.member).clone();
+        tag.lineage = tag.lineage.continued_by(EpochStart {
+            epoch: self.epoch,
+            previous_zxid: ctx.member.appended_zxid,
+            nonce: ctx.member.settings.unused_history_id.nonce(),
+        });
+        self.set_history_tag(ctx, &tag);
     }
 
     /// Makes the id final if a quorum has stored it. The stage follows the number of voters.
     pub(super) fn finalize_history_id(&mut self, ctx: &mut RoleContext<'_>) {
-        let tag = ctx
-            .member
-            .history
-            .tag
-            .expect("a leader chooses the id before Broadcast");
+        let tag = chosen_tag(ctx.member);
         let (me, quorums) = (ctx.member.id, ctx.member.membership.quorums());
         let has_stored = |learner: &LearnerHandler| {
-            let final_id = learner.history.map(|history| history.final_id());
+            let final_id = learner.history.as_ref().map(HistoryStatus::final_id);
             let has_id = final_id.is_some_and(|id| id.is_none_or(|id| id == tag.id));
             has_id && learner.is_synced() && self.counts_in_quorum(learner)
         };
@@ -61,18 +71,22 @@ impl Leader {
             tag.stage
         };
         if stage != tag.stage {
-            self.set_history_tag(ctx, HistoryTag { stage, ..tag });
+            let tag = HistoryTag {
+                stage,
+                ..tag.clone()
+            };
+            self.set_history_tag(ctx, &tag);
         }
     }
 
     /// Stores the tag, and sends it to the learners that have received an earlier one. Disconnects
     /// the learners with another id.
-    fn set_history_tag(&mut self, ctx: &mut RoleContext<'_>, tag: HistoryTag) {
-        ctx.member.store_history_tag(ctx.replica, tag);
-        let packet = FromLeader::History(tag).to_bytes();
+    fn set_history_tag(&mut self, ctx: &mut RoleContext<'_>, tag: &HistoryTag) {
+        ctx.member.store_history_tag(ctx.replica, tag.clone());
+        let packet = FromLeader::History(tag.clone()).to_bytes();
         let mut refused = Vec::new();
         for (&link, learner) in &mut self.learners {
-            let Some(history) = learner.history else {
+            let Some(history) = &learner.history else {
                 continue;
             };
             if tag.is_final() && history.final_id().is_some_and(|id| id != tag.id) {
@@ -87,4 +101,9 @@ impl Leader {
             self.close_link(ctx, link);
         }
     }
+}
+
+fn chosen_tag(member: &MemberState) -> &HistoryTag {
+    let tag = member.history.tag.as_ref();
+    tag.expect("a leader chooses the id before Broadcast")
 }

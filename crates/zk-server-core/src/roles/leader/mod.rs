@@ -319,7 +319,8 @@ impl Leader {
             return;
         }
         let learner = self.learners.get_mut(&link).expect("the link is open");
-        (learner.config_version, learner.history) = (config_version, history);
+        learner.config_version = config_version;
+        learner.history = history.map(|report| report.status);
         if let Some((_, before)) = self.earlier_link_of(ctx.member, link, server) {
             let silence_max = match before.stage {
                 // An active learner answers two pings in each tick.
@@ -687,6 +688,7 @@ impl Leader {
             // A quorum has this server's history now, so this server needs no snapshot from another
             // leader.
             ctx.member.needs_snapshot = false;
+            self.extend_lineage(ctx);
             ctx.on_membership_event(MembershipEvent::QuorumSynced);
             ctx.member.write_config_node(ctx.replica, ctx.now);
             if !ctx.member.membership.quorums().can_lead(ctx.member.id) {

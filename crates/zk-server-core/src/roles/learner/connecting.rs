@@ -67,7 +67,7 @@ impl ConnectPhase {
             server: ctx.member.id,
             protocol_version: PROTOCOL_VERSION,
             config_version: ctx.member.membership.active().version(),
-            history: Some(ctx.member.history),
+            history: Some(ctx.member.history_report()),
         });
         let packet = if role.is_observer {
             FromLearner::ObserverInfo { accepted, info }

@@ -311,7 +311,7 @@ impl ServingPhase {
                 let LearnerInfo {
                     server, history, ..
                 } = info;
-                observer.history = history;
+                observer.history = history.map(|report| report.status);
                 observer.server = Some(server);
                 observer.is_observer = true;
                 observer.stage = LearnerStage::EpochSent;

@@ -117,7 +117,11 @@ impl LearnerHandler {
 
     /// Whether it may still lack transactions that it has acknowledged.
     pub(in crate::roles) fn is_incomplete(&self) -> bool {
-        !self.is_synced() && self.history.is_some_and(|history| history.is_incomplete)
+        !self.is_synced()
+            && self
+                .history
+                .as_ref()
+                .is_some_and(|history| history.is_incomplete)
     }
 
     /// A ping of this round was sent to it.

@@ -54,13 +54,14 @@ impl SyncSource<'_> {
         let last = ctx.replica.tree.last_zxid();
         // A crash can leave half of a DIFF, but not half of a snapshot. Without an established
         // history, nothing would keep empty servers from electing the one that has the half.
-        let stage = ctx.member.history.tag.map(|tag| tag.stage);
+        let stage = ctx.member.history.stage();
         let is_first_copy =
             peer == Zxid::ZERO && last.counter() != 0 && stage != Some(HistoryStage::Established);
         // With the data but without its id, a majority would begin another history.
         if is_first_copy
             && stage == Some(HistoryStage::Unreplicated)
-            && let Some(tag) = learner.history.and(ctx.member.history.tag)
+            && learner.history.is_some()
+            && let Some(tag) = ctx.member.history.tag.clone()
         {
             send_packets(ctx.replica, link, FromLeader::History(tag).to_bytes());
         }
@@ -132,7 +133,9 @@ impl SyncSource<'_> {
         link: QuorumLink,
     ) {
         let mut packets = BytesMut::new();
-        if let Some(tag) = learner.history.and(ctx.member.history.tag) {
+        if learner.history.is_some()
+            && let Some(tag) = ctx.member.history.tag.clone()
+        {
             FromLeader::History(tag).encode(&mut packets);
         }
         let new_leader = FromLeader::NewLeader {

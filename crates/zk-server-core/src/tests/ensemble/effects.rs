@@ -61,7 +61,7 @@ impl CoreEnsemble {
             QuorumEffect::PersistEpoch(promise) => self.write_epoch(id, &promise),
             QuorumEffect::PersistHistory(update) => {
                 let status = &mut self.disk_mut(id).status;
-                status.tag = update.tag.or(status.tag);
+                status.tag = update.tag.or(status.tag.take());
                 status.is_incomplete |= update.is_incomplete;
             }
             QuorumEffect::Truncate(to) => self.truncate(id, to),

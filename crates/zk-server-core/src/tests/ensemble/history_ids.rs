@@ -29,6 +29,32 @@ impl CoreEnsemble {
         ensemble
     }
 
+    /// Stopped servers, of which the third has a disk of an ensemble that began as a copy. The
+    /// copy has `/old`, and the first two servers have `/new`. Each side has held this many
+    /// elections since the copy was made.
+    fn with_cloned_disk(own_elections: u32, other_elections: u32) -> Self {
+        let mut ensemble = Self::with_leader(3, 0);
+        let copies: Vec<_> = (ensemble.ids().into_iter())
+            .map(|id| (id, ensemble.disk(id).clone()))
+            .collect();
+        (0..own_elections).for_each(|_| ensemble.restart_all());
+        ensemble.connect_and_create(ensemble.leader(), "/new");
+        let committed = ensemble.core(FIRST).last_zxid();
+        ensemble.lose_power();
+        let own_disks = [FIRST, SECOND].map(|id| (id, ensemble.disk(id).clone()));
+        for (id, disk) in copies {
+            *ensemble.disk_mut(id) = disk;
+        }
+        (0..other_elections).for_each(|_| ensemble.restart_all());
+        ensemble.connect_and_create(ensemble.leader(), "/old");
+        ensemble.lose_power();
+        for (id, disk) in own_disks {
+            *ensemble.disk_mut(id) = disk;
+            ensemble.disk_mut(id).committed_zxid = committed;
+        }
+        ensemble
+    }
+
     fn wipe(&mut self, ids: impl IntoIterator<Item = ServerId>) {
         for id in ids {
             self.kill(id);
@@ -47,13 +73,13 @@ impl CoreEnsemble {
     }
 
     fn assert_all_have(&mut self, path: &str) {
-        let tag = self.disk(FIRST).status.tag;
-        assert_eq!(tag.unwrap().stage, HistoryStage::Established);
+        let status = self.disk(FIRST).status.clone();
+        assert_eq!(status.stage(), Some(HistoryStage::Established));
+        assert!(!status.is_incomplete);
         for id in self.ids() {
             assert!(self.core(id).is_serving(), "{id}");
             assert_eq!(self.has_nodes(id, [path]), [true], "{id}");
-            let is_incomplete = false;
-            assert_eq!(self.disk(id).status, HistoryStatus { tag, is_incomplete });
+            assert_eq!(self.disk(id).status, status);
         }
     }
 
@@ -83,6 +109,22 @@ fn a_member_with_another_history_does_not_win_when_all_start_together() {
     ensemble.lose_power();
     ensemble.start_and_settle([THIRD, FIRST, SECOND]);
     ensemble.assert_third_stopped_with_its_data();
+}
+
+#[test]
+fn a_disk_of_a_copied_ensemble_stops_whichever_side_had_more_elections() {
+    for (own_elections, other_elections) in [(0, 1), (0, 4), (1, 1), (1, 4), (4, 1)] {
+        for first_to_start in [[FIRST, SECOND], [THIRD, FIRST]] {
+            let mut ensemble = CoreEnsemble::with_cloned_disk(own_elections, other_elections);
+            ensemble.start_and_settle(first_to_start);
+            let mut last_to_start = ensemble.ids();
+            last_to_start.retain(|id| !first_to_start.contains(id));
+            ensemble.start_and_settle(last_to_start);
+            ensemble.assert_third_stopped_with_its_data();
+            let conflict = ensemble.stopped[&THIRD];
+            assert!(matches!(conflict, HistoryConflict::Diverged { .. }));
+        }
+    }
 }
 
 #[test]
@@ -184,10 +226,10 @@ fn empty_members_store_the_id_of_the_only_copy_before_its_data() {
 #[test]
 fn a_leader_without_an_id_takes_that_of_its_voters() {
     let mut ensemble = CoreEnsemble::with_old_data(0);
-    let tag = ensemble.disk_mut(THIRD).status.tag.take();
+    let id = core::mem::take(&mut ensemble.disk_mut(THIRD).status).final_id();
     ensemble.start_and_settle(ensemble.ids());
     assert_eq!(ensemble.leader(), THIRD);
-    assert_eq!(ensemble.disk(THIRD).status.tag, tag);
+    assert_eq!(ensemble.disk(THIRD).status.final_id(), id);
     ensemble.assert_all_have("/old");
 }
 

@@ -204,7 +204,7 @@ impl CoreEnsemble {
         let disk = &self.servers[&id].disk;
         let settings = MemberSettings {
             id,
-            history: disk.status,
+            history: disk.status.clone(),
             unused_history_id: HistoryId(u128::from(self.last_id) << 64),
             ..self.settings.clone()
         };

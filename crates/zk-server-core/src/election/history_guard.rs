@@ -4,7 +4,7 @@
 //! The guard reads each vote before the election does. It replaces the vote by one for nobody in
 //! these cases:
 //!
-//! - The sender has another history id.
+//! - The sender has another history: its id differs, or its lineage shows that it has diverged.
 //! - The sender is *incomplete*: it may have lost transactions that it acknowledged.
 //! - The candidate lacks transactions that this server knows as committed.
 //!
@@ -14,13 +14,11 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use zk_proto::quorum::{HistoryId, HistoryStage, HistoryStatus, Notification, ServerState};
+use zk_proto::quorum::{HistoryId, HistoryReport, HistoryStage, Notification, ServerState};
 use zk_proto::{ServerId, Zxid};
 
-use super::context::RoleContext;
-use super::member_state::MemberState;
-use crate::election::Vote;
-use crate::{QuorumEffect, QuorumWarning};
+use super::Vote;
+use crate::membership::MembershipState;
 
 /// How long a conflict lasts before the server stops. In this time newer votes replace outdated
 /// ones, and the other servers detect the conflict too.
@@ -40,6 +38,17 @@ pub enum HistoryConflict {
         /// The id of this server's history.
         ours: HistoryId,
     },
+    /// The data of the two servers has the same id, but two ensembles have continued it.
+    #[error(
+        "the histories of server {server} and of this server began as copies, and differ from \
+         epoch {epoch} on"
+    )]
+    Diverged {
+        /// The other server.
+        server: ServerId,
+        /// The first epoch that only one of the histories can contain.
+        epoch: u32,
+    },
     /// This server may have lost transactions that it acknowledged.
     #[error("the data of server {0} is lost or damaged")]
     LostData(ServerId),
@@ -51,8 +60,63 @@ pub enum HistoryConflict {
     OlderEpoch(u32),
 }
 
+/// A server's own data, with which it compares the reports of other servers.
+#[derive(Debug, Clone)]
+pub struct OwnHistory {
+    /// This server.
+    pub id: ServerId,
+    /// The report that this server sends.
+    pub report: HistoryReport,
+    /// The epoch of the last leader whose history this server has.
+    pub current_epoch: u32,
+    /// Whether this server has no transaction, and has never synchronized with a leader.
+    pub is_empty: bool,
+}
+
+impl OwnHistory {
+    /// The conflict with a server that sends `theirs`, if the two servers have different histories.
+    #[must_use]
+    pub fn conflict_with(
+        &self,
+        server: ServerId,
+        theirs: &HistoryReport,
+    ) -> Option<HistoryConflict> {
+        if let Some(ours) = self.report.status.final_id()
+            && let Some(theirs) = theirs.status.final_id()
+            && ours != theirs
+        {
+            return Some(HistoryConflict::OtherHistory {
+                server,
+                theirs,
+                ours,
+            });
+        }
+        let epoch = self.report.diverged_epoch(theirs)?;
+        Some(HistoryConflict::Diverged { server, epoch })
+    }
+
+    /// Whether a voter's vote shows that this server must mark itself as incomplete. The server is
+    /// empty, and a quorum has had a history. So the server may have lost its disk.
+    #[must_use]
+    pub fn may_be_lost(&self, vote: &Notification) -> bool {
+        self.is_empty
+            && !self.report.status.is_incomplete
+            && reports_stage(vote, HistoryStage::Established)
+    }
+}
+
+/// A vote as the election must see it.
+#[derive(Debug)]
+pub struct FilteredVote {
+    /// The vote, or one for nobody.
+    pub vote: Notification,
+    /// Why a voter's vote does not count, unless its previous vote had the same reason.
+    pub new_conflict: Option<HistoryConflict>,
+}
+
+/// The conflicts of one server with the voters. The [module](self) explains them.
 #[derive(Debug, Default)]
-pub(super) struct HistoryGuard {
+pub struct HistoryGuard {
     /// The voters whose last vote did not count in this election.
     conflicts: BTreeMap<ServerId, HistoryConflict>,
     /// The voters in `conflicts` whose link has ended. They may have stopped for the same reason as
@@ -66,7 +130,9 @@ pub(super) struct HistoryGuard {
 }
 
 impl HistoryGuard {
-    pub(super) fn new(awaited_server: Option<ServerId>) -> Self {
+    /// Creates a guard without conflicts. `awaited_server` is a voter that is known to have data.
+    #[must_use]
+    pub fn new(awaited_server: Option<ServerId>) -> Self {
         Self {
             awaited_server,
             ..Self::default()
@@ -74,18 +140,19 @@ impl HistoryGuard {
     }
 
     /// Whether this server is empty, and another one has the only copy of a history.
-    pub(super) fn awaits_data(&self, member: &MemberState) -> bool {
-        self.awaited_server.is_some() && member.is_empty()
+    pub(crate) fn awaits_data(&self, own: &OwnHistory) -> bool {
+        self.awaited_server.is_some() && own.is_empty
     }
 
-    /// Returns the vote as the election must see it.
-    pub(super) fn filter_vote(
+    /// Reads a vote before the election does.
+    pub fn filter_vote(
         &mut self,
-        ctx: &mut RoleContext<'_>,
+        own: &OwnHistory,
+        membership: &MembershipState,
         from: ServerId,
         vote: Notification,
-    ) -> Notification {
-        let is_voter = ctx.member.membership.election_quorums().is_voter(from);
+    ) -> FilteredVote {
+        let is_voter = membership.election_quorums().is_voter(from);
         if is_voter && reports_stage(&vote, HistoryStage::Unreplicated) {
             // A learner has the id before it has the data.
             let is_looking = vote.state == ServerState::Looking;
@@ -95,29 +162,22 @@ impl HistoryGuard {
             self.awaited_server.take_if(|awaited| *awaited == from);
         }
         self.disconnected.remove(&from);
-        let Some(conflict) = self.find_conflict(ctx.member, from, &vote) else {
+        let Some(conflict) = self.find_conflict(own, from, &vote) else {
             self.conflicts.remove(&from);
-            return vote;
+            let new_conflict = None;
+            return FilteredVote { vote, new_conflict };
         };
-        if is_voter && self.conflicts.insert(from, conflict) != Some(conflict) {
-            ctx.push_effect(QuorumEffect::Warn(QuorumWarning::VoteIgnored(conflict)));
+        let mut is_new = false;
+        if is_voter {
+            is_new = self.conflicts.insert(from, conflict) != Some(conflict);
         }
-        let has_other_history = matches!(conflict, HistoryConflict::OtherHistory { .. });
-        Notification {
-            // A LOOKING sender still gets an answer, which shows it the conflict or the leader.
-            state: match vote.state {
-                ServerState::Looking => ServerState::Looking,
-                _ => ServerState::Observing,
-            },
-            leader: Vote::NONE.leader,
-            zxid: Vote::NONE.zxid,
-            peer_epoch: Vote::NONE.epoch,
-            config: vote.config.filter(|_| !has_other_history),
-            ..vote
+        FilteredVote {
+            vote: withdraw_candidate(vote, conflict),
+            new_conflict: is_new.then_some(conflict),
         }
     }
 
-    pub(super) fn on_disconnected(&mut self, peer: ServerId) {
+    pub(crate) fn on_disconnected(&mut self, peer: ServerId) {
         if self.conflicts.contains_key(&peer) {
             self.disconnected.insert(peer);
         }
@@ -125,20 +185,21 @@ impl HistoryGuard {
 
     /// Forgets the conflicts. Servers with a leader do not repeat their votes, so the conflicts
     /// would be outdated in the next election.
-    pub(super) fn on_leader_known(&mut self, is_serving: bool) {
+    pub(crate) fn on_leader_known(&mut self, is_serving: bool) {
         self.conflicts.clear();
         self.stop_at = None;
         self.older_quorum_since.take_if(|_| is_serving);
     }
 
-    pub(super) const fn next_deadline(&self) -> Option<Duration> {
+    pub(crate) const fn next_deadline(&self) -> Option<Duration> {
         self.stop_at
     }
 
     /// Returns the reason to stop, once no quorum has been possible for [`CONFLICT_TIMEOUT`].
-    pub(super) fn check_quorum(
+    pub(crate) fn check_quorum(
         &mut self,
-        member: &MemberState,
+        own: &OwnHistory,
+        membership: &MembershipState,
         now: Duration,
     ) -> Result<(), HistoryConflict> {
         if self.stop_at.is_none() {
@@ -146,7 +207,7 @@ impl HistoryGuard {
                 self.conflicts.remove(&peer);
             }
         }
-        let Some(conflict) = self.blocking_conflict(member) else {
+        let Some(conflict) = self.blocking_conflict(own, membership) else {
             self.stop_at = None;
             return Ok(());
         };
@@ -156,16 +217,16 @@ impl HistoryGuard {
     }
 
     /// Handles a leader whose `epoch` is older than this server's history. Returns the reason to
-    /// stop, once a quorum has reported that epoch for longer than a replaced leader can survive.
-    pub(super) fn check_older_leader(
+    /// stop, once a quorum has reported that epoch for longer than a replaced leader can survive,
+    /// which is `limit`.
+    pub(crate) fn check_older_leader(
         &mut self,
-        member: &MemberState,
         epoch: u32,
         has_quorum: bool,
+        limit: Duration,
         now: Duration,
     ) -> Result<(), HistoryConflict> {
         self.older_quorum_since = has_quorum.then(|| self.older_quorum_since.unwrap_or(now));
-        let limit = member.settings.sync_timeout() + member.settings.tick;
         match self.older_quorum_since {
             Some(since) if now >= since + limit => Err(HistoryConflict::OlderEpoch(epoch)),
             _ => Ok(()),
@@ -174,66 +235,91 @@ impl HistoryGuard {
 
     fn find_conflict(
         &self,
-        member: &MemberState,
+        own: &OwnHistory,
         server: ServerId,
         vote: &Notification,
     ) -> Option<HistoryConflict> {
-        let history = vote.history.unwrap_or_default();
-        if let Some(conflict) = member.conflict_with(server, history) {
-            Some(conflict)
-        } else if history.is_incomplete {
-            Some(HistoryConflict::LostData(server))
-        } else {
-            let conflict = HistoryConflict::MissingTxns(vote.leader);
-            self.lacks_txns(member, vote).then_some(conflict)
+        if let Some(report) = &vote.history {
+            if let Some(conflict) = own.conflict_with(server, report) {
+                return Some(conflict);
+            }
+            if report.status.is_incomplete {
+                return Some(HistoryConflict::LostData(server));
+            }
         }
+        let conflict = HistoryConflict::MissingTxns(vote.leader);
+        self.lacks_txns(own, vote).then_some(conflict)
     }
 
     /// Whether the candidate of a vote is known to lack committed transactions.
-    fn lacks_txns(&self, member: &MemberState, vote: &Notification) -> bool {
-        let has_no_id = |history: HistoryStatus| history.final_id().is_none();
+    fn lacks_txns(&self, own: &OwnHistory, vote: &Notification) -> bool {
+        let has_no_id = |report: &HistoryReport| report.status.final_id().is_none();
         // A leader with a final id and Apache's leaders may already have acknowledged writes.
-        if vote.state != ServerState::Looking && !vote.history.is_some_and(has_no_id) {
+        if vote.state != ServerState::Looking && !vote.history.as_ref().is_some_and(has_no_id) {
             return false;
         }
-        if self.awaits_data(member) {
+        if self.awaits_data(own) {
             return (vote.zxid, vote.peer_epoch) == (Zxid::ZERO, 0);
         }
         // A candidate of an older epoch or of the same one is only behind, and loses anyway. A zxid
         // with counter 0 is no transaction.
-        let committed = member.committed_zxid;
-        vote.peer_epoch > member.current_epoch.into()
+        let committed = own.report.committed_zxid;
+        vote.peer_epoch > own.current_epoch.into()
             && vote.zxid < committed
             && committed.counter() != 0
     }
 
     /// One of the conflicts, if they leave no quorum in any known membership.
-    fn blocking_conflict(&self, member: &MemberState) -> Option<HistoryConflict> {
-        let own = member
-            .history
-            .is_incomplete
-            .then_some(HistoryConflict::LostData(member.id));
+    fn blocking_conflict(
+        &self,
+        own: &OwnHistory,
+        membership: &MembershipState,
+    ) -> Option<HistoryConflict> {
+        let is_incomplete = own.report.status.is_incomplete;
+        let own_conflict = is_incomplete.then_some(HistoryConflict::LostData(own.id));
         let conflict_of = |id| match self.conflicts.get(&id) {
-            _ if id == member.id => own,
+            _ if id == own.id => own_conflict,
             conflict => conflict.copied().filter(needs_operator),
         };
         let first = self
             .conflicts
             .keys()
             .find_map(|&id| conflict_of(id))
-            .or(own)?;
+            .or(own_conflict)?;
         let may_count = |id| conflict_of(id).is_none();
-        let quorums = member.membership.election_quorums();
+        let quorums = membership.election_quorums();
         let is_possible =
             quorums.is_either_quorum_by(may_count) || quorums.is_announced_quorum_by(may_count);
         (!is_possible).then_some(first)
     }
 }
 
+/// Turns a vote into one for nobody. A server of another history loses its membership and its
+/// report too, because they describe another ensemble.
+fn withdraw_candidate(vote: Notification, conflict: HistoryConflict) -> Notification {
+    let has_same_history = !matches!(
+        conflict,
+        HistoryConflict::OtherHistory { .. } | HistoryConflict::Diverged { .. }
+    );
+    Notification {
+        // A LOOKING sender still gets an answer, which shows it the conflict or the leader.
+        state: match vote.state {
+            ServerState::Looking => ServerState::Looking,
+            _ => ServerState::Observing,
+        },
+        leader: Vote::NONE.leader,
+        zxid: Vote::NONE.zxid,
+        peer_epoch: Vote::NONE.epoch,
+        config: vote.config.filter(|_| has_same_history),
+        history: vote.history.filter(|_| has_same_history),
+        ..vote
+    }
+}
+
 /// Whether the sender's history id has this stage.
-pub(super) fn reports_stage(vote: &Notification, stage: HistoryStage) -> bool {
-    let tag = vote.history.and_then(|history| history.tag);
-    tag.is_some_and(|tag| tag.stage == stage)
+fn reports_stage(vote: &Notification, stage: HistoryStage) -> bool {
+    let report = vote.history.as_ref();
+    report.is_some_and(|report| report.status.stage() == Some(stage))
 }
 
 /// Whether the conflict lasts as long as both servers run without a leader.
@@ -243,6 +329,8 @@ fn needs_operator(conflict: &HistoryConflict) -> bool {
         HistoryConflict::OtherHistory { theirs, ours, .. } => !ours.is_related_to(*theirs),
         // The sender can still vote for another candidate.
         HistoryConflict::MissingTxns(_) => false,
-        HistoryConflict::LostData(_) | HistoryConflict::OlderEpoch(_) => true,
+        HistoryConflict::Diverged { .. }
+        | HistoryConflict::LostData(_)
+        | HistoryConflict::OlderEpoch(_) => true,
     }
 }
