@@ -100,6 +100,20 @@ impl Membership {
             }
         }
     }
+
+    /// Whether a leader can begin an epoch with the voters for which `takes_part` holds.
+    /// `is_covered` holds for those whose data is intact, and is not ahead of the leader's.
+    ///
+    /// The first must be a quorum, to store the leader's history. The second must overlap every
+    /// quorum. Then one of them has acknowledged each commit, so the leader has all commits.
+    #[must_use]
+    pub fn can_begin_epoch(
+        &self,
+        takes_part: impl Fn(ServerId) -> bool,
+        is_covered: impl Fn(ServerId) -> bool,
+    ) -> bool {
+        self.is_quorum_by(takes_part) && !self.is_quorum_by(|id| !is_covered(id))
+    }
 }
 
 impl QuorumRule {
@@ -153,8 +167,7 @@ impl Quorums {
     /// voters of this membership. If a quorum of them names a leader, this server may follow it.
     pub fn set_announced(&mut self, membership: Option<&EnsembleConfig>) {
         self.announced = membership.map(Membership::from_config);
-        let all = self.active_and_proposed().chain(&self.announced);
-        self.voters = all.flat_map(Membership::voters).copied().collect();
+        self.voters = self.all().flat_map(Membership::voters).copied().collect();
     }
 
     /// The active membership.
@@ -212,6 +225,23 @@ impl Quorums {
         (self.announced.as_ref()).is_some_and(|membership| membership.is_quorum_by(has_acked))
     }
 
+    /// Like [`Membership::can_begin_epoch`], for every membership. An earlier leader that did not
+    /// know the reconfig needed a quorum of only one. The announced one does not count.
+    #[must_use]
+    pub fn can_begin_epoch(
+        &self,
+        takes_part: impl Fn(ServerId) -> bool,
+        is_covered: impl Fn(ServerId) -> bool,
+    ) -> bool {
+        self.active_and_proposed()
+            .all(|membership| membership.can_begin_epoch(&takes_part, &is_covered))
+    }
+
+    /// The active, the proposed and the announced membership.
+    pub fn all(&self) -> impl Iterator<Item = &Membership> {
+        self.active_and_proposed().chain(&self.announced)
+    }
+
     fn active_and_proposed(&self) -> impl Iterator<Item = &Membership> {
         core::iter::once(&self.active).chain(&self.proposed)
     }
@@ -258,6 +288,26 @@ mod tests {
         }
         assert!(membership.can_lead(ServerId(1)));
         assert!(!membership.can_lead(ServerId(9)));
+    }
+
+    #[test]
+    fn an_epoch_needs_a_quorum_whose_intact_voters_overlap_every_quorum() {
+        for (voters, intact, incomplete, can_begin) in [
+            (2, 1, 1, true),
+            (2, 1, 0, false),
+            (3, 1, 2, false),
+            (3, 2, 0, true),
+            (4, 2, 1, true),
+            (4, 2, 0, false),
+            (4, 1, 3, false),
+            (5, 2, 3, false),
+        ] {
+            let ids: Vec<i64> = (1..=voters).collect();
+            let membership = Membership::from_config(&config(&participant_lines(&ids)));
+            let takes_part = |id: ServerId| id.0 <= intact + incomplete;
+            let seen = membership.can_begin_epoch(takes_part, |id| id.0 <= intact);
+            assert_eq!(seen, can_begin, "{intact} and {incomplete} of {voters}");
+        }
     }
 
     #[test]

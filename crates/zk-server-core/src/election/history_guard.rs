@@ -8,8 +8,9 @@
 //! - The sender is *incomplete*: it may have lost transactions that it acknowledged.
 //! - The candidate lacks transactions that this server knows as committed.
 //!
-//! If the remaining voters are no quorum, no leader can have this server's history. The server then
-//! stops, because only an operator can decide which data to keep.
+//! If the remaining voters [cannot begin an epoch](crate::quorum::Membership::can_begin_epoch), no
+//! leader can have this server's history. The server then stops, because only an operator can
+//! decide which data to keep.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -286,10 +287,15 @@ impl HistoryGuard {
             .keys()
             .find_map(|&id| conflict_of(id))
             .or(own_conflict)?;
-        let may_count = |id| conflict_of(id).is_none();
-        let quorums = membership.election_quorums();
-        let is_possible =
-            quorums.is_either_quorum_by(may_count) || quorums.is_announced_quorum_by(may_count);
+        let is_intact = |id| conflict_of(id).is_none();
+        // Nobody copies from an empty server, because it may have lost its data too.
+        let will_copy = |id| {
+            let has_lost_data = matches!(conflict_of(id), Some(HistoryConflict::LostData(_)));
+            has_lost_data && (is_incomplete || !own.is_empty)
+        };
+        let takes_part = |id| is_intact(id) || will_copy(id);
+        let mut memberships = membership.election_quorums().all();
+        let is_possible = memberships.any(|voters| voters.can_begin_epoch(takes_part, is_intact));
         (!is_possible).then_some(first)
     }
 }

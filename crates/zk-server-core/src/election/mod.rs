@@ -10,7 +10,8 @@
 //! - The *round* numbers the elections. It keeps votes of an earlier election out of the current
 //!   one.
 //! - A vote with the zxid −1 is *void*. Its sender may have lost its data, so the vote never
-//!   counts. The sender can only join a leader that the other servers have elected.
+//!   counts. The sender can only join a leader that the other servers have elected. If it is our
+//!   server, and the others provably have every commit, they count on it to complete their quorum.
 //!
 //! ```text
 //!              begin                        Decided
@@ -872,9 +873,10 @@ impl Election {
     ) -> bool {
         let quorums = membership.election_quorums();
         let proposal = &looking.proposal;
+        let is_supporter = |id| self.supports_proposal(membership, id, proposal);
         !looking.initial_vote.is_void()
             && self.is_candidate(membership, proposal.leader)
-            && quorums.is_joint_quorum_by(|id| self.supports_proposal(membership, id, proposal))
+            && self.peers.can_elect(quorums, proposal, is_supporter)
     }
 
     /// Whether server `id` votes for `proposal` in the current round. `proposal` must be this
@@ -908,7 +910,7 @@ impl Election {
     ) -> Duration {
         let absent_from = |id| self.peers.get(id).and_then(|peer| peer.unreachable_from());
         let proposal = &looking.proposal;
-        if (proposal.zxid, proposal.epoch) == (Zxid::ZERO, 0)
+        if proposal.is_empty()
             && let Some(wait) = self.wait_for_voters_with_data(membership)
         {
             return since + wait;
@@ -997,9 +999,8 @@ impl Election {
                 settled.supporters.remove(&from);
             }
             let is_supporter = |id| id == me || settled.supporters.contains(&id);
-            !membership
-                .election_quorums()
-                .is_joint_quorum_by(is_supporter)
+            let quorums = membership.election_quorums();
+            !self.peers.can_elect(quorums, &settled.vote, is_supporter)
         } else {
             // The leader may still be LOOKING for a moment, because it has not counted the quorum
             // of this round yet.

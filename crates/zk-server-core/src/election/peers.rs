@@ -5,7 +5,8 @@ use core::time::Duration;
 
 use zk_proto::ServerId;
 
-use super::vote::ReceivedVote;
+use super::vote::{ReceivedVote, Vote};
+use crate::quorum::Quorums;
 
 /// How many non-voters (servers that vote in no known membership) an election remembers. It does
 /// not answer any others.
@@ -70,6 +71,20 @@ impl ElectionPeers {
 
     pub(super) fn last_vote(&self, id: ServerId) -> Option<&ReceivedVote> {
         self.get(id)?.last_vote.as_ref()
+    }
+
+    /// Whether the supporters of `vote` can elect its candidate. Incomplete voters do not vote, but
+    /// they can complete a quorum, because they will copy the candidate's data. An empty candidate
+    /// may have lost its data too.
+    pub(super) fn can_elect(
+        &self,
+        quorums: &Quorums,
+        vote: &Vote,
+        is_supporter: impl Fn(ServerId) -> bool,
+    ) -> bool {
+        let will_copy =
+            |id| !vote.is_empty() && self.last_vote(id).is_some_and(|last| last.is_incomplete);
+        quorums.can_begin_epoch(|id| is_supporter(id) || will_copy(id), &is_supporter)
     }
 
     pub(super) fn get_mut(&mut self, id: ServerId) -> Option<&mut ElectionPeer> {

@@ -35,6 +35,11 @@ impl Vote {
         self.zxid == Zxid(-1)
     }
 
+    /// Whether the candidate has no transaction, and has never synchronized with a leader.
+    pub(super) fn is_empty(&self) -> bool {
+        self.zxid == Zxid::ZERO && self.epoch == 0
+    }
+
     pub(super) fn is_higher_than(&self, other: &Self) -> bool {
         let rank = |vote: &Self| (vote.epoch, vote.zxid, vote.leader);
         rank(self) > rank(other)
@@ -49,6 +54,8 @@ pub(super) struct ReceivedVote {
     pub(super) vote: Vote,
     pub(super) round: i64,
     pub(super) version: i32,
+    /// Whether the sender may have lost its data, and waits to copy it from a leader.
+    pub(super) is_incomplete: bool,
 }
 
 impl ReceivedVote {
@@ -63,6 +70,8 @@ impl ReceivedVote {
             },
             round: notification.round,
             version: notification.version,
+            is_incomplete: (notification.history.as_ref())
+                .is_some_and(|report| report.status.is_incomplete),
         }
     }
 
@@ -143,6 +152,7 @@ mod tests {
             vote,
             round,
             version,
+            is_incomplete: false,
         }
     }
 

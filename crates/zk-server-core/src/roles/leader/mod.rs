@@ -398,9 +398,11 @@ impl Leader {
     /// members accepted. Other learners may come from another ensemble, so their epochs do not
     /// count.
     fn try_begin_epoch(&mut self, ctx: &mut RoleContext<'_>) {
-        let is_here =
-            |id| id == ctx.member.id || self.has_reached_stage(id, LearnerStage::InfoReceived);
-        if !ctx.member.membership.quorums().is_joint_quorum_by(is_here) {
+        let stage = LearnerStage::InfoReceived;
+        let is_intact = |id| id == ctx.member.id || self.has_reached_stage(id, stage);
+        let takes_part = |id| is_intact(id) || self.has_incomplete_learner(id, stage);
+        let quorums = ctx.member.membership.quorums();
+        if !quorums.can_begin_epoch(takes_part, is_intact) {
             return;
         }
         let members = (self.learners.values()).filter(|learner| {
@@ -430,6 +432,14 @@ impl Leader {
         })
     }
 
+    /// Whether a server is connected, has reached `stage`, and must copy this leader's history
+    /// before it counts in quorums.
+    fn has_incomplete_learner(&self, server: ServerId, stage: LearnerStage) -> bool {
+        self.learners.values().any(|learner| {
+            learner.server == Some(server) && learner.stage >= stage && learner.is_incomplete()
+        })
+    }
+
     /// Whether a learner counts in quorums. A learner that accepted a newer epoch has promised
     /// another candidate not to acknowledge transactions of this one. An incomplete learner may
     /// have forgotten such a promise.
@@ -454,8 +464,9 @@ impl Leader {
                     acks: BTreeSet::from([ctx.member.id]),
                     servers_ahead: BTreeMap::new(),
                 });
+                // These learners need no round of pings: the answers to the epoch prove the same.
                 for link in self.links_in_stage(LearnerStage::InfoReceived) {
-                    self.offer_epoch(ctx, link);
+                    self.send_epoch(ctx.replica, link);
                 }
                 self.try_write_current_epoch(ctx);
                 Ok(())
@@ -616,11 +627,13 @@ impl Leader {
             return;
         };
         let quorums = ctx.member.membership.quorums();
-        let has_agreed = |id| acks.contains(&id) || servers_ahead.contains_key(&id);
-        let may_have_more = |id| !acks.contains(&id);
-        // A quorum of one membership is enough to have committed more. An earlier leader that did
-        // not know the reconfig needed only the current voters.
-        if quorums.is_joint_quorum_by(has_agreed) && !quorums.is_either_quorum_by(may_have_more) {
+        let is_covered = |id| acks.contains(&id);
+        let takes_part = |id| {
+            is_covered(id)
+                || servers_ahead.contains_key(&id)
+                || self.has_incomplete_learner(id, LearnerStage::EpochAcked)
+        };
+        if quorums.can_begin_epoch(takes_part, is_covered) {
             self.stage = LeaderStage::WritingCurrentEpoch;
             self.choose_history_id(ctx);
             ctx.member

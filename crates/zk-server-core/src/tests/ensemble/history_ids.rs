@@ -276,9 +276,22 @@ fn an_old_copy_with_a_higher_epoch_does_not_win() {
 }
 
 #[test]
-fn two_voters_stop_if_one_has_lost_its_data() {
+fn half_of_the_voters_copy_from_the_other_half() {
+    for (voters, wiped) in [(2, &[FIRST][..]), (2, &[SECOND]), (4, &[FIRST, THIRD])] {
+        let mut ensemble = CoreEnsemble::with_leader(voters, 0);
+        ensemble.connect_and_create(ensemble.leader(), "/old");
+        ensemble.wipe(wiped.iter().copied());
+        ensemble.start_and_settle(wiped.iter().copied());
+        ensemble.assert_all_have("/old");
+    }
+}
+
+#[test]
+fn two_voters_stop_if_one_is_incomplete_and_the_other_is_empty() {
     let mut ensemble = CoreEnsemble::with_leader(2, 0);
-    ensemble.wipe([FIRST]);
-    ensemble.start_and_settle([FIRST]);
-    assert_eq!(ensemble.stopped.len(), 2);
+    ensemble.wipe([FIRST, SECOND]);
+    ensemble.disk_mut(FIRST).status.is_incomplete = true;
+    ensemble.start_and_settle([FIRST, SECOND]);
+    ensemble.assert_nobody_serves();
+    assert_eq!(ensemble.stopped[&SECOND], HistoryConflict::LostData(FIRST));
 }
