@@ -36,6 +36,7 @@
 //! | 18 | `SeenInVote` | it is newer than the history, and its members differ | announce it |
 
 mod event;
+mod future_voters;
 #[cfg(test)]
 mod tests;
 
@@ -47,6 +48,7 @@ use zk_proto::{ServerId, Zxid};
 
 use crate::quorum::Quorums;
 pub use event::{HistoryEnd, MembershipChange, MembershipEvent};
+pub use future_voters::HistoryRank;
 
 /// The memberships of a server at one moment. The server connects to the members of all of them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -167,16 +169,21 @@ impl MembershipState {
         &self.known
     }
 
-    pub(crate) const fn active(&self) -> &EnsembleConfig {
+    /// The committed membership.
+    #[must_use]
+    pub const fn active(&self) -> &EnsembleConfig {
         self.known.active()
     }
 
-    pub(crate) const fn proposed(&self) -> Option<&EnsembleConfig> {
+    /// The newer membership that is not known to be committed.
+    #[must_use]
+    pub const fn proposed(&self) -> Option<&EnsembleConfig> {
         self.known.proposed()
     }
 
     /// The proposed membership, or the active one if there is none.
-    pub(crate) fn latest(&self) -> &EnsembleConfig {
+    #[must_use]
+    pub fn latest(&self) -> &EnsembleConfig {
         self.proposed().unwrap_or(self.active())
     }
 
@@ -199,13 +206,15 @@ impl MembershipState {
     }
 
     /// The quorums of the active membership and of the proposed one.
-    pub(crate) const fn quorums(&self) -> &Quorums {
+    #[must_use]
+    pub const fn quorums(&self) -> &Quorums {
         &self.quorums
     }
 
     /// Like [`quorums`](Self::quorums), with the announced membership. Anybody can forge an
     /// announcement, so only elections use it.
-    pub(crate) const fn election_quorums(&self) -> &Quorums {
+    #[must_use]
+    pub const fn election_quorums(&self) -> &Quorums {
         &self.election_quorums
     }
 

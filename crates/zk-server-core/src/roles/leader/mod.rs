@@ -40,7 +40,7 @@ use zk_proto::{Record as _, ServerId, Zxid};
 use super::context::RoleContext;
 use super::member_state::{MemberState, RoleResult};
 use super::sync::{LearnerHandler, LearnerStage, SyncSource, push_effect, send_packets};
-use crate::membership::MembershipEvent;
+use crate::membership::{HistoryRank, MembershipEvent};
 use crate::replica::Replica;
 use crate::sequencer::TxnSequencer;
 use crate::{
@@ -48,7 +48,6 @@ use crate::{
     QuorumWarning,
 };
 use broadcast::BroadcastState;
-use future_voters::is_learner_ahead;
 use id_conflicts::{IdConflict, IdConflicts};
 
 /// The last possible epoch. The zxids of the next one would be negative.
@@ -575,7 +574,16 @@ impl Leader {
                     && let Some(server) = server
                     && ctx.member.membership.quorums().is_voter(server)
                 {
-                    if is_learner_ahead(ctx.member, learner, epoch) {
+                    let own = HistoryRank {
+                        current_epoch: ctx.member.current_epoch,
+                        last_zxid: ctx.member.appended_zxid,
+                    };
+                    let theirs = HistoryRank {
+                        current_epoch: epoch,
+                        last_zxid,
+                    };
+                    let membership = &ctx.member.membership;
+                    if membership.is_learner_ahead(own, server, theirs, learner.config_version) {
                         agreeing.servers_ahead.insert(server, (epoch, last_zxid));
                     } else if last_zxid != Zxid(-1) {
                         agreeing.acks.insert(server);
