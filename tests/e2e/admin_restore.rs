@@ -202,7 +202,7 @@ fn a_disabled_restore_is_refused() {
 #[test]
 fn a_failed_write_leaves_the_old_data() {
     let ensemble = start_with_backup(EnsembleSettings::standalone(Ours));
-    fs::create_dir(ensemble.data_dir(1).join("version-2/restore.tmp")).unwrap();
+    fs::create_dir(ensemble.data_dir(1).join("version-2/intent.tmp")).unwrap();
     assert_eq!(upload(&ensemble, 1, "@backup.zk").0, 500);
     assert!(read_synced_tree(ensemble.address(1)).contains_key("/after"));
 }

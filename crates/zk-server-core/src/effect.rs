@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use zk_proto::quorum::{EnsembleConfig, HistoryStatus, Notification, ServerState};
+use zk_proto::quorum::{EnsembleConfig, HistoryStatus, HistoryTag, Notification, ServerState};
 use zk_proto::{
     ConnectResponse, ErrorCode, EventType, Id, ReplyHeader, Response, ServerId, SessionId,
     SnapshotSession, WatcherEvent, Zxid,
@@ -272,6 +272,8 @@ pub enum QuorumEffect {
         link: QuorumLink,
         /// The last transaction in the snapshot.
         zxid: Zxid,
+        /// The tag that takes effect together with the snapshot. `None` keeps the present one.
+        tag: Option<HistoryTag>,
     },
     /// Read transactions from the log for a learner, and answer with [`QuorumInput::LogRead`].
     ReadLog {

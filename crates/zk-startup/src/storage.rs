@@ -62,8 +62,15 @@ pub fn push_storage_job(jobs: &mut Vec<ServerJob>, effect: Effect) {
         },
         Effect::Quorum(QuorumEffect::Truncate(target)) => StorageJob::Truncate(target),
         Effect::Quorum(QuorumEffect::ReceiveSnapshot {
-            zxid, lost_zxid, ..
-        }) => StorageJob::ReceiveSnapshot { zxid, lost_zxid },
+            zxid,
+            tag,
+            lost_zxid,
+            ..
+        }) => StorageJob::ReceiveSnapshot {
+            zxid,
+            tag,
+            lost_zxid,
+        },
         effect => panic!("storage cannot carry out {effect:?}"),
     };
     jobs.push(job);

@@ -81,12 +81,9 @@ impl EpochFiles {
         if let Some(repair) = &*self.dirs.pending_repair() {
             return Ok(Epochs {
                 dirs: Arc::clone(&self.dirs),
-                accepted: repair.accepted_epoch.unwrap_or(0),
+                accepted: repair.accepted_epoch,
                 current: 0,
-                history: HistoryStatus {
-                    tag: repair.tag.clone(),
-                    is_incomplete: true,
-                },
+                history: repair.history.clone(),
             });
         }
         let of_history = self.last_zxid.epoch();
@@ -176,6 +173,11 @@ impl Epochs {
             self.history.tag = Some(tag);
         }
         Ok(())
+    }
+
+    /// Notes the tag that the installation of a snapshot has written.
+    pub(crate) fn on_tag_installed(&mut self, tag: HistoryTag) {
+        self.history.tag = Some(tag);
     }
 
     /// Promises to follow no leader of an epoch older than `epoch`.

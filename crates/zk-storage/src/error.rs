@@ -105,12 +105,6 @@ pub enum OpenError {
         /// The log.
         path: PathBuf,
     },
-    /// A restore ended before its data was on disk.
-    #[error("{} shows that a restore was interrupted: run `zk restore` again", path.display())]
-    UnfinishedRestore {
-        /// The file that the restore left.
-        path: PathBuf,
-    },
     /// The two directories have different history ids.
     #[error(
         "{} and {} belong to different ensembles, as their files historyId show: check the volumes \
@@ -277,14 +271,10 @@ pub enum RecoverError {
         /// The file `intent`, which describes the change.
         intent: PathBuf,
     },
-    /// A crash interrupted the move of all data into a set-aside copy.
-    #[error(
-        "{} shows that a part of the data is in a set-aside copy: start this server as a member \
-         of its ensemble, or restore a backup with `zk restore`",
-        path.display()
-    )]
-    UnfinishedSetAside {
-        /// The file that exists during the move.
+    /// A restore ended before its data was on disk.
+    #[error("{} shows that a restore was interrupted: run `zk restore` again", path.display())]
+    UnfinishedRestore {
+        /// The file that the restore left.
         path: PathBuf,
     },
     /// The epochs, the history id or the flushed mark of a member are damaged, or contradict the

@@ -17,7 +17,7 @@ use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::{EpochError, IoError, IoOp, OpenError, atomic, names};
 
 /// Only this many bytes are read. A valid file is shorter.
-const TAG_FILE_BYTES_MAX: usize = 64 * (Lineage::ENTRIES_MAX + 1);
+pub(crate) const TAG_FILE_BYTES_MAX: usize = 64 * (Lineage::ENTRIES_MAX + 1);
 
 pub(crate) fn read_status(dirs: &DataDirectories) -> Result<HistoryStatus, EpochError> {
     let marker = dirs.snap_dir.join(names::INCOMPLETE_FILE);
@@ -50,6 +50,14 @@ pub(crate) fn write_tag(dirs: &DataDirectories, tag: &HistoryTag) -> Result<(), 
     }
     atomic::replace_file(&*dirs.fs, &dirs.snap_dir, name, text.as_bytes())?;
     tag_log_dir(dirs, Some(tag))
+}
+
+pub(crate) fn remove_tag(dirs: &DataDirectories) -> Result<(), IoError> {
+    for dir in [&dirs.log_dir, &dirs.snap_dir] {
+        atomic::remove_if_exists(&*dirs.fs, &dir.join(names::HISTORY_ID_FILE))?;
+        dirs.sync_dir(dir)?;
+    }
+    Ok(())
 }
 
 /// Gives a separate log directory the tag of the snapshot directory.

@@ -20,8 +20,6 @@ pub(crate) const FLUSHED_MARK_FILE: &str = "flushed";
 pub(crate) const SEPARATE_LOGS_MARKER_FILE: &str = "separate-logs";
 /// Describes an unfinished change of the history: see [`crate::intent`].
 pub(crate) const INTENT_FILE: &str = "intent";
-/// Exists while all data moves into a copy: see [`crate::set_aside`].
-pub(crate) const SETTING_ASIDE_FILE: &str = "setting-aside";
 /// See [`crate::epochs`].
 pub(crate) const ACCEPTED_EPOCH_FILE: &str = "acceptedEpoch";
 /// See [`crate::epochs`].
@@ -30,10 +28,6 @@ pub(crate) const CURRENT_EPOCH_FILE: &str = "currentEpoch";
 pub(crate) const HISTORY_ID_FILE: &str = "historyId";
 /// See [`crate::history_files`].
 pub(crate) const INCOMPLETE_FILE: &str = "incomplete";
-/// Describes an unfinished restore: see [`crate::restore_target`].
-pub(crate) const RESTORE_FILE: &str = "restore";
-/// The snapshot of an unfinished restore.
-pub(crate) const PARTIAL_RESTORE_FILE: &str = "partial.restore";
 /// An operator creates this file to allow an empty database.
 pub(crate) const INITIALIZE_FILE: &str = "initialize";
 

@@ -58,7 +58,7 @@ use crate::recovery_sync::{NewestLogEnd, sync_recovered_files};
 use crate::snapshot::{SnapshotReadError, looks_finished, read_snapshot};
 use crate::{
     FileSystem, IoError, IoOp, OpenMode, RecoverError, RestoreError, SetAsideCopy, SnapshotFile,
-    SnapshotPart, SnapshotTrailer, names,
+    SnapshotPart, SnapshotTrailer, atomic, names,
 };
 
 /// Number of snapshots that recovery tries before it fails, as in Apache's server (`FileSnap`,
@@ -430,6 +430,8 @@ fn open_flushed_mark(
     }
     let mark = MarkFile::open(fs, log_dir)?;
     if !is_recorded && *log_dir != dirs.snap_dir {
+        // A mark in the snapshot directory would hide it if the configuration lost its dataLogDir.
+        atomic::remove_if_exists(fs, &dirs.snap_dir.join(names::FLUSHED_MARK_FILE))?;
         let created = fs.open(&path, OpenMode::CreateNew);
         created.context(IoOp::Create, &path)?;
         dirs.sync_dir(&dirs.snap_dir)?;

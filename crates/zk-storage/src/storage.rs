@@ -6,11 +6,10 @@ use zk_proto::Zxid;
 
 use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
-use crate::restore_target::complete_interrupted_restore;
 use crate::{
     EpochFiles, FileSystem, HistoryReader, IoError, LogError, LogWriter, OpenError, RecoverError,
     RecoveryReport, Restore, SetAsideStore, SnapshotInstall, SnapshotStore, SpaceReclaimer,
-    StorageConfig, TruncateError, history_files, intent, recover, repair, set_aside, truncate,
+    StorageConfig, TruncateError, history_files, intent, recover, repair, truncate,
 };
 
 /// The locked data directories, while no handle reads or writes in them.
@@ -42,14 +41,12 @@ pub struct RecoveredStorage {
 
 impl Storage {
     /// Creates the directories if the configuration allows it, and locks them. Checks that logs and
-    /// snapshots are in the configured directories (`FileTxnSnapLog`, 3.9.5). Completes a
-    /// [restore](crate::RestoreTarget) that a crash has interrupted.
+    /// snapshots are in the configured directories (`FileTxnSnapLog`, 3.9.5).
     ///
     /// # Errors
-    /// [`OpenError`]. Apart from such a restore, this created only directories and lock files.
+    /// [`OpenError`]. This created only directories and lock files.
     pub fn open(fs: Arc<dyn FileSystem>, config: StorageConfig) -> Result<Self, OpenError> {
         let dirs = DataDirectories::open(fs, config)?;
-        complete_interrupted_restore(&dirs)?;
         history_files::check_same_history(&dirs)?;
         Ok(Self {
             dirs: Arc::new(dirs),
@@ -134,7 +131,6 @@ impl Storage {
     /// [`RecoverError`] if data cannot be read that may have been acknowledged. Logs and snapshots
     /// are unchanged, unless the file system failed.
     pub fn recover(self, into: &mut impl Restore) -> Result<RecoveredStorage, RecoverError> {
-        set_aside::check_no_unfinished_move(&self.dirs)?;
         intent::complete_interrupted_change(&self.dirs)?;
         let (report, mark) = recover::recover(&self.dirs, into)?;
         Ok(RecoveredStorage::new(self.dirs, mark, report))

@@ -67,15 +67,9 @@ impl StoredHistory {
             exists(&inner).map(|exists| if exists { inner } else { dir.to_owned() })
         };
         let (snap_dir, log_dir) = (resolve(data_dir)?, resolve(data_log_dir)?);
-        let markers = [
-            names::INTENT_FILE,
-            names::RESTORE_FILE,
-            names::SETTING_ASIDE_FILE,
-        ];
-        for path in markers.map(|name| snap_dir.join(name)) {
-            if exists(&path)? {
-                return Err(StoredHistoryError::UnfinishedChange(path));
-            }
+        let intent = snap_dir.join(names::INTENT_FILE);
+        if exists(&intent)? {
+            return Err(StoredHistoryError::UnfinishedChange(intent));
         }
         if names::list_logs(&*fs, &log_dir)?.is_empty()
             && !exists(&log_dir.join(names::FLUSHED_MARK_FILE))?

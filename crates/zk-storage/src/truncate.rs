@@ -4,7 +4,7 @@ use zk_proto::{LogHeader, Record, Zxid, encode_entry};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
-use crate::intent::{self, ChangeIntent, HistoryChange, LastKeptLog};
+use crate::intent::{self, ChangeIntent, HistoryChange, LastKeptLog, Truncation};
 use crate::log::flushed_mark::read_committed_zxid;
 use crate::log::scan::{LogScanner, ScannedPart};
 use crate::log::sequence::{MultiLogReader, TxnOrder, TxnSequence, oldest_needed_log};
@@ -49,15 +49,12 @@ pub(crate) fn truncate(dirs: &DataDirectories, target: Zxid) -> Result<(), Trunc
     if let Some((first, log)) = read_txns_after(dirs, changed, target)? {
         set_log_aside(dirs, target, first, &log)?;
     }
-    let intent = ChangeIntent {
-        change: HistoryChange::Truncate {
-            target,
-            snapshot: base,
-            log: last,
-        },
-        snapshots_to_remove: intent::sync_and_list_files(dirs, snapshots)?,
-        logs_to_remove: intent::sync_and_list_files(dirs, later)?,
-    };
+    let change = HistoryChange::Truncate(Truncation {
+        target,
+        snapshot: base,
+        log: last,
+    });
+    let intent = ChangeIntent::new(dirs, change, snapshots, later)?;
     Ok(intent.persist_and_apply(dirs)?)
 }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::Zxid;
-use zk_proto::quorum::{EnsembleConfig, HistoryStatus};
+use zk_proto::quorum::{EnsembleConfig, HistoryStatus, HistoryTag};
 
 use crate::set_aside::SetAsideReason;
 use crate::{
@@ -105,6 +105,8 @@ pub enum StorageJob<V> {
     ReceiveSnapshot {
         /// The zxid of the snapshot.
         zxid: Zxid,
+        /// The tag that takes effect together with the snapshot. `None` keeps the present one.
+        tag: Option<HistoryTag>,
         /// A committed transaction of this server that the snapshot is known to lack.
         lost_zxid: Option<Zxid>,
     },
@@ -343,14 +345,15 @@ impl<H: WorkerHost> StorageWorker<H> {
                 .sync_flushed_mark()
                 .map_err(JobError::from)?,
             StorageJob::Truncate(target) => return self.truncate(target),
-            StorageJob::ReceiveSnapshot { zxid, lost_zxid } => {
+            StorageJob::ReceiveSnapshot {
+                zxid,
+                tag,
+                lost_zxid,
+            } => {
                 if let Some(lost) = lost_zxid {
                     self.record_lost_txn(lost);
                 }
-                let mut restorer = self.host.new_restorer();
-                let install = self.take_storage()?;
-                let install = install.receive_snapshot(zxid, &mut restorer);
-                self.incoming_snapshot = Some((install.map_err(JobError::from)?, restorer));
+                self.begin_snapshot(zxid, tag)?;
             }
             StorageJob::InstallSnapshot => return self.install_snapshot(),
             StorageJob::AbandonSnapshot => {
@@ -426,6 +429,16 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(self.finish_reload(state, recovered))
     }
 
+    fn begin_snapshot(&mut self, zxid: Zxid, tag: Option<HistoryTag>) -> Result<(), JobError> {
+        let mut restorer = self.host.new_restorer();
+        let mut install = self.take_storage()?.receive_snapshot(zxid, &mut restorer)?;
+        if let Some(tag) = tag {
+            install.set_tag(tag);
+        }
+        self.incoming_snapshot = Some((install, restorer));
+        Ok(())
+    }
+
     fn install_snapshot(&mut self) -> Result<JobOutcome<H::State, H::View>, H::Error> {
         let (mut install, restorer) = self.take_incoming_snapshot();
         if let Some(reason) = self.sync_finding.take() {
@@ -433,7 +446,11 @@ impl<H: WorkerHost> StorageWorker<H> {
         }
         let state = self.host.finish_restore(restorer)?;
         self.host.store_snapshot_membership(&state)?;
+        let tag = install.tag();
         let recovered = install.finish().map_err(JobError::from)?;
+        if let Some(tag) = tag {
+            self.epoch_files().on_tag_installed(tag);
+        }
         Ok(self.finish_reload(state, recovered))
     }
 

@@ -776,6 +776,9 @@ fn replace_state(ctx: &mut RoleContext<'_>, mut recovered: RecoveredState) {
     ctx.member.committed_zxid = recovered.committed_zxid;
     ctx.member.needs_snapshot = false;
     ctx.member.lost_zxid = None;
+    if let Some(tag) = ctx.member.snapshot_tag.take() {
+        ctx.member.history.tag = Some(tag);
+    }
     let previous_config = recovered.previous_config.take();
     ctx.replica.replace_state(recovered);
     ctx.member

@@ -117,6 +117,8 @@ pub(crate) struct MemberState {
     pub(crate) committed_zxid: Zxid,
     /// A committed zxid under which a leader has reported another transaction.
     pub(crate) lost_zxid: Option<Zxid>,
+    /// The tag that storage installs together with the snapshot that it is receiving.
+    pub(crate) snapshot_tag: Option<HistoryTag>,
     /// The id of the history, and whether this server may lack acknowledged transactions.
     pub(crate) history: HistoryStatus,
     pending_epoch_update: Option<EpochUpdate>,
@@ -157,6 +159,7 @@ impl MemberState {
             flushed_zxid: last_zxid,
             committed_zxid: Zxid::ZERO,
             lost_zxid: None,
+            snapshot_tag: None,
             pending_epoch_update: None,
             dial_attempts: 0,
             skips_observer_masters: false,
@@ -202,20 +205,23 @@ impl MemberState {
             && !matches!(self.pending_epoch_update, Some(EpochUpdate::Current(_)))
     }
 
-    /// A server without a transaction has no only copy to protect. It has run alone, or has
-    /// received an id but not the snapshot after it.
+    /// A server without a transaction has no only copy to protect. Its id shows only that it has
+    /// run alone.
     pub(crate) fn forget_id_without_data(&mut self) {
         let has_no_data = self.flushed_zxid == Zxid::ZERO;
         (self.history.tag).take_if(|tag| tag.stage == HistoryStage::Unreplicated && has_no_data);
     }
 
-    /// Stores a leader's tag. A final id never changes, and never becomes a proposal again.
+    /// Whether a leader's tag may replace this server's. A final id never changes, and never
+    /// becomes a proposal again.
+    pub(crate) fn accepts_tag(&self, tag: &HistoryTag) -> bool {
+        let final_id = self.history.final_id();
+        final_id.is_none_or(|id| id == tag.id && tag.is_final())
+    }
+
+    /// Stores a leader's tag, if this server accepts it.
     pub(crate) fn store_history_tag(&mut self, replica: &mut Replica, tag: HistoryTag) {
-        let may_replace = self
-            .history
-            .final_id()
-            .is_none_or(|id| id == tag.id && tag.is_final());
-        if may_replace && self.history.tag.as_ref() != Some(&tag) {
+        if self.accepts_tag(&tag) && self.history.tag.as_ref() != Some(&tag) {
             self.history.tag = Some(tag.clone());
             // The mark stays as it is: a pending write of the current epoch may remove it.
             let update = HistoryStatus {

@@ -12,7 +12,7 @@ use zk_proto::quorum::HistoryId;
 use zk_server_core::SnapshotView;
 use zk_server_core::tree::{RecoveredState, Tree};
 use zk_storage::{
-    FileSystem, IoError, RestoreTarget, SnapshotError, SnapshotReadError, StoredHistory,
+    FileSystem, InstallError, IoError, RestoreTarget, SnapshotReadError, StoredHistory,
     StoredHistoryError,
 };
 
@@ -74,7 +74,7 @@ pub enum BackupError {
     Directories(#[from] StoredHistoryError),
     /// The restored directories cannot be written.
     #[error(transparent)]
-    Write(#[from] SnapshotError),
+    Write(#[from] InstallError),
     /// A call of the file system failed.
     #[error(transparent)]
     Io(#[from] IoError),

@@ -43,7 +43,6 @@ pub(super) fn check_member_files(dirs: &DataDirectories) -> Result<(), RecoverEr
         }
     }
     if read_epoch_file(dirs, names::CURRENT_EPOCH_FILE)? == Some(0)
-        || has_file(names::INTENT_FILE)?
         || !names::list_logs(fs, &dirs.log_dir)?.is_empty()
     {
         return Ok(());
@@ -65,7 +64,8 @@ pub(super) fn check_member_files(dirs: &DataDirectories) -> Result<(), RecoverEr
 /// for another reason: recovery skips such a snapshot, and reports only the consequence.
 pub(super) fn is_damage(dirs: &DataDirectories, error: &RecoverError) -> Result<bool, IoError> {
     let is_damage = match error {
-        RecoverError::UnfinishedSetAside { .. } => return Ok(true),
+        // The operator wants the data of a backup here, and not that of a leader.
+        RecoverError::UnfinishedRestore { .. } => false,
         RecoverError::NoValidSnapshot { .. }
         | RecoverError::Damaged { .. }
         | RecoverError::Gap { .. }

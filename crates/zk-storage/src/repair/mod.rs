@@ -2,15 +2,14 @@
 //!
 //! ```text
 //! recover ── the same damage, repeatedly ──> empty and incomplete, in memory only
-//!    ── a leader accepts this member ──> write `incomplete` ──> write `setting-aside`
-//!    ──> move the files ──> write the epochs ──> remove `setting-aside` ──> recover
+//!    ── a leader accepts this member ──> install the empty tree, as incomplete ──> recover
 //! ```
 //!
 //! Without a leader, the files stay in place. So an operator can still correct a mistake that looks
 //! like damage on all members, such as a missing mount.
 //!
-//! After a crash, the next start finds the same damage or the file `setting-aside`, and repeats
-//! these steps. So a member never has less data than before without the marker `incomplete`.
+//! After a crash, the next start finds the same damage, or completes the installation. So a member
+//! never has less data than before without the marker `incomplete`.
 
 mod diagnosis;
 mod pending;
@@ -23,7 +22,7 @@ use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
 use crate::{
     EpochFiles, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport, Restore, Storage,
-    set_aside,
+    intent,
 };
 pub(crate) use pending::PendingRepair;
 
@@ -84,7 +83,7 @@ fn recover_member(
     dirs: &Arc<DataDirectories>,
     into: &mut impl Restore,
 ) -> Result<RecoveredStorage, RecoverError> {
-    set_aside::check_no_unfinished_move(dirs)?;
+    intent::complete_interrupted_change(dirs)?;
     diagnosis::check_member_files(dirs)?;
     let mut recovered = Storage::from_dirs(Arc::clone(dirs)).recover(into)?;
     let last_zxid = recovered.report.last_zxid;

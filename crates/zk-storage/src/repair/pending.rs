@@ -1,73 +1,60 @@
 //! A repair that waits for a leader. Until then, the member's empty history exists only in memory.
 
 use zk_proto::Zxid;
-use zk_proto::quorum::HistoryTag;
+use zk_proto::quorum::HistoryStatus;
 
 use super::READ_ATTEMPTS;
 use crate::directories::DataDirectories;
-use crate::epochs::{read_epoch_file, write_epoch_file};
-use crate::error::IoContext;
-use crate::set_aside::{self, SetAsideReason};
-use crate::{EpochError, IoError, IoOp, RecoverError, SetAsideKind, atomic, history_files, names};
+use crate::epochs::read_epoch_file;
+use crate::intent::{self, MemberFiles};
+use crate::set_aside::SetAsideReason;
+use crate::{EpochError, IoError, RecoverError, SetAsideKind, atomic, history_files, names};
 
 /// The content of the directories after the repair.
 #[derive(Debug)]
 pub(crate) struct PendingRepair {
     reason: SetAsideReason,
-    /// `None` if the file is missing or damaged. The same applies to the tag.
-    pub(crate) accepted_epoch: Option<u32>,
-    pub(crate) tag: Option<HistoryTag>,
+    /// 0 if the file is missing or damaged.
+    pub(crate) accepted_epoch: u32,
+    /// It has no tag if that file is missing or damaged.
+    pub(crate) history: HistoryStatus,
     /// The snapshot file of the empty tree, once the server has provided it.
     pub(crate) first_snapshot: Option<Vec<u8>>,
 }
 
 impl PendingRepair {
     pub(super) fn plan(dirs: &DataDirectories, damage: &RecoverError) -> Self {
+        let accepted_epoch = read_if_intact(|| read_epoch_file(dirs, names::ACCEPTED_EPOCH_FILE));
         Self {
             reason: SetAsideReason::new(SetAsideKind::Damaged, damage),
-            accepted_epoch: read_if_intact(|| read_epoch_file(dirs, names::ACCEPTED_EPOCH_FILE)),
-            tag: read_if_intact(|| history_files::read_tag(dirs)),
+            accepted_epoch: accepted_epoch.unwrap_or(0),
+            history: HistoryStatus {
+                tag: read_if_intact(|| history_files::read_tag(dirs)),
+                is_incomplete: true,
+            },
             first_snapshot: None,
         }
     }
 
-    /// Moves the damaged files aside, and writes the files of an empty, incomplete member.
-    pub(crate) fn perform(self, dirs: &DataDirectories) -> Result<(), IoError> {
-        if !dirs.exists(&dirs.snap_dir.join(names::SETTING_ASIDE_FILE))? {
-            make_room_for_copy(dirs)?;
-        }
-        history_files::mark_incomplete(dirs)?;
-        let mut kept = vec![names::INCOMPLETE_FILE];
-        kept.extend(self.tag.as_ref().map(|_| names::HISTORY_ID_FILE));
-        kept.extend(self.accepted_epoch.map(|_| names::ACCEPTED_EPOCH_FILE));
-        let id = set_aside::move_all_files(dirs, &self.reason, &kept)?;
-        set_aside::copy_member_files(dirs, id)?;
-        write_epoch_file(
-            dirs,
-            names::ACCEPTED_EPOCH_FILE,
-            self.accepted_epoch.unwrap_or(0),
-        )?;
-        write_epoch_file(dirs, names::CURRENT_EPOCH_FILE, 0)?;
-        history_files::tag_log_dir(dirs, self.tag.as_ref())?;
-        dirs.remove_initialize_file()?;
-        set_aside::finish_move(dirs)?;
-        self.first_snapshot
-            .map_or(Ok(()), |content| write_first_snapshot(dirs, &content))
+    /// Replaces the damaged files by those of an empty, incomplete member.
+    ///
+    /// # Panics
+    /// If the server has not written its first snapshot.
+    pub(crate) fn perform(self, dirs: &DataDirectories) -> Result<(), RecoverError> {
+        let snapshot = self
+            .first_snapshot
+            .expect("a server without data writes a snapshot before its first job");
+        make_room_for_copy(dirs)?;
+        let partial = names::partial_snapshot_name(Zxid::ZERO);
+        atomic::replace_file(&*dirs.fs, &dirs.snap_dir, &partial, &snapshot)?;
+        let member_files = MemberFiles {
+            accepted_epoch: Some(self.accepted_epoch),
+            current_epoch: Some(0),
+            history: self.history,
+        };
+        intent::install_snapshot(dirs, Zxid::ZERO, member_files, Some(&self.reason))?;
+        Ok(())
     }
-}
-
-fn write_first_snapshot(dirs: &DataDirectories, content: &[u8]) -> Result<(), IoError> {
-    let (dir, partial) = (&dirs.snap_dir, names::partial_snapshot_name(Zxid::ZERO));
-    // Apache's server would take `snapshot.0.tmp` for a snapshot.
-    atomic::replace_file(&*dirs.fs, dir, &partial, content)?;
-    let (partial, path) = (
-        dir.join(partial),
-        dir.join(names::snapshot_name(Zxid::ZERO)),
-    );
-    dirs.fs
-        .rename(&partial, &path)
-        .context(IoOp::Rename, &partial)?;
-    dirs.sync_dir(dir)
 }
 
 /// Removes earlier damaged copies, but never the last complete history of this member: until a

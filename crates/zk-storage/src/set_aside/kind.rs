@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use zk_proto::{DecodeError, Reader, Record, Writer};
+
 use crate::names;
 
 /// Why a copy exists. Each kind has its own limit, so frequent copies never displace rare ones.
@@ -101,5 +103,26 @@ impl CopyId {
 
     fn name(self) -> String {
         format!("set-aside.{}.{}", self.number, self.kind)
+    }
+}
+
+/// Layout: int number, int kind.
+impl Record for CopyId {
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let number = reader.i32()?.cast_unsigned();
+        let seen = reader.i32()?;
+        let kind = SetAsideKind::ALL
+            .into_iter()
+            .find(|&kind| kind as i32 == seen)
+            .ok_or(DecodeError::BadValue {
+                what: "kind of a set-aside copy",
+                seen: seen.into(),
+            })?;
+        Ok(Self { number, kind })
+    }
+
+    fn encode(&self, out: &mut impl Writer) {
+        out.put_int(self.number.cast_signed());
+        out.put_int(self.kind as i32);
     }
 }

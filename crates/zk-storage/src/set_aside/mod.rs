@@ -18,8 +18,5 @@ mod store;
 pub(crate) use committed_writes::CommittedWrites;
 pub use kind::SetAsideKind;
 pub(crate) use kind::{CopyId, SetAsideReason};
-pub(crate) use moves::{
-    check_no_unfinished_move, copy_member_files, create_history_copy, finish_move, move_all_files,
-    move_files,
-};
+pub(crate) use moves::{create_history_copy, move_files, move_flushed_mark};
 pub use store::{SetAsideCopy, SetAsideStore};

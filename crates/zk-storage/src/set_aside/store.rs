@@ -185,7 +185,7 @@ impl SetAsideStore {
         })
     }
 
-    pub(super) fn ids(&self) -> Result<BTreeSet<CopyId>, IoError> {
+    fn ids(&self) -> Result<BTreeSet<CopyId>, IoError> {
         let mut ids = BTreeSet::new();
         for dir in [&self.snap_dir, &self.log_dir] {
             let names = self.fs.list_dirs(dir).context(IoOp::List, dir)?;

@@ -5,17 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use zk_proto::quorum::SNAPSHOT_SIGNATURE;
+use zk_proto::quorum::{HistoryTag, SNAPSHOT_SIGNATURE};
 use zk_proto::{Record, Writer, Zxid};
 
 use super::body::{BodyDecoder, DecodeProgress};
 use super::writer::SnapshotFileWriter;
 use super::{SnapshotPart, SnapshotReadError, SnapshotTrailer, read_snapshot};
 use crate::directories::DataDirectories;
-use crate::intent::{ChangeIntent, HistoryChange};
+use crate::intent::MemberFiles;
 use crate::log::flushed_mark::{MarkFile, read_committed_zxid};
 use crate::recover::{record_needed_files, remove_partial_snapshots};
-use crate::set_aside::{self, CommittedWrites, SetAsideReason};
+use crate::set_aside::{CommittedWrites, SetAsideReason};
 use crate::{
     InstallError, IoError, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport, Restore,
     SetAsideCopy, SetAsideKind, Storage, intent, names,
@@ -34,6 +34,8 @@ const WRITE_BUFFER_BYTES: usize = 1 << 20;
 pub struct SnapshotInstall {
     dirs: Arc<DataDirectories>,
     zxid: Zxid,
+    /// The tag of the leader's history, if it replaces the present one.
+    tag: Option<HistoryTag>,
     output: SnapshotFileWriter,
     decoder: BodyDecoder,
     part_count: u64,
@@ -89,6 +91,7 @@ impl SnapshotInstall {
             reason,
             dirs,
             zxid,
+            tag: None,
             output,
             decoder: BodyDecoder::new(),
             part_count: 0,
@@ -98,6 +101,16 @@ impl SnapshotInstall {
             offset: 0,
             stage: InstallStage::Body,
         })
+    }
+
+    /// Makes `tag` take effect together with the snapshot. Without this, the present tag stays.
+    pub(crate) fn set_tag(&mut self, tag: HistoryTag) {
+        self.tag = Some(tag);
+    }
+
+    /// The tag that takes effect together with the snapshot.
+    pub(crate) fn tag(&self) -> Option<HistoryTag> {
+        self.tag.clone()
     }
 
     /// Notes why the leader's earlier TRUNC or DIFF failed.
@@ -228,7 +241,7 @@ impl SnapshotInstall {
         );
         let Self { dirs, zxid, .. } = self;
         let bytes = self.output.finish(&dirs, self.part_count, zxid, None)?;
-        let set_aside = replace_history(&dirs, zxid, &self.reason)?;
+        let set_aside = replace_history(&dirs, zxid, self.tag, &self.reason)?;
         let (mark, _) = MarkFile::open(&*dirs.fs, &dirs.log_dir).map_err(RecoverError::from)?;
         let report = RecoveryReport {
             from: RecoveredFrom::Snapshot {
@@ -274,9 +287,10 @@ fn encoded_signature() -> Vec<u8> {
 
 /// Replaces all logs and snapshots by the received snapshot, which is on disk under its partial
 /// name. Returns the copy with the old files, unless they add nothing to the snapshot.
-pub(super) fn replace_history(
+fn replace_history(
     dirs: &DataDirectories,
     zxid: Zxid,
+    tag: Option<HistoryTag>,
     reason: &SetAsideReason,
 ) -> Result<Option<SetAsideCopy>, RecoverError> {
     let snapshots = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?;
@@ -291,17 +305,9 @@ pub(super) fn replace_history(
         file.zxid == Zxid::ZERO || file.zxid == zxid && is_received(&file.path)
     };
     let has_txns = !logs.is_empty() || !snapshots.iter().all(is_redundant);
-    let copy = has_txns
-        .then(|| set_aside::create_history_copy(dirs, reason))
-        .transpose()?;
-    let intent = ChangeIntent {
-        change: HistoryChange::Install { zxid, copy },
-        snapshots_to_remove: intent::sync_and_list_files(dirs, &snapshots)?,
-        logs_to_remove: intent::sync_and_list_files(dirs, &logs)?,
-    };
-    // The partial name must be durable, because the intent refers to it.
-    dirs.sync_dir(&dirs.snap_dir)?;
-    intent.persist_and_apply(dirs)?;
+    let mut member_files = MemberFiles::read(dirs)?;
+    member_files.history.tag = tag.or(member_files.history.tag);
+    let copy = intent::install_snapshot(dirs, zxid, member_files, has_txns.then_some(reason))?;
     if let Some(id) = copy.filter(|id| id.kind == SetAsideKind::Replaced)
         && let Some(base) = dirs.needed_files.snapshot()
     {

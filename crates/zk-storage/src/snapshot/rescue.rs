@@ -2,8 +2,8 @@
 
 use zk_proto::{TxnDigest, Zxid};
 
-use super::install::replace_history;
 use crate::error::IoContext;
+use crate::intent::{self, MemberFiles};
 use crate::set_aside::{self, SetAsideReason};
 use crate::{
     InstallError, IoError, IoOp, SetAsideKind, SnapshotError, SnapshotSource, SnapshotStore, names,
@@ -30,7 +30,12 @@ impl SnapshotStore {
     ) -> Result<(), InstallError> {
         self.write_final_state(state)?;
         let reason = SetAsideReason::new(SetAsideKind::Damaged, cause);
-        replace_history(self.dirs(), state.zxid, &reason)?;
+        // The data matters more than the id: the next start gives a standalone server another one.
+        let member_files = MemberFiles::read(self.dirs()).unwrap_or_else(|error| {
+            tracing::warn!(%error, "saving the data without its history id");
+            MemberFiles::default()
+        });
+        intent::install_snapshot(self.dirs(), state.zxid, member_files, Some(&reason))?;
         tracing::warn!(
             zxid = %state.zxid,
             "saved the data in memory as a snapshot: nothing is lost, start the server again"
@@ -50,16 +55,7 @@ impl SnapshotStore {
     }
 
     fn write_final_state(&self, state: FinalState<'_>) -> Result<u64, SnapshotError> {
-        let FinalState {
-            source,
-            zxid,
-            digest,
-        } = state;
-        let partial = self
-            .dirs()
-            .snap_dir
-            .join(names::partial_snapshot_name(zxid));
-        self.write_partial_file(&partial, source, zxid, digest, &|| true)
+        self.write_partial_file(state.source, state.zxid, state.digest, &|| true)
     }
 
     fn move_into_copy(&self, zxid: Zxid, reason: &SetAsideReason) -> Result<(), IoError> {

@@ -112,7 +112,7 @@ impl SnapshotStore {
             });
         }
         let partial = self.dirs.snap_dir.join(names::partial_snapshot_name(zxid));
-        let result = self.write_partial_file(&partial, source, zxid, digest, is_wanted);
+        let result = self.write_partial_file(source, zxid, digest, is_wanted);
         let bytes = match result {
             Ok(bytes) => bytes,
             Err(error) => {
@@ -135,16 +135,16 @@ impl SnapshotStore {
         Ok(file)
     }
 
+    /// Writes and syncs a snapshot under its partial name. Returns its length.
     pub(crate) fn write_partial_file(
         &self,
-        path: &Path,
         source: &dyn SnapshotSource,
         zxid: Zxid,
         digest: Option<TxnDigest>,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<u64, SnapshotError> {
-        let fs = &*self.dirs.fs;
-        let mut output = SnapshotFileWriter::create(fs, path)?;
+        let path = self.dirs.snap_dir.join(names::partial_snapshot_name(zxid));
+        let mut output = SnapshotFileWriter::create(&*self.dirs.fs, &path)?;
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + BUFFER_BYTES / 4);
         let mut spill = |buffer: &mut Vec<u8>| {
             if !is_wanted() {

@@ -39,6 +39,7 @@ mod lost_files;
 mod purge;
 mod repair;
 mod repeated_txns;
+mod replace;
 mod restart;
 mod restore;
 mod round_trip;

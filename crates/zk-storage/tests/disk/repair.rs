@@ -25,10 +25,10 @@ fn tag() -> HistoryTag {
 }
 
 #[derive(Debug)]
-struct RecoveredMember {
-    history: Vec<i64>,
+pub(crate) struct RecoveredMember {
+    pub(crate) history: Vec<i64>,
     report: RecoveryReport,
-    worker: StorageWorker<RecordingHost>,
+    pub(crate) worker: StorageWorker<RecordingHost>,
 }
 
 impl RecoveredMember {
@@ -37,7 +37,7 @@ impl RecoveredMember {
     }
 }
 
-fn start_without_leader(
+pub(crate) fn start_without_leader(
     disk: &MemoryFileSystem,
     config: &StorageConfig,
 ) -> Result<RecoveredMember, Box<dyn std::error::Error>> {

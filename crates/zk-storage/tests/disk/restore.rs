@@ -6,8 +6,8 @@ use zk_proto::quorum::HistoryId;
 use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-    OpenError, Restore, RestoreError, RestoreTarget, SetAsideStore, SnapshotTrailer, StorageConfig,
-    StoredHistory, StoredHistoryError,
+    RecoverError, Restore, RestoreError, RestoreTarget, SetAsideStore, SnapshotTrailer,
+    StorageConfig, StoredHistory, StoredHistoryError,
 };
 
 use crate::common::{
@@ -100,12 +100,12 @@ fn a_crash_leaves_the_old_data_or_the_restored_data_with_a_copy_of_the_old() {
 #[test]
 fn a_server_does_not_start_empty_on_a_partly_restored_directory() {
     crash_at_each_call(&MemoryFileSystem::new(), &config(), |disk, is_done| {
-        let untouched = ["lock", "restore.tmp"].map(data_path);
+        let untouched = ["lock", "intent.tmp"].map(data_path);
         if !is_done && disk.paths().iter().all(|path| untouched.contains(path)) {
             return;
         }
         let started = StorageServer::start_with(disk, config()).map(drop);
-        if let Err(StartFailure::Open(OpenError::UnfinishedRestore { .. })) = started {
+        if let Err(StartFailure::Recover(RecoverError::UnfinishedRestore { .. })) = started {
             assert!(!is_done && restore_into(open_target(disk, &config())));
         }
         assert_restored(disk, &config());

@@ -58,6 +58,7 @@ fn truncate_then_install(disk: &MemoryFileSystem, damage: impl FnOnce()) {
     worker.lend_snapshot_store(snapshots);
     let job = StorageJob::ReceiveSnapshot {
         zxid,
+        tag: None,
         lost_zxid: None,
     };
     worker.perform_job(job).unwrap();

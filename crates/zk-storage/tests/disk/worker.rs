@@ -68,6 +68,7 @@ fn start_receiving_snapshot(disk: &MemoryFileSystem, zxid: Zxid) -> StorageWorke
     worker.lend_snapshot_store(snapshots);
     let job = StorageJob::ReceiveSnapshot {
         zxid,
+        tag: None,
         lost_zxid: None,
     };
     worker.perform_job(job).unwrap();

@@ -66,7 +66,6 @@ struct LearnerRole {
 }
 
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "a server has only one")]
 enum LearnerPhase {
     Connecting(ConnectPhase),
     Syncing(SyncPhase),

@@ -14,7 +14,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use zk_proto::quorum::{FromLeader, FromLearner};
+use zk_proto::quorum::{FromLeader, FromLearner, HistoryTag};
 use zk_proto::{TxnHeader, Zxid};
 
 use super::proposals::{CommittedTxn, PacketOutcome, PendingProposals};
@@ -36,6 +36,8 @@ pub(super) struct SyncPhase {
     /// Whether the leader accepts extensions, and reports of clients that have disconnected.
     has_extensions: bool,
     stage: SyncStage,
+    /// The tag that the leader has sent before its snapshot.
+    leader_tag: Option<HistoryTag>,
     proposals: PendingProposals,
 }
 
@@ -92,6 +94,7 @@ impl SyncPhase {
             epoch,
             has_extensions,
             stage: SyncStage::WritingAcceptedEpoch,
+            leader_tag: None,
             proposals: PendingProposals::default(),
         };
         if epoch > ctx.member.accepted_epoch {
@@ -139,7 +142,7 @@ impl SyncPhase {
     ) -> Result<SyncProgress, LeaveReason> {
         if self.awaits_sync_mode() {
             if let FromLeader::History(tag) = packet {
-                ctx.member.store_history_tag(ctx.replica, tag);
+                self.leader_tag = Some(tag).filter(|tag| ctx.member.accepts_tag(tag));
                 return Ok(SyncProgress::InProgress);
             }
             let active = packet.active_config().and_then(|text| text.parse().ok());
@@ -162,6 +165,7 @@ impl SyncPhase {
                     last_common_txn: common,
                     buffered_packets,
                 };
+                ctx.member.snapshot_tag = None;
                 ctx.push_effect(QuorumEffect::Truncate(zxid));
             }
             (SyncStage::AwaitingSyncMode { .. }, FromLeader::Snap { zxid, .. }) => {
@@ -171,10 +175,12 @@ impl SyncPhase {
                     buffered_packets,
                 };
                 self.proposals.snapshot_zxid = Some(zxid);
+                ctx.member.snapshot_tag.clone_from(&self.leader_tag);
                 let link = self.uplink.link;
                 ctx.push_effect(QuorumEffect::ReceiveSnapshot {
                     link,
                     zxid,
+                    tag: self.leader_tag.take(),
                     lost_zxid: ctx.member.lost_zxid,
                 });
             }

@@ -57,14 +57,6 @@ impl SyncSource<'_> {
         let stage = ctx.member.history.stage();
         let is_first_copy =
             peer == Zxid::ZERO && last.counter() != 0 && stage != Some(HistoryStage::Established);
-        // With the data but without its id, a majority would begin another history.
-        if is_first_copy
-            && stage == Some(HistoryStage::Unreplicated)
-            && learner.history.is_some()
-            && let Some(tag) = ctx.member.history.tag.clone()
-        {
-            send_packets(ctx.replica, link, FromLeader::History(tag).to_bytes());
-        }
         let plan = if is_first_copy || ctx.member.settings.force_snapshot_sync {
             SyncPlan::Snapshot
         } else {
@@ -72,10 +64,10 @@ impl SyncSource<'_> {
         };
         match plan {
             SyncPlan::Diff if !can_verify_last_txn(peer, ctx.replica.history.header_of(peer)) => {
-                send_snapshot(ctx, link);
+                send_snapshot(ctx, learner, link);
             }
             SyncPlan::Trunc(to) if ctx.replica.history.header_of(to).is_none() => {
-                send_snapshot(ctx, link)
+                send_snapshot(ctx, learner, link)
             }
             SyncPlan::Diff => {
                 let (zxid, common) = (last, ctx.replica.history.header_of(peer));
@@ -108,7 +100,7 @@ impl SyncSource<'_> {
                     .recent
                     .has_all_after(ctx.member.flushed_zxid, last) =>
             {
-                send_snapshot(ctx, link);
+                send_snapshot(ctx, learner, link);
             }
             SyncPlan::DiffFromLog => {
                 let to = last.min(ctx.member.flushed_zxid);
@@ -118,7 +110,7 @@ impl SyncSource<'_> {
                 let after = peer;
                 ctx.push_effect(QuorumEffect::ReadLog { link, after, to });
             }
-            SyncPlan::Snapshot => send_snapshot(ctx, link),
+            SyncPlan::Snapshot => send_snapshot(ctx, learner, link),
         }
         self.send_new_leader(ctx, learner, link);
     }
@@ -196,7 +188,7 @@ impl SyncSource<'_> {
             // The snapshot contains the transactions that were held back, or they follow it. So no
             // acknowledgement of them is due yet.
             learner.oldest_unacked = None;
-            send_snapshot(ctx, link);
+            send_snapshot(ctx, learner, link);
             self.send_new_leader(ctx, learner, link);
         }
     }
@@ -224,7 +216,14 @@ fn send_diff(replica: &mut Replica, link: QuorumLink, packets: Bytes) {
     send_packets(replica, link, packets);
 }
 
-fn send_snapshot(ctx: &mut RoleContext<'_>, link: QuorumLink) {
+fn send_snapshot(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: QuorumLink) {
+    // The learner installs both together. With the data but without its id, a majority would begin
+    // another history.
+    if learner.history.is_some()
+        && let Some(tag) = ctx.member.history.tag.clone()
+    {
+        send_packets(ctx.replica, link, FromLeader::History(tag).to_bytes());
+    }
     let view = ctx.replica.snapshot_view();
     let (zxid, active_config) = (view.zxid, ctx.member.membership.text_for_learners());
     send_packets(

@@ -1,5 +1,7 @@
 //! The disks of the servers.
 
+use zk_proto::quorum::HistoryTag;
+
 use super::*;
 use crate::EpochUpdate;
 use crate::history::unapplied_txn::UnappliedTxn;
@@ -23,6 +25,8 @@ pub(super) struct FakeDisk {
     pub(super) committed_zxid: Zxid,
     /// The committed transaction that the last snapshot of a leader was known to lack.
     pub(super) lost_zxid: Option<Zxid>,
+    /// The tag that belongs to the snapshot that is arriving.
+    pub(super) snapshot_tag: Option<HistoryTag>,
     /// The accepted epoch.
     pub(super) accepted_epoch: u32,
     /// The current epoch.
@@ -146,6 +150,9 @@ impl CoreEnsemble {
     pub(super) fn install_snapshot(&mut self, id: ServerId, txns: Vec<LoggedTxn>) {
         let disk = self.disk_mut(id);
         disk.snapshot = Some(txns);
+        if let Some(tag) = disk.snapshot_tag.take() {
+            disk.status.tag = Some(tag);
+        }
         disk.log.clear();
         let recovered = disk.recover();
         self.handle_quorum_input(id, QuorumInput::Reloaded(recovered.into()));

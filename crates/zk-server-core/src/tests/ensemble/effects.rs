@@ -77,8 +77,10 @@ impl CoreEnsemble {
                 self.roles_left.push((id, self.now.monotonic, reason));
             }
             QuorumEffect::Warn(warning) => self.warnings.push((id, warning)),
-            QuorumEffect::ReceiveSnapshot { lost_zxid, .. } => {
-                self.disk_mut(id).lost_zxid = lost_zxid
+            QuorumEffect::ReceiveSnapshot { lost_zxid, tag, .. } => {
+                let disk = self.disk_mut(id);
+                disk.lost_zxid = lost_zxid;
+                disk.snapshot_tag = tag;
             }
             QuorumEffect::MembershipChanged(_) | QuorumEffect::StateChanged(_) => {}
         }

@@ -210,17 +210,16 @@ fn empty_members_receive_the_only_copy_in_one_piece() {
 }
 
 #[test]
-fn empty_members_store_the_id_of_the_only_copy_before_its_data() {
+fn empty_members_store_the_id_of_the_only_copy_together_with_its_data() {
     let mut ensemble = CoreEnsemble::with_old_data(0);
     ensemble.disk_mut(FIRST).status.tag.as_mut().unwrap().stage = HistoryStage::Unreplicated;
     ensemble.wipe([SECOND, THIRD]);
     ensemble.faults.holds_snapshots = true;
     ensemble.start_all(ensemble.ids());
     ensemble.run_for(TICK);
-    assert_eq!(
-        ensemble.disk(SECOND).status.tag,
-        ensemble.disk(FIRST).status.tag
-    );
+    let learner = ensemble.disk(SECOND);
+    assert_eq!(learner.status.tag, None);
+    assert_eq!(learner.snapshot_tag, ensemble.disk(FIRST).status.tag);
 }
 
 #[test]

@@ -1,0 +1,162 @@
+//! The one way to replace a history: a snapshot, its history id and its epochs take effect
+//! together, and the old files move into a set-aside copy.
+//!
+//! | Caller | Snapshot | Id | Epochs | Kind of the copy |
+//! |---|---|---|---|---|
+//! | SNAP | the leader's | the leader's | unchanged | replaced, committed or damaged |
+//! | restore | the backup | the ticket's | none | overwritten |
+//! | repair | the empty tree | unchanged, incomplete | accepted unchanged, current 0 | damaged |
+//! | rescue | the tree in memory | unchanged | unchanged | damaged |
+//!
+//! | Step | A start after a crash in this step |
+//! |---|---|
+//! | 1. The caller writes the snapshot under its partial name | uses the old history |
+//! | 2. Create the copy, with the old id and epochs | uses the old history |
+//! | 3. Write the intent | as in step 2, or as in step 4 |
+//! | 4. Move the flushed mark, rename the snapshot, move the old files | repeats steps 4 to 6 |
+//! | 5. Write the id, the epochs and an empty flushed mark | repeats steps 4 to 6 |
+//! | 6. Remove the intent | as in step 5, or uses the new history |
+
+use zk_proto::{DecodeError, Reader, Record, Writer, Zxid};
+
+use super::{ChangeIntent, HistoryChange, MemberFiles, remove_files};
+use crate::directories::DataDirectories;
+use crate::error::IoContext;
+use crate::log::flushed_mark::{FlushedMark, MarkFile, read_committed_zxid};
+use crate::log::milestones::HistoryMilestones;
+use crate::set_aside::{self, CopyId, SetAsideReason};
+use crate::{IoError, IoOp, RecoverError, SetAsideKind, atomic, history_files, names};
+
+/// The content of the directories after a snapshot has replaced the history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Installation {
+    pub(super) zxid: Zxid,
+    /// The newest transaction of the new history that is known to be committed.
+    pub(super) committed_zxid: Zxid,
+    /// The copy that receives the old files. `None` if they are redundant.
+    pub(super) copy: Option<CopyId>,
+    pub(super) member_files: MemberFiles,
+}
+
+/// Replaces the history by the snapshot of `zxid`, which is synced under its partial name. Returns
+/// the copy with the old files. Without a `reason` for a copy, this deletes them.
+///
+/// The old files may be damaged. After an error, the next start finds the old history or the new
+/// one.
+pub(crate) fn install_snapshot(
+    dirs: &DataDirectories,
+    zxid: Zxid,
+    member_files: MemberFiles,
+    reason: Option<&SetAsideReason>,
+) -> Result<Option<CopyId>, RecoverError> {
+    let copy = reason
+        .map(|reason| set_aside::create_history_copy(dirs, reason))
+        .transpose()?;
+    // Only in this case the new history is known to continue the old one.
+    let committed_zxid = if copy.is_some_and(|copy| copy.kind == SetAsideKind::Replaced) {
+        read_committed_zxid(&*dirs.fs, &dirs.log_dir)?
+    } else {
+        Zxid::ZERO
+    };
+    let change = HistoryChange::Install(Installation {
+        zxid,
+        committed_zxid,
+        copy,
+        member_files,
+    });
+    let snapshots = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?;
+    let logs = names::list_logs(&*dirs.fs, &dirs.log_dir)?;
+    let intent = ChangeIntent::new(dirs, change, &snapshots, &logs)?;
+    // The partial name must be durable, because the intent refers to it.
+    dirs.sync_dir(&dirs.snap_dir)?;
+    intent.persist_and_apply(dirs)?;
+    Ok(copy)
+}
+
+impl Installation {
+    /// Performs steps 4 and 5.
+    ///
+    /// Apache's server ignores the intent, and an operator can remove it. So the snapshot gets its
+    /// name, and a member that loses data gets the marker `incomplete`, before the old files leave.
+    pub(super) fn apply(
+        &self,
+        dirs: &DataDirectories,
+        intent: &ChangeIntent,
+    ) -> Result<(), RecoverError> {
+        let partial = dirs.snap_dir.join(names::partial_snapshot_name(self.zxid));
+        let installed = dirs.snap_dir.join(names::snapshot_name(self.zxid));
+        let is_renamed = !dirs.exists(&partial)? && dirs.exists(&installed)?;
+        let logs = names::list_logs(&*dirs.fs, &dirs.log_dir)?;
+        let mut snapshots = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?;
+        if is_renamed {
+            snapshots.retain(|snapshot| snapshot.path != installed);
+        }
+        intent.check_listed(dirs, &snapshots, &logs)?;
+
+        if self.member_files.history.is_incomplete {
+            history_files::mark_incomplete(dirs)?;
+        }
+        if !is_renamed {
+            self.free_reused_names(dirs)?;
+            let renamed = dirs.fs.rename(&partial, &installed);
+            renamed.context(IoOp::Rename, &partial)?;
+            snapshots.retain(|snapshot| snapshot.path != installed);
+        }
+        // The name must be durable before any file is removed. An earlier process may have renamed
+        // the file without this sync.
+        dirs.sync_dir(&dirs.snap_dir)?;
+        for (dir, files) in [(&dirs.log_dir, logs), (&dirs.snap_dir, snapshots)] {
+            let paths = files.iter().map(|file| file.path.clone());
+            match self.copy {
+                Some(copy) => set_aside::move_files(dirs, copy, dir, paths)?,
+                None => remove_files(dirs, dir, &files)?,
+            }
+        }
+
+        self.member_files.write(dirs)?;
+        let (mut mark_file, _) = MarkFile::open(&*dirs.fs, &dirs.log_dir)?;
+        mark_file.milestones = HistoryMilestones {
+            committed_zxid: self.committed_zxid,
+            ..HistoryMilestones::default()
+        };
+        Ok(mark_file.write_final_mark(FlushedMark::EMPTY_HISTORY)?)
+    }
+
+    /// Takes the old files away whose names the new history uses too: the flushed mark, and a
+    /// snapshot with the same zxid.
+    fn free_reused_names(&self, dirs: &DataDirectories) -> Result<(), IoError> {
+        let Some(copy) = self.copy else {
+            atomic::remove_if_exists(&*dirs.fs, &dirs.log_dir.join(names::FLUSHED_MARK_FILE))?;
+            return dirs.sync_log_dir();
+        };
+        set_aside::move_flushed_mark(dirs, copy)?;
+        let snapshot = dirs.snap_dir.join(names::snapshot_name(self.zxid));
+        let same_name = dirs.exists(&snapshot)?.then_some(snapshot);
+        set_aside::move_files(dirs, copy, &dirs.snap_dir, same_name)
+    }
+}
+
+/// Layout: long zxid, long committed zxid, bool has copy, the copy if there is one, member files.
+impl Record for Installation {
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let zxid = Zxid(reader.i64()?);
+        let committed_zxid = Zxid(reader.i64()?);
+        let copy = reader.bool()?.then(|| CopyId::decode(reader));
+        Ok(Self {
+            zxid,
+            committed_zxid,
+            copy: copy.transpose()?,
+            member_files: MemberFiles::decode(reader)?,
+        })
+    }
+
+    fn encode(&self, out: &mut impl Writer) {
+        out.put_long(self.zxid.0);
+        out.put_long(self.committed_zxid.0);
+        out.put_bool(self.copy.is_some());
+        if let Some(copy) = self.copy {
+            copy.encode(out);
+        }
+        self.member_files.encode(out);
+    }
+}
