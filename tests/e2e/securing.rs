@@ -5,15 +5,19 @@ use std::fs;
 use std::process::Command;
 
 use zk_tests::ServerKind::Ours;
-use zk_tests::{Ensemble, EnsembleSettings, GuidePage, program_path};
+use zk_tests::{Ensemble, EnsembleSettings, GuidePage, program_path, read_synced_tree};
 
 use crate::common::{
     WAIT_MAX, connect, create_persistent, run_program, spawn_piped, wait_for_value,
 };
 
+fn read_page() -> GuidePage {
+    GuidePage::read("docs/operators/tls-and-sasl.md").replace("DNS:", "IP:")
+}
+
 /// Starts three members without TLS, and gives them their files.
 fn prepare() -> (GuidePage, Ensemble) {
-    let mut page = GuidePage::read("docs/operators/tls-and-sasl.md").replace("DNS:", "IP:");
+    let mut page = read_page();
     let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
     let mut ensemble = Ensemble::start(&settings.with_joining_member(Ours));
     page.follow("Create a CA", &mut ensemble);
@@ -91,6 +95,34 @@ fn a_running_ensemble_is_secured_without_losing_a_session_and_then_grows() {
         printed.contains("without loss of the quorum: 1"),
         "{printed}"
     );
+}
+
+#[test]
+fn a_secured_ensemble_of_one_grows() {
+    let mut page = read_page().replace("SUPER_PASSWORD", "golden");
+    let settings = EnsembleSettings::new(&[Ours]).with_reconfig_enabled();
+    let mut ensemble = Ensemble::start(&settings.with_joining_member(Ours));
+    create_persistent(&mut connect(ensemble.address(1)), "/kept", None);
+    page.follow("Create a CA", &mut ensemble);
+    // The first start writes the `zoo.cfg`.
+    ensemble.spawn(2);
+    for sid in [2, 1] {
+        ensemble.kill(sid);
+    }
+    for sid in [1, 2] {
+        for heading in ["Give each server its files", "Secure a new ensemble"] {
+            follow_at(sid, heading, &mut page, &mut ensemble);
+        }
+    }
+    ensemble.wait_until_serving(&[1], WAIT_MAX);
+    page.run("export ZK_SERVER=zk1:2181", &mut ensemble);
+    let mut printed = String::new();
+    for command in page.commands("Add a server") {
+        printed = page.run(&command.replace('4', "2"), &mut ensemble);
+    }
+    assert!(printed.contains(": leader\n"), "{printed}");
+    assert!(printed.contains(": follower\n"), "{printed}");
+    assert!(read_synced_tree(ensemble.address(2)).contains_key("/kept"));
 }
 
 #[test]

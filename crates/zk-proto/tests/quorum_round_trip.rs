@@ -63,12 +63,15 @@ fn any_history() -> impl Strategy<Value = Option<HistoryReport>> {
 }
 
 fn any_learner_info() -> impl Strategy<Value = Option<LearnerInfo>> {
-    let info = (any_server_id(), any::<i32>(), any_zxid(), any_history());
+    let own_line = option::of(Just(Box::new("a:1:2|b:1:2;3".parse().unwrap())));
+    let versions = (any::<i32>(), any_zxid());
+    let info = (any_server_id(), versions, any_history(), own_line);
     option::of(info.prop_map(
-        |(server, protocol_version, config_version, history)| LearnerInfo {
+        |(server, (protocol_version, config_version), history, own_line)| LearnerInfo {
             server,
             protocol_version,
             config_version,
+            own_line: own_line.filter(|_| history.is_some()),
             history,
         },
     ))

@@ -305,6 +305,7 @@ fn member_settings(
     let quorum = &config.quorum;
     MemberSettings {
         id: membership.id,
+        own_line: membership.own_server().clone(),
         tick: config.core.tick,
         init_limit: quorum.init_limit,
         sync_limit: quorum.sync_limit,

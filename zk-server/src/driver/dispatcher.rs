@@ -296,6 +296,7 @@ fn log_warning(warning: &QuorumWarning) {
         QuorumWarning::EpochFarAhead { .. } => warn_limited!("{warning}"),
         QuorumWarning::AlreadyConnected { .. } => warn_limited!("{warning}"),
         QuorumWarning::FollowsWithoutVote { .. } => warn_limited!("{warning}"),
+        QuorumWarning::ReconfigRefused(_) => warn_limited!("{warning}"),
         _ => warn_limited!("{warning}"),
     }
 }

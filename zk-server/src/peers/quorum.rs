@@ -39,8 +39,8 @@ use crate::stats::LearnerStats;
 
 /// Maximum number of connected learners. Members and other servers are counted separately.
 const LEARNERS_MAX: usize = 1024;
-/// Maximum length of a learner's first packet, which identifies the learner.
-const FIRST_PACKET_BYTES_MAX: usize = 1024 + HistoryReport::ENCODED_BYTES_MAX;
+/// Maximum length of a learner's first packet, which has its id and its `server.N` line.
+const FIRST_PACKET_BYTES_MAX: usize = 4096 + HistoryReport::ENCODED_BYTES_MAX;
 /// Size of a read buffer, and the free space below which the task allocates another one.
 const READ_BUFFER_BYTES: usize = 128 << 10;
 const READ_SPACE_BYTES_MIN: usize = 4 << 10;

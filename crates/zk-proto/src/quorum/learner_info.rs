@@ -1,10 +1,12 @@
 //! The data with which a learner introduces itself.
 
+use alloc::boxed::Box;
+use alloc::string::ToString as _;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::HistoryReport;
+use super::{EnsembleServer, HistoryReport};
 use crate::{DecodeError, Reader, Record as _, ServerId, Writer as _, Zxid};
 
 /// The protocol version since ZooKeeper 3.4. Older versions have no LEADERINFO and no ACKEPOCH, and
@@ -14,8 +16,8 @@ pub const PROTOCOL_VERSION: i32 = 0x1_0000;
 /// The version of a learner that does not send one (`LearnerHandler`, 3.9.5).
 const DEFAULT_PROTOCOL_VERSION: i32 = 1;
 
-/// Layout: long server id, int protocol version, long config version, [`HistoryReport`].
-/// Apache's learners leave out the last field, and old ones up to two more.
+/// Layout: long server id, int protocol version, long config version, [`HistoryReport`], string own
+/// line. Apache's learners leave out the last two fields, and old ones up to two more.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LearnerInfo {
     /// The id of the learner.
@@ -28,6 +30,8 @@ pub struct LearnerInfo {
     /// The learner's report about its data. Only a learner that sends one understands
     /// [`FromLeader::History`](super::FromLeader::History).
     pub history: Option<HistoryReport>,
+    /// The `server.N` line with which the learner has started. It is sent only after a `history`.
+    pub own_line: Option<Box<EnsembleServer>>,
 }
 
 impl LearnerInfo {
@@ -38,6 +42,7 @@ impl LearnerInfo {
             protocol_version: reader.i32().unwrap_or(DEFAULT_PROTOCOL_VERSION),
             config_version: Zxid(reader.i64().unwrap_or(0)),
             history: HistoryReport::decode(&mut reader).ok(),
+            own_line: decode_line(&mut reader).map(Box::new),
         })
     }
 
@@ -48,9 +53,16 @@ impl LearnerInfo {
         data.put_long(self.config_version.0);
         if let Some(history) = &self.history {
             history.encode(&mut data);
+            if let Some(line) = &self.own_line {
+                data.put_string(&line.to_string());
+            }
         }
         data
     }
+}
+
+fn decode_line(reader: &mut Reader<'_>) -> Option<EnsembleServer> {
+    reader.str().ok()?.parse().ok()
 }
 
 #[cfg(test)]
@@ -64,6 +76,7 @@ mod tests {
             protocol_version: PROTOCOL_VERSION,
             config_version: Zxid(0x1_0000_0002),
             history: None,
+            own_line: None,
         };
         let whole = Bytes::from(info.to_vec());
         assert_eq!(LearnerInfo::decode(&whole), Ok(info.clone()));

@@ -7,8 +7,8 @@ use core::time::Duration;
 use bytes::Bytes;
 use zk_proto::Record as _;
 use zk_proto::quorum::{
-    EnsembleConfig, FromLeader, HistoryId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag,
-    LearnerInfo, PROTOCOL_VERSION,
+    EnsembleConfig, EnsembleServer, FromLeader, HistoryId, HistoryReport, HistoryStage,
+    HistoryStatus, HistoryTag, LearnerInfo, PROTOCOL_VERSION,
 };
 use zk_proto::{ServerId, Zxid};
 
@@ -31,6 +31,9 @@ pub(crate) type RoleResult = Result<(), LeaveReason>;
 pub struct MemberSettings {
     /// This server's id.
     pub id: ServerId,
+    /// The `server.N` line with which this server starts and opens its ports. A leader makes the
+    /// server a voter only under this line.
+    pub own_line: EnsembleServer,
     /// The length of a tick (`tickTime`). The limits below are numbers of ticks.
     pub tick: Duration,
     /// The time limit, in ticks, for a leader to gather a quorum and for a learner to synchronize

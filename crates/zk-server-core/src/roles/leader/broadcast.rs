@@ -11,7 +11,7 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{
-    EnsembleConfig, FromLeader, FromLearner, ServerAddress, ServerRole, put_inform, put_proposal,
+    EnsembleConfig, FromLeader, FromLearner, ServerAddress, put_inform, put_proposal,
 };
 use zk_proto::{
     ErrorCode, OpCode, Reader, Reconfig, Record as _, Request, ServerId, SessionId, Xid, Zxid,
@@ -31,7 +31,7 @@ use crate::scheduler::cost::{CHANGE_STEPS, request_steps};
 use crate::sequencer::requester::{Requester, WriteOrigin};
 use crate::sequencer::{EncodedTxn, TxnSequencer, WriteRequest};
 use crate::session::tracker::SessionOwner;
-use crate::{LeaveReason, QuorumLink};
+use crate::{LeaveReason, QuorumEffect, QuorumLink, QuorumWarning};
 
 /// The size of a PROPOSAL without its record.
 const PROPOSAL_OVERHEAD_BYTES: usize = 20;
@@ -314,7 +314,7 @@ impl Leader {
     /// The membership that a client's reconfig results in.
     fn next_config(
         &self,
-        ctx: &RoleContext<'_>,
+        ctx: &mut RoleContext<'_>,
         request: &Reconfig,
     ) -> Result<EnsembleConfig, ErrorCode> {
         let LeaderStage::Broadcast(broadcast) = &self.stage else {
@@ -329,18 +329,12 @@ impl Leader {
         let zxid = broadcast.sequencer.last_zxid().next();
         let voters_min = ctx.member.settings.voters_min;
         let config = next_config(ctx.member.membership.latest(), request, zxid, voters_min)?;
-        // A server that became an observer can still be connected as a follower. It will connect
-        // again as an observer, and then it acknowledges nothing.
-        let observes = |id| {
-            let server = ctx.member.membership.active().servers().get(&id);
-            server.is_some_and(|server| server.role() == ServerRole::Observer)
-        };
-        let is_synced = |id| id == ctx.member.id || self.is_followed_by(id) && !observes(id);
-        if Membership::from_config(&config).is_quorum_by(is_synced) {
-            Ok(config)
-        } else {
-            Err(ErrorCode::NEW_CONFIG_NO_QUORUM)
+        if let Err(refusal) = self.check_next_voters(ctx.member, &config) {
+            // A reply has only a code, so the reason goes to the log.
+            ctx.push_effect(QuorumEffect::Warn(QuorumWarning::ReconfigRefused(refusal)));
+            return Err(ErrorCode::NEW_CONFIG_NO_QUORUM);
         }
+        Ok(config)
     }
 
     /// Handles a sync of a client that is connected to this server.
@@ -603,8 +597,8 @@ impl Leader {
             self.close_link(ctx, link);
         }
         if let LeaderStage::Broadcast(broadcast) = &self.stage {
-            // A future voter that has reconnected as an observer never acknowledges the reconfig,
-            // and all later writes would wait. The next leader commits it with its history.
+            // A future voter that is connected as an observer never acknowledges the reconfig, and
+            // all later writes would wait. The next leader commits it with its history.
             let counts = |id| match broadcast.reconfig {
                 Some(_) => self.is_followed_by(id),
                 None => self.has_reached_stage(id, LearnerStage::NewLeaderAcked),

@@ -27,6 +27,7 @@ mod broadcast;
 mod future_voters;
 mod history_id;
 mod id_conflicts;
+mod next_voters;
 mod reconfig;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -295,6 +296,7 @@ impl Leader {
             server,
             config_version,
             history,
+            own_line,
             ..
         }) = info.filter(|info| ctx.member.accepts_learner(info))
         else {
@@ -320,6 +322,7 @@ impl Leader {
         let learner = self.learners.get_mut(&link).expect("the link is open");
         learner.config_version = config_version;
         learner.history = history.map(|report| report.status);
+        learner.own_line = own_line.map(|line| *line);
         if let Some((_, before)) = self.earlier_link_of(ctx.member, link, server) {
             let silence_max = match before.stage {
                 // An active learner answers two pings in each tick.

@@ -1,6 +1,6 @@
 //! The membership that a client's reconfig requests (`PrepRequestProcessor`, 3.9.5).
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 
 use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer, Host};
@@ -29,6 +29,9 @@ pub(super) fn next_config(
     if next.participants().count() < voters_min.max(1) {
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
+    if has_address_conflict(latest_config, &next) {
+        return Err(ErrorCode::BAD_ARGUMENTS);
+    }
     Ok(next.with_version(zxid))
 }
 
@@ -50,9 +53,7 @@ fn apply_incremental(
         let id = key.rsplit('.').next().unwrap_or(key).trim();
         let id = ServerId(id.parse().map_err(bad_arguments)?);
         let server: EnsembleServer = line.trim().parse().map_err(bad_arguments)?;
-        if server.reachable_client_address(true).is_none()
-            || has_address_conflict(&servers, id, &server)
-        {
+        if server.reachable_client_address(true).is_none() {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         servers.insert(id, server);
@@ -65,17 +66,22 @@ fn split_list(list: Option<&String>) -> impl Iterator<Item = &str> {
     parts.filter(|part| !part.is_empty())
 }
 
-/// Whether another server already uses one of this server's addresses.
-fn has_address_conflict(
-    servers: &BTreeMap<ServerId, EnsembleServer>,
-    id: ServerId,
-    server: &EnsembleServer,
-) -> bool {
-    let taken = servers.iter().filter(|&(&other, _)| other != id);
-    let taken: BTreeSet<_> = taken
-        .flat_map(|(_, other)| exclusive_addresses(other))
-        .collect();
-    exclusive_addresses(server).any(|address| taken.contains(&address))
+/// Whether a new or changed line of `next` has an address that another line of `next` has too.
+fn has_address_conflict(latest_config: &EnsembleConfig, next: &EnsembleConfig) -> bool {
+    let is_unchanged = |id, server| latest_config.servers().get(id) == Some(server);
+    let mut owners = BTreeMap::new();
+    for (id, server) in next.servers() {
+        for address in exclusive_addresses(server) {
+            let earlier = owners.insert(address, (id, server));
+            if let Some((other_id, other)) = earlier
+                && other_id != id
+                && !(is_unchanged(id, server) && is_unchanged(other_id, other))
+            {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// The addresses of a server that no other server may use
@@ -182,6 +188,7 @@ mod tests {
             reconfig_request(None, Some("1,2"), None),
             reconfig_request(None, None, Some("server.1=nonsense")),
             reconfig_request(None, None, Some(&server_line(1))),
+            reconfig_request(None, None, Some("server.1=h1:1:2,server.2=h1:3:2")),
         ] {
             assert_eq!(
                 resulting_ids(&bad),

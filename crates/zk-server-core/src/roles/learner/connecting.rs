@@ -68,6 +68,7 @@ impl ConnectPhase {
             protocol_version: PROTOCOL_VERSION,
             config_version: ctx.member.membership.active().version(),
             history: Some(ctx.member.history_report()),
+            own_line: Some(ctx.member.settings.own_line.clone().into()),
         });
         let packet = if role.is_observer {
             FromLearner::ObserverInfo { accepted, info }

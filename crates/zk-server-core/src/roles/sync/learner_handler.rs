@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::quorum::HistoryStatus;
+use zk_proto::quorum::{EnsembleServer, HistoryStatus};
 use zk_proto::{ServerId, Zxid};
 
 use crate::roles::learner::UNSOLICITED_PING_ZXID;
@@ -40,6 +40,8 @@ pub(in crate::roles) struct LearnerHandler {
     pub(in crate::roles) stage: LearnerStage,
     /// Its report about its data when it connected. Apache's learners send none.
     pub(in crate::roles) history: Option<HistoryStatus>,
+    /// The `server.N` line with which it has started. Apache's learners send none.
+    pub(in crate::roles) own_line: Option<EnsembleServer>,
     /// The newest epoch that it accepted.
     pub(in crate::roles) accepted_epoch: u32,
     /// The version of its active membership when it connected to the leader.
@@ -74,6 +76,7 @@ impl LearnerHandler {
             is_observer: false,
             stage: LearnerStage::New,
             history: None,
+            own_line: None,
             accepted_epoch: 0,
             config_version: Zxid::ZERO,
             last_zxid: Zxid::ZERO,

@@ -1,6 +1,6 @@
 //! Members of the ensemble, and requests to change them.
 
-use zk_proto::quorum::{LearnerInfo, PROTOCOL_VERSION};
+use zk_proto::quorum::{EnsembleServer, LearnerInfo, PROTOCOL_VERSION};
 
 use super::*;
 
@@ -14,6 +14,12 @@ pub(super) fn observer_line(id: ServerId) -> String {
     server_line(id, "observer")
 }
 
+/// The line with which a server starts.
+pub(super) fn own_line(id: ServerId) -> EnsembleServer {
+    let line = participant_line(id);
+    line.split_once('=').unwrap().1.parse().unwrap()
+}
+
 fn server_line(id: ServerId, role: &str) -> String {
     let ports = [2000, 3000, 4000].map(|base| base + id.0);
     let [quorum, election, client] = ports;
@@ -24,6 +30,7 @@ fn server_line(id: ServerId, role: &str) -> String {
 pub(super) fn learner_info(server: ServerId) -> LearnerInfo {
     LearnerInfo {
         history: None,
+        own_line: None,
         server,
         protocol_version: PROTOCOL_VERSION,
         config_version: Zxid::ZERO,

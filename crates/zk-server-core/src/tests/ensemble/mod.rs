@@ -19,6 +19,7 @@ mod future_voters;
 mod histories;
 mod history_ids;
 mod local_sessions;
+mod next_voters;
 mod observer_masters;
 mod old_files;
 mod read_only;
@@ -48,8 +49,8 @@ use self::clients::{EnsembleClient, resume_request};
 use self::disk::{FakeDisk, LoggedTxn};
 use self::faults::InjectedFaults;
 use self::membership::{
-    add_voter_request, learner_info, observer_line, participant_line, remove_server_request,
-    with_reconfig_enabled,
+    add_voter_request, learner_info, observer_line, own_line, participant_line,
+    remove_server_request, with_reconfig_enabled,
 };
 use self::network::{LinkData, split_packets};
 use super::standalone::connect_request;
@@ -140,6 +141,7 @@ impl CoreEnsemble {
             },
             settings: MemberSettings {
                 id: ServerId(0),
+                own_line: own_line(ServerId(0)),
                 tick: TICK,
                 init_limit: 10,
                 sync_limit: 5,
@@ -204,6 +206,7 @@ impl CoreEnsemble {
         let disk = &self.servers[&id].disk;
         let settings = MemberSettings {
             id,
+            own_line: own_line(id),
             history: disk.status.clone(),
             unused_history_id: HistoryId(u128::from(self.last_id) << 64),
             ..self.settings.clone()

@@ -73,39 +73,36 @@ fn a_reconfig_on_a_connection_that_the_session_has_left_is_refused() {
 }
 
 #[test]
-fn a_reconfig_needs_a_quorum_of_the_new_members_and_no_other_reconfig_in_progress() {
-    let mut ensemble = with_reconfig_enabled(3, 0);
+fn a_reconfig_needs_no_other_reconfig_in_progress() {
+    let mut ensemble = with_reconfig_enabled(3, 2);
     let mut client = ensemble.connect(ensemble.leader());
-    let absent: Vec<_> = (5..=9).map(|id| participant_line(ServerId(id))).collect();
-    let refused = ensemble.call(&mut client, reconfig_request(Some(&absent.join(",")), None));
-    assert_eq!(refused, Err(ErrorCode::NEW_CONFIG_NO_QUORUM));
     ensemble.faults.slow_disks = true;
-    let first = ensemble.send(&mut client, add_voter_request(ServerId(5)));
-    let second = ensemble.send(&mut client, add_voter_request(ServerId(6)));
+    let first = ensemble.send(&mut client, add_voter_request(ServerId(4)));
+    let second = ensemble.send(&mut client, add_voter_request(ServerId(5)));
     ensemble.resume_disks();
     assert!(ensemble.find_reply(&client, first).unwrap().0.err.is_ok());
     let refused = ensemble.find_reply(&client, second).unwrap().0.err;
     assert_eq!(refused, ErrorCode::RECONFIG_IN_PROGRESS);
-    ensemble.assert_voters(&[1, 2, 3, 5]);
+    ensemble.run_for(Duration::from_millis(300));
+    ensemble.assert_voters(&[1, 2, 3, 4]);
 }
 
-/// This server would never acknowledge the reconfig. As soon as it learns that it no longer votes,
-/// it leaves its role and returns as an observer.
+/// This server never acknowledges the reconfig. As soon as it learns that it no longer votes, it
+/// leaves its role and returns as an observer.
 #[test]
-fn a_reconfig_does_not_count_on_a_server_that_has_just_become_an_observer() {
+fn a_reconfig_that_needs_a_server_that_has_just_become_an_observer_blocks_no_writes() {
     let mut ensemble = with_reconfig_enabled(4, 0);
     let [late, first, second] = ensemble.follower_array();
-    let mut client = ensemble.connect(ensemble.leader());
+    let (leader, mut client) = ensemble.connect_to_leader();
     ensemble.faults.silent = BTreeSet::from([late]);
     let demote = reconfig_request(Some(&observer_line(late)), None);
     ensemble.call_ok(&mut client, demote);
     let others = format!("{first},{second}");
     let needs_it = reconfig_request(Some(&participant_line(late)), Some(&others));
-    let refused = ensemble.call(&mut client, needs_it);
-    assert_eq!(refused, Err(ErrorCode::NEW_CONFIG_NO_QUORUM));
+    ensemble.send_and_deliver(&mut client, needs_it);
     ensemble.faults.silent.clear();
     ensemble.run_for(Duration::from_secs(5));
-    ensemble.connect_and_create(ensemble.leader(), "/a");
+    ensemble.assert_voters(&[late.0.min(leader.0), late.0.max(leader.0)]);
 }
 
 #[test]

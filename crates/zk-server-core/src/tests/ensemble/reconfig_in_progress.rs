@@ -409,8 +409,8 @@ fn log_addition_and_stop(
     outdated: [ServerId; 2],
     rest: [ServerId; 3],
 ) {
-    ensemble.kill(JOINING);
     ensemble.send_with_slow_disks(client, add_voter_request(JOINING));
+    ensemble.kill(JOINING);
     ensemble.faults.silent.extend(outdated);
     ensemble.flush_all(outdated);
     ensemble.kill_all(outdated);
