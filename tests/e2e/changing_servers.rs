@@ -72,19 +72,38 @@ pub(crate) fn add_remove_and_replace(kind: ServerKind) {
     create_persistent(&mut connect(ensemble.address(1)), "/kept", None);
     page.follow("Before you begin", &mut ensemble);
     install_server(&ensemble, 4, MEMBER_SETTINGS);
-    let printed = page.follow("Add a server", &mut ensemble);
+    let commands = page.commands("Add a server");
+    let (add, preparation) = commands.split_last().unwrap();
+    for command in preparation {
+        page.run(command, &mut ensemble);
+    }
+    assert_typos_are_refused(&mut ensemble, kind);
+    let printed = page.run(add, &mut ensemble);
+    assert!(printed.contains("  server 4: follower\n"), "{printed}");
     assert!(printed.ends_with("loss of the quorum: 1\n"), "{printed}");
     assert_voters(&ensemble, &[1, 2, 3, 4]);
     page.follow("Remove a server", &mut ensemble);
     assert_voters(&ensemble, &[1, 2, 3]);
 
     install_server(&ensemble, 4, MEMBER_SETTINGS);
-    for command in page.commands("Add a server").split_last().unwrap().1 {
+    for command in preparation {
         page.run(command, &mut ensemble);
     }
     page.follow("Replace a server", &mut ensemble);
     assert_voters(&ensemble, &[1, 2, 4]);
     assert!(read_synced_tree(ensemble.address(4)).contains_key("/kept"));
+}
+
+/// Server 4 serves at the client address of these lines, and another part of each line is wrong.
+fn assert_typos_are_refused(ensemble: &mut Ensemble, kind: ServerKind) {
+    let reason = match kind {
+        Ours => "has started with another line",
+        ServerKind::Apache => "cannot connect to the election port",
+    };
+    let line = ensemble.reconfig_line(4, PeerType::Participant);
+    for (right, wrong) in [(".4:2888:", ".8:2888:"), (":3888:", ":3889:")] {
+        assert_refused(ensemble, &["add", &line.replace(right, wrong)], reason);
+    }
 }
 
 #[test]

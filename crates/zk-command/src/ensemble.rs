@@ -60,20 +60,32 @@ pub(crate) async fn print_status(options: &GlobalOptions) -> Result {
     }
 }
 
-/// Returns the role of a server that accepts writes, or else the reason why it does not.
-pub(crate) async fn query_role(
+/// The answer to `srvr` of a server that accepts writes.
+#[derive(Debug, Clone)]
+pub(crate) struct ServingServer {
+    /// `leader`, `follower`, `observer` or `standalone`.
+    pub(crate) role: String,
+    /// Whether it is `zk-server`, and not Apache's server.
+    pub(crate) is_ours: bool,
+}
+
+/// Queries a server. The error is the reason why it accepts no writes.
+pub(crate) async fn query_serving_server(
     options: &GlobalOptions,
     address: &Address,
-) -> std::result::Result<String, String> {
+) -> std::result::Result<ServingServer, String> {
     let socket_address = (address.host.as_str().to_owned(), address.port);
     let wait_max = options.timeout.min(QUERY_TIMEOUT_MAX);
     let connector = options.connector().map_err(|error| error.to_string())?;
     let status = query_server(&connector, address.to_string(), socket_address, wait_max).await;
-    if status.is_serving() && status.role != "read-only" {
-        Ok(status.role)
-    } else {
-        Err(status.role)
+    if !status.is_serving() || status.role == "read-only" {
+        return Err(status.role);
     }
+    let version = status.version.unwrap_or_default();
+    Ok(ServingServer {
+        role: status.role,
+        is_ours: version.contains("-zk-server."),
+    })
 }
 
 /// The state that a server reports. Missing values are `None`.

@@ -74,7 +74,7 @@ impl MemberChange<'_> {
         }
         let has_voter = servers
             .values()
-            .any(|it| it.role() == ServerRole::Participant);
+            .any(|server| server.role() == ServerRole::Participant);
         ensure!(
             has_voter,
             "cannot remove the last voter; add another server first"

@@ -2,10 +2,14 @@
 //!
 //! ```text
 //! read the membership ─> wait for the new server ─> count the voters that serve ─> reconfig
+//!                                                        ─> count the voters that serve again
 //! ```
 //!
 //! The reconfig requires the version that was read first, so the checks apply to the membership
 //! that it changes. The command uses only requests that Apache's server also answers.
+//!
+//! Our leader compares the line of a new voter with the line that the voter reports. Apache's
+//! servers neither compare nor report it, so the command then tries the election port itself.
 
 mod change;
 mod readiness;
@@ -21,10 +25,11 @@ use zk_proto::ServerId;
 use zk_proto::quorum::EnsembleConfig;
 
 use crate::args::{GlobalOptions, parse_duration};
-use crate::error::{CliError, Result, print_notice};
+use crate::error::{CliError, Result};
 use crate::output::{Printer, TextOrJson};
 use crate::session::CliSession;
 use change::{JoiningServer, MemberChange, count_spare_voters};
+use readiness::{VoterStates, find_outages, query_voters};
 
 /// The znode that contains the membership.
 pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
@@ -88,16 +93,44 @@ async fn change_membership(options: &GlobalOptions, zk: &Client, verb: &MemberVe
             .into());
         }
     }
-    let outages = readiness::find_outages(options, &next).await?;
-    let spare_voters = count_spare_voters(&next, &outages)?;
-    let committed = send_reconfig(zk, &change, &next).await?;
-    for (id, reason) in outages {
-        print_notice(
-            options.json,
-            format_args!("server {id} does not serve: {reason}"),
-        );
+    let before = query_voters(options, &next).await?;
+    if let Some(joining) = joining {
+        let current_voters = query_voters(options, &current).await?;
+        if !can_leader_compare_line(&current_voters, &before, joining.id) {
+            readiness::check_election_port(joining).await?;
+        }
     }
-    print_result(Printer::new(options.json), &committed, spare_voters)
+    let outages = find_outages(&before, joining.map(|server| server.id));
+    count_spare_voters(&next, &outages)?;
+    let committed = send_reconfig(zk, &change, &next).await?;
+    let serving = before.into_keys().filter(|id| !outages.contains_key(id));
+    report_result(options, &committed, &serving.collect::<Vec<_>>()).await
+}
+
+/// Whether the leader and the joining server are both known to be ours.
+fn can_leader_compare_line(current: &VoterStates, next: &VoterStates, joining: ServerId) -> bool {
+    let mut serving = current.values().flatten();
+    let is_leader_ours = serving.any(|server| server.role == "leader" && server.is_ours);
+    is_leader_ours && matches!(next.get(&joining), Some(Ok(server)) if server.is_ours)
+}
+
+/// Checks that the `expected` voters serve under the committed membership, and prints the answers.
+async fn report_result(
+    options: &GlobalOptions,
+    committed: &EnsembleConfig,
+    expected: &[ServerId],
+) -> Result {
+    let states = readiness::wait_until_voting(options, committed, expected).await?;
+    let outages = find_outages(&states, None);
+    if let Some((id, reason)) = outages.iter().find(|(id, _)| expected.contains(id)) {
+        return Err(anyhow!(
+            "the change is committed, but server {id} has not served as a voter since: {reason}; \
+             read its log, and compare its line in zk config with its zoo.cfg"
+        )
+        .into());
+    }
+    let spare_voters = count_spare_voters(committed, &outages)?;
+    print_result(Printer::new(options.json), committed, &states, spare_voters)
 }
 
 /// Returns the committed membership. `next` has the version that the reconfig requires.
@@ -130,7 +163,9 @@ fn explain_refusal(error: zk_client::Error) -> CliError {
             "another client has changed the membership; check it with zk config, and try again"
         }
         ErrorCode::NEW_CONFIG_NO_QUORUM => {
-            "too few of the new voters follow it; check them with zk ensemble"
+            "the new server has started with another line than this one, or too few of the new \
+             voters follow the leader; compare the line with the server's zoo.cfg, and read the \
+             leader's log"
         }
         ErrorCode::BAD_ARGUMENTS => {
             "two servers would share an address, or only one voter would remain without \
@@ -157,16 +192,35 @@ fn parse_membership(data: &[u8]) -> Result<EnsembleConfig> {
     Ok(config.context("/zookeeper/config is not valid")?)
 }
 
-fn print_result(out: Printer, config: &EnsembleConfig, spare_voters: usize) -> Result {
+fn print_result(
+    out: Printer,
+    config: &EnsembleConfig,
+    states: &VoterStates,
+    spare_voters: usize,
+) -> Result {
+    let mut lines = vec![
+        format!("Committed new configuration:\n{config}"),
+        "Checked after the change:".to_owned(),
+    ];
+    let mut voters = Vec::new();
+    for (id, state) in states {
+        let state = match state {
+            Ok(server) => server.role.clone(),
+            Err(reason) => format!("does not serve ({reason})"),
+        };
+        lines.push(format!("  server {id}: {state}"));
+        voters.push(json!({ "id": id.0, "state": state }));
+    }
+    lines.push(format!(
+        "Voters that can fail without loss of the quorum: {spare_voters}"
+    ));
     Ok(out.print(&TextOrJson {
         json: json!({
             "config": config.to_string(),
             "version": config.version().0,
+            "voters": voters,
             "spare_voters": spare_voters,
         }),
-        text: format!(
-            "Committed new configuration:\n{config}\n\
-             Voters that can fail without loss of the quorum: {spare_voters}"
-        ),
+        text: lines.join("\n"),
     })?)
 }

@@ -1,12 +1,14 @@
 //! Finds out whether servers are ready to vote.
+#![expect(clippy::disallowed_methods, reason = "it opens sockets")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::anyhow;
 use futures::future::join_all;
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use zk_client::HostPort;
 use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer};
@@ -14,12 +16,17 @@ use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer};
 use super::change::JoiningServer;
 use super::read_membership;
 use crate::args::GlobalOptions;
-use crate::ensemble::query_role;
+use crate::ensemble::{QUERY_TIMEOUT_MAX, ServingServer, query_serving_server};
 use crate::error::{Result, print_notice};
 use crate::output::start_spinner;
 use crate::session::CliSession;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How long the voters may take to serve again after a change. It can cause an election.
+const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The answer of each voter, or the reason why it does not serve.
+pub(super) type VoterStates = BTreeMap<ServerId, std::result::Result<ServingServer, String>>;
 
 /// Waits until a joining server has all committed transactions of its leader. Returns the
 /// membership that the server has received.
@@ -31,7 +38,7 @@ pub(super) async fn wait_until_caught_up(
     let address = (joining.line).reachable_client_address(options.connector()?.has_tls());
     let missing = || anyhow!("the line has only a secure client port: connect with --tls-ca");
     let (id, address) = (joining.id, &address.ok_or_else(missing)?);
-    let Ok(role) = timeout(wait_max, wait_for_role(options, id, address)).await else {
+    let Ok(server) = timeout(wait_max, wait_until_serving(options, id, address)).await else {
         return Err(anyhow!(
             "server {id} at {address} has not caught up within {}, so the membership is \
              unchanged; read the server's log, or raise --wait",
@@ -39,7 +46,8 @@ pub(super) async fn wait_until_caught_up(
         )
         .into());
     };
-    if !is_learner(&role) {
+    let role = server.role;
+    if !matches!(role.as_str(), "follower" | "observer") {
         return Err(anyhow!(
             "the server at {address} is {role}, expected follower or observer; check the \
              address, and the server.N lines in its zoo.cfg"
@@ -68,13 +76,17 @@ pub(super) async fn wait_until_caught_up(
 }
 
 /// Polls until the server serves clients, and prints each new reason why it does not.
-async fn wait_for_role(options: &GlobalOptions, id: ServerId, address: &Address) -> String {
+async fn wait_until_serving(
+    options: &GlobalOptions,
+    id: ServerId,
+    address: &Address,
+) -> ServingServer {
     let what = format!("waiting for server {id} at {address} to catch up");
     let spinner = start_spinner(what.clone());
     let mut last_reason = None;
     loop {
-        let reason = match query_role(options, address).await {
-            Ok(role) => return role,
+        let reason = match query_serving_server(options, address).await {
+            Ok(server) => return server,
             Err(reason) => reason,
         };
         if last_reason.as_ref() != Some(&reason) {
@@ -85,11 +97,66 @@ async fn wait_for_role(options: &GlobalOptions, id: ServerId, address: &Address)
     }
 }
 
-/// Queries all voters at the same time. Returns the reason for each one that does not serve.
-pub(super) async fn find_outages(
+/// Checks that a server accepts connections at the election addresses of a line. Apache's server
+/// opens its quorum port only while it leads, so that port proves nothing.
+pub(super) async fn check_election_port(joining: &JoiningServer) -> Result {
+    for address in joining.line.addresses() {
+        let address = address.election_address();
+        let connecting = TcpStream::connect((address.host.as_str(), address.port));
+        let connected = timeout(QUERY_TIMEOUT_MAX, connecting).await;
+        if let Err(error) = connected.unwrap_or_else(|late| Err(late.into())) {
+            return Err(anyhow!(
+                "cannot connect to the election port of server {} at {address}: {error}; compare \
+                 the line with the server's zoo.cfg, or run zk on a machine that reaches this port",
+                joining.id
+            )
+            .into());
+        }
+    }
+    Ok(())
+}
+
+/// Polls the voters of a committed membership until all `expected` ones vote, or the time is over.
+/// Returns their last answers.
+pub(super) async fn wait_until_voting(
     options: &GlobalOptions,
     config: &EnsembleConfig,
-) -> Result<BTreeMap<ServerId, String>> {
+    expected: &[ServerId],
+) -> Result<VoterStates> {
+    let deadline = Instant::now() + SETTLE_TIME_MAX;
+    loop {
+        let states = query_voters(options, config).await?;
+        let outages = find_outages(&states, None);
+        if !expected.iter().any(|id| outages.contains_key(id)) || Instant::now() >= deadline {
+            return Ok(states);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Returns the reason for each voter that does not vote. The `joining` server may still observe.
+pub(super) fn find_outages(
+    states: &VoterStates,
+    joining: Option<ServerId>,
+) -> BTreeMap<ServerId, String> {
+    let mut outages = BTreeMap::new();
+    for (&id, state) in states {
+        let reason = match state.as_ref().map(|server| server.role.as_str()) {
+            Ok("leader" | "follower") => continue,
+            Ok("observer") if joining == Some(id) => continue,
+            Ok(role) => format!("its mode is {role}"),
+            Err(reason) => reason.clone(),
+        };
+        outages.insert(id, reason);
+    }
+    outages
+}
+
+/// Queries all voters at the same time.
+pub(super) async fn query_voters(
+    options: &GlobalOptions,
+    config: &EnsembleConfig,
+) -> Result<VoterStates> {
     let listed = options.servers()?;
     let has_tls = options.connector()?.has_tls();
     let queries = config.participants().map(async |(id, server)| {
@@ -102,14 +169,12 @@ pub(super) async fn find_outages(
         };
         let Some(address) = address else {
             let reason = "its line has no client port; list the server in --server";
-            return Some((id, reason.to_owned()));
+            return (id, Err(reason.to_owned()));
         };
-        match query_role(options, &address).await {
-            Ok(role) if role == "leader" || is_learner(&role) => None,
-            Ok(reason) | Err(reason) => Some((id, format!("{address}: {reason}"))),
-        }
+        let state = query_serving_server(options, &address).await;
+        (id, state.map_err(|reason| format!("{address}: {reason}")))
     });
-    Ok(join_all(queries).await.into_iter().flatten().collect())
+    Ok(join_all(queries).await.into_iter().collect())
 }
 
 /// The address in `--server` that has the host of `server`, if there is exactly one.
@@ -118,8 +183,4 @@ fn listed_address(server: &EnsembleServer, listed: &[HostPort]) -> Option<Addres
     let mut matching = listed.iter().filter(|it| it.host == host.as_str());
     let port = matching.next()?.port;
     matching.next().is_none().then_some(Address { host, port })
-}
-
-fn is_learner(role: &str) -> bool {
-    matches!(role, "follower" | "observer")
 }
