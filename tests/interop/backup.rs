@@ -39,7 +39,6 @@ type ChangedZnodes = BTreeMap<i32, (String, Stat)>;
 #[test]
 fn a_million_znodes_survive_a_backup_under_writes() {
     let settings = EnsembleSettings::new(&[ServerKind::Ours; 3])
-        .with_admin_server()
         .set("tickTime", "2000")
         .set("initLimit", "150");
     let mut original = Ensemble::new(&settings);

@@ -81,6 +81,7 @@ impl SessionNames {
             | Response::Receipt(_)
             | Response::ListWithData(_)
             | Response::Page(_)
+            | Response::SnapshotBytes(_)
             | Response::Encoded(_) => format!("{response:?}"),
         }
     }

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use zk_proto::Zxid;
 use zk_server_core::{Core, CoreCounters};
 
+use crate::admin::snapshot::SnapshotLimits;
 use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::Config;
@@ -49,6 +50,7 @@ pub(crate) struct ServerContext {
     pub(crate) long_lists: FairMutex,
     /// The same for lists of connections and metrics, which are much shorter.
     pub(crate) short_lists: FairMutex,
+    pub(crate) snapshot_limits: SnapshotLimits,
     /// HTTP bodies and answers to four-letter words, by their bytes.
     buffers: Arc<PlacePool>,
     /// The ordinary client port and the secure one.
@@ -86,6 +88,7 @@ impl ServerContext {
             memory,
             client_ports: ClientPort::both(&config.client_port),
             security: Arc::default(),
+            snapshot_limits: SnapshotLimits::new(&config.admin),
             config,
             stats,
             counters_at_reset: Mutex::default(),

@@ -1,9 +1,9 @@
-//! Tests of the admin command `snapshot`.
+//! Tests of the admin command `snapshot`, and of the same request on the client port.
 
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt as _;
-use zk_proto::{Acl, Id, Perms};
+use zk_proto::{Acl, ErrorCode, Id, Perms, Request, Response};
 use zk_server::backup::Backup;
 use zk_server::{Config, RunningServer};
 use zk_storage::RealFileSystem;
@@ -13,6 +13,8 @@ use crate::common::{
     assert_contains, create_request, open_connection, open_session, reply_code,
     send_four_letter_word, start_members, start_temp_server, stop_ensemble, wait_for_status,
 };
+
+const LARGE_DATA_BYTES: usize = 1_000_000;
 
 fn enable_snapshots(config: &mut Config) {
     config.admin.is_enabled = true;
@@ -48,6 +50,47 @@ async fn snapshot_status(server: &RunningServer, auth: &str) -> u16 {
     head.split(' ').nth(1).unwrap().parse().unwrap()
 }
 
+/// Sends the request `snapshot` on a session.
+async fn read_snapshot(client: &mut AsyncRawClient, offset: usize) -> Result<Vec<u8>, ErrorCode> {
+    let offset = offset as u64;
+    let reply = client.call(Request::Snapshot { offset }).await.unwrap();
+    match reply.response {
+        Some(Response::SnapshotBytes(bytes)) => Ok(bytes.to_vec()),
+        _ => Err(reply.header.err),
+    }
+}
+
+/// Downloads a snapshot on the client port, with the credentials of an HTTP header.
+async fn download_on_client_port(server: &RunningServer, auth: &str) -> Result<(), ErrorCode> {
+    let mut client = open_session(server.local_addr()).await;
+    if let Some(user) = auth.strip_prefix("digest ") {
+        assert!(reply_code(&mut client, digest_auth(user)).await.is_ok());
+    }
+    read_rest(&mut client, &mut Vec::new()).await
+}
+
+/// Appends the rest of a snapshot to its `content` so far.
+async fn read_rest(client: &mut AsyncRawClient, content: &mut Vec<u8>) -> Result<(), ErrorCode> {
+    loop {
+        let bytes = read_snapshot(client, content.len()).await?;
+        assert!(bytes.len() <= 512 << 10);
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        content.extend(bytes);
+    }
+}
+
+/// Creates znodes whose snapshot is larger than the buffers of the server and of the sockets.
+async fn create_large_znodes(client: &mut AsyncRawClient, count: usize) -> Vec<String> {
+    let paths = Vec::from_iter((0..count).map(|number| format!("/{number}")));
+    for path in &paths {
+        let create = create_request(path, &vec![1; LARGE_DATA_BYTES]);
+        assert!(reply_code(client, create).await.is_ok());
+    }
+    paths
+}
+
 #[tokio::test]
 async fn a_snapshot_shows_protected_znodes_only_to_administrators() {
     for (trusts_root_acl, root_status) in [(None, 200), (Some(false), 403)] {
@@ -66,9 +109,15 @@ async fn a_snapshot_shows_protected_znodes_only_to_administrators() {
         let expect = async |cases: &[(&str, u16)]| {
             for &(auth, status) in cases {
                 assert_eq!(snapshot_status(&server, auth).await, status, "{auth}");
+                let refusal = (status != 200).then_some(ErrorCode::NO_AUTH);
+                let downloaded = download_on_client_port(&server, auth).await;
+                assert_eq!(downloaded.err(), refusal, "{auth}");
             }
         };
-        expect(&[("", 401), ("x509", 401), ("ip", 200)]).await;
+        for auth in ["", "x509"] {
+            assert_eq!(snapshot_status(&server, auth).await, 401, "{auth}");
+        }
+        expect(&[("ip", 200)]).await;
         protect("/zookeeper/quota", "app:pw").await;
         expect(&[("ip", 403), ("digest root:pw", 403), ("digest app:pw", 200)]).await;
         protect("/", "root:pw").await;
@@ -99,16 +148,8 @@ async fn only_the_super_user_gets_a_snapshot_if_clients_need_sasl() {
 async fn a_paused_download_delays_no_write_and_shows_one_zxid() {
     let (dir, server) = start_temp_server(enable_snapshots).await;
     let mut client = open_session(server.local_addr()).await;
-    // The snapshot is larger than the buffers of the sockets.
-    let paths = Vec::from_iter((0..40).map(|number| format!("/{number}")));
-    let data = vec![1; 1_000_000];
-    for path in &paths {
-        assert!(
-            reply_code(&mut client, create_request(path, &data))
-                .await
-                .is_ok()
-        );
-    }
+    let paths = create_large_znodes(&mut client, 40).await;
+    let data = vec![1; LARGE_DATA_BYTES];
     let (head, mut download) = request_snapshot(&server, "", "ip").await;
     for path in &paths {
         assert!(
@@ -129,6 +170,57 @@ async fn a_paused_download_delays_no_write_and_shows_one_zxid() {
             .iter()
             .all(|path| backup.tree().get(path).unwrap().data() == Some(&data))
     );
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_download_on_the_client_port_shows_one_zxid_and_excludes_others() {
+    let (dir, server) = start_temp_server(enable_snapshots).await;
+    let mut client = open_session(server.local_addr()).await;
+    let mut other = open_session(server.local_addr()).await;
+    let paths = create_large_znodes(&mut client, 10).await;
+    let mut content = read_snapshot(&mut client, 0).await.unwrap();
+    for path in &paths {
+        let changed = reply_code(&mut client, set_data(path, b"later")).await;
+        assert!(changed.is_ok());
+    }
+    assert_eq!(snapshot_status(&server, "ip").await, 429);
+    let second = read_snapshot(&mut other, 0).await;
+    assert_eq!(second, Err(ErrorCode::THROTTLED_OP));
+    let stolen = read_snapshot(&mut other, content.len()).await;
+    assert_eq!(stolen, Err(ErrorCode::BAD_ARGUMENTS));
+    read_rest(&mut client, &mut content).await.unwrap();
+    let repeated = read_snapshot(&mut client, 1).await;
+    assert_eq!(repeated, Err(ErrorCode::BAD_ARGUMENTS));
+    let file = dir.path().join("backup");
+    std::fs::write(&file, &content).unwrap();
+    let backup = Backup::read_file(&RealFileSystem, &file).unwrap();
+    for path in &paths {
+        let data = backup.tree().get(path).unwrap().data().unwrap();
+        assert_eq!(data.len(), LARGE_DATA_BYTES, "{path}");
+    }
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_session_that_stops_its_download_does_not_block_other_backups() {
+    let (_dir, server) = start_temp_server(|config| {
+        enable_snapshots(config);
+        config.core.session_timeout_min = Duration::from_secs(3600);
+        config.core.session_timeout_max = Duration::from_secs(3600);
+    })
+    .await;
+    let mut client = open_session(server.local_addr()).await;
+    create_large_znodes(&mut client, 10).await;
+    let mut content = read_snapshot(&mut client, 0).await.unwrap();
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(1000)).await;
+    tokio::time::resume();
+    while let Err(code) = download_on_client_port(&server, "ip").await {
+        assert_eq!(code, ErrorCode::THROTTLED_OP);
+    }
+    let rest = read_rest(&mut client, &mut content).await;
+    assert_eq!(rest, Err(ErrorCode::OPERATION_TIMEOUT));
     server.shutdown().await.unwrap();
 }
 
@@ -157,6 +249,8 @@ async fn the_command_snapshot_can_be_disabled() {
     })
     .await;
     assert_eq!(snapshot_status(&server, "ip").await, 503);
+    let downloaded = download_on_client_port(&server, "ip").await;
+    assert_eq!(downloaded, Err(ErrorCode::UNIMPLEMENTED));
     server.shutdown().await.unwrap();
 }
 

@@ -83,7 +83,7 @@ impl SecurityOptions {
     }
 }
 
-/// Opens connections for four-letter words, HTTP and benchmarks.
+/// Opens connections for four-letter words and benchmarks.
 #[derive(Debug, Clone)]
 pub(crate) struct Connector(Option<Arc<TlsContext>>);
 

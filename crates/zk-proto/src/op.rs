@@ -106,6 +106,8 @@ ops! {
     PAGE = 2003, "page";
     /// A sync that a quorum confirms. It is ours.
     QUORUM_SYNC = 2004, "quorumSync";
+    /// Get the next part of a snapshot of the whole tree. It is ours.
+    SNAPSHOT = 2005, "snapshot";
     /// Create a session. Only the server itself creates this request.
     CREATE_SESSION = -10, "createSession";
     /// Close the session.

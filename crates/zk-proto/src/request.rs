@@ -114,6 +114,11 @@ pub enum Request {
     QuorumSync {
         path: String,
     },
+    /// The bytes of a snapshot file from `offset` on. Zero begins a snapshot. Every other offset
+    /// must continue the last reply on the same connection.
+    Snapshot {
+        offset: u64,
+    },
     /// An operation that does not exist or that clients cannot request. Its content is not decoded.
     Unsupported(OpCode),
 }
@@ -463,6 +468,9 @@ impl Request {
             OpCode::QUORUM_SYNC => Self::QuorumSync {
                 path: reader.string()?,
             },
+            OpCode::SNAPSHOT => Self::Snapshot {
+                offset: reader.i64()?.cast_unsigned(),
+            },
             op if ExtendedOp::has_op_code(op) => {
                 Self::Extended(Box::new(ExtendedOp::decode(op, reader)?))
             }
@@ -501,6 +509,7 @@ impl Request {
             | Self::SetWatches(_)
             | Self::Sasl { .. }
             | Self::WhoAmI
+            | Self::Snapshot { .. }
             | Self::CloseSession
             | Self::Unsupported(_) => None,
         }
@@ -543,7 +552,8 @@ impl Request {
             }))
     }
 
-    /// Whether Apache's server lacks the request, or an operation of the multi.
+    /// Whether the request, or an operation of the multi, needs the extensions in the handshake.
+    /// A snapshot does not, because our follower also sends one while Apache's server leads.
     #[must_use]
     pub fn is_extension(&self) -> bool {
         match self {
@@ -586,6 +596,7 @@ impl Request {
             Self::List(list) => list.op(),
             Self::Page(_) => OpCode::PAGE,
             Self::QuorumSync { .. } => OpCode::QUORUM_SYNC,
+            Self::Snapshot { .. } => OpCode::SNAPSHOT,
             Self::Unsupported(op) => *op,
         }
     }
@@ -639,6 +650,7 @@ impl Request {
             Self::Extended(op) => op.encode(out),
             Self::List(list) => list.encode(out),
             Self::Page(page) => page.encode(out),
+            Self::Snapshot { offset } => out.put_long(offset.cast_signed()),
         }
     }
 }

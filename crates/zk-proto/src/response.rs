@@ -82,6 +82,8 @@ pub enum Response {
     ListWithData(Box<ListWithData>),
     /// page.
     Page(Box<Page>),
+    /// snapshot: the next bytes of the file. They are empty at its end.
+    SnapshotBytes(Bytes),
     /// The encoded content of any reply, in pieces. Servers use it for large content.
     /// [`decode`](Self::decode) never returns it.
     Encoded(Vec<Bytes>),
@@ -127,7 +129,7 @@ impl Response {
                 Self::Children(names) | Self::ChildrenAndStat(names, _) => list_bytes(names),
                 Self::Ephemerals(paths) => list_bytes(paths),
                 Self::Multi(results) => results.iter().map(result_bytes).sum(),
-                Self::Receipt(data) => data.len(),
+                Self::Receipt(data) | Self::SnapshotBytes(data) => data.len(),
                 Self::ListWithData(list) => {
                     let data = list.data.iter().map(Bytes::len).sum::<usize>();
                     list_bytes(&list.names) + size_of_val(&*list.stats) + data
@@ -184,6 +186,7 @@ impl Response {
             OpCode::ADD | OpCode::TAKE => Self::Receipt(reader.buffer()?.unwrap_or_default()),
             OpCode::LIST_WITH_DATA => Self::ListWithData(Box::new(ListWithData::decode(reader)?)),
             OpCode::PAGE => Self::Page(Box::new(Page::decode(reader)?)),
+            OpCode::SNAPSHOT => Self::SnapshotBytes(reader.buffer()?.unwrap_or_default()),
             OpCode(seen) => {
                 return Err(DecodeError::BadValue {
                     what: "reply's op",
@@ -227,7 +230,7 @@ impl Response {
             Self::Code(code) => out.put_int(code.0),
             Self::Identities(ids) => out.put_records(ids),
             Self::Token(token) => out.put_buffer(token.as_deref()),
-            Self::Receipt(data) => out.put_shared_buffer(Some(data)),
+            Self::Receipt(data) | Self::SnapshotBytes(data) => out.put_shared_buffer(Some(data)),
             Self::ListWithData(list) => list.encode(out),
             Self::Page(page) => page.encode(out),
             Self::Encoded(pieces) => pieces.iter().for_each(|piece| out.put_shared(piece)),

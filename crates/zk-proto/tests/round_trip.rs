@@ -177,6 +177,7 @@ fn any_request() -> impl Strategy<Value = Request> {
         (any_text(), any::<i32>())
             .prop_map(|(path, mode)| Request::AddWatch(AddWatch { path, mode })),
         Just(Request::WhoAmI),
+        any::<u64>().prop_map(|offset| Request::Snapshot { offset }),
         Just(Request::CloseSession),
     ]
 }

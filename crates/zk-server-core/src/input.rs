@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::quorum::{FromLeader, FromLearner, Notification};
-use zk_proto::{ConnectRequest, DecodeError, Request, RequestHeader, ServerId, Zxid};
+use zk_proto::{ConnectRequest, DecodeError, ErrorCode, Request, RequestHeader, ServerId, Zxid};
 
 use crate::tree::RecoveredState;
 #[cfg(doc)]
@@ -50,8 +50,18 @@ pub struct IncomingRequest {
     /// The request, or the decoding error. The answer to a bad frame also keeps its place in the
     /// session's order.
     pub request: Result<Request, DecodeError>,
-    /// The result of the token in a SASL request. `None` if the server has no SASL.
-    pub sasl: Option<Box<SaslOutcome>>,
+    /// The result of a request that the caller has processed itself. Without one, the core answers
+    /// such a request as a server without this feature does.
+    pub prepared: Option<Box<PreparedAnswer>>,
+}
+
+/// The result of a request that needs another thread. The core sends it in the session's order.
+#[derive(Debug)]
+pub enum PreparedAnswer {
+    /// The result of the token in a SASL request.
+    Sasl(SaslOutcome),
+    /// The bytes for a snapshot request.
+    Snapshot(Result<Bytes, ErrorCode>),
 }
 
 /// The result of one token of a SASL login. The caller runs the mechanism, because it needs random

@@ -44,7 +44,8 @@ pub use effect::{
 pub use election::history_guard::HistoryConflict;
 pub use history::snapshot_schedule::RecoverySize;
 pub use input::{
-    ConnId, IncomingRequest, Input, InputTime, LearnerPort, QuorumInput, QuorumLink, SaslOutcome,
+    ConnId, IncomingRequest, Input, InputTime, LearnerPort, PreparedAnswer, QuorumInput,
+    QuorumLink, SaslOutcome,
 };
 pub use roles::MemberSettings;
 pub use scheduler::rates::{RateLimit, RateLimits};

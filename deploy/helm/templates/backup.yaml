@@ -63,7 +63,7 @@ spec:
             - {name: backups, persistentVolumeClaim: {claimName: {{ $name }}}}
           containers:
             - name: backup
-              command: [/chart/backup.sh{{ if ne .Values.tls.clients "none" }}, --admin-https{{ end }}]
+              command: [/chart/backup.sh]
               env:
                 - {name: KEEP, value: {{ .Values.backup.keep | int | quote }}}
                 {{- $servers := list }}

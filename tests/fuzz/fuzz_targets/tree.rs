@@ -232,7 +232,7 @@ impl ModelComparison {
             op: request.op(),
         };
         let requests = vec![IncomingRequest {
-            sasl: None,
+            prepared: None,
             header,
             request: Ok(request),
         }];

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use zk_proto::{Id, OpCode, Request, Response, Zxid};
 
 use super::impl_operation;
@@ -120,6 +121,34 @@ define_pathless_operation! {
 }
 
 define_pathless_operation! {
+    /// Reads a part of a snapshot file, which shows the whole tree at one zxid. It is for
+    /// administrators, and Apache's server lacks it.
+    ///
+    /// The offset zero begins a snapshot. Every later offset is the number of bytes received so
+    /// far. The result is empty at the end of the file. A lost connection ends the snapshot.
+    ///
+    /// ```
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// let mut file = Vec::new();
+    /// loop {
+    ///     let bytes = zk.read_snapshot(file.len() as u64).await?;
+    ///     if bytes.is_empty() {
+    ///         break;
+    ///     }
+    ///     file.extend_from_slice(&bytes);
+    /// }
+    /// assert!(file.starts_with(b"ZKSN"));
+    /// # Ok(()) });
+    /// ```
+    ReadSnapshot { offset: u64 }, Bytes,
+    Request::Snapshot { offset },
+    |response| match response {
+        Response::SnapshotBytes(bytes) => Some(bytes),
+        _ => None,
+    }
+}
+
+define_pathless_operation! {
     /// Reads the members of the ensemble, as text with `server.N=…` lines and a `version`.
     ///
     /// ```
@@ -203,6 +232,15 @@ impl Handle {
         WhoAmI {
             handle: self.clone(),
             timeout: None,
+        }
+    }
+
+    /// Reads the bytes of a snapshot file from `offset` on.
+    pub fn read_snapshot(&self, offset: u64) -> ReadSnapshot {
+        ReadSnapshot {
+            handle: self.clone(),
+            timeout: None,
+            offset,
         }
     }
 

@@ -17,7 +17,7 @@ mod value_node;
 mod watch;
 mod write;
 
-pub use admin::{AllChildrenNumber, GetConfig, GetEphemerals, Reconfig, WhoAmI};
+pub use admin::{AllChildrenNumber, GetConfig, GetEphemerals, ReadSnapshot, Reconfig, WhoAmI};
 pub use create::{Create, CreateOwned, Created, Parents};
 pub use pages::{Child, ChildPage, ChildPages};
 pub use pending::Pending;

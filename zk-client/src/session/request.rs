@@ -47,6 +47,7 @@ pub(crate) fn is_repeatable(request: &Request) -> bool {
         | Request::Sasl { .. }
         | Request::CloseSession
         | Request::Extended(_)
+        | Request::Snapshot { .. }
         | Request::Unsupported(_) => false,
     }
 }

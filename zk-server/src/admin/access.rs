@@ -15,16 +15,17 @@ use axum::http::{StatusCode, header};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use zk_proto::Auth;
-use zk_server_core::{AdminAccess, Core};
+use zk_server_core::{AdminAccess, ConnId, Core};
 use zk_tls::CertificateInfo;
 
+use crate::clients::ClientLink;
 use crate::context::ServerContext;
 use crate::http::PeerChain;
 use crate::mutex::lock;
 
 /// The HTTP status and the error text of a command that the server has not run.
 #[derive(Debug)]
-pub(super) struct AdminError(pub(super) StatusCode, pub(super) String);
+pub(crate) struct AdminError(pub(crate) StatusCode, pub(crate) String);
 
 impl AdminError {
     pub(super) fn new(status: StatusCode, text: impl Into<String>) -> Self {
@@ -45,12 +46,22 @@ impl AdminError {
 
 /// The address and the credentials of a request.
 #[derive(Clone)]
-pub(super) struct AdminCaller {
+pub(crate) struct AdminCaller {
     pub(super) peer: IpAddr,
-    /// The subject of a certificate that the client port would trust too.
-    subject: Option<String>,
-    auth: Auth,
+    credentials: Credentials,
     trusts_root_acl: bool,
+}
+
+#[derive(Clone)]
+enum Credentials {
+    /// Those of a request on the admin port.
+    Http {
+        /// The subject of a certificate that the client port would trust too.
+        subject: Option<String>,
+        auth: Auth,
+    },
+    /// The identities that a client has proved on this connection of a client port.
+    Connection(ConnId),
 }
 
 /// Identifies the caller and runs `check` on it. The server need not serve clients.
@@ -59,41 +70,58 @@ pub(super) async fn authorize(
     request: &Parts,
     check: fn(&AdminCaller, &Core) -> Result<(), AdminError>,
 ) -> Result<AdminCaller, AdminError> {
-    let caller = AdminCaller::of(server, request).ok_or_else(AdminError::unauthenticated)?;
+    let caller = AdminCaller::of_request(server, request)?;
     let checked = server.query_core(move |core| check(&caller, core).map(|()| caller));
     checked.await.ok_or_else(AdminError::stopping)?
 }
 
 impl AdminCaller {
-    fn of(server: &ServerContext, request: &Parts) -> Option<Self> {
-        let ConnectInfo(peer) = request.extensions.get::<ConnectInfo<SocketAddr>>()?;
-        let peer = peer.ip().to_canonical();
-        let text = str::from_utf8(request.headers.get(header::AUTHORIZATION)?.as_bytes()).ok()?;
-        let (scheme, proof) = text.split_once(' ').unwrap_or((text, ""));
-        Some(Self {
+    fn new(server: &ServerContext, peer: IpAddr, credentials: Credentials) -> Self {
+        let trusts_root_acl = server.config.admin.trusts_root_acl;
+        Self {
             peer,
+            credentials,
+            trusts_root_acl: trusts_root_acl.unwrap_or(peer.is_loopback()),
+        }
+    }
+
+    /// The caller of an HTTP request. Fails if the request has no credentials.
+    pub(super) fn of_request(server: &ServerContext, request: &Parts) -> Result<Self, AdminError> {
+        let peer = request.extensions.get::<ConnectInfo<SocketAddr>>();
+        let header = request.headers.get(header::AUTHORIZATION);
+        let text = header.and_then(|header| str::from_utf8(header.as_bytes()).ok());
+        let (ConnectInfo(peer), text) = peer.zip(text).ok_or_else(AdminError::unauthenticated)?;
+        let (scheme, proof) = text.split_once(' ').unwrap_or((text, ""));
+        let credentials = Credentials::Http {
             subject: client_subject(server, request).filter(|_| scheme == "x509"),
             auth: Auth {
                 kind: 0,
                 scheme: scheme.into(),
                 auth: Bytes::copy_from_slice(proof.as_bytes()),
             },
-            trusts_root_acl: server
-                .config
-                .admin
-                .trusts_root_acl
-                .unwrap_or(peer.is_loopback()),
-        })
+        };
+        Ok(Self::new(server, peer.ip().to_canonical(), credentials))
+    }
+
+    /// The client of a connection on a client port.
+    pub(crate) fn of_connection(server: &ServerContext, link: &ClientLink) -> Self {
+        Self::new(server, link.peer.ip(), Credentials::Connection(link.id))
+    }
+
+    fn access(&self, core: &Core) -> AdminAccess {
+        match &self.credentials {
+            Credentials::Http { subject, auth } => {
+                core.admin_access(self.peer, subject.as_deref(), auth)
+            }
+            Credentials::Connection(conn) => core.admin_access_of_connection(*conn),
+        }
     }
 
     /// Checks that the caller may change the server. Open ACLs admit only a local caller, because a
     /// member that has lost its data has open ACLs too.
     pub(super) fn check_change_access(&self, core: &Core) -> Result<(), AdminError> {
         let is_local = self.peer.is_loopback() && self.trusts_root_acl;
-        if !is_local
-            && core.admin_access(self.peer, self.subject.as_deref(), &self.auth)
-                == AdminAccess::OpenTree
-        {
+        if !is_local && self.access(core) == AdminAccess::OpenTree {
             let text = "/ is open to every client, so its ACL does not identify administrators: \
                         use the super user, or give the permission ADMIN on / only to them";
             return Err(AdminError::new(StatusCode::FORBIDDEN, text));
@@ -103,7 +131,7 @@ impl AdminCaller {
 
     /// Checks the credentials against the current ACLs.
     pub(super) fn check_access(&self, core: &Core) -> Result<(), AdminError> {
-        let text = match core.admin_access(self.peer, self.subject.as_deref(), &self.auth) {
+        let text = match self.access(core) {
             AdminAccess::WholeTree | AdminAccess::OpenTree => return Ok(()),
             AdminAccess::ProtectedRoot if self.trusts_root_acl => return Ok(()),
             AdminAccess::Unauthenticated => return Err(AdminError::unauthenticated()),

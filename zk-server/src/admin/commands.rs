@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use tracing::debug;
 use zk_server_core::Core;
 
-use super::access::{AdminError, RateLimiter};
+use super::access::AdminError;
 use super::ensemble::{LeaderResponse, ObserversResponse, VotingViewResponse, ZabStateResponse};
 use super::responses::{
     ConnectionWithSession, ConnectionsResponse, DumpResponse, HashResponse, LastSnapshot,
@@ -88,7 +88,6 @@ pub(super) struct CommandHandler {
     server: Arc<ServerContext>,
     host_names: Vec<String>,
     rate_limiter: FairMutex,
-    snapshot_limiter: RateLimiter,
     restore: Arc<RestoreCommand>,
 }
 
@@ -98,7 +97,6 @@ impl CommandHandler {
             server: Arc::clone(server),
             host_names: host_names(&server.config),
             rate_limiter: FairMutex::default(),
-            snapshot_limiter: snapshot::rate_limiter(server),
             restore,
         }
     }
@@ -152,7 +150,7 @@ pub(super) async fn handle_request(
     let answer = match name {
         "snapshot" => {
             let (request, _) = request.into_parts();
-            snapshot::run(server, &commands.snapshot_limiter, &request).await
+            snapshot::run(server, &request).await
         }
         "restore" => commands.restore.run(server, request).await,
         "shed_connections" => shed::run(server, request).await,

@@ -17,7 +17,7 @@ mod json;
 mod responses;
 mod restore;
 mod shed;
-mod snapshot;
+pub(crate) mod snapshot;
 mod upload;
 
 use std::net::SocketAddr;
@@ -32,6 +32,7 @@ use tokio::task::JoinSet;
 use tower::{ServiceExt as _, service_fn};
 use tracing::{info, warn};
 
+pub(crate) use access::{AdminCaller, AdminError};
 use commands::CommandHandler;
 use restore::RestoreCommand;
 

@@ -1,12 +1,15 @@
-//! The command `snapshot` (`Commands.SnapshotCommand`, 3.9.5).
+//! The command `snapshot` (`Commands.SnapshotCommand`, 3.9.5). The request `snapshot` of the client
+//! ports has the same check, the same limits and the same bytes.
 //!
 //! The server encodes a copy-on-write view of the tree while the client reads the answer. So the
 //! snapshot shows exactly one zxid, needs no disk space, and delays no write.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -14,18 +17,21 @@ use axum::extract::Query;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use futures::stream;
+use futures::{StreamExt as _, stream};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 use zk_proto::Zxid;
 use zk_server_core::Core;
 use zk_startup::SnapshotViewSource;
 
-use super::access::{AdminCaller, AdminError, RateLimiter, authorize};
+use super::access::{AdminCaller, AdminError, RateLimiter};
 use super::commands::success_response;
+use crate::config::AdminConfig;
 use crate::context::ServerContext;
+use crate::fair_mutex::FairMutex;
 
 /// Chunks that wait for the client. Each has about 64 KiB, or one larger znode.
 const QUEUED_CHUNKS_MAX: usize = 4;
@@ -35,33 +41,123 @@ pub(super) const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 /// Pause between two queries while the core cannot begin a snapshot.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(2);
 
-/// Apache's server reads `admin.rateLimiterIntervalInMS` as microseconds for this command. Backup
-/// jobs that work there rely on the shorter interval.
-pub(super) fn rate_limiter(server: &ServerContext) -> RateLimiter {
-    RateLimiter::new(server.config.admin.rate_limit_interval / 1000)
+/// The limits that the snapshots of all ports share.
+#[derive(Debug)]
+pub(crate) struct SnapshotLimits {
+    /// One check of a caller waits for the loop at a time, because it may read many ACLs.
+    checks: FairMutex,
+    runs: RateLimiter,
 }
 
+impl SnapshotLimits {
+    pub(crate) fn new(config: &AdminConfig) -> Self {
+        Self {
+            checks: FairMutex::default(),
+            // Apache's server reads `admin.rateLimiterIntervalInMS` as microseconds for this
+            // command. Backup jobs that work there rely on the shorter interval.
+            runs: RateLimiter::new(config.rate_limit_interval / 1000),
+        }
+    }
+}
+
+/// The bytes of a snapshot file, which another thread encodes. Dropping this value ends the thread.
+#[derive(Debug)]
+pub(crate) struct SnapshotChunks {
+    receiver: mpsc::Receiver<Bytes>,
+    is_complete: Arc<AtomicBool>,
+}
+
+impl SnapshotChunks {
+    /// Starts the thread. It owns the permit, because it continues after the client has gone.
+    fn spawn(
+        server: &Arc<ServerContext>,
+        peer: IpAddr,
+        source: SnapshotViewSource,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
+        let (sender, receiver) = mpsc::channel(QUEUED_CHUNKS_MAX);
+        let chunks = Self {
+            receiver,
+            is_complete: Arc::default(),
+        };
+        let is_complete = Arc::clone(&chunks.is_complete);
+        let server = Arc::clone(server);
+        spawn_blocking(move || {
+            let zxid = source.0.zxid;
+            match send_chunks(&server, &source, &sender) {
+                Ok(()) => {
+                    is_complete.store(true, Release);
+                    info!(%peer, %zxid, "sent a snapshot to a client");
+                }
+                Err(error) => {
+                    server.stats.snapshot_errors.fetch_add(1, Relaxed);
+                    warn!(%peer, %zxid, error, "cannot send a snapshot to a client");
+                }
+            }
+            // A client that has seen the end can begin the next download at once.
+            drop((source, permit));
+            drop(sender);
+        });
+        chunks
+    }
+
+    /// Returns `None` after the last chunk, and if the server has ended a slow download.
+    pub(crate) async fn next(&mut self) -> Option<Bytes> {
+        self.receiver.recv().await
+    }
+
+    /// Whether the thread has encoded the whole file.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.is_complete.load(Acquire)
+    }
+}
+
+/// Answers a request on the admin port.
 pub(super) async fn run(
     server: &Arc<ServerContext>,
-    limiter: &RateLimiter,
     request: &Parts,
 ) -> Result<Response, AdminError> {
-    let caller = authorize(server, request, AdminCaller::check_access).await?;
-    if !server.config.admin.is_snapshot_enabled {
-        let text = "this command is disabled: set admin.snapshot.enabled=true";
-        return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
-    }
+    let caller = AdminCaller::of_request(server, request)?;
     let Query(query) = Query::<BTreeMap<String, String>>::try_from_uri(&request.uri)
         .map_err(|error| AdminError::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    let permit = limiter
-        .try_acquire(server.clock.elapsed())
-        .inspect_err(|_| {
-            server.stats.snapshots_rate_limited.fetch_add(1, Relaxed);
-        })?;
+    let permit = admit(server, &caller).await?;
     match query.get("streaming") {
         Some(value) if !value.eq_ignore_ascii_case("true") => write_to_disk(server, &caller).await,
         _ => stream_to_client(server, &caller, permit).await,
     }
+}
+
+/// Begins a download on a client port.
+pub(crate) async fn begin_download(
+    server: &Arc<ServerContext>,
+    caller: AdminCaller,
+) -> Result<SnapshotChunks, AdminError> {
+    let permit = admit(server, &caller).await?;
+    let view = when_core_is_ready(server, &caller, |core| core.view_between_txns()).await?;
+    let source = SnapshotViewSource(view);
+    Ok(SnapshotChunks::spawn(server, caller.peer, source, permit))
+}
+
+/// Checks the caller, and then the limits. No other snapshot begins until the permit is dropped.
+async fn admit(
+    server: &ServerContext,
+    caller: &AdminCaller,
+) -> Result<OwnedSemaphorePermit, AdminError> {
+    let limits = &server.snapshot_limits;
+    let turn = limits.checks.lock(caller.peer).await;
+    let caller = caller.clone();
+    let checked = server.query_core(move |core| caller.check_access(core));
+    checked.await.ok_or_else(AdminError::stopping)??;
+    drop(turn);
+    if !server.config.admin.is_snapshot_enabled {
+        let text = "this command is disabled: set admin.snapshot.enabled=true";
+        return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
+    }
+    let permit = limits.runs.try_acquire(server.clock.elapsed());
+    if permit.is_err() {
+        server.stats.snapshots_rate_limited.fetch_add(1, Relaxed);
+    }
+    permit
 }
 
 /// Writes a snapshot into `dataDir`, and answers when it is durable.
@@ -88,24 +184,13 @@ async fn stream_to_client(
     permit: OwnedSemaphorePermit,
 ) -> Result<Response, AdminError> {
     let view = when_core_is_ready(server, caller, |core| core.view_between_txns()).await?;
-    let (zxid, peer) = (view.zxid, caller.peer);
+    let zxid = view.zxid;
     let source = SnapshotViewSource(view);
-    // The threads own the permit, because they continue after the client has disconnected.
+    // The thread owns the permit, because it continues after the client has disconnected.
     let measured = spawn_blocking(move || (source.file_bytes(), source, permit));
     let (bytes, source, permit) = measured.await.map_err(|_| AdminError::stopping())?;
-    let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    let server = Arc::clone(server);
-    spawn_blocking(move || {
-        match send_chunks(&server, &source, &sender) {
-            Ok(()) => info!(%peer, %zxid, bytes, "sent a snapshot on the admin port"),
-            Err(error) => {
-                server.stats.snapshot_errors.fetch_add(1, Relaxed);
-                warn!(%peer, %zxid, error, "cannot send a snapshot on the admin port");
-            }
-        }
-        drop((source, permit));
-    });
-    let chunks = stream::poll_fn(move |cx| chunks.poll_recv(cx));
+    let mut chunks = SnapshotChunks::spawn(server, caller.peer, source, permit);
+    let chunks = stream::poll_fn(move |cx| chunks.receiver.poll_recv(cx)).map(Ok::<_, Infallible>);
     // The length lets every HTTP client detect an incomplete answer.
     let content = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -142,19 +227,22 @@ async fn when_core_is_ready<T: Send + 'static>(
     }
 }
 
-/// Blocks while the queue is full.
+/// Blocks while the queue is full, but only until the download is too slow.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it limits the time of a download"
+)]
 fn send_chunks(
     server: &ServerContext,
     source: &SnapshotViewSource,
-    sender: &mpsc::Sender<io::Result<Bytes>>,
+    sender: &mpsc::Sender<Bytes>,
 ) -> Result<(), &'static str> {
-    let mut deadline = server.clock.elapsed() + server.config.admin.idle_timeout;
+    let mut deadline = Instant::now() + server.config.admin.idle_timeout;
     source.encode_file(|chunk| {
         deadline += Duration::from_micros(chunk.len() as u64 * 1_000_000 / BYTES_PER_SECOND_MIN);
-        if server.clock.elapsed() > deadline {
-            return Err("the client reads too slowly");
-        }
-        let sent = sender.blocking_send(Ok(Bytes::copy_from_slice(chunk)));
+        let sending = timeout_at(deadline, sender.send(Bytes::copy_from_slice(chunk)));
+        let sent = Handle::current().block_on(sending);
+        let sent = sent.or(Err("the client reads too slowly"))?;
         sent.or(Err("the connection was closed"))
     })
 }

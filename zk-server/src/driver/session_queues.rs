@@ -173,7 +173,7 @@ mod tests {
     fn incoming_request(request: Request) -> IncomingRequest {
         let (xid, op) = (Xid(1), request.op());
         IncomingRequest {
-            sasl: None,
+            prepared: None,
             header: RequestHeader { xid, op },
             request: Ok(request),
         }

@@ -63,7 +63,7 @@ fn connect_message(conn: ConnId) -> ToCore {
 
 fn requests_message(conn: ConnId, requests: impl IntoIterator<Item = Request>) -> ToCore {
     let incoming = |(xid, request): (i32, Request)| IncomingRequest {
-        sasl: None,
+        prepared: None,
         header: RequestHeader {
             xid: Xid(xid),
             op: request.op(),

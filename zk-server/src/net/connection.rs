@@ -38,6 +38,7 @@ use zk_tls::MaybeTlsStream;
 
 use super::first_message::{self, FirstMessage};
 use super::login::ConnectionLogin;
+use super::snapshot_download::{self, ConnectionDownload};
 use crate::clients::ClientLink;
 use crate::clients::blocking_worker::{LONG_MESSAGE_BYTES, encode_long_replies, has_long_reply};
 use crate::clients::link::{LinkCommand, ToClient};
@@ -228,6 +229,7 @@ struct UnansweredRequest {
 struct ConnectionTask {
     stream: MaybeTlsStream,
     login: ConnectionLogin,
+    download: ConnectionDownload,
     link: Arc<ClientLink>,
     server: Arc<ServerContext>,
     /// Received bytes that are not split into frames yet.
@@ -264,6 +266,7 @@ impl ConnectionTask {
         Self {
             stream,
             login: ConnectionLogin::default(),
+            download: ConnectionDownload::default(),
             link: Arc::clone(link),
             server: Arc::clone(server),
             input,
@@ -396,6 +399,11 @@ impl ConnectionTask {
         {
             Box::pin((self.login).check_tokens(&mut requests, login, &self.link, &self.server))
                 .await;
+        }
+        let is_snapshot = |incoming: &IncomingRequest| incoming.header.op == OpCode::SNAPSHOT;
+        if requests.iter().any(is_snapshot) {
+            let download = &mut self.download;
+            Box::pin(download.prepare_answers(&mut requests, &self.link, &self.server)).await;
         }
         self.link.set_outstanding(self.requests.len());
         let message = ToCore::Requests {
@@ -721,7 +729,11 @@ impl ConnectionTask {
         }
         let latency_class = LatencyClass::of(header.op);
         let items = request.as_ref().map_or(1, item_count);
-        let bytes = frame_bytes + items * size_of::<IncomingRequest>() + self.identity_bytes;
+        let mut bytes = frame_bytes + items * size_of::<IncomingRequest>() + self.identity_bytes;
+        if header.op == OpCode::SNAPSHOT {
+            // This request takes its answer to the loop.
+            bytes += snapshot_download::REPLY_BYTES_MAX;
+        }
         self.push_unanswered(header.op, header.xid, latency_class, bytes, received_ms);
     }
 
@@ -836,7 +848,7 @@ fn decode_request(frame: &Bytes) -> Result<IncomingRequest, DecodeError> {
     Ok(IncomingRequest {
         header,
         request,
-        sasl: None,
+        prepared: None,
     })
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use zk_proto::Request;
 use zk_sasl::{SaslError, SaslService, ServerExchange, ServerLogin, ServerStep};
-use zk_server_core::{IncomingRequest, SaslOutcome};
+use zk_server_core::{IncomingRequest, PreparedAnswer, SaslOutcome};
 
 use crate::clients::ClientLink;
 use crate::context::ServerContext;
@@ -41,7 +41,7 @@ impl ConnectionLogin {
                 warn_limited!(peer = %link.peer, ?error, "a SASL login has failed");
                 SaslOutcome::Failed
             });
-            incoming.sasl = Some(Box::new(outcome));
+            incoming.prepared = Some(Box::new(PreparedAnswer::Sasl(outcome)));
         }
     }
 

@@ -8,6 +8,7 @@ mod connection;
 mod first_message;
 mod listener;
 mod login;
+mod snapshot_download;
 
 pub(crate) use client_port::{BoundClientPort, ClientPort};
 pub(crate) use connection::serve;

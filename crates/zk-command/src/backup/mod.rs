@@ -1,14 +1,24 @@
 //! `zk backup`: saves the snapshot of a running server, and checks such files.
+//!
+//! The snapshot arrives on an ordinary session, so it needs no options of its own.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "it limits the wait for a busy server"
+)]
 
-mod admin_client;
 mod file;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
+use bytes::Bytes;
 use clap::Args;
+use indicatif::HumanBytes;
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+use zk_client::{Client, ErrorCode, ErrorKind};
 use zk_startup::backup::{Backup, BackupError};
 use zk_storage::RealFileSystem;
 
@@ -16,28 +26,21 @@ use crate::args::GlobalOptions;
 use crate::error::{CliError, Result, print_notice, usage_error};
 use crate::output::{Printer, TextOrJson, start_spinner};
 use crate::session::CliSession;
-use admin_client::AdminClient;
 pub(crate) use file::PendingFile;
+
+/// By default, a server begins a snapshot at most every 300 ms.
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(350);
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
     /// The backup file
     file: PathBuf,
     /// Only check an existing file. This needs no server
-    #[arg(long, conflicts_with_all = ["overwrite", "admin_port", "admin_path"])]
+    #[arg(long, conflicts_with = "overwrite")]
     verify: bool,
     /// Replace an existing file, after the backup is complete
     #[arg(long)]
     overwrite: bool,
-    /// The admin.serverPort of the servers in --server
-    #[arg(long, default_value_t = 8080, value_name = "PORT")]
-    admin_port: u16,
-    /// Use HTTPS there, with the files of the --tls options
-    #[arg(long)]
-    admin_https: bool,
-    /// Their admin.commandURL
-    #[arg(long, default_value = "/commands", value_name = "PATH")]
-    admin_path: String,
     /// Accept a snapshot during which Apache's server applied writes
     #[arg(long)]
     allow_inconsistent: bool,
@@ -65,19 +68,11 @@ async fn download_from_any(options: &GlobalOptions, args: &BackupArgs) -> Result
             print_notice(options.json, format_args!("{error}; trying {host}"));
         }
         let mut file = PendingFile::create(&args.file, args.overwrite)?;
-        let admin = AdminClient::new(options, args, host.host.as_str())?;
         let options = GlobalOptions {
             server: host.to_string(),
             ..options.clone()
         };
-        let downloaded = async {
-            sync_server(&options, &admin).await?;
-            Ok(admin
-                .download_snapshot(&mut file)
-                .await
-                .context(admin.to_string())?)
-        };
-        match downloaded.await {
+        match download_from(&options, &mut file).await {
             Ok(()) => return Ok(file),
             Err(error) => failure = Some(error),
         }
@@ -85,29 +80,60 @@ async fn download_from_any(options: &GlobalOptions, args: &BackupArgs) -> Result
     Err(failure.unwrap_or(CliError::NoServingServer))
 }
 
-/// Lets the server catch up with its leader, so that the backup has all acknowledged writes. Also
-/// checks that the admin port belongs to this server, and not to another one on its machine.
-async fn sync_server(options: &GlobalOptions, admin: &AdminClient) -> Result {
+async fn download_from(options: &GlobalOptions, file: &mut PendingFile) -> Result {
     let session = CliSession::open(options, mpsc::channel(1).0).await?;
-    let zk = session.root_handle();
-    let checked = async {
-        zk.sync("/").await?;
-        if admin
-            .has_session(zk.session().id())
-            .await
-            .context(admin.to_string())?
-        {
-            return Ok(());
-        }
-        Err(anyhow!(
-            "{admin} does not belong to {}: set --admin-port",
-            options.server
-        )
-        .into())
-    };
-    let checked = checked.await;
+    let downloaded = download(session.root_handle(), options.timeout, file).await;
     session.close().await;
-    checked
+    downloaded
+}
+
+async fn download(zk: &Client, wait_max: Duration, file: &mut PendingFile) -> Result {
+    // The server catches up with its leader, so that the backup has all acknowledged writes.
+    zk.sync("/").await?;
+    let spinner = start_spinner("downloading".to_owned());
+    let mut bytes = begin_snapshot(zk, wait_max)
+        .await
+        .map_err(explain_failure)?;
+    let mut offset = 0;
+    while !bytes.is_empty() {
+        file.append(&bytes)?;
+        offset += bytes.len() as u64;
+        spinner.set_message(format!("downloaded {}", HumanBytes(offset)));
+        bytes = zk.read_snapshot(offset).await.map_err(explain_failure)?;
+    }
+    Ok(())
+}
+
+/// Returns the first bytes. Waits up to `wait_max` while the server sends another snapshot.
+async fn begin_snapshot(zk: &Client, wait_max: Duration) -> zk_client::Result<Bytes> {
+    let start = Instant::now();
+    loop {
+        match zk.read_snapshot(0).await {
+            Err(error) if error.kind() == ErrorKind::Throttled && start.elapsed() < wait_max => {
+                sleep(BUSY_RETRY_DELAY).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn explain_failure(error: zk_client::Error) -> CliError {
+    let reason = match error.kind() {
+        ErrorKind::NoAuth => {
+            "access denied: log in as the super user, or as an administrator of all znodes (see \
+             --auth); the server's log has the reason"
+        }
+        ErrorKind::Unimplemented => {
+            "it is Apache's server, or has admin.snapshot.enabled=false; `zk restore DATADIR \
+             --output FILE` makes a backup from a server's files"
+        }
+        ErrorKind::Throttled => "it is sending another one; try again, or raise --timeout",
+        _ if error.kind().code() == ErrorCode::BAD_ARGUMENTS => {
+            "the connection was lost during the download; try again"
+        }
+        _ => return error.into(),
+    };
+    anyhow!("the server sends no snapshot: {reason}").into()
 }
 
 fn verify(options: &GlobalOptions, args: &BackupArgs, path: &Path) -> Result<Backup> {

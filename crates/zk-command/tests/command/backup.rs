@@ -29,8 +29,7 @@ impl BackupFixture {
         let server = TestServer::start_with(|config| {
             config.data_dir = dir.path().join("data");
             config.data_log_dir = dir.path().join("logs");
-            config.admin.is_enabled = true;
-            config.admin.port = 0;
+            config.admin.is_enabled = false;
             config.core.extended_types = true;
         });
         let server = server.await.unwrap();
@@ -52,8 +51,7 @@ impl BackupFixture {
     }
 
     async fn back_up(&self, args: &str) -> ZkOutput {
-        let port = self.server.admin_address().unwrap().port();
-        self.zk(&format!("backup --admin-port {port} {args}")).await
+        self.zk(&format!("backup {args}")).await
     }
 
     async fn create(&self, path: &str, data: &'static str) -> Zxid {
@@ -103,15 +101,6 @@ async fn a_backup_is_private_and_only_a_complete_one_replaces_it() {
         .await
         .assert_exit(1, "checksum");
     assert!(!test.path("other").exists());
-}
-
-#[tokio::test]
-async fn the_admin_port_of_another_server_gives_no_backup() {
-    let (test, other) = (BackupFixture::start().await, BackupFixture::start().await);
-    let port = other.server.admin_address().unwrap().port();
-    test.zk(&format!("backup b --admin-port {port}"))
-        .await
-        .assert_exit(1, "does not belong to");
 }
 
 #[tokio::test]

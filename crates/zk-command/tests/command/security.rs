@@ -78,3 +78,35 @@ async fn the_settings_for_tls_and_sasl_have_their_effect() {
             .assert_exit(code, message);
     }
 }
+
+/// The only identity of the super user is its SASL login, and the admin port is off.
+#[tokio::test]
+async fn a_backup_needs_only_the_options_of_every_other_command() {
+    let files = TlsConfig::default().key_store(expand("@server.pem"));
+    let ensemble = Ensemble::builder(2).settings(|config| {
+        config.use_tls(&files.trust_store(expand("@ca.pem")), 0);
+        let users = [("admin", "secret"), ("bob", "secret")];
+        config.sasl.clients = Some(ServerLogin::digest_md5(users));
+        config.core.auth.super_users = vec![zk_proto::Id::new("sasl", "admin")];
+        config.admin.is_enabled = false;
+    });
+    let ensemble = ensemble.start().await.unwrap();
+    let server = ensemble[1].server().secure_addr().unwrap().to_string();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("backup");
+    let backup = ["backup", file.to_str().unwrap()];
+    for (user, args, code, message) in [
+        ("admin", &["create", "/a", "x", "digest:a:b:r"][..], 0, ""),
+        ("bob", &backup, 1, "access denied"),
+        ("admin", &backup, 0, ""),
+    ] {
+        let mut zk = Command::new(env!("CARGO_BIN_EXE_zk"));
+        zk.args(["--server", &server, "--sasl-user", user]);
+        zk.args(expand("--tls-ca=@ca.pem --tls-cert=@client.pem").split(' '));
+        zk.args(args).env("ZK_SASL_PASSWORD", "secret");
+        zk.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let output = wait_for_output(zk.kill_on_drop(true).spawn().unwrap()).await;
+        output.assert_exit(code, message);
+    }
+    assert!(file.exists());
+}

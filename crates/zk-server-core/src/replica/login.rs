@@ -10,7 +10,7 @@ use crate::auth::{AuthError, EnsembleCheck};
 use crate::scheduler::cost::{CHANGE_STEPS, ITEM_STEPS};
 use crate::scheduler::queue::{ReplyZxid, RequestAction};
 use crate::session::ConnSlot;
-use crate::{CloseReason, Effect, SaslOutcome};
+use crate::{CloseReason, Effect, PreparedAnswer, SaslOutcome};
 
 impl Replica {
     /// Handles addauth. Returns `None` if it has closed the connection without an answer.
@@ -56,24 +56,26 @@ impl Replica {
     pub(super) fn on_sasl_outcome(
         &mut self,
         slot: ConnSlot,
-        outcome: Option<Box<SaslOutcome>>,
+        prepared: Option<Box<PreparedAnswer>>,
     ) -> RequestAction {
         self.steps += CHANGE_STEPS;
         let config = &self.config.auth;
-        let code = match outcome.map(|outcome| *outcome) {
-            None => return answer(Ok(Response::Token(None)), None),
-            Some(SaslOutcome::Accepted { answer: token, id }) => {
+        let Some(PreparedAnswer::Sasl(outcome)) = prepared.map(|prepared| *prepared) else {
+            return answer(Ok(Response::Token(None)), None);
+        };
+        let code = match outcome {
+            SaslOutcome::Accepted { answer: token, id } => {
                 if let Some(id) = id {
                     let who = &mut self.conns.get_mut(slot).identities;
                     self.policy.add_proved(who, Id::new("sasl", id));
                 }
                 return answer(Ok(Response::Token(token)), None);
             }
-            Some(SaslOutcome::Failed) if config.enforced_schemes.iter().any(|it| it == "sasl") => {
+            SaslOutcome::Failed if config.enforced_schemes.iter().any(|it| it == "sasl") => {
                 Some(ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH)
             }
-            Some(SaslOutcome::Failed) if config.allows_failed_sasl => None,
-            Some(SaslOutcome::Failed) => Some(ErrorCode::AUTH_FAILED),
+            SaslOutcome::Failed if config.allows_failed_sasl => None,
+            SaslOutcome::Failed => Some(ErrorCode::AUTH_FAILED),
         };
         self.counters.auth_failed += 1;
         let reason = code.map(|_| CloseReason::AuthFailed {

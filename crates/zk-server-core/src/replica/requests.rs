@@ -16,7 +16,7 @@ use crate::session::ConnSlot;
 use crate::session::extended_write::ExtendedWrite;
 use crate::session::request_kind::RequestKind;
 use crate::session::table::SubmittedRequest;
-use crate::{AuditedWrite, CloseReason, Effect, IncomingRequest, Limit};
+use crate::{AuditedWrite, CloseReason, Effect, IncomingRequest, Limit, PreparedAnswer};
 
 impl Replica {
     /// Whether the server still accepts requests from the connection.
@@ -36,7 +36,7 @@ impl Replica {
         let IncomingRequest {
             header,
             request,
-            sasl,
+            prepared,
         } = incoming;
         let answer = |zxid, result, close| RequestAction::Reply {
             zxid,
@@ -64,7 +64,14 @@ impl Replica {
                 answer(ReplyZxid::LastApplied, Err(ErrorCode::UNIMPLEMENTED), None)
             }
             Ok(Request::Auth(auth)) => self.authenticate(slot, auth)?,
-            Ok(Request::Sasl { .. }) => self.on_sasl_outcome(slot, sasl),
+            Ok(Request::Sasl { .. }) => self.on_sasl_outcome(slot, prepared),
+            Ok(Request::Snapshot { .. }) => {
+                let result = match prepared.map(|prepared| *prepared) {
+                    Some(PreparedAnswer::Snapshot(result)) => result.map(Response::SnapshotBytes),
+                    Some(PreparedAnswer::Sasl(_)) | None => Err(ErrorCode::UNIMPLEMENTED),
+                };
+                answer(ReplyZxid::LastApplied, result, None)
+            }
             Ok(Request::Unsupported(op)) => {
                 let close = Some(CloseReason::Unsupported(op));
                 answer(ReplyZxid::MinusOne, Err(ErrorCode::UNIMPLEMENTED), close)

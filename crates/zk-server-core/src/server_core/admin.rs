@@ -5,9 +5,9 @@ use core::net::IpAddr;
 use zk_proto::{Acl, Auth, Id, Perms};
 
 use super::Core;
-use crate::SnapshotView;
 use crate::auth::Identities;
 use crate::tree::SharedAcl;
+use crate::{ConnId, SnapshotView};
 
 /// One check reads at most this many ACL entries. In a tree with more, only the super user has
 /// [`AdminAccess::WholeTree`].
@@ -35,14 +35,30 @@ impl Core {
     /// presents `auth`.
     #[must_use]
     pub fn admin_access(&self, peer: IpAddr, subject: Option<&str>, auth: &Auth) -> AdminAccess {
-        let (policy, tree) = (&self.replica.policy, &self.replica.tree);
+        let policy = &self.replica.policy;
         let mut who = policy.identities_of(peer, subject.map(Into::into));
-        // HTTP has no SASL. If clients need it, only the super user can take a backup.
+        // HTTP has no SASL. If clients need it, only the super user is accepted.
         let is_accepted = policy.authenticate(&mut who, auth).is_ok();
         if !is_accepted || !(who.is_super || policy.has_required_auth(&who)) {
             return AdminAccess::Unauthenticated;
         }
-        let root = tree.get("/").expect("every tree has a root").acl();
+        self.admin_access_of(&who)
+    }
+
+    /// The permissions of the identities that a client has proved on its connection so far.
+    #[must_use]
+    pub fn admin_access_of_connection(&self, conn: ConnId) -> AdminAccess {
+        let conns = &self.replica.conns;
+        match conns.slot_of(conn).map(|slot| &conns.get(slot).identities) {
+            Some(who) if self.replica.policy.has_required_auth(who) => self.admin_access_of(who),
+            Some(_) | None => AdminAccess::Unauthenticated,
+        }
+    }
+
+    fn admin_access_of(&self, who: &Identities) -> AdminAccess {
+        let policy = &self.replica.policy;
+        let root = self.replica.tree.get("/");
+        let root = root.expect("every tree has a root").acl();
         let each_permission = [
             Perms::READ,
             Perms::WRITE,
@@ -50,15 +66,15 @@ impl Core {
             Perms::DELETE,
             Perms::ADMIN,
         ];
-        let is_granted = |perms| policy.authorize(&who, root, perms);
+        let is_granted = |perms| policy.authorize(who, root, perms);
         let is_open =
             |entry: &Acl| entry.id == Id::anyone() && entry.perms.intersects(Perms::ADMIN);
         if !each_permission.into_iter().all(is_granted) {
             return AdminAccess::Denied;
         }
         let is_root_open = root.is_empty() || root.iter().any(is_open);
-        match (self.administers_every_znode(&who), is_root_open) {
-            (true, true) if !policy.ignores_acls(&who) => AdminAccess::OpenTree,
+        match (self.administers_every_znode(who), is_root_open) {
+            (true, true) if !policy.ignores_acls(who) => AdminAccess::OpenTree,
             (true, _) => AdminAccess::WholeTree,
             (false, true) => AdminAccess::OpenRoot,
             (false, false) => AdminAccess::ProtectedRoot,

@@ -25,7 +25,7 @@ use crate::session::tracker::SessionOwner;
 use crate::tree::RecoveredState;
 use crate::{
     CloseReason, ConnId, CoreConfig, Effect, IncomingRequest, Input, InputTime, LocalSessions,
-    SnapshotView,
+    PreparedAnswer, SnapshotView,
 };
 
 pub use admin::AdminAccess;
@@ -361,7 +361,10 @@ impl Core {
             return;
         };
         let of = self.replica.conns.get_mut(slot);
-        of.has_sent_request |= requests.last().is_some_and(|last| last.sasl.is_none());
+        let is_login = |request: &IncomingRequest| {
+            matches!(request.prepared.as_deref(), Some(PreparedAnswer::Sasl(_)))
+        };
+        of.has_sent_request |= requests.last().is_some_and(|last| !is_login(last));
         if of.queue.requests.is_empty() {
             of.queue.requests = requests.into();
         } else {

@@ -33,7 +33,7 @@ fn send(world: &mut StandaloneWorld, op: OpCode, body: &Bytes) {
         [IncomingRequest {
             header,
             request,
-            sasl: None,
+            prepared: None,
         }]
         .into(),
     );

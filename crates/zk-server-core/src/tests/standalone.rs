@@ -254,7 +254,7 @@ impl StandaloneWorld {
             [IncomingRequest {
                 header,
                 request,
-                sasl: None,
+                prepared: None,
             }]
             .into(),
         );
@@ -273,7 +273,7 @@ impl StandaloneWorld {
         outcome: crate::SaslOutcome,
     ) {
         let mut incoming = incoming_request(Xid(0), Request::Sasl { token: None });
-        incoming.sasl = Some(outcome.into());
+        incoming.prepared = Some(crate::PreparedAnswer::Sasl(outcome).into());
         self.send_batch(client, [incoming].into());
     }
 
@@ -376,7 +376,7 @@ fn tree_options(config: &CoreConfig) -> TreeOptions {
 
 pub(super) fn incoming_request(xid: Xid, request: Request) -> IncomingRequest {
     IncomingRequest {
-        sasl: None,
+        prepared: None,
         header: RequestHeader {
             xid,
             op: request.op(),

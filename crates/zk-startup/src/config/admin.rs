@@ -23,7 +23,7 @@ pub struct AdminConfig {
     pub command_url: String,
     /// The server closes a connection that is idle for this time.
     pub idle_timeout: Duration,
-    /// Whether the command `snapshot` is available.
+    /// Whether the server sends snapshots, on the admin port and on the client ports.
     pub is_snapshot_enabled: bool,
     /// Whether the command `restore` is available.
     pub is_restore_enabled: bool,

@@ -766,7 +766,7 @@ fn decode_request(frame: &Bytes) -> IncomingRequest {
     IncomingRequest {
         header,
         request,
-        sasl: None,
+        prepared: None,
     }
 }
 

@@ -72,7 +72,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("admin.snapshot.enabled", Property, Bool).field(
         |c| Switch(&mut c.admin.is_snapshot_enabled),
-        "Whether the admin command `snapshot` is available. `zk backup` needs it.",
+        "Whether the server sends snapshots: for the admin command `snapshot`, and for `zk backup` \
+         on the client ports.",
     ),
     key("admin.restore.enabled", Property, Bool).field(
         |c| Switch(&mut c.admin.is_restore_enabled),
