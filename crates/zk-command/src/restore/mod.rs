@@ -14,9 +14,10 @@ use zk_proto::Zxid;
 use zk_startup::backup::{Backup, BackupError, ReplayEnd};
 use zk_storage::{RealFileSystem, StoredHistory};
 
-use crate::args::{ExistingNodePolicy, GlobalOptions, parse_hex, parse_znode_path};
+use crate::args::{GlobalOptions, parse_hex, parse_znode_path};
 use crate::backup::{PendingFile, check_consistency, print_summary, with_spinner};
 use crate::error::{Result, usage_error};
+use subtree::SubtreeArgs;
 use ticket::RestoreTicket;
 
 #[derive(Debug, Args)]
@@ -61,16 +62,20 @@ pub(crate) struct RestoreArgs {
     /// Create this znode and its descendants in the running ensemble of --server
     #[arg(long, group = "target", value_parser = parse_znode_path, value_name = "PATH")]
     subtree: Option<String>,
-    /// What to do with znodes of --subtree that exist
-    #[arg(long, default_value = "fail", conflicts_with_all = ["config", "data_dir", "output"])]
-    existing: ExistingNodePolicy,
+    #[command(flatten)]
+    subtree_args: SubtreeArgs,
 }
 
 pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
     let (backup, newest_zxid) = with_spinner("reading the source", || read_source(args))?;
     check_consistency(options, &backup, args.allow_inconsistent)?;
     if let Some(top) = &args.subtree {
-        crate::block_on(subtree::restore(options, backup.tree(), top, args.existing))
+        crate::block_on(subtree::restore(
+            options,
+            backup.tree(),
+            top,
+            &args.subtree_args,
+        ))
     } else if let Some(path) = &args.output {
         let mut file = PendingFile::create(path, args.overwrite)?;
         with_spinner("writing the backup", || {

@@ -120,7 +120,7 @@ fn open_acl() -> Vec<AclEntry> {
 /// The parent of the servers' own znodes. A dump contains them only on request.
 pub(crate) const SYSTEM_PATH: &str = "/zookeeper";
 /// The znodes that every ensemble has. `load` does not change them.
-const BUILT_IN_PATHS: [&str; 3] = [SYSTEM_PATH, "/zookeeper/config", "/zookeeper/quota"];
+pub(crate) const BUILT_IN_PATHS: [&str; 3] = [SYSTEM_PATH, "/zookeeper/config", "/zookeeper/quota"];
 
 pub(super) async fn dump(session: &CliSession, top: &str) -> Result {
     let zk: &Handle = session.chroot_handle();
@@ -181,7 +181,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 const READ_AHEAD_LINES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
-pub(crate) struct LoadCounts {
+struct LoadCounts {
     created: usize,
     overwritten: usize,
     kept: usize,
@@ -192,8 +192,7 @@ pub(crate) struct LoadCounts {
 /// creations in order, so a parent exists before its children.
 struct DumpLoader<'a> {
     zk: &'a Handle,
-    /// The name of the input, if it has lines.
-    input_name: Option<Cow<'a, str>>,
+    input_name: Cow<'a, str>,
     existing: ExistingNodePolicy,
     in_flight: VecDeque<(PendingCreate, Pending<Created>)>,
     /// The ACLs that are set when all znodes exist.
@@ -238,31 +237,15 @@ pub(super) async fn load(
     let name = file.map_or("standard input".into(), |path| path.to_string_lossy());
     let mut lines = spawn_line_reader(input);
     let lines = stream::poll_fn(|cx| lines.poll_recv(cx));
-    load_lines(session.chroot_handle(), existing, Some(name), lines)
+    load_lines(session.chroot_handle(), existing, name, lines)
         .await?
         .print(out)
-}
-
-/// Creates znodes as `load` does.
-pub(crate) async fn load_nodes(
-    zk: &Handle,
-    existing: ExistingNodePolicy,
-    nodes: impl Iterator<Item = DumpLine>,
-) -> Result<LoadCounts> {
-    let lines = (1..).zip(nodes).map(|(number, node)| InputLine {
-        number,
-        bytes: serde_json::to_vec(&node)
-            .expect("a line has only text as keys")
-            .len(),
-        node: Ok(node),
-    });
-    load_lines(zk, existing, None, stream::iter(lines)).await
 }
 
 async fn load_lines(
     zk: &Handle,
     existing: ExistingNodePolicy,
-    input_name: Option<Cow<'_, str>>,
+    input_name: Cow<'_, str>,
     lines: impl Stream<Item = InputLine> + Unpin,
 ) -> Result<LoadCounts> {
     let mut loader = DumpLoader {
@@ -433,9 +416,7 @@ impl DumpLoader<'_> {
 
     /// Adds the number of the line to an error. It does not do this for a lost connection.
     fn with_line_number(&self, number: usize, error: CliError) -> CliError {
-        let Some(name) = &self.input_name else {
-            return error;
-        };
+        let name = &self.input_name;
         match error {
             CliError::Client(lost) if is_connection_error(lost.kind()) => lost.into(),
             error => CliError::InvalidData(format!("{name}, line {number}: {error}")),
@@ -476,7 +457,7 @@ fn to_acl(entries: &[AclEntry]) -> Result<Vec<Acl>> {
 }
 
 impl LoadCounts {
-    pub(crate) fn print(&self, out: Printer) -> Result {
+    fn print(&self, out: Printer) -> Result {
         Ok(out.print(&TextOrJson {
             text: format!(
                 "{} created, {} overwritten, {} kept, {} ephemeral znodes skipped",

@@ -17,14 +17,14 @@ use super::{ZkOutput, wait_for_output, zk_command};
 const GOLDEN_DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/data");
 
 /// A server with the directories `data` and `logs` in the working directory of zk.
-struct BackupFixture {
+pub(super) struct BackupFixture {
     server: TestServer,
-    client: Client,
+    pub(super) client: Client,
     dir: TempDir,
 }
 
 impl BackupFixture {
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let dir = TempDir::new().unwrap();
         let server = TestServer::start_with(|config| {
             config.data_dir = dir.path().join("data");
@@ -45,12 +45,12 @@ impl BackupFixture {
         self.dir.path().join(name)
     }
 
-    async fn zk(&self, line: &str) -> ZkOutput {
+    pub(super) async fn zk(&self, line: &str) -> ZkOutput {
         let mut command = zk_command(&self.server, &Vec::from_iter(line.split(' ')));
         wait_for_output(command.current_dir(&self.dir).spawn().unwrap()).await
     }
 
-    async fn back_up(&self, args: &str) -> ZkOutput {
+    pub(super) async fn back_up(&self, args: &str) -> ZkOutput {
         self.zk(&format!("backup {args}")).await
     }
 
@@ -244,7 +244,7 @@ async fn a_subtree_returns_with_its_kinds_acls_and_sequence_numbers() {
     }
     assert_eq!(
         test.zk("create -s /q/item-").await.text(),
-        "Created /q/item-0000000003\n"
+        "Created /q/item-0000000005\n"
     );
     test.back_up("after").await.text();
     let (before, after) = (test.read_state("b").await, test.read_state("after").await);

@@ -12,6 +12,7 @@ mod recipes;
 mod security;
 mod set_aside;
 mod shell;
+mod subtree;
 mod terminal;
 mod verbs;
 mod with_lock;

@@ -1,0 +1,79 @@
+//! Creates a subtree of a backup in a running ensemble, with ordinary requests.
+//!
+//! ```text
+//! compare the source with the ensemble ─> print the plan ─> refuse conflicts ─> write
+//! ```
+//!
+//! Clients may write all the time. So each write requires the state that the plan has seen, and the
+//! command fails if a client has changed it. It never deletes or renames a znode of the ensemble.
+
+mod plan;
+mod sequence;
+mod writer;
+
+use anyhow::anyhow;
+use clap::Args;
+use tokio::sync::mpsc;
+use zk_client::Handle;
+use zk_server_core::tree::Tree;
+
+use crate::args::{ExistingNodePolicy, GlobalOptions};
+use crate::error::{Result, print_notice};
+use crate::output::Printer;
+use crate::session::CliSession;
+use plan::RestorePlan;
+
+/// The options of `--subtree`.
+#[derive(Debug, Args)]
+#[group(conflicts_with_all = ["config", "data_dir", "output"])]
+pub(super) struct SubtreeArgs {
+    /// What to do with znodes of --subtree that exist
+    #[arg(long, default_value = "fail")]
+    existing: ExistingNodePolicy,
+    /// Give sequential znodes of --subtree new numbers, if newer znodes have their old ones
+    #[arg(long)]
+    renumber: bool,
+    /// Only print the plan for --subtree
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) async fn restore(
+    options: &GlobalOptions,
+    tree: &Tree,
+    top: &str,
+    args: &SubtreeArgs,
+) -> Result {
+    let session = CliSession::open(options, mpsc::channel(1).0).await?;
+    let top = session.prepend_chroot(top);
+    let restored = plan_and_write(session.root_handle(), tree, &top, args, options.json);
+    let restored = crate::run_reporting_outages(session.report_outages(), restored).await;
+    session.close().await;
+    restored
+}
+
+async fn plan_and_write(
+    zk: &Handle,
+    tree: &Tree,
+    top: &str,
+    args: &SubtreeArgs,
+    json: bool,
+) -> Result {
+    if tree.get(top).is_none() {
+        let zxid = tree.last_zxid();
+        let error = anyhow!("the source has no znode {top} at zxid {zxid}: use an earlier state");
+        return Err(error.into());
+    }
+    let out = Printer::new(json);
+    zk.sync(top).await?;
+    let plan = RestorePlan::compare(zk, tree, top, args).await?;
+    out.print(&plan)?;
+    plan.check_conflicts()?;
+    if let Some(warning) = plan.warning() {
+        print_notice(json, format_args!("{warning}"));
+    }
+    if args.dry_run {
+        return Ok(());
+    }
+    writer::write_steps(zk, tree, plan.steps(), out).await
+}

@@ -1,0 +1,259 @@
+//! Performs the steps of a plan, in transactions.
+//!
+//! A parent's counter is raised before its sequential children are created. From then on, the
+//! sequential znodes of other clients sort after the restored ones, and cannot take their names.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use indicatif::ProgressIterator as _;
+use serde_json::json;
+use zk_client::ops::{SetAcl, TxnOp, TxnResult};
+use zk_client::{Acl, Handle, Id, Perms, Stat};
+use zk_proto::EphemeralOwner;
+use zk_proto::path::{join, split};
+use zk_server_core::tree::{NodeRef, Tree};
+
+use super::plan::Step;
+use super::sequence::{has_number_below, split_number};
+use crate::error::{Result, print_notice};
+use crate::output::{Printer, TextOrJson};
+
+/// A transaction has at most about this size, unless it has only one operation. It is half of the
+/// usual `jute.maxbuffer`.
+const TXN_BYTES_MAX: usize = 512 << 10;
+/// The size of an operation or of its result, without path, data and ACL.
+const OP_OVERHEAD_BYTES: usize = 100;
+/// The child that one transaction creates and deletes to raise a counter.
+const COUNTER_CHILD: &str = "zk-restore-counter";
+
+/// Performs the steps, and prints the result. After a failure, the earlier steps stay in effect.
+pub(super) async fn write_steps(zk: &Handle, tree: &Tree, steps: &[Step], out: Printer) -> Result {
+    let mut writer = SubtreeWriter {
+        zk,
+        tree,
+        out,
+        ops: Vec::new(),
+        txn_bytes: 0,
+        new_paths: BTreeMap::new(),
+        final_acls: Vec::new(),
+        created: 0,
+        overwritten: 0,
+    };
+    let mut result = writer.write_all(steps).await;
+    // The ACLs are also set after a failure, so that no znode stays open.
+    for set_acl in mem::take(&mut writer.final_acls) {
+        let set = set_acl.await;
+        result = result.and(set.map(drop).map_err(Into::into));
+    }
+    let counts = format!(
+        "{} created, {} overwritten",
+        writer.created, writer.overwritten
+    );
+    if result.is_err() {
+        let what = format_args!("the restore is incomplete, with at least {counts}");
+        print_notice(out.is_json(), what);
+        return result;
+    }
+    Ok(out.print(&TextOrJson {
+        json: json!({ "created": writer.created, "overwritten": writer.overwritten }),
+        text: counts,
+    })?)
+}
+
+struct SubtreeWriter<'a> {
+    zk: &'a Handle,
+    tree: &'a Tree,
+    out: Printer,
+    /// The operations of the next transaction.
+    ops: Vec<(TxnOp, OpPurpose<'a>)>,
+    txn_bytes: usize,
+    /// The path in the ensemble of each parent that a new number has moved, by its path in the
+    /// source.
+    new_paths: BTreeMap<&'a str, String>,
+    /// The ACLs that are set at the end, because they may forbid the other steps.
+    final_acls: Vec<SetAcl>,
+    created: usize,
+    overwritten: usize,
+}
+
+/// What remains to do after an operation is committed. The paths are those of the source.
+enum OpPurpose<'a> {
+    Create { path: &'a str, has_open_acl: bool },
+    Overwrite { path: &'a str, acl_version: i32 },
+    AdvanceCounter,
+}
+
+impl<'a> SubtreeWriter<'a> {
+    async fn write_all(&mut self, steps: &'a [Step]) -> Result {
+        for (index, step) in steps.iter().enumerate().progress() {
+            match step {
+                Step::Create {
+                    path,
+                    is_renumbered,
+                } => {
+                    let needs_counter = matches!(
+                        steps.get(index + 1),
+                        Some(Step::AdvanceCounter { parent, .. }) if parent == path
+                    );
+                    self.create(path, *is_renumbered, needs_counter).await?;
+                }
+                Step::Overwrite { path, stat } => self.overwrite(path, stat).await?,
+                Step::AdvanceCounter { parent, from, to } => {
+                    self.advance_counter(parent, *from, *to).await?;
+                }
+            }
+        }
+        self.commit().await
+    }
+
+    async fn create(&mut self, path: &'a str, is_renumbered: bool, needs_counter: bool) -> Result {
+        if needs_counter {
+            // The parent and its counter share a transaction if they fit. Then no client can take a
+            // low number in between.
+            self.commit().await?;
+        }
+        let node = self.source(path);
+        let mut acl = node.acl().to_vec();
+        let grants = |perms| acl.iter().any(|entry| entry.perms.intersects(perms));
+        let has_open_acl = node.num_children() > 0 && !grants(Perms::CREATE)
+            || needs_counter && !grants(Perms::DELETE);
+        if has_open_acl {
+            let perms = Perms::CREATE | Perms::DELETE | Perms::READ | Perms::ADMIN;
+            acl.push(Acl::new(perms, Id::anyone()));
+        }
+        let target = self.target_path(path);
+        let data = node.data_bytes().unwrap_or_default();
+        let id_bytes = |entry: &Acl| 12 + entry.id.scheme.len() + entry.id.id.len();
+        let bytes = target.len() + data.len() + acl.iter().map(id_bytes).sum::<usize>();
+        let create = match split_number(&target) {
+            Some((prefix, _)) if is_renumbered => self.zk.create(prefix, data).sequential(),
+            _ => self.zk.create(&target, data),
+        };
+        let create = match node.owner() {
+            EphemeralOwner::Persistent => create,
+            EphemeralOwner::Container => create.container(),
+            EphemeralOwner::Ttl(ttl_ms) => create.ttl(Duration::from_millis(ttl_ms.unsigned_abs())),
+            EphemeralOwner::Session(_) => unreachable!("the plan skips ephemeral znodes"),
+        };
+        let purpose = OpPurpose::Create { path, has_open_acl };
+        self.make_room(bytes).await?;
+        self.ops.push((create.acl(acl).into(), purpose));
+        if node.num_children() > 0 && (is_renumbered || target != path) {
+            // The children need the path that the server returns.
+            self.commit().await?;
+        }
+        Ok(())
+    }
+
+    async fn overwrite(&mut self, path: &'a str, stat: &Stat) -> Result {
+        let data = self.source(path).data_bytes().unwrap_or_default();
+        self.make_room(path.len() + data.len()).await?;
+        let set = self.zk.set(path, data).version(stat.version);
+        let acl_version = stat.aversion;
+        let purpose = OpPurpose::Overwrite { path, acl_version };
+        self.ops.push((set.into(), purpose));
+        Ok(())
+    }
+
+    /// Creates and deletes a child once for each missing number. Fails if another client has taken
+    /// one of these numbers since the plan.
+    async fn advance_counter(&mut self, parent: &str, from: i64, to: i64) -> Result {
+        let parent = self.new_paths.get(parent).map_or(parent, String::as_str);
+        let parent = parent.to_owned();
+        let child = join(&parent, COUNTER_CHILD);
+        for _ in from..to {
+            self.make_room(2 * child.len() + OP_OVERHEAD_BYTES).await?;
+            let create = self.zk.create(&child, "").into();
+            let delete = self.zk.delete(&child).into();
+            self.ops.push((create, OpPurpose::AdvanceCounter));
+            self.ops.push((delete, OpPurpose::AdvanceCounter));
+        }
+        self.commit().await?;
+        let children = self.zk.child_pages(&parent).names().await?;
+        match children
+            .names
+            .iter()
+            .find(|name| has_number_below(name, to))
+        {
+            None => Ok(()),
+            Some(name) => Err(anyhow!(
+                "a client has just created {}, and the source needs the numbers below {to}; run \
+                 the command again with --existing keep --renumber",
+                join(&parent, name)
+            )
+            .into()),
+        }
+    }
+
+    /// Counts an operation for the next transaction. Commits the earlier ones first if it does not
+    /// fit.
+    async fn make_room(&mut self, content_bytes: usize) -> Result {
+        let bytes = content_bytes + OP_OVERHEAD_BYTES;
+        if self.txn_bytes + bytes > TXN_BYTES_MAX {
+            self.commit().await?;
+        }
+        self.txn_bytes += bytes;
+        Ok(())
+    }
+
+    async fn commit(&mut self) -> Result {
+        if self.ops.is_empty() {
+            return Ok(());
+        }
+        let mut txn = self.zk.txn();
+        let mut purposes = Vec::new();
+        for (op, purpose) in mem::take(&mut self.ops) {
+            txn = txn.op(op);
+            purposes.push(purpose);
+        }
+        self.txn_bytes = 0;
+        let mut moved = Vec::new();
+        for (purpose, result) in purposes.into_iter().zip(txn.await?) {
+            match (purpose, result) {
+                (
+                    OpPurpose::Create { path, has_open_acl },
+                    TxnResult::Created { path: new, .. },
+                ) => {
+                    self.created += 1;
+                    if has_open_acl {
+                        let set_acl = self.zk.set_acl(&new, self.source(path).acl().to_vec());
+                        self.final_acls.push(set_acl);
+                    }
+                    if new != path {
+                        moved.push((path, new));
+                    }
+                }
+                (OpPurpose::Overwrite { path, acl_version }, _) => {
+                    self.overwritten += 1;
+                    let set_acl = self.zk.set_acl(path, self.source(path).acl().to_vec());
+                    self.final_acls.push(set_acl.version(acl_version));
+                }
+                (OpPurpose::Create { .. } | OpPurpose::AdvanceCounter, _) => {}
+            }
+        }
+        for (path, new) in moved {
+            self.out.print(&TextOrJson {
+                json: json!({ "path": path, "restored_as": new }),
+                text: format!("Restored {path} as {new}"),
+            })?;
+            if self.source(path).num_children() > 0 {
+                self.new_paths.insert(path, new);
+            }
+        }
+        Ok(())
+    }
+
+    /// The path of a znode of the source below the parent that it has in the ensemble.
+    fn target_path(&self, path: &str) -> String {
+        let moved =
+            split(path).and_then(|(parent, name)| Some((self.new_paths.get(parent)?, name)));
+        moved.map_or_else(|| path.to_owned(), |(parent, name)| join(parent, name))
+    }
+
+    fn source(&self, path: &str) -> NodeRef<'a> {
+        self.tree.get(path).expect("the path is from the source")
+    }
+}

@@ -1,0 +1,177 @@
+//! `zk restore --subtree` loses no znode in silence, and keeps the order of sequential znodes.
+
+use std::ops::Range;
+
+use zk_client::{Client, ErrorKind};
+
+use super::backup::BackupFixture;
+
+const RESTORE: &str = "restore b --subtree /q";
+
+/// Appends items with the data `{name}{number}` to the queue.
+async fn add_items(zk: &Client, name: &str, numbers: Range<usize>) {
+    let mut txn = zk.txn();
+    for number in numbers {
+        txn = txn.op(zk
+            .create("/q/item-", format!("{name}{number}"))
+            .sequential());
+    }
+    txn.await.unwrap();
+}
+
+/// The data of the items, in the order of their names.
+async fn read_items(zk: &Client) -> Vec<String> {
+    let mut items = Vec::new();
+    for name in zk.child_pages("/q").names().await.unwrap().names {
+        let data = zk.get(format!("/q/{name}")).await.unwrap().data;
+        items.push(String::from_utf8(data.to_vec()).unwrap());
+    }
+    items
+}
+
+fn items(name: &str, numbers: Range<usize>) -> Vec<String> {
+    numbers.map(|number| format!("{name}{number}")).collect()
+}
+
+/// A backup has a queue with this many items, and the ensemble has lost the queue.
+async fn with_deleted_queue(count: usize) -> BackupFixture {
+    let test = BackupFixture::start().await;
+    test.client.create("/q", "").await.unwrap();
+    add_items(&test.client, "old", 0..count).await;
+    test.back_up("b").await.text();
+    test.zk("deleteall /q").await.text();
+    test
+}
+
+#[tokio::test]
+async fn items_whose_numbers_are_in_use_return_only_with_new_numbers() {
+    // The newer items have some of the old numbers, or all. Their data may equal the old data.
+    for (name, count) in [("new", 3), ("new", 12), ("old", 3)] {
+        let test = with_deleted_queue(10).await;
+        let zk = &test.client;
+        zk.create("/q", "").await.unwrap();
+        add_items(zk, name, 0..count).await;
+        for policy in ["fail", "keep", "overwrite"] {
+            let run = test.zk(&format!("{RESTORE} --existing {policy}")).await;
+            run.assert_exit(1, "--renumber");
+            assert!(
+                run.out.contains("conflict /q: 10 sequential"),
+                "{}",
+                run.out
+            );
+        }
+        let renumber = format!("{RESTORE} --existing keep --renumber");
+        let plan = test.zk(&format!("{renumber} --dry-run")).await;
+        assert!(plan.text().contains("renumber /q: 10 sequential"));
+        assert_eq!(read_items(zk).await, items(name, 0..count));
+
+        let run = test.zk(&renumber).await;
+        let first = format!("Restored /q/item-0000000000 as /q/item-{count:010}\n");
+        assert!(run.text().contains(&first), "{}", run.out);
+        add_items(zk, "later", 0..1).await;
+        let expected = [(name, count), ("old", 10), ("later", 1)];
+        let expected = expected.map(|(name, count)| items(name, 0..count));
+        assert_eq!(read_items(zk).await, expected.concat());
+    }
+}
+
+#[tokio::test]
+async fn the_items_of_a_client_that_writes_during_the_restore_follow_the_restored_ones() {
+    let test = with_deleted_queue(300).await;
+    let zk = &test.client;
+    let mut added = 0;
+    let produce = async {
+        loop {
+            let create = zk.create("/q/item-", format!("new{added}")).sequential();
+            match create.await {
+                Ok(_) => added += 1,
+                Err(error) => assert_eq!(error.kind(), ErrorKind::NoNode),
+            }
+        }
+    };
+    let run = tokio::select! {
+        run = test.zk(RESTORE) => run,
+        () = produce => unreachable!(),
+    };
+    run.text();
+    add_items(zk, "later", 0..1).await;
+    let seen = read_items(zk).await;
+    let new = items("new", 0..seen.len() - 301);
+    assert!(new.len() >= added);
+    assert_eq!(
+        seen,
+        [items("old", 0..300), new, items("later", 0..1)].concat()
+    );
+}
+
+#[tokio::test]
+async fn a_second_run_completes_the_first_and_duplicates_nothing() {
+    let test = with_deleted_queue(5).await;
+    test.zk(RESTORE).await.text();
+    test.zk("delete /q/item-0000000004").await.text();
+    test.zk(RESTORE).await.assert_exit(1, "see --existing");
+    let run = test.zk(&format!("{RESTORE} --existing keep")).await;
+    run.assert_exit(0, "only one version");
+    assert!(run.out.contains("keep /q: 4 sequential"), "{}", run.out);
+    assert_eq!(read_items(&test.client).await, items("old", 0..5));
+}
+
+#[tokio::test]
+async fn a_single_item_raises_the_counter_of_its_parent() {
+    let test = with_deleted_queue(5).await;
+    test.zk("create /q").await.text();
+    test.zk(&format!("{RESTORE}/item-0000000003")).await.text();
+    add_items(&test.client, "new", 0..4).await;
+    let expected = [items("old", 3..4), items("new", 0..4)].concat();
+    assert_eq!(read_items(&test.client).await, expected);
+}
+
+#[tokio::test]
+async fn a_renumbered_znode_takes_its_children_and_its_acl_along() {
+    let test = BackupFixture::start().await;
+    for line in [
+        "create /q",
+        "create -s /q/job- old",
+        "create /q/job-0000000000/parts",
+        "create -s /q/job-0000000000/parts/ part",
+        "setAcl /q/job-0000000000 world:anyone:rda",
+        "backup b",
+        "deleteall /q",
+        "create /q",
+        "create -s /q/job- new",
+        "restore b --subtree /q --existing keep --renumber",
+    ] {
+        test.zk(line).await.text();
+    }
+    for (line, expected) in [
+        ("ls /q/job-0000000000", "[]\n"),
+        ("get /q/job-0000000001/parts/0000000000", "part\n"),
+        ("getAcl /q/job-0000000001", "'world,'anyone\n: dra\n"),
+    ] {
+        assert_eq!(test.zk(line).await.text(), expected, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn the_plan_names_each_znode_of_which_only_one_version_remains() {
+    let test = BackupFixture::start().await;
+    for line in ["create /q", "create /q/a old", "create /q/b", "backup b"] {
+        test.zk(line).await.text();
+    }
+    for line in ["set /q/a new", "delete /q/b"] {
+        test.zk(line).await.text();
+    }
+    for (policy, code, action, data) in [
+        ("fail", 1, "conflict", "new\n"),
+        ("keep", 0, "keep", "new\n"),
+        ("overwrite", 0, "overwrite", "old\n"),
+    ] {
+        let run = test.zk(&format!("{RESTORE} --existing {policy}")).await;
+        run.assert_exit(code, "/q");
+        let line = format!("  {action} /q/a: it exists with other data\n");
+        assert!(run.out.contains(&line), "{}", run.out);
+        assert_eq!(test.zk("get /q/a").await.text(), data);
+        let is_restored = test.client.exists("/q/b").await.unwrap().is_some();
+        assert_eq!(is_restored, code == 0, "{policy}");
+    }
+}
