@@ -21,7 +21,7 @@ use super::{
     get_ephemerals_request, reconfig_request, remove_watches_request, set_acl_request, set_data_op,
     set_data_request, strings, sync_request,
 };
-use crate::{AuthConfig, CoreConfig, Effect};
+use crate::{AdminAccess, AuthConfig, CoreConfig, Effect};
 
 /// The parent and the znode. Both have the same ACL.
 const PARENT: &str = "/p";
@@ -392,6 +392,26 @@ fn a_reconfig_is_refused_while_reconfig_is_disabled() {
     assert_eq!(reply, Err(ErrorCode::RECONFIG_DISABLED));
 }
 
+/// The caller of the core checks a snapshot request with this query, and reads the bytes itself.
+#[test]
+fn only_an_administrator_of_every_znode_has_access_to_a_snapshot() {
+    for granted @ (_, _, is_held) in ACL_IDENTITIES {
+        for perms in [Perms::READ | Perms::WRITE, Perms::ADMIN] {
+            let fixture = AclFixture::new(perms.0, granted, false);
+            let core = &fixture.world.server;
+            let expected = if is_held && perms == Perms::ADMIN {
+                AdminAccess::OpenTree
+            } else {
+                AdminAccess::OpenRoot
+            };
+            let access = core.admin_access_of_connection(fixture.requester.conn);
+            assert_eq!(access, expected, "{granted:?} with {perms:?}");
+            let access = core.admin_access_of_connection(fixture.admin.conn);
+            assert_eq!(access, AdminAccess::WholeTree);
+        }
+    }
+}
+
 #[test]
 fn the_table_contains_every_operation() {
     let mut known: Vec<OpCode> = requests_with_perms(&[])
@@ -415,6 +435,7 @@ fn the_table_contains_every_operation() {
         OpCode::SASL,
         OpCode::CLOSE_SESSION,
         OpCode::RECONFIG,
+        OpCode::SNAPSHOT,
         OpCode::NOTIFICATION,
         OpCode::CHECK,
         OpCode::DELETE_CONTAINER,
