@@ -303,6 +303,11 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
         ErrorKind::Server(ErrorCode::RECONFIG_DISABLED) => {
             "set reconfigEnabled=true on the servers".to_owned()
         }
+        ErrorKind::Server(ErrorCode::NEW_CONFIG_NO_QUORUM) => {
+            "each new voter must run with exactly its line, a voter keeps its hosts, and a quorum \
+             must follow the leader; the leader's log has the reason"
+                .to_owned()
+        }
         ErrorKind::RequestTooLong { .. } => {
             "if the servers accept longer requests, set jute.maxbuffer=BYTES in the file of \
              --client-configuration"

@@ -164,7 +164,8 @@ define_pathless_operation! {
 }
 
 define_pathless_operation! {
-    /// Changes the members of the ensemble. Returns the new configuration.
+    /// Changes the members of the ensemble. Returns the new configuration. Start a new voter first:
+    /// `zk-server` adds it only if it follows the leader under exactly the requested line.
     ///
     /// ```
     /// # zk_testkit::run_example(async |zk, _| {
