@@ -8,8 +8,8 @@ use super::is_reconfig_zxid;
 /// An event that can change the memberships. The [module](super) has the rules.
 #[derive(Debug, Clone)]
 pub enum MembershipEvent<'a> {
-    /// The server has read its history from the disk: at its start, after a truncation, or after
-    /// a leader's snapshot.
+    /// The server has read its history from the disk: at its start, after a truncation, after a
+    /// leader's snapshot, or before an election.
     Recovered(HistoryEnd),
     /// This server leads, and has chosen this epoch.
     EpochChosen(u32),

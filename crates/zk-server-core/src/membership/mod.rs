@@ -17,7 +17,7 @@
 //! | Row | [Event](MembershipEvent) | Condition | Result |
 //! |---|---|---|---|
 //! | 1 | any | reconfig is disabled, and the history has none | nothing |
-//! | 2 | `Recovered` | the log ends before the proposal, in its epoch | drop the proposal |
+//! | 2 | `Recovered` | the log ends before the proposal, and no later epoch is current | drop the proposal |
 //! | 3 | `Recovered` | the history passes the proposal without containing it | drop the proposal |
 //! | 4 | `Recovered` | | activate the history's last committed reconfig, propose a later one |
 //! | 5 | `EpochChosen` | no membership has a version | propose the active one with a version |
@@ -199,6 +199,17 @@ impl MembershipState {
         self.is_dynamic().then(|| self.active().to_string())
     }
 
+    /// Whether this server, as a leader, accepts a learner whose active membership has `version`.
+    /// The learner may already use a membership that this server has only logged.
+    ///
+    /// A version that no reconfig made is not in the history, so an old file can have taken it from
+    /// this server. That is harmless unless the votes have announced other members.
+    #[must_use]
+    pub fn accepts_learner_version(&self, version: Zxid) -> bool {
+        version <= self.latest().version()
+            || !is_reconfig_zxid(version) && self.known.announced.is_none()
+    }
+
     /// Whether the server is a member of the active membership or of the proposed one.
     pub(crate) fn is_member(&self, id: ServerId) -> bool {
         let memberships = [self.active(), self.latest()];
@@ -235,10 +246,10 @@ impl MembershipState {
         let Some(zxid) = self.proposed_reconfig() else {
             return MembershipChange::None;
         };
-        // The membership reaches the disk first, so a crash can lose its transaction. This server
-        // never acknowledged that transaction. If the server has acknowledged a later leader since,
-        // the membership stays, because that leader may have proposed it again.
-        let is_unlogged = zxid > history.last_zxid && zxid.epoch() == history.current_epoch;
+        // The membership arrives first, so a crash or a lost link can lose its transaction. This
+        // server never acknowledged that transaction. If the server has acknowledged a later leader
+        // since, the membership stays, because that leader may have proposed it again.
+        let is_unlogged = zxid > history.last_zxid && zxid.epoch() >= history.current_epoch;
         // The server crashed after it had replaced the history, and before it had replaced the
         // membership file. The reconfig was never committed.
         let last_reconfig = history.last_reconfig().map(EnsembleConfig::version);

@@ -102,6 +102,7 @@ fn row_02_recovery_drops_a_proposal_that_was_never_logged() {
     state(FIRST, Some(SECOND))
         .check(Recovered(history((1, 4), 2, FIRST)), FIRST, Some(SECOND))
         .check(Recovered(history((1, 4), 1, FIRST)), FIRST, None);
+    state(FIRST, Some(THIRD)).check(Recovered(history((1, 4), 1, FIRST)), FIRST, None);
     let empty = Recovered(history((0, 0), 1, FROM_FILE));
     state(FROM_FILE, Some(FIRST)).check(empty, FROM_FILE, Some(FIRST));
 }

@@ -729,6 +729,7 @@ impl QuorumPeer {
             last, self.state.flushed_zxid,
             "the tree and the log end with the same transaction"
         );
+        self.state.on_recovered(replica, None, now);
         self.state.forget_id_without_data();
         let is_incomplete = self.state.history.is_incomplete;
         let lacks_data = is_incomplete || self.guard.awaits_data(&self.state.own_history());

@@ -172,11 +172,10 @@ impl MemberState {
         }
     }
 
-    /// Whether this server accepts a learner that sends `info`. The learner may already use a
-    /// membership that this server has logged and does not know to be committed.
+    /// Whether this server accepts a learner that sends `info`.
     pub(crate) fn accepts_learner(&self, info: &LearnerInfo) -> bool {
         info.protocol_version >= PROTOCOL_VERSION
-            && info.config_version <= self.membership.latest().version()
+            && self.membership.accepts_learner_version(info.config_version)
             && info.server != self.id
             && (info.history.as_ref()).is_none_or(|theirs| {
                 self.own_history()
@@ -329,8 +328,7 @@ impl MemberState {
         }
     }
 
-    /// Handles the history that the server has read from its disk: at its start, after a
-    /// truncation, or after a leader's snapshot.
+    /// Lets the memberships follow the history on disk. The tree must contain the whole log.
     pub(crate) fn on_recovered(
         &mut self,
         replica: &mut Replica,

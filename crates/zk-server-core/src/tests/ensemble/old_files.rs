@@ -53,3 +53,12 @@ fn a_quorum_of_the_first_file_elects_no_leader() {
         ensemble.assert_state(id, ServerState::Looking);
     }
 }
+
+/// The first leader has given the membership a version, which is only in the files.
+#[test]
+fn a_server_with_the_first_file_can_lead_before_any_reconfig() {
+    let mut ensemble = with_reconfig_enabled(2, 0);
+    restart_with_first_file(&mut ensemble, &[ServerId(2)]);
+    assert_eq!(ensemble.leader(), ServerId(2));
+    ensemble.assert_voters(&[1, 2]);
+}
