@@ -148,13 +148,6 @@ impl<O: RecoveryObserver> WorkerHost for ServerStorageHost<O> {
         restorer.finish()
     }
 
-    fn store_snapshot_membership(&mut self, (state, _): &Self::State) -> Result<(), DataError> {
-        match (&mut self.membership, state.tree.config()) {
-            (Some(files), Some(config)) => Ok(files.save_as_proposed(&config)?),
-            _ => Ok(()),
-        }
-    }
-
     fn store_membership(
         &mut self,
         active_config: &EnsembleConfig,

@@ -54,16 +54,6 @@ pub trait WorkerHost {
     /// Why this server cannot use the state. The server must stop.
     fn finish_restore(&self, restorer: Self::Restorer) -> Result<Self::State, Self::Error>;
 
-    /// Stores the membership that a leader's snapshot contains, as a proposed one.
-    ///
-    /// The worker calls this before the snapshot replaces the history. Otherwise a crash could
-    /// leave the new history with an older membership, and this server could elect a leader that
-    /// the others do not know.
-    ///
-    /// # Errors
-    /// Why the membership is not on disk. The server must stop.
-    fn store_snapshot_membership(&mut self, state: &Self::State) -> Result<(), Self::Error>;
-
     /// Stores the active membership and the proposed one.
     ///
     /// # Errors
@@ -227,11 +217,6 @@ impl<H: WorkerHost> StorageWorker<H> {
             closed_log_zxid: Zxid::ZERO,
             sync_finding: None,
         }
-    }
-
-    /// The host, which builds the state and keeps the membership.
-    pub const fn host(&self) -> &H {
-        &self.host
     }
 
     /// The epochs on disk, if this server is a member of an ensemble.
@@ -445,7 +430,6 @@ impl<H: WorkerHost> StorageWorker<H> {
             install.explain(reason);
         }
         let state = self.host.finish_restore(restorer)?;
-        self.host.store_snapshot_membership(&state)?;
         let tag = install.tag();
         let recovered = install.finish().map_err(JobError::from)?;
         if let Some(tag) = tag {

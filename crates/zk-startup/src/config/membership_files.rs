@@ -129,24 +129,6 @@ impl MembershipFiles {
         }
     }
 
-    /// Writes the membership that belongs to a leader's snapshot as a proposal, if it is newer than
-    /// the known ones. The server writes it before the snapshot. With the snapshot and the earlier
-    /// members, this server could elect a leader that the other servers do not know.
-    ///
-    /// # Errors
-    /// The same errors as [`save`](Self::save).
-    pub(crate) fn save_as_proposed(
-        &mut self,
-        config: &EnsembleConfig,
-    ) -> Result<(), MembershipFileError> {
-        let version = config.version();
-        if version > self.active && self.proposed.is_none_or(|proposed| version > proposed) {
-            self.write_proposed(config)?;
-            self.proposed = Some(version);
-        }
-        Ok(())
-    }
-
     /// Writes the memberships: first the active one, then the proposed one. In the other order, a
     /// crash could leave a proposal without the membership before it.
     ///

@@ -17,7 +17,7 @@ use crate::common::{
     config_with_log_dir, data_path, disk_with_three_epochs, file_checksums, file_name, flip_bit,
     set_aside_copies, txn_record,
 };
-use crate::worker::RecordingHost;
+use crate::worker::TestHost;
 
 const HISTORY: [i64; 4] = [EPOCH_1 + 1, EPOCH_1 + 2, EPOCH_1 + 3, EPOCH_3 + 1];
 fn tag() -> HistoryTag {
@@ -28,7 +28,7 @@ fn tag() -> HistoryTag {
 pub(crate) struct RecoveredMember {
     pub(crate) history: Vec<i64>,
     report: RecoveryReport,
-    pub(crate) worker: StorageWorker<RecordingHost>,
+    pub(crate) worker: StorageWorker<TestHost>,
 }
 
 impl RecoveredMember {
@@ -53,7 +53,7 @@ pub(crate) fn start_without_leader(
     Ok(RecoveredMember {
         history: state.history(),
         report: recovered.report,
-        worker: StorageWorker::new(RecordingHost::default(), recovered.log, Some(epochs)),
+        worker: StorageWorker::new(TestHost::default(), recovered.log, Some(epochs)),
     })
 }
 

@@ -15,7 +15,7 @@ use crate::common::{
     data_path, encode_snapshot, set_aside_copies, txn_record, zxids_in_copy,
 };
 use crate::repair::start_without_leader;
-use crate::worker::RecordingHost;
+use crate::worker::TestHost;
 
 const OLD_HISTORY: [i64; 2] = [EPOCH_1 + 1, EPOCH_1 + 2];
 const NEW_ZXID: i64 = EPOCH_5 + 1;
@@ -166,7 +166,7 @@ fn receive_snapshot(disk: &MemoryFileSystem, config: &StorageConfig) -> Outcome 
     let server = StorageServer::start_with(disk, config.clone());
     let recovered = server.map_err(|error| format!("{error:?}"))?.recovered;
     let epochs = recovered.epochs.load()?;
-    let mut worker = StorageWorker::new(RecordingHost::default(), recovered.log, Some(epochs));
+    let mut worker = StorageWorker::new(TestHost::default(), recovered.log, Some(epochs));
     worker.lend_snapshot_store(recovered.snapshots);
     worker.perform_job(StorageJob::ReceiveSnapshot {
         zxid: Zxid(NEW_ZXID),

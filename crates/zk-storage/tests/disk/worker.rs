@@ -15,14 +15,11 @@ use crate::common::{
 
 type BoxedError = Box<dyn std::error::Error>;
 
-/// Records which files existed when the membership was written.
-#[derive(Debug, Default)]
-pub(crate) struct RecordingHost {
-    disk: MemoryFileSystem,
-    files_at_membership_write: Option<Vec<std::path::PathBuf>>,
-}
+/// A host without membership files.
+#[derive(Debug)]
+pub(crate) struct TestHost;
 
-impl WorkerHost for RecordingHost {
+impl WorkerHost for TestHost {
     type Restorer = TestState;
     type State = TestState;
     type View = ();
@@ -36,11 +33,6 @@ impl WorkerHost for RecordingHost {
         Ok(state)
     }
 
-    fn store_snapshot_membership(&mut self, _: &TestState) -> Result<(), BoxedError> {
-        self.files_at_membership_write = Some(self.disk.paths());
-        Ok(())
-    }
-
     fn store_membership(
         &mut self,
         _: &EnsembleConfig,
@@ -50,20 +42,14 @@ impl WorkerHost for RecordingHost {
     }
 }
 
-pub(crate) fn start_worker(
-    disk: &MemoryFileSystem,
-) -> (StorageWorker<RecordingHost>, SnapshotStore) {
+pub(crate) fn start_worker(disk: &MemoryFileSystem) -> (StorageWorker<TestHost>, SnapshotStore) {
     let recovered = StorageServer::start(disk).recovered;
     let epochs = recovered.epochs.load().unwrap();
-    let files = RecordingHost {
-        disk: disk.clone(),
-        files_at_membership_write: None,
-    };
-    let worker = StorageWorker::new(files, recovered.log, Some(epochs));
+    let worker = StorageWorker::new(TestHost, recovered.log, Some(epochs));
     (worker, recovered.snapshots)
 }
 
-fn start_receiving_snapshot(disk: &MemoryFileSystem, zxid: Zxid) -> StorageWorker<RecordingHost> {
+fn start_receiving_snapshot(disk: &MemoryFileSystem, zxid: Zxid) -> StorageWorker<TestHost> {
     let (mut worker, snapshots) = start_worker(disk);
     worker.lend_snapshot_store(snapshots);
     let job = StorageJob::ReceiveSnapshot {
@@ -75,7 +61,7 @@ fn start_receiving_snapshot(disk: &MemoryFileSystem, zxid: Zxid) -> StorageWorke
     worker
 }
 
-fn append(worker: &mut StorageWorker<RecordingHost>, zxids: &[i64]) {
+fn append(worker: &mut StorageWorker<TestHost>, zxids: &[i64]) {
     let txn = |&zxid: &i64| (Zxid(zxid), txn_record(zxid, 10).to_bytes());
     let job = StorageJob::Append(zxids.iter().map(txn).collect());
     let last = zxids.last().copied().map(Zxid);
@@ -112,18 +98,6 @@ fn a_restart_finds_the_installed_snapshot_and_later_transactions() {
     };
     assert_eq!(state.snapshot, Some((zxid, trailer)));
     assert!(before.iter().any(|path| disk.content(path).is_none()));
-}
-
-#[test]
-fn the_membership_is_written_before_the_history_is_replaced() {
-    let disk = disk_with_three_epochs();
-    let before = disk.paths();
-    let mut worker = start_receiving_snapshot(&disk, Zxid(EPOCH_5));
-    let stream = encode_snapshot(&TestState::sample());
-    worker.feed_snapshot(stream.into()).unwrap().unwrap();
-    worker.perform_job(StorageJob::InstallSnapshot).unwrap();
-    let there = worker.host().files_at_membership_write.clone().unwrap();
-    assert!(before.iter().all(|path| there.contains(path)), "{there:?}");
 }
 
 #[test]
