@@ -61,8 +61,8 @@ pub enum FromLeader {
         /// The active membership, as in [`Diff`](Self::Diff).
         active_config: Option<String>,
     },
-    /// HISTORY (1000): the id of the leader's history. It precedes SNAP and NEWLEADER, and is sent
-    /// again when its stage changes. Apache's servers neither send nor receive it.
+    /// HISTORY (1000): the tag of the leader's history. It precedes DIFF, TRUNC and SNAP, and is
+    /// sent again when it changes. Apache's servers neither send nor receive it.
     History(HistoryTag),
     /// NEWLEADER (10): the learner must have everything before this packet on disk before it
     /// acknowledges it.

@@ -36,7 +36,7 @@ pub(super) struct SyncPhase {
     /// Whether the leader accepts extensions, and reports of clients that have disconnected.
     has_extensions: bool,
     stage: SyncStage,
-    /// The tag that the leader has sent before its snapshot.
+    /// The tag that the leader has sent before its history, until this server stores it.
     leader_tag: Option<HistoryTag>,
     proposals: PendingProposals,
 }
@@ -218,10 +218,12 @@ impl SyncPhase {
                 ctx.member.lost_zxid = Some(header.zxid);
             }
             ctx.member.needs_snapshot = true;
-            SyncProgress::NeedsSnapshot
-        } else {
-            SyncProgress::InProgress
+            return SyncProgress::NeedsSnapshot;
         }
+        if let Some(tag) = self.leader_tag.take() {
+            ctx.member.store_history_tag(ctx.replica, tag);
+        }
+        SyncProgress::InProgress
     }
 
     /// Handles a packet that follows DIFF, TRUNC or SNAP.

@@ -78,7 +78,7 @@ impl SyncSource<'_> {
                     active_config,
                 };
                 let packets = encode_diff(&start, ctx.replica.history.recent.txns_after(peer));
-                send_diff(ctx.replica, link, packets);
+                send_diff(ctx, learner, link, packets);
             }
             SyncPlan::Trunc(to) => {
                 let (zxid, common) = (to, ctx.replica.history.header_of(to));
@@ -89,7 +89,7 @@ impl SyncSource<'_> {
                     active_config,
                 };
                 let packets = encode_diff(&start, ctx.replica.history.recent.txns_after(to));
-                send_diff(ctx.replica, link, packets);
+                send_diff(ctx, learner, link, packets);
             }
             // The log on disk may lack the newest committed transactions. They must be in memory
             // then.
@@ -125,11 +125,6 @@ impl SyncSource<'_> {
         link: QuorumLink,
     ) {
         let mut packets = BytesMut::new();
-        if learner.history.is_some()
-            && let Some(tag) = ctx.member.history.tag.clone()
-        {
-            FromLeader::History(tag).encode(&mut packets);
-        }
         let new_leader = FromLeader::NewLeader {
             zxid: Zxid::of_epoch(self.epoch),
             config: ctx.member.membership.latest().to_string(),
@@ -180,7 +175,7 @@ impl SyncSource<'_> {
                 active_config,
             };
             let lacking = lacking.chain(&from_memory);
-            send_diff(ctx.replica, link, encode_diff(&start, lacking));
+            send_diff(ctx, learner, link, encode_diff(&start, lacking));
             for packets in held {
                 send_packets(ctx.replica, link, packets);
             }
@@ -211,19 +206,29 @@ fn encode_diff<'a>(first: &FromLeader, txns: impl Iterator<Item = &'a (Zxid, Byt
     packets.freeze()
 }
 
-fn send_diff(replica: &mut Replica, link: QuorumLink, packets: Bytes) {
-    replica.counters.diffs_sent += 1;
-    send_packets(replica, link, packets);
-}
-
-fn send_snapshot(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: QuorumLink) {
-    // The learner installs both together. With the data but without its id, a majority would begin
-    // another history.
+/// Sends the tag of the history, if the learner understands it. The tag precedes the history, so
+/// that a crash never leaves a learner with transactions of an unknown id or lineage.
+fn send_history_tag(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: QuorumLink) {
     if learner.history.is_some()
         && let Some(tag) = ctx.member.history.tag.clone()
     {
         send_packets(ctx.replica, link, FromLeader::History(tag).to_bytes());
     }
+}
+
+fn send_diff(
+    ctx: &mut RoleContext<'_>,
+    learner: &LearnerHandler,
+    link: QuorumLink,
+    packets: Bytes,
+) {
+    send_history_tag(ctx, learner, link);
+    ctx.replica.counters.diffs_sent += 1;
+    send_packets(ctx.replica, link, packets);
+}
+
+fn send_snapshot(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: QuorumLink) {
+    send_history_tag(ctx, learner, link);
     let view = ctx.replica.snapshot_view();
     let (zxid, active_config) = (view.zxid, ctx.member.membership.text_for_learners());
     send_packets(
