@@ -218,13 +218,6 @@ impl Quorums {
             .any(|membership| membership.is_quorum_by(&has_acked))
     }
 
-    /// Whether the voters for which `has_acked` returns `true` are a quorum of the announced
-    /// membership.
-    #[must_use]
-    pub fn is_announced_quorum_by(&self, has_acked: impl Fn(ServerId) -> bool) -> bool {
-        (self.announced.as_ref()).is_some_and(|membership| membership.is_quorum_by(has_acked))
-    }
-
     /// Like [`Membership::can_begin_epoch`], for every membership. An earlier leader that did not
     /// know the reconfig needed a quorum of only one. The announced one does not count.
     #[must_use]
@@ -242,7 +235,8 @@ impl Quorums {
         self.active_and_proposed().chain(&self.announced)
     }
 
-    fn active_and_proposed(&self) -> impl Iterator<Item = &Membership> {
+    /// The memberships of which each decision needs a quorum.
+    pub fn active_and_proposed(&self) -> impl Iterator<Item = &Membership> {
         core::iter::once(&self.active).chain(&self.proposed)
     }
 }
@@ -380,7 +374,7 @@ mod tests {
             !quorums.is_joint_quorum_by(|id| [1].contains(&id.0))
                 && !quorums.is_either_quorum_by(|id| id == ServerId(1))
         );
-        assert!(quorums.is_announced_quorum_by(|id| id == ServerId(1)));
+        assert!(quorums.announced().unwrap().is_quorum(&server_ids(&[1])));
         quorums.set_announced(Some(&config(&participant_lines(&[4]))));
         assert_eq!(quorums.voters(), &server_ids(&[1, 2, 3, 4]));
         assert!(quorums.is_joint_quorum_by(|id| [1, 2].contains(&id.0)));

@@ -131,6 +131,7 @@ use zk_proto::quorum::{NOTIFICATION_VERSION, Notification, ServerRole, ServerSta
 use zk_proto::{ServerId, Zxid};
 
 use crate::membership::{MembershipChange, MembershipEvent, MembershipState};
+use crate::quorum::Membership;
 use peers::ElectionPeers;
 use vote::ReceivedVote;
 pub use vote::Vote;
@@ -657,9 +658,10 @@ impl Election {
         let quorums = membership.election_quorums();
         let is_later = |reconfig: Zxid| vote.epoch > i64::from(reconfig.epoch());
         let may_be_dropped = membership.proposed_reconfig().is_some_and(is_later);
+        let can_elect = |voters: &Membership| self.peers.can_elect_in(voters, vote, &is_in);
         vote.leader != self.config.me
-            && (quorums.is_announced_quorum_by(&is_in)
-                || may_be_dropped && quorums.active().is_quorum_by(&is_in))
+            && (quorums.announced().is_some_and(can_elect)
+                || may_be_dropped && can_elect(quorums.active()))
     }
 
     /// Whether this server may vote for `leader`. For another server, the announced membership is

@@ -6,7 +6,7 @@ use core::time::Duration;
 use zk_proto::ServerId;
 
 use super::vote::{ReceivedVote, Vote};
-use crate::quorum::Quorums;
+use crate::quorum::{Membership, Quorums};
 
 /// How many non-voters (servers that vote in no known membership) an election remembers. It does
 /// not answer any others.
@@ -73,18 +73,30 @@ impl ElectionPeers {
         self.get(id)?.last_vote.as_ref()
     }
 
-    /// Whether the supporters of `vote` can elect its candidate. Incomplete voters do not vote, but
-    /// they can complete a quorum, because they will copy the candidate's data. An empty candidate
-    /// may have lost its data too.
+    /// Whether the supporters of `vote` can elect its candidate in the active and the proposed
+    /// membership.
     pub(super) fn can_elect(
         &self,
         quorums: &Quorums,
         vote: &Vote,
         is_supporter: impl Fn(ServerId) -> bool,
     ) -> bool {
+        let mut memberships = quorums.active_and_proposed();
+        memberships.all(|voters| self.can_elect_in(voters, vote, &is_supporter))
+    }
+
+    /// Whether the supporters of `vote` can elect its candidate in one membership. Incomplete
+    /// voters do not vote, but they can complete a quorum, because they will copy the candidate's
+    /// data. An empty candidate may have lost its data too.
+    pub(super) fn can_elect_in(
+        &self,
+        voters: &Membership,
+        vote: &Vote,
+        is_supporter: impl Fn(ServerId) -> bool,
+    ) -> bool {
         let will_copy =
             |id| !vote.is_empty() && self.last_vote(id).is_some_and(|last| last.is_incomplete);
-        quorums.can_begin_epoch(|id| is_supporter(id) || will_copy(id), &is_supporter)
+        voters.can_begin_epoch(|id| is_supporter(id) || will_copy(id), &is_supporter)
     }
 
     pub(super) fn get_mut(&mut self, id: ServerId) -> Option<&mut ElectionPeer> {

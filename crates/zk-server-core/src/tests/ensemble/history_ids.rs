@@ -294,3 +294,22 @@ fn two_voters_stop_if_one_is_incomplete_and_the_other_is_empty() {
     ensemble.assert_nobody_serves();
     assert_eq!(ensemble.stopped[&SECOND], HistoryConflict::LostData(FIRST));
 }
+
+/// The intact voters are half of the voters only in the newer membership.
+#[test]
+fn a_voter_that_missed_a_reconfig_helps_an_incomplete_one_to_copy() {
+    let mut ensemble = with_reconfig_enabled(4, 0);
+    let (_, mut client) = ensemble.connect_to_leader();
+    ensemble.call_ok(&mut client, remove_server_request(ServerId(4)));
+    ensemble.run_for(SETTLE_TIME);
+    ensemble.kill(FIRST);
+    let (_, mut client) = ensemble.connect_to_leader();
+    ensemble.call_ok(&mut client, add_voter_request(ServerId(4)));
+    ensemble.run_for(SETTLE_TIME);
+    ensemble.lose_power();
+    let config = ensemble.disk(SECOND).config.clone();
+    ensemble.wipe([SECOND]);
+    ensemble.disk_mut(SECOND).config = config;
+    ensemble.start_and_settle([FIRST, SECOND, ServerId(4)]);
+    ensemble.assert_voters(&[1, 2, 3, 4]);
+}
