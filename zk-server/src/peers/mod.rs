@@ -32,8 +32,8 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::info;
-use zk_proto::ServerId;
-use zk_proto::quorum::{Address, EnsembleServer, ServerAddress, ServerRole};
+use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer, ServerAddress, ServerRole};
+use zk_proto::{ServerId, Zxid};
 use zk_server_core::LearnerPort;
 use zk_server_core::membership::KnownMemberships;
 
@@ -81,6 +81,19 @@ impl PeerPort {
     }
 }
 
+/// Whether a membership comes from a leader. An operator writes one without a version.
+fn has_version(config: &EnsembleConfig) -> bool {
+    config.version() != Zxid::ZERO
+}
+
+fn hosts_of(config: &EnsembleConfig) -> impl Iterator<Item = String> {
+    let addresses = config
+        .servers()
+        .values()
+        .flat_map(EnsembleServer::addresses);
+    addresses.map(|address| address.host.as_str().to_owned())
+}
+
 /// Formats addresses for a log line.
 fn format_addresses(addresses: &[Address]) -> String {
     let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
@@ -106,6 +119,10 @@ pub(crate) struct PeerContext {
     own_id: ServerId,
     /// The memberships that the core has last reported.
     members: Mutex<KnownMemberships>,
+    /// The hosts that an operator has written into this server's file, and that no membership of a
+    /// leader has listed since the start. They may connect even if the data overrides the file, so
+    /// that a reconfig can add them.
+    configured_hosts: Mutex<HashSet<String>>,
     /// The addresses of this server. It keeps them after it has been removed from the ensemble.
     own_server: watch::Sender<EnsembleServer>,
     pub(crate) config: QuorumConfig,
@@ -185,7 +202,9 @@ impl PeerContext {
         let (from_leader, leader) = mpsc::channel(MESSAGES_WAITING_MAX);
         let quorum = &config.quorum;
         let connect_limit = quorum.connect_limit.map_or(quorum.init_limit, u32::from);
+        let configured = Some(&membership.ensemble).filter(|config| !has_version(config));
         let peers = Self {
+            configured_hosts: Mutex::new(configured.into_iter().flat_map(hosts_of).collect()),
             own_id: membership.id,
             own_server: watch::Sender::new(membership.own_server().clone()),
             members: Mutex::new(membership.to_known()),
@@ -239,14 +258,11 @@ impl PeerContext {
         !self.addresses(id, PeerPort::Quorum).is_empty()
     }
 
-    /// The hosts of all members.
+    /// The hosts of all members, and of the servers that only this server's file lists.
     fn hosts(&self) -> HashSet<String> {
-        let members = self.members();
-        let servers = members.all().flat_map(|config| config.servers().values());
-        let addresses = servers.flat_map(EnsembleServer::addresses);
-        addresses
-            .map(|address| address.host.as_str().to_owned())
-            .collect()
+        let mut hosts = lock(&self.configured_hosts).clone();
+        hosts.extend(self.members().all().flat_map(hosts_of));
+        hosts
     }
 
     /// The addresses on which this server listens.
@@ -275,6 +291,12 @@ impl PeerContext {
                 let before = std::mem::replace(own, line.clone());
                 before != *own
             });
+        }
+        // From now on, the membership alone decides about these hosts. So a removal excludes them.
+        for config in known.all().filter(|config| has_version(config)) {
+            for host in hosts_of(config) {
+                lock(&self.configured_hosts).remove(&host);
+            }
         }
         *self.members() = known;
         moved_client_ports
@@ -413,5 +435,50 @@ impl PeerContext {
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The servers from 1 to `count`, on the hosts `zk1`, `zk2` and so on.
+    fn members(count: i64, version: i64) -> EnsembleConfig {
+        let lines: Vec<_> = (1..=count)
+            .map(|id| format!("server.{id}=zk{id}:1:2"))
+            .collect();
+        let config: EnsembleConfig = lines.join("\n").parse().unwrap();
+        config.with_version(Zxid(version))
+    }
+
+    fn start_with_file(file: EnsembleConfig) -> Arc<PeerContext> {
+        let membership = Membership::new(ServerId(1), file).unwrap();
+        let (peers, _) = PeerContext::new(
+            &Config::default(),
+            &membership,
+            &Arc::default(),
+            &Arc::default(),
+            ServerClock::start(),
+        );
+        peers
+    }
+
+    fn admits_zk3_under(peers: &PeerContext, active: EnsembleConfig) -> bool {
+        peers.set_membership(KnownMemberships::new(active, None));
+        peers.hosts().contains("zk3")
+    }
+
+    #[test]
+    fn a_host_in_the_operators_file_may_connect_until_a_reconfig_removes_it() {
+        let peers = start_with_file(members(3, 0));
+        assert!(admits_zk3_under(&peers, members(2, 5)));
+        assert!(admits_zk3_under(&peers, members(3, 6)));
+        assert!(!admits_zk3_under(&peers, members(2, 7)));
+    }
+
+    #[test]
+    fn a_server_that_has_missed_a_removal_does_not_keep_the_host() {
+        let peers = start_with_file(members(3, 4));
+        assert!(!admits_zk3_under(&peers, members(2, 5)));
     }
 }
