@@ -20,6 +20,7 @@ tests:
       - {series: 'digest_mismatches_count{job="zookeeper", instance="follower"}', values: 0x30}
       - {series: 'set_aside_committed_copies{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'set_aside_damaged_copies{job="zookeeper", instance="leader"}', values: 0x30}
+      - {series: 'disk_space_low{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'election_time_count{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'fsynctime_sum{job="zookeeper", instance="leader"}', values: 0+1000x30}
       - {series: 'fsynctime_count{job="zookeeper", instance="leader"}', values: 0+500x30}
@@ -55,6 +56,7 @@ tests:
       - {series: 'digest_mismatches_count{job="zookeeper", instance="leader"}', values: 0+1x30}
       - {series: 'set_aside_committed_copies{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'set_aside_damaged_copies{job="zookeeper", instance="leader"}', values: 1x30}
+      - {series: 'disk_space_low{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'election_time_count{job="zookeeper", instance="leader"}', values: 0+1x30}
       - {series: 'fsynctime_sum{job="zookeeper", instance="leader"}', values: 0+50000x30}
       - {series: 'fsynctime_count{job="zookeeper", instance="leader"}', values: 0+500x30}
@@ -86,6 +88,7 @@ tests:
           - {labels: '{alertname="ZooKeeperLostCommittedWrites"}', value: 1}
           - {labels: '{alertname="ZooKeeperFilesDamaged"}', value: 1}
           - {labels: '{alertname="ZooKeeperElectsTooOften"}', value: 1}
+          - {labels: '{alertname="ZooKeeperDiskRunsOut"}', value: 1}
           - {labels: '{alertname="ZooKeeperDiskSlow"}', value: 1}
           - {labels: '{alertname="ZooKeeperWritesSlow"}', value: 1}
           - {labels: '{alertname="ZooKeeperRequestsWait"}', value: 1}

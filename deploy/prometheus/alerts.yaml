@@ -58,6 +58,13 @@ groups:
         annotations:
           summary: The server {{ $labels.instance }} took part in {{ $value }} recent elections.
 
+      - alert: ZooKeeperDiskRunsOut
+        expr: disk_space_low{job="zookeeper"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A disk of the server {{ $labels.instance }} will soon be full.
+
       - alert: ZooKeeperDiskSlow
         expr: >-
           rate(fsynctime_sum{job="zookeeper"}[5m])

@@ -38,11 +38,12 @@ use zk_startup::{
     finish_job, write_snapshot,
 };
 use zk_storage::{
-    FinalState, HistoryReader, JobOutcome, LogReadLimits, MARK_SYNC_IDLE_DELAY, ReclaimOutcome,
-    SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError, SnapshotStore,
-    SpaceReclaimer, StorageJob, StorageWorker,
+    FinalState, HistoryReader, IoError, JobOutcome, LogReadLimits, MARK_SYNC_IDLE_DELAY,
+    ReclaimOutcome, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError,
+    SnapshotStore, SpaceReclaimer, StorageJob, StorageWorker, VolumeReport,
 };
 
+use crate::clock::wall_ms;
 use crate::config::{Config, StorageConfig};
 use crate::error::ServerError;
 use crate::peers::SnapshotStream;
@@ -57,6 +58,8 @@ const RECLAIM_INTERVAL: Duration = Duration::from_millis(5);
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which idle threads look for changes that other programs made in the directories.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Least time between two searches for files to delete. Each search lists the directories.
+const TIDY_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The nice value of background threads. If they compete with another thread for a processor, they
 /// get about a quarter of it.
 const BACKGROUND_NICE: i32 = 5;
@@ -169,6 +172,7 @@ impl StorageThread {
         let snapshot_thread = SnapshotThread {
             snapshots,
             config: config.storage.clone(),
+            purged_at: None,
             stats: Arc::clone(stats),
             to_reclaim_thread: to_reclaim_thread.clone(),
             to_loop: to_loop.clone(),
@@ -651,6 +655,7 @@ enum SnapshotJob {
 struct SnapshotThread {
     snapshots: SnapshotStore,
     config: StorageConfig,
+    purged_at: Option<Instant>,
     stats: Arc<ServerStats>,
     to_reclaim_thread: SyncSender<()>,
     to_loop: UnboundedSender<FromStorage>,
@@ -659,16 +664,17 @@ struct SnapshotThread {
 impl SnapshotThread {
     fn run(mut self, jobs: &Receiver<SnapshotJob>) -> Result<(), ServerError> {
         lower_thread_priority();
-        let interval = self.config.purge_interval;
-        self.purge();
-        let mut purged = Instant::now();
+        let purge_interval = self.config.purge_interval.unwrap_or(Duration::MAX);
+        let idle_interval = purge_interval.min(IDLE_CHECK_INTERVAL);
+        let mut tidied_at = Instant::now();
+        let mut pause = Duration::ZERO;
         loop {
-            let wait = interval.map(|interval| interval.saturating_sub(purged.elapsed()));
-            let job = match wait {
-                Some(wait) => jobs.recv_timeout(wait),
-                None => (jobs.recv()).map_err(|_| RecvTimeoutError::Disconnected),
-            };
-            match job {
+            if tidied_at.elapsed() >= pause {
+                self.tidy_directories();
+                tidied_at = Instant::now();
+                pause = idle_interval;
+            }
+            match jobs.recv_timeout(pause.saturating_sub(tidied_at.elapsed())) {
                 Ok(SnapshotJob::Write(view)) => self.write(view)?,
                 Ok(SnapshotJob::LendSnapshots { to, returned }) => {
                     match self.lend_snapshot_store(&to, &returned) {
@@ -677,13 +683,11 @@ impl SnapshotThread {
                         None => return Ok(()),
                     }
                 }
-                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
-            if interval.is_none_or(|interval| purged.elapsed() >= interval) {
-                self.purge();
-                purged = Instant::now();
-            }
+            // The job has added a snapshot or a set-aside copy.
+            pause = pause.min(TIDY_INTERVAL_MIN);
         }
     }
 
@@ -717,21 +721,55 @@ impl SnapshotThread {
         Some(Self { snapshots, ..self })
     }
 
-    /// Removes old snapshots and logs, if autopurge is configured. After a failure, the files stay
-    /// until the next purge.
-    fn purge(&mut self) {
-        if !self.config.is_purge_enabled {
-            return;
+    /// Removes the files that are too old or take too much space. After a failure, the files stay
+    /// until the next call.
+    fn tidy_directories(&mut self) {
+        if let Err(error) = self.purge_if_due() {
+            warn!(%error, "cannot remove old snapshots and logs");
         }
-        match self.snapshots.purge(self.config.retained_snapshots) {
-            Ok(removed) => {
-                for path in removed {
-                    debug!(path = %path.display(), "removed");
-                }
-                wake_reclaim_thread(&self.to_reclaim_thread);
-            }
-            Err(error) => warn!(%error, "cannot remove old snapshots and logs"),
+        match self.snapshots.limit_spare_files() {
+            Ok(volumes) => report_disk_space(&volumes, &self.stats),
+            Err(error) => warn!(%error, "cannot limit the disk space of old files"),
         }
+        wake_reclaim_thread(&self.to_reclaim_thread);
+    }
+
+    fn purge_if_due(&mut self) -> Result<(), IoError> {
+        let config = &self.config;
+        let interval = config.purge_interval.unwrap_or_default();
+        let is_due = self.purged_at.is_none_or(|time| time.elapsed() >= interval);
+        if !config.is_purge_enabled || !is_due {
+            return Ok(());
+        }
+        self.purged_at = Some(Instant::now());
+        let kept_since_ms = config
+            .retained_time
+            .map(|time| wall_ms().saturating_sub_unsigned(to_millis(time)));
+        for path in self
+            .snapshots
+            .purge(config.retained_snapshots, kept_since_ms)?
+        {
+            debug!(path = %path.display(), "removed");
+        }
+        Ok(())
+    }
+}
+
+/// Updates the metrics of the disk space, and logs when it becomes low and when that ends.
+fn report_disk_space(volumes: &[VolumeReport], stats: &ServerStats) {
+    let available = volumes.iter().map(|volume| volume.available_bytes).min();
+    let stats = &stats.disk_space;
+    stats.available_bytes.store(available.unwrap_or(0), Relaxed);
+    let low_volume = volumes.iter().find(|volume| volume.is_low);
+    let was_low = stats.is_low.swap(low_volume.is_some(), Relaxed);
+    match low_volume {
+        Some(volume) if !was_low => warn!(
+            dir = %volume.dir.display(), available_bytes = volume.available_bytes,
+            "disk space is low, and a full disk stops the server: enlarge the disk, or remove \
+             files of other programs or the copies in `zk set-aside list`"
+        ),
+        None if was_low => info!("disk space is sufficient again"),
+        Some(_) | None => {}
     }
 }
 

@@ -241,11 +241,16 @@ async fn the_number_or_the_size_of_transactions_triggers_a_snapshot() {
 #[tokio::test]
 async fn old_snapshots_and_their_logs_are_removed_in_the_background() {
     for (lines, kept) in [
-        ("snapCount=2\nautopurge.snapRetainCount=4", 4..5),
-        ("snapCount=2\nautopurge.purgeInterval=50ms", 3..4),
-        ("snapCount=2\nautopurge.purgeInterval=1", 8..100),
-        ("snapCount=2\nautopurge.purgeInterval=0", 8..100),
+        ("autopurge.retainTime=0\nautopurge.snapRetainCount=4", 4..5),
+        (
+            "autopurge.retainTime=1ms\nautopurge.purgeInterval=50ms",
+            3..4,
+        ),
+        ("autopurge.retainTime=0\nautopurge.purgeInterval=1", 8..100),
+        ("autopurge.retainTime=0\nautopurge.purgeInterval=0", 8..100),
+        ("autopurge.purgeInterval=1ms", 13..100),
     ] {
+        let lines = &format!("snapCount=2\n{lines}");
         let (disk, _server, mut client) = start_with_config_lines(lines).await;
         let snapshots = || files_with_prefix(&disk, &format!("{DATA_DIR}/snapshot.")).len();
         let mut number = 0;
@@ -270,6 +275,19 @@ async fn old_snapshots_and_their_logs_are_removed_in_the_background() {
             }
         }
         wait_until(lines, async || kept.contains(&snapshots())).await;
+    }
+}
+
+#[tokio::test]
+async fn a_disk_that_fills_up_shows_in_the_metrics() {
+    let lines = "autopurge.purgeInterval=10ms";
+    let (disk, server, _client) = start_with_config_lines(lines).await;
+    let mntr = async || send_four_letter_word(server.local_addr(), "mntr").await;
+    for (capacity, metric) in [(Some(1), "low\t1"), (None, "low\t0")] {
+        disk.set_capacity(capacity);
+        let expected = format!("zk_disk_space_{metric}");
+        let has_metric = async || mntr().await.contains(&expected);
+        wait_until(&expected, has_metric).await;
     }
 }
 

@@ -247,6 +247,9 @@ pub fn storage_config(config: &Config) -> zk_storage::StorageConfig {
         snapshot_trust_empty: storage.trusts_empty_snapshot,
         datadir_autocreate: storage.creates_directories,
         db_autocreate: storage.trusts_empty_database,
+        retained_snapshots: storage
+            .is_purge_enabled
+            .then_some(storage.retained_snapshots),
         ..zk_storage::StorageConfig::new(config.data_dir.clone())
     }
 }

@@ -1,6 +1,6 @@
 //! The storage settings.
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 
 /// The storage settings. Names and defaults follow `zoo.cfg`.
@@ -27,6 +27,9 @@ pub struct StorageConfig {
     pub datadir_autocreate: bool,
     /// `db.autocreate`: treat an empty directory as an empty database, not as lost data.
     pub db_autocreate: bool,
+    /// `autopurge.snapRetainCount`: storage may delete the older snapshots and their logs if it
+    /// needs their space. `None` keeps all of them.
+    pub retained_snapshots: Option<NonZeroUsize>,
 }
 
 impl StorageConfig {
@@ -44,6 +47,7 @@ impl StorageConfig {
             snapshot_trust_empty: false,
             datadir_autocreate: true,
             db_autocreate: true,
+            retained_snapshots: None,
         }
     }
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::disk_space::{SpaceUser, retry_if_full};
 use crate::error::IoContext;
 use crate::needed_files::NeededFiles;
 use crate::repair::PendingRepair;
@@ -30,6 +31,8 @@ pub(crate) struct DataDirectories {
     /// How often the history was truncated or replaced.
     history_generation: AtomicU64,
     pending_repair: Mutex<Option<PendingRepair>>,
+    /// See [`space_deletions`](Self::space_deletions).
+    space_deletions: Mutex<u64>,
     _locks: Vec<Box<dyn Any + Send + Sync>>,
 }
 
@@ -68,6 +71,7 @@ impl DataDirectories {
             is_live_copy: AtomicBool::new(false),
             history_generation: AtomicU64::new(0),
             pending_repair: Mutex::default(),
+            space_deletions: Mutex::default(),
             _locks: Vec::new(),
         }
     }
@@ -130,6 +134,25 @@ impl DataDirectories {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// How often files were deleted to free space. A thread holds this lock while it deletes files.
+    pub(crate) fn space_deletions(&self) -> MutexGuard<'_, u64> {
+        self.space_deletions
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Like [`atomic::replace_file`], and frees space if the disk is full.
+    pub(crate) fn replace_file(
+        &self,
+        dir: &Path,
+        name: &str,
+        content: &[u8],
+    ) -> Result<(), IoError> {
+        retry_if_full(self, SpaceUser::Other, || {
+            atomic::replace_file(&*self.fs, dir, name, content)
+        })
+    }
+
     pub(crate) fn set_aside_store(&self) -> SetAsideStore {
         let config = &self.config;
         SetAsideStore::new(Arc::clone(&self.fs), &config.data_dir, &config.data_log_dir)
@@ -146,8 +169,7 @@ impl DataDirectories {
     /// Removes a file that may be long. The file loses its name now, and `SpaceReclaimer` frees the
     /// disk space later.
     pub(crate) fn remove_file_lazily(&self, path: &Path) -> Result<(), IoError> {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let removed = path.with_file_name(names::removed_file_name(&name));
+        let removed = path.with_file_name(names::removed_file_name(path));
         self.fs.rename(path, &removed).context(IoOp::Remove, path)
     }
 

@@ -230,12 +230,7 @@ pub(crate) fn write_epoch_file(
     name: &str,
     epoch: u32,
 ) -> Result<(), IoError> {
-    atomic::replace_file(
-        &*dirs.fs,
-        &dirs.snap_dir,
-        name,
-        epoch.to_string().as_bytes(),
-    )
+    dirs.replace_file(&dirs.snap_dir, name, epoch.to_string().as_bytes())
 }
 
 /// Parses the first line as a number, as Apache's server does.

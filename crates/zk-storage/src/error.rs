@@ -27,6 +27,7 @@ pub enum IoOp {
     Remove,
     SyncDir,
     Lock,
+    MeasureSpace,
 }
 
 impl fmt::Display for IoOp {
@@ -48,6 +49,7 @@ impl fmt::Display for IoOp {
             Self::Remove => "remove",
             Self::SyncDir => "sync directory",
             Self::Lock => "lock",
+            Self::MeasureSpace => "get the free space of",
         })
     }
 }

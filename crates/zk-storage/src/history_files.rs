@@ -48,7 +48,7 @@ pub(crate) fn write_tag(dirs: &DataDirectories, tag: &HistoryTag) -> Result<(), 
     {
         dirs.sync_log_dir()?;
     }
-    atomic::replace_file(&*dirs.fs, &dirs.snap_dir, name, text.as_bytes())?;
+    dirs.replace_file(&dirs.snap_dir, name, text.as_bytes())?;
     tag_log_dir(dirs, Some(tag))
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn tag_log_dir(dirs: &DataDirectories, tag: Option<&HistoryTag>) -> R
         return Ok(());
     };
     let (name, text) = (names::HISTORY_ID_FILE, format_tag(tag));
-    atomic::replace_file(&*dirs.fs, &dirs.log_dir, name, text.as_bytes())
+    dirs.replace_file(&dirs.log_dir, name, text.as_bytes())
 }
 
 /// Rejects a log directory of another history. A damaged id proves nothing.
@@ -85,7 +85,7 @@ pub(crate) fn check_same_history(dirs: &DataDirectories) -> Result<(), OpenError
 }
 
 pub(crate) fn mark_incomplete(dirs: &DataDirectories) -> Result<(), IoError> {
-    atomic::replace_file(&*dirs.fs, &dirs.snap_dir, names::INCOMPLETE_FILE, b"")
+    dirs.replace_file(&dirs.snap_dir, names::INCOMPLETE_FILE, b"")
 }
 
 pub(crate) fn mark_complete(dirs: &DataDirectories) -> Result<(), IoError> {

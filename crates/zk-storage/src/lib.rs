@@ -30,6 +30,7 @@ pub mod atomic;
 mod compression;
 mod config;
 mod directories;
+mod disk_space;
 mod epochs;
 mod error;
 mod file_identity;
@@ -56,6 +57,7 @@ mod worker;
 mod writable;
 
 pub use config::StorageConfig;
+pub use disk_space::VolumeReport;
 pub use epochs::{EpochFiles, Epochs};
 pub use error::{
     EpochError, HistoryError, InstallError, IoError, IoOp, LogError, OpenError, RecoverError,
@@ -63,7 +65,9 @@ pub use error::{
 };
 #[cfg(any(test, feature = "simulated-disk"))]
 pub use fs::memory;
-pub use fs::{DirEntry, File, FileId, FileSystem, OpenMode, RealFileSystem, SECTOR_BYTES};
+pub use fs::{
+    DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode, RealFileSystem, SECTOR_BYTES,
+};
 pub use history::{HistoryReader, HistorySize, LogReadLimits, TxnCursor};
 pub use log::{LogWriter, TxnLogItem, TxnLogReader};
 pub use purge::{ExternalPurge, PurgeError};
@@ -76,7 +80,7 @@ pub use snapshot::{
 };
 pub use space_reclaimer::{ReclaimOutcome, SpaceReclaimer};
 pub use storage::{RecoveredStorage, Storage};
-pub use stored_history::{StoredHistory, StoredHistoryError};
+pub use stored_history::{RestorePoint, StoredHistory, StoredHistoryError};
 pub use worker::{
     JobError, JobOutcome, MARK_SYNC_IDLE_DELAY, SnapshotFeedError, StorageJob, StorageWorker,
     WorkerHost,

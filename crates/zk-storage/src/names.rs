@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use zk_proto::Zxid;
 
 use crate::error::IoContext;
-use crate::{FileSystem, IoError, IoOp};
+use crate::{DirEntry, FileSystem, IoError, IoOp};
 
 /// The subdirectory of `dataDir` and `dataLogDir` that contains the data.
 pub(crate) const VERSION_DIR: &str = "version-2";
@@ -69,7 +69,8 @@ pub(crate) fn partial_copy_name(name: &str) -> String {
 }
 
 /// The new name of a purged file, until its space is freed.
-pub(crate) fn removed_file_name(name: &str) -> String {
+pub(crate) fn removed_file_name(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
     format!("{REMOVED_PREFIX}{name}")
 }
 
@@ -104,39 +105,58 @@ pub(crate) struct DataFile {
 
 /// The logs in `dir`, oldest first.
 pub(crate) fn list_logs(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<DataFile>, IoError> {
-    list_data_files(fs, dir, LOG_PREFIX, &[""])
+    list_data_files(fs, dir, parse_log_name)
 }
 
 /// The snapshots in `dir`, oldest first, including compressed ones.
 pub(crate) fn list_snapshots(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<DataFile>, IoError> {
-    list_data_files(fs, dir, SNAPSHOT_PREFIX, &["", ".gz", ".snappy"])
+    list_data_files(fs, dir, parse_snapshot_name)
+}
+
+/// Logs the files that look like logs or snapshots, and that the lists leave out.
+pub(crate) fn warn_about_invalid_names(fs: &dyn FileSystem, dir: &Path) -> Result<(), IoError> {
+    for DirEntry { name, .. } in fs.list(dir).context(IoOp::List, dir)? {
+        let is_valid = parse_log_name(&name)
+            .or(parse_snapshot_name(&name))
+            .is_some();
+        if !is_valid && (is_log(&name) || is_snapshot(&name)) {
+            tracing::warn!(
+                "ignoring {}: its name is not valid",
+                dir.join(name).display()
+            );
+        }
+    }
+    Ok(())
 }
 
 fn list_data_files(
     fs: &dyn FileSystem,
     dir: &Path,
-    prefix: &str,
-    suffixes: &[&str],
+    parse: fn(&str) -> Option<Zxid>,
 ) -> Result<Vec<DataFile>, IoError> {
     let mut files = Vec::new();
-    for entry in fs.list(dir).context(IoOp::List, dir)? {
-        let Some(rest) = entry.name.strip_prefix(prefix) else {
-            continue;
-        };
-        let (number, suffix) = rest.split_at(rest.find('.').unwrap_or(rest.len()));
-        let path = dir.join(&entry.name);
-        match i64::from_str_radix(number, 16) {
-            // Accept only one spelling of each number, so that no two files have the same zxid.
-            Ok(zxid) if suffixes.contains(&suffix) && format!("{zxid:x}") == number => {
-                files.push(DataFile {
-                    zxid: Zxid(zxid),
-                    path,
-                    bytes: entry.bytes,
-                });
-            }
-            _ => tracing::warn!("ignoring {}: its name is not valid", path.display()),
+    for DirEntry { name, bytes } in fs.list(dir).context(IoOp::List, dir)? {
+        if let Some(zxid) = parse(&name) {
+            let path = dir.join(name);
+            files.push(DataFile { zxid, path, bytes });
         }
     }
     files.sort_by_key(|file| file.zxid);
     Ok(files)
+}
+
+fn parse_log_name(name: &str) -> Option<Zxid> {
+    parse_zxid(name.strip_prefix(LOG_PREFIX)?)
+}
+
+fn parse_snapshot_name(name: &str) -> Option<Zxid> {
+    let rest = name.strip_prefix(SNAPSHOT_PREFIX)?;
+    let number = rest.strip_suffix(".gz").or(rest.strip_suffix(".snappy"));
+    parse_zxid(number.unwrap_or(rest))
+}
+
+/// Accepts only one spelling of each number, so that no two files have the same zxid.
+fn parse_zxid(number: &str) -> Option<Zxid> {
+    let zxid = i64::from_str_radix(number, 16).ok()?;
+    (format!("{zxid:x}") == number).then_some(Zxid(zxid))
 }

@@ -4,6 +4,9 @@
 //! completely. It also keeps the log with the last transaction of the oldest kept snapshot, and all
 //! logs after it. A server can append in the meantime, because a log that begins now is newer than
 //! all of these.
+//!
+//! The server's own purge also keeps what it needs to rebuild every state since a given time.
+//! [`crate::disk_space`] limits the space of these files.
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -12,7 +15,7 @@ use std::path::{Path, PathBuf};
 use zk_proto::Zxid;
 
 use crate::error::IoContext;
-use crate::log::sequence::oldest_needed_log;
+use crate::log::sequence::{first_txn_time_ms, oldest_needed_log};
 use crate::names::DataFile;
 use crate::snapshot::looks_finished;
 use crate::{
@@ -64,22 +67,14 @@ impl ExternalPurge {
         retain: NonZeroUsize,
     ) -> Result<Self, PurgeError> {
         let (snap_dir, log_dir) = names::version_dirs(fs, &config.data_dir, &config.data_log_dir);
-        for DataFile { zxid, path, .. } in names::list_snapshots(fs, &snap_dir)?.into_iter().rev() {
-            let verified_id = fs.file_id_at(&path).context(IoOp::Exists, &path)?;
-            match read_snapshot(fs, &path, |_, _| Ok(())) {
-                Ok(_) => {
-                    return Ok(Self {
-                        files: ObsoleteFiles::find(fs, &snap_dir, &log_dir, zxid, retain)?,
-                        verified_path: path,
-                        verified_id,
-                    });
-                }
-                Err(SnapshotReadError::Io(error)) => return Err(error.into()),
-                // The file is damaged, or Apache's server is still writing it.
-                Err(_) => {}
-            }
-        }
-        Err(PurgeError::NoIntactSnapshot { dir: snap_dir })
+        let Some((verified, verified_id)) = find_intact_snapshot(fs, &snap_dir)? else {
+            return Err(PurgeError::NoIntactSnapshot { dir: snap_dir });
+        };
+        Ok(Self {
+            files: ObsoleteFiles::find(fs, &snap_dir, &log_dir, verified.zxid, retain)?,
+            verified_path: verified.path,
+            verified_id,
+        })
     }
 
     /// The files to remove, with their lengths.
@@ -121,6 +116,45 @@ impl ExternalPurge {
     }
 }
 
+/// Reads snapshots, newest first, until one is intact. Also returns the id of its file.
+pub(crate) fn find_intact_snapshot(
+    fs: &dyn FileSystem,
+    snap_dir: &Path,
+) -> Result<Option<(DataFile, Option<FileId>)>, IoError> {
+    for snapshot in names::list_snapshots(fs, snap_dir)?.into_iter().rev() {
+        let path = &snapshot.path;
+        let id = fs.file_id_at(path).context(IoOp::Exists, path)?;
+        match read_snapshot(fs, path, |_, _| Ok(())) {
+            Ok(_) => return Ok(Some((snapshot, id))),
+            Err(SnapshotReadError::Io(error)) => return Err(error),
+            // The file is damaged, or Apache's server is still writing it.
+            Err(_) => {}
+        }
+    }
+    Ok(None)
+}
+
+/// The newest snapshot that is known to show a state before `time_ms`, or else the oldest one.
+/// Snapshots have no time, but the log that begins after a snapshot has a later one.
+pub(crate) fn find_snapshot_before(
+    fs: &dyn FileSystem,
+    snap_dir: &Path,
+    log_dir: &Path,
+    time_ms: i64,
+) -> Result<Zxid, IoError> {
+    let logs = names::list_logs(fs, log_dir)?;
+    let mut found = Zxid::ZERO;
+    for snapshot in names::list_snapshots(fs, snap_dir)? {
+        let next_log = logs.iter().find(|log| log.zxid > snapshot.zxid);
+        match next_log.and_then(|log| first_txn_time_ms(fs, log)) {
+            Some(later_ms) if later_ms > time_ms => break,
+            Some(_) if looks_finished(fs, &snapshot.path, snapshot.bytes)? => found = snapshot.zxid,
+            Some(_) | None => {}
+        }
+    }
+    Ok(found)
+}
+
 /// The files that a purge removes, oldest first.
 #[derive(Debug)]
 pub(crate) struct ObsoleteFiles {
@@ -131,16 +165,17 @@ pub(crate) struct ObsoleteFiles {
 }
 
 impl ObsoleteFiles {
-    /// `verified_zxid` is the newest snapshot that was read completely.
+    /// `kept_zxid` is a snapshot that must stay. It is not newer than the newest one that was read
+    /// completely.
     pub(crate) fn find(
         fs: &dyn FileSystem,
         snap_dir: &Path,
         log_dir: &Path,
-        verified_zxid: Zxid,
+        kept_zxid: Zxid,
         retain: NonZeroUsize,
     ) -> Result<Self, IoError> {
         let mut snapshots = names::list_snapshots(fs, snap_dir)?;
-        let (mut oldest_kept, mut kept) = (verified_zxid, 0);
+        let (mut oldest_kept, mut kept) = (kept_zxid, 0);
         for snapshot in snapshots.iter().rev() {
             if kept < retain.get() && looks_finished(fs, &snapshot.path, snapshot.bytes)? {
                 kept += 1;
@@ -160,6 +195,26 @@ impl ObsoleteFiles {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &DataFile> {
         self.snapshots.iter().chain(&self.logs)
+    }
+
+    /// Each snapshot with the files that it needs in addition to those of the next snapshot, newest
+    /// first.
+    pub(crate) fn steps_back(
+        &self,
+    ) -> impl Iterator<Item = (Zxid, impl Iterator<Item = &DataFile>)> {
+        let mut remaining_logs = &self.logs[..];
+        self.snapshots.iter().rev().map(move |snapshot| {
+            let later = remaining_logs.partition_point(|log| log.zxid <= snapshot.zxid);
+            let (older, needed) = remaining_logs.split_at(later.saturating_sub(1));
+            remaining_logs = older;
+            (snapshot.zxid, std::iter::once(snapshot).chain(needed))
+        })
+    }
+
+    /// Takes the snapshot of `zxid`, all newer ones and their logs out of this list.
+    pub(crate) fn exclude_from(&mut self, fs: &dyn FileSystem, zxid: Zxid) {
+        self.snapshots.retain(|snapshot| snapshot.zxid < zxid);
+        self.logs.truncate(oldest_needed_log(fs, &self.logs, zxid));
     }
 
     /// Removes snapshots before the logs that they need. After a crash at any point, every

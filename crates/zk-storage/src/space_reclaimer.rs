@@ -63,14 +63,14 @@ impl SpaceReclaimer {
     }
 
     fn shrink_purged_file(&mut self) -> Result<bool, IoError> {
-        // Readers that start from now on do not find the purged files.
-        let is_read = Arc::strong_count(&self.dirs.log_readers) > 1;
-        if is_read {
+        let _deletions = self.dirs.space_deletions();
+        if has_log_readers(&self.dirs) {
             return Ok(false);
         }
         let removed = match self.purged_file.take() {
-            Some(removed) => Some(removed),
-            None => self.open_next_purged_file()?,
+            // On a full disk, another thread deletes the purged files at once.
+            Some(removed) if self.dirs.exists(&removed.path)? => Some(removed),
+            _ => open_next_purged_file(&self.dirs)?,
         };
         let Some(mut removed) = removed else {
             return Ok(false);
@@ -82,29 +82,56 @@ impl SpaceReclaimer {
         }
         Ok(true)
     }
+}
 
-    /// Opens the next purged file. An earlier process may have left it.
-    fn open_next_purged_file(&self) -> Result<Option<ShrinkingFile>, IoError> {
-        let fs = &*self.dirs.fs;
-        for dir in [&self.dirs.log_dir, &self.dirs.snap_dir] {
-            let entries = fs.list(dir).context(IoOp::List, dir)?;
-            let is_removed = |entry: &DirEntry| names::is_removed(&entry.name);
-            for DirEntry { name, bytes } in entries.into_iter().filter(is_removed) {
-                let path = dir.join(name);
-                match fs.open(&path, OpenMode::Write) {
-                    // The file belongs to another user and cannot be cut.
-                    Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                        self.dirs.remove_file(&path)?;
-                    }
-                    file => {
-                        let file = file.context(IoOp::Open, &path)?;
-                        return Ok(Some(ShrinkingFile { path, file, bytes }));
-                    }
-                }
+/// The purged files that still take space, with their lengths. An earlier process may have left
+/// them.
+pub(crate) fn purged_files(dirs: &DataDirectories) -> Result<Vec<(PathBuf, u64)>, IoError> {
+    let mut files = Vec::new();
+    let separate_snap_dir = (dirs.snap_dir != dirs.log_dir).then_some(&dirs.snap_dir);
+    for dir in std::iter::once(&dirs.log_dir).chain(separate_snap_dir) {
+        for DirEntry { name, bytes } in dirs.fs.list(dir).context(IoOp::List, dir)? {
+            if names::is_removed(&name) {
+                files.push((dir.join(name), bytes));
             }
         }
-        Ok(None)
     }
+    Ok(files)
+}
+
+/// Frees the space of all purged files at once, and returns whether there were any. The caller
+/// holds [`DataDirectories::space_deletions`].
+pub(crate) fn delete_purged_files(dirs: &DataDirectories) -> Result<bool, IoError> {
+    let has_files = !purged_files(dirs)?.is_empty();
+    while let Some(purged) = open_next_purged_file(dirs)? {
+        // A file without a name keeps its space while the reclaimer has it open.
+        if !has_log_readers(dirs) {
+            purged.truncate_to(0)?;
+        }
+        dirs.remove_file(&purged.path)?;
+    }
+    Ok(has_files)
+}
+
+/// Readers that start after this call do not find the purged files.
+fn has_log_readers(dirs: &DataDirectories) -> bool {
+    Arc::strong_count(&dirs.log_readers) > 1
+}
+
+fn open_next_purged_file(dirs: &DataDirectories) -> Result<Option<ShrinkingFile>, IoError> {
+    for (path, bytes) in purged_files(dirs)? {
+        match dirs.fs.open(&path, OpenMode::Write) {
+            // The file belongs to another user and cannot be cut.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                dirs.remove_file(&path)?;
+            }
+            file => {
+                let file = file.context(IoOp::Open, &path)?;
+                return Ok(Some(ShrinkingFile { path, file, bytes }));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// A file that is shortened chunk by chunk.

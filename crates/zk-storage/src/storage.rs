@@ -9,7 +9,8 @@ use crate::log::flushed_mark::MarkFile;
 use crate::{
     EpochFiles, FileSystem, HistoryReader, IoError, LogError, LogWriter, OpenError, RecoverError,
     RecoveryReport, Restore, SetAsideStore, SnapshotInstall, SnapshotStore, SpaceReclaimer,
-    StorageConfig, TruncateError, history_files, intent, recover, repair, truncate,
+    StorageConfig, TruncateError, disk_space, history_files, intent, names, recover, repair,
+    truncate,
 };
 
 /// The locked data directories, while no handle reads or writes in them.
@@ -41,13 +42,19 @@ pub struct RecoveredStorage {
 
 impl Storage {
     /// Creates the directories if the configuration allows it, and locks them. Checks that logs and
-    /// snapshots are in the configured directories (`FileTxnSnapLog`, 3.9.5).
+    /// snapshots are in the configured directories (`FileTxnSnapLog`, 3.9.5). If a disk is
+    /// full, deletes the spare files on it.
     ///
     /// # Errors
     /// [`OpenError`]. This created only directories and lock files.
     pub fn open(fs: Arc<dyn FileSystem>, config: StorageConfig) -> Result<Self, OpenError> {
         let dirs = DataDirectories::open(fs, config)?;
         history_files::check_same_history(&dirs)?;
+        names::warn_about_invalid_names(&*dirs.fs, &dirs.snap_dir)?;
+        if dirs.log_dir != dirs.snap_dir {
+            names::warn_about_invalid_names(&*dirs.fs, &dirs.log_dir)?;
+        }
+        disk_space::make_room_for_start(&dirs);
         Ok(Self {
             dirs: Arc::new(dirs),
             is_recovered: false,

@@ -1,16 +1,19 @@
 //! Reads the history in data directories without locking or changing them. They may belong to a
 //! running server, or be a copy. The rules for tears and damage are those of [`crate::recover`].
 
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use zk_proto::{LOG_HEADER_BYTES, Zxid};
+use zk_proto::{LOG_HEADER_BYTES, TxnRecord, Zxid};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
 use crate::log::flushed_mark::read_mark_unless_copied;
+use crate::log::sequence::{first_txn_time_ms, oldest_needed_log};
 use crate::names::DataFile;
 use crate::recover::{replay_logs, restore_snapshot};
+use crate::snapshot::looks_finished;
 use crate::{
     FileSystem, IoError, IoOp, RecoverError, Restore, StorageConfig, TxnLogItem, TxnLogReader,
     names,
@@ -20,6 +23,24 @@ use crate::{
 #[derive(Debug)]
 pub struct StoredHistory {
     dirs: DataDirectories,
+}
+
+/// A transaction after which the state can be rebuilt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RestorePoint {
+    /// The transaction.
+    pub zxid: Zxid,
+    /// Its time on the leader's clock, in ms since 1970.
+    pub time_ms: i64,
+}
+
+impl From<&TxnRecord> for RestorePoint {
+    fn from(record: &TxnRecord) -> Self {
+        Self {
+            zxid: record.header.zxid,
+            time_ms: record.header.time_ms,
+        }
+    }
 }
 
 /// Why a [`StoredHistory`] cannot be read.
@@ -95,21 +116,81 @@ impl StoredHistory {
     /// [`IoError`].
     pub fn zxid_at(&self, time_ms: i64) -> Result<Option<Zxid>, IoError> {
         let fs = &*self.dirs.fs;
-        let mut last = None;
-        for log in names::list_logs(fs, &self.dirs.log_dir)? {
-            for item in TxnLogReader::open(fs, &log.path)? {
-                if let TxnLogItem::Txn {
-                    record: Ok(record), ..
-                } = item?
-                {
-                    if record.header.time_ms > time_ms {
-                        return Ok(last);
-                    }
-                    last = Some(record.header.zxid);
-                }
+        let mut logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        let mut first = 0;
+        for (index, log) in logs.iter().enumerate() {
+            match first_txn_time_ms(fs, log) {
+                Some(first_ms) if first_ms > time_ms => break,
+                Some(_) => first = index,
+                None => {}
             }
         }
+        let mut last = None;
+        self.visit_logs(logs.drain(first..), |record| {
+            if record.header.time_ms > time_ms {
+                return ControlFlow::Break(());
+            }
+            last = Some(record.header.zxid);
+            ControlFlow::Continue(())
+        })?;
         Ok(last)
+    }
+
+    /// The oldest and the newest logged transaction after which the state can be rebuilt. `None` if
+    /// no transaction follows a snapshot. This does not check the files in between.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub fn restore_points(&self) -> Result<Option<[RestorePoint; 2]>, IoError> {
+        let mut oldest = None;
+        self.visit_restorable_txns(|record| {
+            oldest = Some(RestorePoint::from(record));
+            ControlFlow::Break(())
+        })?;
+        let fs = &*self.dirs.fs;
+        let mut logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        let last_log = oldest_needed_log(fs, &logs, Zxid(i64::MAX));
+        let mut newest = None;
+        self.visit_logs(logs.drain(last_log..), |record| {
+            newest = Some(RestorePoint::from(record));
+            ControlFlow::Continue(())
+        })?;
+        Ok(oldest.zip(newest).map(Into::into))
+    }
+
+    /// Passes the readable transactions from that of the oldest finished snapshot on to `visit`.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub fn visit_restorable_txns(
+        &self,
+        mut visit: impl FnMut(&TxnRecord) -> ControlFlow<()>,
+    ) -> Result<(), IoError> {
+        let Some(base) = self.oldest_snapshot()? else {
+            return Ok(());
+        };
+        let fs = &*self.dirs.fs;
+        let mut logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        let first = oldest_needed_log(fs, &logs, base);
+        self.visit_logs(logs.drain(first..), |record| {
+            if record.header.zxid < base {
+                return ControlFlow::Continue(());
+            }
+            visit(record)
+        })
+    }
+
+    /// The zxid of the oldest finished snapshot.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub fn oldest_snapshot(&self) -> Result<Option<Zxid>, IoError> {
+        for snapshot in names::list_snapshots(&*self.dirs.fs, &self.dirs.snap_dir)? {
+            if looks_finished(&*self.dirs.fs, &snapshot.path, snapshot.bytes)? {
+                return Ok(Some(snapshot.zxid));
+            }
+        }
+        Ok(None)
     }
 
     /// Passes the newest readable snapshot up to `snapshot_zxid_max` to `into`, and then all later
@@ -143,6 +224,27 @@ impl StoredHistory {
     /// As for [`read`](Self::read).
     pub fn read_logs(&self, base: Zxid, into: &mut impl Restore) -> Result<(), StoredHistoryError> {
         self.replay(base, Vec::new(), into)
+    }
+
+    fn visit_logs(
+        &self,
+        logs: impl Iterator<Item = DataFile>,
+        mut visit: impl FnMut(&TxnRecord) -> ControlFlow<()>,
+    ) -> Result<(), IoError> {
+        for log in logs {
+            for item in TxnLogReader::open(&*self.dirs.fs, &log.path)? {
+                let TxnLogItem::Txn {
+                    record: Ok(record), ..
+                } = item?
+                else {
+                    continue;
+                };
+                if visit(&record).is_break() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
     }
 
     fn replay(

@@ -12,7 +12,7 @@ mod quorum;
 mod steps;
 mod summary;
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use zk_proto::{EventType, OpCode};
@@ -70,6 +70,7 @@ pub(crate) struct ServerStats {
     pub(crate) restore_time: Distribution,
     pub(crate) startup: StartupStats,
     pub(crate) set_aside: SetAsideStats,
+    pub(crate) disk_space: DiskSpaceStats,
     pub(crate) quorum: QuorumStats,
 }
 
@@ -112,6 +113,14 @@ pub(crate) struct SetAsideStats {
     /// Copies of damaged files, and of the memory after a loss of files.
     pub(crate) damaged_copies: AtomicU64,
     pub(crate) bytes: AtomicU64,
+}
+
+/// The space on the volumes of the data directories.
+#[derive(Debug, Default)]
+pub(crate) struct DiskSpaceStats {
+    /// The space that is free or that the server can free, on the volume that has less.
+    pub(crate) available_bytes: AtomicU64,
+    pub(crate) is_low: AtomicBool,
 }
 
 /// Statistics of the recovery at the start.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use tokio::sync::Notify;
 use tokio::time::timeout;
-use zk_storage::{DirEntry, File, FileId, FileSystem, OpenMode};
+use zk_storage::{DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode};
 
 use super::WAIT_MAX;
 
@@ -110,6 +110,10 @@ impl<D: FileSystem> FileSystem for GatedDisk<D> {
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Any + Send + Sync>>> {
         self.disk.lock(path)
+    }
+
+    fn disk_space(&self, dir: &Path) -> io::Result<DiskSpace> {
+        self.disk.disk_space(dir)
     }
 
     fn reads_ahead(&self) -> bool {

@@ -41,6 +41,9 @@ pub struct StorageConfig {
     pub purge_interval: Option<Duration>,
     /// The number of newest snapshots that the server keeps, with the logs that they need.
     pub retained_snapshots: NonZeroUsize,
+    /// The server also keeps the files that rebuild every state of this last period, as far as
+    /// their share of the disk allows.
+    pub retained_time: Option<Duration>,
 }
 
 impl Default for StorageConfig {
@@ -59,6 +62,7 @@ impl Default for StorageConfig {
             is_purge_enabled: true,
             purge_interval: None,
             retained_snapshots: NonZeroUsize::new(3).expect("not zero"),
+            retained_time: Some(Duration::from_secs(24 * 60 * 60)),
         }
     }
 }

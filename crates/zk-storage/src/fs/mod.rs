@@ -45,6 +45,17 @@ pub struct FileId {
     pub created_ns: u64,
 }
 
+/// The space on a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// Directories on one volume have the same number.
+    pub device: u64,
+    /// The space that the files of all programs take.
+    pub used_bytes: u64,
+    /// The space that this process can still use. `u64::MAX` if the volume reports no size.
+    pub free_bytes: u64,
+}
+
 /// A file system. Contents and names become durable only after a sync.
 ///
 /// No call is retried, and no error is remembered. The caller decides what an error means.
@@ -126,6 +137,12 @@ pub trait FileSystem: Send + Sync + fmt::Debug {
     /// # Errors
     /// The error of the operating system.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Any + Send + Sync>>>;
+
+    /// The space on the volume of a directory.
+    ///
+    /// # Errors
+    /// The error of the operating system.
+    fn disk_space(&self, dir: &Path) -> io::Result<DiskSpace>;
 
     /// Whether a thread should read ahead in long files. A simulated disk returns `false`, so that
     /// the simulation stays in one thread.

@@ -15,7 +15,7 @@ use std::time::UNIX_EPOCH;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
-use super::{DirEntry, File, FileId, FileSystem, OpenMode};
+use super::{DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode};
 
 /// The files contain data of clients, so other users of the machine must not read them.
 const DIR_MODE: u32 = 0o700;
@@ -192,6 +192,19 @@ impl FileSystem for RealFileSystem {
             }
             Err(fs::TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn disk_space(&self, dir: &Path) -> io::Result<DiskSpace> {
+        let volume = rustix::fs::statvfs(dir)?;
+        let used_blocks = volume.f_blocks.saturating_sub(volume.f_bfree);
+        Ok(DiskSpace {
+            device: fs::metadata(dir)?.dev(),
+            used_bytes: used_blocks.saturating_mul(volume.f_frsize),
+            free_bytes: match volume.f_blocks {
+                0 => u64::MAX,
+                _ => volume.f_bavail.saturating_mul(volume.f_frsize),
+            },
+        })
     }
 
     fn reads_ahead(&self) -> bool {

@@ -42,6 +42,9 @@ const AWAIT_RESTORE_TAG: i32 = 3;
 const FILE_ENTRY_BYTES: usize = 16;
 /// Stands for "any length".
 const ANY_FILE_LENGTH: u64 = i64::MAX.unsigned_abs();
+/// An intent has the lengths of this many of the newest logs, and of as many snapshots. Each length
+/// costs a sync, and another server changes no older file.
+const EXACT_LENGTHS_MAX: usize = 8;
 /// No server writes an intent that is longer than this.
 const INTENT_BYTES_MAX: usize = 64 << 20;
 
@@ -209,8 +212,10 @@ impl ListedFiles {
         dirs: &DataDirectories,
         files: impl IntoIterator<Item = &'a DataFile>,
     ) -> Result<Self, IoError> {
-        let mut listed = Vec::new();
-        for file in files {
+        let files = Vec::from_iter(files);
+        let (older, newest) = files.split_at(files.len().saturating_sub(EXACT_LENGTHS_MAX));
+        let mut listed = Vec::from_iter(older.iter().map(|file| (file.zxid, ANY_FILE_LENGTH)));
+        for file in newest {
             listed.push((file.zxid, sync_length(dirs, file)?));
         }
         Ok(Self(listed))

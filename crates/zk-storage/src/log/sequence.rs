@@ -2,8 +2,8 @@
 
 use zk_proto::Zxid;
 
-use super::is_successor;
 use super::scan::{LogScanner, ScannedEntry, ScannedPart};
+use super::{decode_record, is_successor};
 use crate::names::DataFile;
 use crate::recover::{check_older_log_end, checked_entry_zxid, conflict_error, damaged_log_error};
 use crate::{FileSystem, IoError, RecoverError};
@@ -23,6 +23,15 @@ pub(crate) fn oldest_needed_log(fs: &dyn FileSystem, logs: &[DataFile], zxid: Zx
 pub(crate) fn has_entry(fs: &dyn FileSystem, log: &DataFile) -> Result<bool, IoError> {
     let first = LogScanner::open(fs, &log.path, Some(log.zxid))?.first_part_after_header()?;
     Ok(matches!(first, Some(ScannedPart::Entry(_))))
+}
+
+/// The time of the first transaction of a log. `None` if it is unreadable.
+pub(crate) fn first_txn_time_ms(fs: &dyn FileSystem, log: &DataFile) -> Option<i64> {
+    let mut scanner = LogScanner::open(fs, &log.path, Some(log.zxid)).ok()?;
+    let ScannedPart::Entry(entry) = scanner.first_part_after_header().ok()?? else {
+        return None;
+    };
+    Some(decode_record(&entry.body).ok()?.header.time_ms)
 }
 
 /// Reads the entries of consecutive logs. An older log may end with a torn tail if the next log

@@ -9,6 +9,7 @@ use zk_proto::{LogHeader, Record, Zxid, encode_entry};
 use super::flushed_mark::{FlushedMark, MarkFile};
 use super::{BATCH_BYTES_MAX, is_successor};
 use crate::directories::DataDirectories;
+use crate::disk_space::{SpaceUser, is_out_of_space, retry_if_full};
 use crate::error::IoContext;
 use crate::file_identity::{is_file_at_path, read_file_id};
 use crate::{File, FileId, FileSystem, IoError, IoOp, LogError, OpenMode, names};
@@ -303,7 +304,9 @@ impl LogWriter {
         }
         let mut current = match self.current_file.take() {
             Some(current) => current,
-            None => self.create_file(batch.first_zxid)?,
+            None => retry_if_full(&self.dirs, SpaceUser::Other, || {
+                self.create_file(batch.first_zxid)
+            })?,
         };
         // Header and entries go into one write. If a crash interrupts it, the sector that holds
         // both is either complete or lost.
@@ -312,10 +315,10 @@ impl LogWriter {
         let bytes = with_header.as_deref().unwrap_or(&batch.entries);
         current.reserve(bytes.len() as u64, self.dirs.config.pre_alloc_bytes)?;
         let offset = current.end_offset;
-        current
-            .file
-            .write_all_at(bytes, offset)
-            .context(IoOp::Write, &current.path)?;
+        retry_if_full(&self.dirs, SpaceUser::Other, || {
+            let written = current.file.write_all_at(bytes, offset);
+            written.context(IoOp::Write, &current.path)
+        })?;
         if self.dirs.config.force_sync {
             current
                 .file
@@ -453,7 +456,9 @@ impl CurrentFile {
         let allocated = needed.next_multiple_of(step);
         match self.file.allocate(allocated) {
             // Snapshots need the remaining space as well.
-            Err(error) if is_out_of_space(&error) => {
+            Err(error)
+                if is_out_of_space(&error) || error.kind() == io::ErrorKind::FileTooLarge =>
+            {
                 (self.file.set_len(self.end_offset)).context(IoOp::SetLength, &self.path)?
             }
             result => result.context(IoOp::Allocate, &self.path)?,
@@ -461,12 +466,4 @@ impl CurrentFile {
         self.allocated_bytes = allocated;
         Ok(())
     }
-}
-
-/// Whether the disk, the user's quota or the file size limit is exhausted.
-fn is_out_of_space(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
-    )
 }

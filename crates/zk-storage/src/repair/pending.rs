@@ -8,7 +8,7 @@ use crate::directories::DataDirectories;
 use crate::epochs::read_epoch_file;
 use crate::intent::{self, MemberFiles};
 use crate::set_aside::SetAsideReason;
-use crate::{EpochError, IoError, RecoverError, SetAsideKind, atomic, history_files, names};
+use crate::{EpochError, IoError, RecoverError, SetAsideKind, history_files, names};
 
 /// The content of the directories after the repair.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl PendingRepair {
             .expect("a server without data writes a snapshot before its first job");
         make_room_for_copy(dirs)?;
         let partial = names::partial_snapshot_name(Zxid::ZERO);
-        atomic::replace_file(&*dirs.fs, &dirs.snap_dir, &partial, &snapshot)?;
+        dirs.replace_file(&dirs.snap_dir, &partial, &snapshot)?;
         let member_files = MemberFiles {
             accepted_epoch: Some(self.accepted_epoch),
             current_epoch: Some(0),

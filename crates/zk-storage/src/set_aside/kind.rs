@@ -37,6 +37,13 @@ impl SetAsideKind {
         Self::Overwritten,
     ];
 
+    /// Whether the server keeps such a copy even if its disk is full. It deletes only the copies
+    /// that ordinary synchronizations leave.
+    #[must_use]
+    pub const fn is_protected(self) -> bool {
+        !matches!(self, Self::Replaced | Self::Truncated)
+    }
+
     /// The most copies of this kind. A further copy replaces the oldest one. For
     /// [`Committed`](Self::Committed), the server stops instead.
     #[must_use]

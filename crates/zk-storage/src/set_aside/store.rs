@@ -130,30 +130,26 @@ impl SetAsideStore {
         Ok(id)
     }
 
-    /// Frees the space of the copy that the next ordinary snapshot of a leader would displace.
-    pub(crate) fn make_room_for_snapshot(&self) -> Result<(), IoError> {
-        let (kind, copies) = (SetAsideKind::Replaced, self.list()?);
-        let newest_first = copies.iter().rev().filter(|copy| copy.kind == kind);
-        newest_first
-            .skip(kind.copies_max() - 1)
-            .try_for_each(|copy| self.evict(copy))
-    }
-
-    /// Deletes a copy to make room for another one.
+    /// Deletes a copy to make room.
     pub(crate) fn evict(&self, copy: &SetAsideCopy) -> Result<(), IoError> {
         tracing::info!(path = %copy.data_dir.display(), "removing an earlier set-aside copy");
         self.remove(copy)
     }
 
-    /// Removes the files of a copy that a recovery from the snapshot `base` does not read.
+    /// Removes the files of a copy that a recovery from the snapshot `base` does not read. They
+    /// can be many, so [`SpaceReclaimer`](crate::SpaceReclaimer) frees their space later.
     pub(crate) fn remove_files_before(&self, id: CopyId, base: Zxid) -> Result<(), IoError> {
         let fs = &*self.fs;
         let mut snapshots = names::list_snapshots(fs, &id.files_in(&self.snap_dir))?;
         snapshots.retain(|snapshot| snapshot.zxid < base);
         let mut logs = names::list_logs(fs, &id.files_in(&self.log_dir))?;
         logs.truncate(oldest_needed_log(fs, &logs, base));
-        for file in snapshots.iter().chain(&logs) {
-            fs.remove(&file.path).context(IoOp::Remove, &file.path)?;
+        for (dir, files) in [(&self.snap_dir, snapshots), (&self.log_dir, logs)] {
+            for file in files {
+                let purged = dir.join(names::removed_file_name(&file.path));
+                fs.rename(&file.path, &purged)
+                    .context(IoOp::Remove, &file.path)?;
+            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use super::body::{BodyDecoder, DecodeProgress};
 use super::writer::SnapshotFileWriter;
 use super::{SnapshotPart, SnapshotReadError, SnapshotTrailer, read_snapshot};
 use crate::directories::DataDirectories;
+use crate::disk_space::{self, SpaceUser};
 use crate::intent::MemberFiles;
 use crate::log::flushed_mark::{MarkFile, read_committed_zxid};
 use crate::recover::{record_needed_files, remove_partial_snapshots};
@@ -67,17 +68,8 @@ impl SnapshotInstall {
     ) -> Result<Self, RecoverError> {
         intent::complete_interrupted_change(&dirs)?;
         remove_partial_snapshots(&dirs)?;
-        if dirs
-            .needed_files
-            .snapshot()
-            .is_some_and(|base| base.zxid != zxid)
-        {
-            dirs.set_aside_store().make_room_for_snapshot()?;
-        }
-        let output = SnapshotFileWriter::create(
-            &*dirs.fs,
-            &dirs.snap_dir.join(names::partial_snapshot_name(zxid)),
-        )?;
+        let partial = dirs.snap_dir.join(names::partial_snapshot_name(zxid));
+        let output = SnapshotFileWriter::create(&dirs, &partial, SpaceUser::LeaderSnapshot)?;
         let committed = read_committed_zxid(&*dirs.fs, &dirs.log_dir)?;
         let reason = if zxid < committed {
             lost_txn_reason(zxid, committed)
@@ -240,7 +232,8 @@ impl SnapshotInstall {
             "the snapshot is not complete"
         );
         let Self { dirs, zxid, .. } = self;
-        let bytes = self.output.finish(&dirs, self.part_count, zxid, None)?;
+        let bytes = self.output.finish(self.part_count, zxid, None)?;
+        disk_space::make_room_for_installation(&dirs);
         let set_aside = replace_history(&dirs, zxid, self.tag, &self.reason)?;
         let (mark, _) = MarkFile::open(&*dirs.fs, &dirs.log_dir).map_err(RecoverError::from)?;
         let report = RecoveryReport {

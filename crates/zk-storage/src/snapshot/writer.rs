@@ -10,11 +10,13 @@ use zk_proto::{Acl, Record, SnapshotHeader, SnapshotNode, SnapshotSession, TxnDi
 
 use super::{SnapshotReadError, SnapshotTrailer, body, encode_snapshot_file};
 use crate::directories::DataDirectories;
+use crate::disk_space::{self, SpaceUser, retry_if_full};
 use crate::error::IoContext;
-use crate::purge::ObsoleteFiles;
+use crate::purge::{ObsoleteFiles, find_snapshot_before};
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::{
-    File, FileSystem, IoError, IoOp, OpenMode, SnapshotError, atomic, names, read_snapshot,
+    File, FileSystem, IoError, IoOp, OpenMode, SnapshotError, VolumeReport, atomic, names,
+    read_snapshot,
 };
 
 /// Number of bytes that are encoded before they are written.
@@ -144,7 +146,7 @@ impl SnapshotStore {
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<u64, SnapshotError> {
         let path = self.dirs.snap_dir.join(names::partial_snapshot_name(zxid));
-        let mut output = SnapshotFileWriter::create(&*self.dirs.fs, &path)?;
+        let mut output = SnapshotFileWriter::create(&self.dirs, &path, SpaceUser::OwnSnapshot)?;
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + BUFFER_BYTES / 4);
         let mut spill = |buffer: &mut Vec<u8>| {
             if !is_wanted() {
@@ -156,24 +158,45 @@ impl SnapshotStore {
         };
         let parts = body::encode(source, &mut buffer, BUFFER_BYTES, &mut spill)?;
         spill(&mut buffer)?;
-        output.finish(&self.dirs, parts, zxid, digest.map(|digest| (zxid, digest)))
+        output.finish(parts, zxid, digest.map(|digest| (zxid, digest)))
     }
 
     /// Removes old snapshots and the logs that only they need (`PurgeTxnLog`, 3.9.5). Returns the
     /// removed files. [`SpaceReclaimer`](crate::SpaceReclaimer) frees their disk space later.
     ///
-    /// At least `retain` snapshots stay. The server can append to the log in the meantime.
+    /// At least `retain` snapshots stay. So do the files that rebuild every state since
+    /// `kept_since_ms`, in ms since 1970. The server can append to the log in the meantime.
     ///
     /// # Errors
     /// [`IoError`]. Every remaining snapshot still has its logs.
-    pub fn purge(&mut self, retain: NonZeroUsize) -> Result<Vec<PathBuf>, IoError> {
-        let Some(verified_zxid) = self.verified_zxid else {
+    pub fn purge(
+        &mut self,
+        retain: NonZeroUsize,
+        kept_since_ms: Option<i64>,
+    ) -> Result<Vec<PathBuf>, IoError> {
+        let Some(mut kept_zxid) = self.verified_zxid else {
             return Ok(Vec::new());
         };
         let (dirs, fs) = (&self.dirs, &*self.dirs.fs);
-        let files = ObsoleteFiles::find(fs, &dirs.snap_dir, &dirs.log_dir, verified_zxid, retain)?;
+        let _deletions = dirs.space_deletions();
+        if let Some(time_ms) = kept_since_ms {
+            let base = find_snapshot_before(fs, &dirs.snap_dir, &dirs.log_dir, time_ms)?;
+            kept_zxid = kept_zxid.min(base);
+        }
+        let files = ObsoleteFiles::find(fs, &dirs.snap_dir, &dirs.log_dir, kept_zxid, retain)?;
         files.remove_with(fs, |path| dirs.remove_file_lazily(path))?;
         Ok(files.iter().map(|file| file.path.clone()).collect())
+    }
+
+    /// Removes unprotected set-aside copies, and snapshots and logs before the
+    /// [retained ones](crate::StorageConfig::retained_snapshots), until they take at most a quarter
+    /// of the space that would be free without them. Returns a report for each volume. Call this
+    /// after each snapshot, and regularly, because other programs use the disks too.
+    ///
+    /// # Errors
+    /// [`IoError`]. Every remaining snapshot still has its logs.
+    pub fn limit_spare_files(&mut self) -> Result<Vec<VolumeReport>, IoError> {
+        disk_space::limit_spare_files(&self.dirs)
     }
 
     /// Length of all files in the snapshot directory and in the log directory, for the command
@@ -200,6 +223,8 @@ struct ExpectedContent {
 /// A snapshot file that is being written.
 #[derive(Debug)]
 pub(super) struct SnapshotFileWriter {
+    dirs: Arc<DataDirectories>,
+    user: SpaceUser,
     path: PathBuf,
     file: Box<dyn File>,
     written_bytes: u64,
@@ -210,12 +235,19 @@ pub(super) struct SnapshotFileWriter {
 
 impl SnapshotFileWriter {
     /// Creates the file and writes the header. Replaces a file that an earlier attempt left behind.
-    pub(super) fn create(fs: &dyn FileSystem, path: &Path) -> Result<Self, IoError> {
-        atomic::remove_if_exists(fs, path)?;
-        let file = fs
-            .open(path, OpenMode::CreateNew)
-            .context(IoOp::Create, path)?;
+    pub(super) fn create(
+        dirs: &Arc<DataDirectories>,
+        path: &Path,
+        user: SpaceUser,
+    ) -> Result<Self, IoError> {
+        atomic::remove_if_exists(&*dirs.fs, path)?;
+        let file = retry_if_full(dirs, user, || {
+            let created = dirs.fs.open(path, OpenMode::CreateNew);
+            created.context(IoOp::Create, path)
+        })?;
         let mut output = Self {
+            dirs: Arc::clone(dirs),
+            user,
             path: path.to_owned(),
             file,
             written_bytes: 0,
@@ -229,9 +261,10 @@ impl SnapshotFileWriter {
     /// Writes a piece of the body.
     pub(super) fn write_chunk(&mut self, bytes: &[u8]) -> Result<(), IoError> {
         self.checksum = extend_checksum(self.checksum, bytes);
-        self.file
-            .write_all_at(bytes, self.written_bytes)
-            .context(IoOp::Write, &self.path)?;
+        retry_if_full(&self.dirs, self.user, || {
+            let written = self.file.write_all_at(bytes, self.written_bytes);
+            written.context(IoOp::Write, &self.path)
+        })?;
         self.written_bytes += bytes.len() as u64;
         if self.written_bytes - self.synced_bytes >= UNSYNCED_BYTES_MAX {
             self.file.sync_data().context(IoOp::Sync, &self.path)?;
@@ -243,12 +276,11 @@ impl SnapshotFileWriter {
     /// Writes the trailers, syncs the file, and reads it back. Returns its length.
     pub(super) fn finish(
         mut self,
-        dirs: &DataDirectories,
         part_count: u64,
         zxid: Zxid,
         digest: Option<(Zxid, TxnDigest)>,
     ) -> Result<u64, SnapshotError> {
-        let last_zxid = dirs.config.snapshot_last_zxid.then_some(zxid);
+        let last_zxid = self.dirs.config.snapshot_last_zxid.then_some(zxid);
         self.write_chunk(&SnapshotTrailer { digest, last_zxid }.encode(self.checksum))?;
         self.file.sync_data().context(IoOp::Sync, &self.path)?;
         let trailer = SnapshotTrailer {
@@ -256,7 +288,7 @@ impl SnapshotFileWriter {
             last_zxid,
         };
         self.verify_written_file(
-            &*dirs.fs,
+            &*self.dirs.fs,
             &ExpectedContent {
                 part_count,
                 trailer,

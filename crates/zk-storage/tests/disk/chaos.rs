@@ -248,7 +248,7 @@ impl ChaosRun {
             _ = member.server.try_write_snapshot();
         } else {
             let retain = NonZeroUsize::new(1 + self.random.below(3)).unwrap();
-            _ = member.server.recovered.snapshots.purge(retain);
+            _ = member.server.recovered.snapshots.purge(retain, None);
         }
         self.fail_if_powered_off(member)
     }

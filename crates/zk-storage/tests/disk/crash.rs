@@ -53,7 +53,7 @@ fn run_workload(disk: &MemoryFileSystem, promised: &mut WriteProgress) -> Worklo
     server.recovered.log.sync_flushed_mark()?;
     server.try_write_snapshot()?;
     append_batch(&mut server, promised, 2, 300)?;
-    server.recovered.snapshots.purge(NonZeroUsize::MIN)?;
+    server.recovered.snapshots.purge(NonZeroUsize::MIN, None)?;
     server.reclaim_space()?;
     append_batch(&mut server, promised, 1, 1)?;
     server.recovered.log.close()?;

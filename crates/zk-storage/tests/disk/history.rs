@@ -137,7 +137,11 @@ fn the_log_after_the_flushed_transaction_is_not_read() {
 fn a_zxid_older_than_the_logs_is_rejected() {
     let disk = disk_with_three_epochs();
     let mut server = StorageServer::start(&disk);
-    server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+    server
+        .recovered
+        .snapshots
+        .purge(NonZeroUsize::MIN, None)
+        .unwrap();
     let history = &server.recovered.history;
     // The oldest remaining log starts with the third transaction of the epoch. The snapshot has the
     // same zxid.
@@ -265,7 +269,11 @@ fn reading_a_purged_log_fails_with_its_name() {
     let mut server = StorageServer::start(&disk);
     let history = &server.recovered.history;
     let mut txns = history.txns_after(Zxid(1), Zxid(LAST_ZXID)).unwrap();
-    server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+    server
+        .recovered
+        .snapshots
+        .purge(NonZeroUsize::MIN, None)
+        .unwrap();
     // The reader continues with the log that it has opened.
     assert_eq!(txns.next_batch(1).unwrap()[0].0, Zxid(2));
     assert_eq!(txns.next_batch(1).unwrap()[0].0, Zxid(3));
@@ -406,7 +414,11 @@ fn the_history_is_readable_while_the_log_is_written_and_purged(stride: i64) {
             }
             if zxid % 400 == 0 {
                 server.write_snapshot();
-                server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+                server
+                    .recovered
+                    .snapshots
+                    .purge(NonZeroUsize::MIN, None)
+                    .unwrap();
             }
             if zxid % 20 == 0 {
                 server.reclaim_space().unwrap();

@@ -145,6 +145,7 @@ fn a_snapshot_received_in_any_pieces_is_stored_without_a_digest() {
 
         // The returned handles work immediately.
         let mut server = StorageServer { state, recovered };
+        server.reclaim_space().unwrap();
         server.append([zxid.0 + 1]);
         server.recovered.log.roll().unwrap();
         server.append([EPOCH_3 + 1]);

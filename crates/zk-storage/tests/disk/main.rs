@@ -45,5 +45,6 @@ mod restore;
 mod round_trip;
 mod set_aside;
 mod space;
+mod spare_files;
 mod truncate;
 mod worker;

@@ -70,7 +70,7 @@ fn a_purge_keeps_the_newest_snapshots_and_their_logs() {
     for seed in 1..200 {
         let (disk, mut server) = write_random_history(seed);
         let before = data_file_names(&disk);
-        let removed = server.recovered.snapshots.purge(RETAINED).unwrap();
+        let removed = server.recovered.snapshots.purge(RETAINED, None).unwrap();
         let after = data_file_names(&disk);
         assert_eq!(before.len(), after.len() + removed.len());
         let count = |names: &[String]| names.iter().filter(|n| n.starts_with("snap")).count();
@@ -88,7 +88,7 @@ fn a_purge_keeps_the_log_that_starts_before_the_oldest_snapshot() {
         server.append_batch(1, 10).unwrap();
         server.write_snapshot();
     }
-    server.recovered.snapshots.purge(RETAINED).unwrap();
+    server.recovered.snapshots.purge(RETAINED, None).unwrap();
     let kept = [
         "log.9",
         "log.c",
@@ -108,7 +108,7 @@ fn an_interrupted_purge_leaves_every_snapshot_restorable() {
             let (disk, mut server) = write_random_history(seed);
             let before = log_zxids(&disk);
             disk.fail_at_call(disk.call_count() + call, DiskFault::PowerOff);
-            if server.recovered.snapshots.purge(RETAINED).is_ok() {
+            if server.recovered.snapshots.purge(RETAINED, None).is_ok() {
                 break;
             }
             interrupted += 1;
@@ -140,11 +140,19 @@ fn a_purge_does_not_count_unfinished_snapshots() {
     for zxid in 3..9 {
         disk.put_file(&data_path(&format!("snapshot.{zxid}")), b"");
     }
-    server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+    server
+        .recovered
+        .snapshots
+        .purge(NonZeroUsize::MIN, None)
+        .unwrap();
     assert!(data_file_names(&disk).contains(&"snapshot.2".to_owned()));
     // A file that only looks complete does not replace the snapshot that was read.
     disk.put_file(&data_path("snapshot.a"), b"ZKSN and then\0\0\0\x01/");
-    server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+    server
+        .recovered
+        .snapshots
+        .purge(NonZeroUsize::MIN, None)
+        .unwrap();
     assert!(data_file_names(&disk).contains(&"snapshot.2".to_owned()));
     disk.lose_file(&data_path("snapshot.a"));
     drop(server);
@@ -155,14 +163,14 @@ fn a_purge_does_not_count_unfinished_snapshots() {
 fn an_external_purge_removes_the_same_files_while_the_server_writes() {
     for seed in 1..40 {
         let (_, mut twin) = write_random_history(seed);
-        let expected = twin.recovered.snapshots.purge(RETAINED).unwrap();
+        let expected = twin.recovered.snapshots.purge(RETAINED, None).unwrap();
         let (disk, mut server) = write_random_history(seed);
         let purge = ExternalPurge::plan(&disk, &config(), RETAINED).unwrap();
         let mut removed = Vec::new();
         let on_removed = |path: &Path| {
             removed.push(path.to_owned());
             server.append_batch(1, 10).unwrap();
-            server.recovered.snapshots.purge(RETAINED).unwrap();
+            server.recovered.snapshots.purge(RETAINED, None).unwrap();
         };
         purge.remove_files(&disk, on_removed).unwrap();
         assert_eq!(removed, expected, "seed {seed}");

@@ -182,7 +182,11 @@ fn a_truncation_keeps_the_log_before_an_empty_one() {
 fn a_purge_keeps_the_log_before_an_empty_one() {
     let disk = disk_with_empty_log(3, &[&[2, 3, 4], &[EPOCH_1 + 1]]);
     let mut server = StorageServer::start(&disk);
-    server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+    server
+        .recovered
+        .snapshots
+        .purge(NonZeroUsize::MIN, None)
+        .unwrap();
     drop(server);
     disk.kill_process();
     assert_eq!(recovered_zxids(&disk), [1, 2, 3, 4, EPOCH_1 + 1]);

@@ -94,7 +94,11 @@ fn recovery_of_an_apache_learner_starts_at_the_received_snapshot() {
         server.append([zxid + 1]);
         server.append([epoch_start_zxid(4) + 1]);
         server.write_snapshot();
-        server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+        server
+            .recovered
+            .snapshots
+            .purge(NonZeroUsize::MIN, None)
+            .unwrap();
         server.append([epoch_start_zxid(4) + 2]);
         server.lose_power(&disk);
         let txns = StorageServer::start(&disk).state.txns;

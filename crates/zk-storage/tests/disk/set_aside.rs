@@ -20,7 +20,7 @@ use crate::common::{
 };
 use crate::worker::start_worker;
 
-fn install(
+pub(crate) fn install(
     storage: Storage,
     zxid: i64,
     source: &dyn SnapshotSource,
@@ -32,12 +32,12 @@ fn install(
     Ok(install.finish()?.report.set_aside)
 }
 
-fn commit_all(mut server: StorageServer) -> Storage {
+pub(crate) fn commit_all(mut server: StorageServer) -> Storage {
     server.recovered.log.record_committed(Zxid(i64::MAX));
     server.into_storage()
 }
 
-fn kinds(disk: &MemoryFileSystem) -> Vec<SetAsideKind> {
+pub(crate) fn kinds(disk: &MemoryFileSystem) -> Vec<SetAsideKind> {
     set_aside_copies(disk, &config())
         .iter()
         .map(|copy| copy.kind)
@@ -165,8 +165,7 @@ fn no_copy_displaces_one_with_committed_transactions() {
         &lose_a_commit().unwrap_err().to_string(),
         "`zk set-aside list`, remove one",
     );
-    // The last download has freed the space of one ordinary copy in advance.
-    assert_eq!(kinds(&disk), [&[Committed; 5][..], &[Replaced]].concat());
+    assert_eq!(kinds(&disk), [&[Committed; 5][..], &[Replaced; 2]].concat());
     assert_eq!(recovered_zxids(&disk), [EPOCH_1 + 1]);
 }
 

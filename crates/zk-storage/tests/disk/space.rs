@@ -54,7 +54,11 @@ fn a_purged_file_is_renamed_at_once_and_freed_in_pieces() {
     server.reclaim_space().unwrap();
     server.append_batch(1, 10).unwrap();
     server.write_snapshot();
-    server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+    server
+        .recovered
+        .snapshots
+        .purge(NonZeroUsize::MIN, None)
+        .unwrap();
     let renamed = ["log.b", "removed.log.1", "removed.snapshot.0", "snapshot.b"];
     assert_eq!(file_names(&disk), renamed);
     assert_eq!(file_length(&disk, "removed.log.1"), Some(content));
@@ -122,7 +126,11 @@ fn a_failure_to_free_space_loses_no_transactions() {
         server.recovered.log.roll().unwrap();
         server.append_batch(1, 10).unwrap();
         server.write_snapshot();
-        server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+        server
+            .recovered
+            .snapshots
+            .purge(NonZeroUsize::MIN, None)
+            .unwrap();
         server.recovered.log.roll().unwrap();
         server.append_batch(1, 10).unwrap();
         disk.fail_at_call(disk.call_count() + call, DiskFault::DeviceError);
@@ -149,7 +157,11 @@ fn a_purged_file_keeps_its_content_while_it_is_read() {
     let mut txns = history.txns_after(Zxid(0), Zxid(10)).unwrap();
     assert_eq!(txns.next_batch(1).unwrap().len(), 1);
     server.write_snapshot();
-    server.recovered.snapshots.purge(NonZeroUsize::MIN).unwrap();
+    server
+        .recovered
+        .snapshots
+        .purge(NonZeroUsize::MIN, None)
+        .unwrap();
     server.reclaim_space().unwrap();
     let read: usize = std::iter::from_fn(|| {
         let batch = txns.next_batch(1).unwrap();

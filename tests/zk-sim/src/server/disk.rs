@@ -313,7 +313,7 @@ impl SimStorage {
         self.newest_snapshot = zxid;
         if let Some(kept) = self.plan.snapshots_kept {
             // After a failure, more files than needed stay on disk.
-            _ = snapshots.purge(kept).is_ok();
+            _ = snapshots.purge(kept, None).is_ok();
             while matches!(self.space.reclaim_chunk(), Ok(ReclaimOutcome::FreedChunk)) {}
         }
         Ok((zxid, file.bytes))

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use zk_storage::memory::MemoryFileSystem;
-use zk_storage::{DirEntry, File, FileId, FileSystem, OpenMode};
+use zk_storage::{DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode};
 
 use crate::planted::PlantedBug;
 
@@ -90,6 +90,10 @@ impl FileSystem for SyncSkippingDisk {
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Any + Send + Sync>>> {
         self.disk.lock(path)
+    }
+
+    fn disk_space(&self, dir: &Path) -> io::Result<DiskSpace> {
+        self.disk.disk_space(dir)
     }
 
     fn reads_ahead(&self) -> bool {

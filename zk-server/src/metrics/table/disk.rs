@@ -1,5 +1,7 @@
 //! The transaction log, snapshots, and the start.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::{counter, gauge, percentiles, summary};
 use crate::metrics::Metric;
 
@@ -59,6 +61,14 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Some((&it.stats.set_aside.bytes).into())
     })
     .help("disk space of all set-aside copies, in bytes. Not in Apache's server"),
+    gauge("disk_space_available_bytes", |scrape| {
+        Some((&scrape.stats.disk_space.available_bytes).into())
+    })
+    .help("disk space that is free or that the server can free, in bytes. Not in Apache's server"),
+    gauge("disk_space_low", |scrape| {
+        Some(u64::from(scrape.stats.disk_space.is_low.load(Relaxed)).into())
+    })
+    .help("1 if a disk of the server will soon be full. Not in Apache's server"),
     gauge("autopurge_enabled", |it| {
         Some(u64::from(it.server.config.storage.is_purge_enabled).into())
     })

@@ -184,6 +184,7 @@ mod tests {
                 "set_aside_",
                 "client_",
                 "autopurge_",
+                "disk_space_",
                 "quorum_auth",
                 "scheduler_",
                 "tls_cert",

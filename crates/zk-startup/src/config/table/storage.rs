@@ -88,6 +88,17 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| Size(&mut c.storage.retained_snapshots),
         "Number of snapshots to keep, with the logs that they need. At least 3.",
     ),
+    key("autopurge.retainTime", Extension, Interval).setter(
+        Some("24"),
+        |c, v| {
+            if let SettingValue::Interval(time) = *v {
+                c.storage.retained_time = time;
+            }
+        },
+        "The server also keeps the snapshots and logs of this last period, in hours or with a \
+         unit, so that `zk restore` can undo a mistake. They take at most a quarter of the disk \
+         space that would be free without them. 0 disables this.",
+    ),
 ];
 
 #[rustfmt::skip]

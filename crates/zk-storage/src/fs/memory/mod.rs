@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub use random_faults::FaultRates;
 use random_faults::{CallKind, RandomFaults, SurvivingChanges};
 
-use super::{DirEntry, File, FileId, FileSystem, OpenMode, SECTOR_BYTES};
+use super::{DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode, SECTOR_BYTES};
 
 /// How a call fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -735,6 +735,16 @@ impl FileSystem for MemoryFileSystem {
             crash_count_at_open: disk.crash_count,
             path: path.to_owned(),
         })))
+    }
+
+    fn disk_space(&self, _: &Path) -> io::Result<DiskSpace> {
+        let mut disk = self.lock_state();
+        let free_bytes = disk.free_bytes();
+        Ok(DiskSpace {
+            device: 0,
+            used_bytes: disk.capacity.map_or(0, |capacity| capacity - free_bytes),
+            free_bytes,
+        })
     }
 
     fn reads_ahead(&self) -> bool {

@@ -1,0 +1,232 @@
+//! The one rule about disk space (`docs/adr/0019-set-aside-copies.md`).
+//!
+//! *Spare files* are files that the server keeps for its operator and may delete: unprotected
+//! set-aside copies, and the snapshots and logs that are older than the retained snapshots. They
+//! take at most a quarter of the space that would be free without them, on each volume.
+//!
+//! | When | Free space that the rule assumes | Function |
+//! |---|---|---|
+//! | regularly, and after each snapshot | what the volume reports | [`limit_spare_files`] |
+//! | a write has found the volume full | none | [`retry_if_full`] |
+//! | a start finds the volume almost full | none | [`make_room_for_start`] |
+//!
+//! A failed write also covers a quota, which the volume does not report.
+
+mod spare_files;
+mod volumes;
+
+use std::io;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+
+use zk_proto::Zxid;
+
+use crate::directories::DataDirectories;
+use crate::purge::find_intact_snapshot;
+use crate::recover::remove_partial_snapshots;
+use crate::space_reclaimer::{delete_purged_files, purged_files};
+use crate::{IoError, IoOp, names};
+use spare_files::SpareFiles;
+use volumes::{VolumeBytes, Volumes};
+
+/// Spare files take at most one part in this many of the space that would be free without them.
+const SPARE_SHARE_DIVISOR: u64 = 4;
+/// A volume is low on space if less than one part in this many would be free without spare files.
+const LOW_SPACE_DIVISOR: u64 = 5;
+/// A start, and the installation of a complete snapshot, write less than this.
+const SMALL_FILES_BYTES_MAX: u64 = 1 << 20;
+
+/// The space on a volume of the server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeReport {
+    /// The server's directory on this volume.
+    pub dir: PathBuf,
+    /// The space that is free, or that the server can free.
+    pub available_bytes: u64,
+    /// Whether the available space is less than a fifth of the volume, or less than the next
+    /// snapshot and the log before it need.
+    pub is_low: bool,
+}
+
+/// The data that needs space.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SpaceUser {
+    /// Transactions or a small file.
+    Other,
+    /// The next snapshot of this history. It will take the place of the oldest retained one.
+    OwnSnapshot,
+    /// A leader's snapshot. Its set-aside copy will need only the newest snapshot.
+    LeaderSnapshot,
+}
+
+impl SpaceUser {
+    /// How many snapshots must stay if the space does not suffice otherwise.
+    fn snapshots_min(self, retained: NonZeroUsize) -> NonZeroUsize {
+        match self {
+            Self::Other => retained,
+            Self::OwnSnapshot => NonZeroUsize::new(retained.get() - 1).unwrap_or(retained),
+            Self::LeaderSnapshot => NonZeroUsize::MIN,
+        }
+    }
+}
+
+/// Removes the spare files that exceed their share. The history must not change meanwhile.
+pub(crate) fn limit_spare_files(dirs: &DataDirectories) -> Result<Vec<VolumeReport>, IoError> {
+    let mut deletions = dirs.space_deletions();
+    let volumes = Volumes::measure(dirs)?;
+    let retained = dirs.config.retained_snapshots;
+    let mut spare = SpareFiles::find(dirs, retained, verified_zxid(dirs))?;
+    let purged = purged_files(dirs)?;
+    let purged = purged.iter().map(|(path, bytes)| (&**path, *bytes));
+    let available = volumes.free() + volumes.sum(purged.chain(spare.files()));
+
+    spare.exclude_those_within(dirs, &volumes, available.divide(SPARE_SHARE_DIVISOR));
+    if !spare.is_empty() {
+        *deletions += 1;
+        spare.remove(dirs)?;
+    }
+
+    let snapshot_bytes = dirs.needed_files.snapshot().map_or(0, |file| file.bytes);
+    // The server takes a snapshot when the log is as long as the last one.
+    let needed = volumes.sum([&dirs.snap_dir, &dirs.log_dir].map(|dir| (&**dir, snapshot_bytes)));
+    let reports = volumes.iter().map(|(volume, dir, space)| {
+        let size = space.used_bytes.saturating_add(space.free_bytes);
+        VolumeReport {
+            dir: dir.to_owned(),
+            available_bytes: available.on(volume),
+            is_low: available.on(volume) < needed.on(volume).max(size / LOW_SPACE_DIVISOR),
+        }
+    });
+    Ok(reports.collect())
+}
+
+/// Calls `write`, and calls it again as long as it finds a volume full and space can be freed
+/// there. A truncation must not call this, because it may need an old snapshot.
+pub(crate) fn retry_if_full<T>(
+    dirs: &DataDirectories,
+    user: SpaceUser,
+    mut write: impl FnMut() -> Result<T, IoError>,
+) -> Result<T, IoError> {
+    let mut seen_deletions = None;
+    loop {
+        let error = match write() {
+            // After a failed sync, it is unknown what is on disk.
+            Err(error) if is_out_of_space(&error.source) && !is_sync(error.op) => error,
+            result => return result,
+        };
+        let mut deletions = dirs.space_deletions();
+        match free_volume(dirs, &error.path, user, verified_zxid(dirs)) {
+            Ok(true) => *deletions += 1,
+            // Another thread may have deleted files after the write failed.
+            Ok(false) if seen_deletions.unwrap_or(0) != *deletions => {}
+            Ok(false) => {
+                tracing::error!(
+                    path = %error.path.display(),
+                    "the disk is full, and the server may delete nothing more: enlarge the disk, \
+                     or see `zk set-aside list` and `zk purge --dry-run`"
+                );
+                return Err(error);
+            }
+            Err(failure) => {
+                tracing::warn!(error = %failure, "cannot free space on a full disk");
+                return Err(error);
+            }
+        }
+        seen_deletions = Some(*deletions);
+    }
+}
+
+/// Frees space for the small files that complete the installation of a leader's snapshot.
+pub(crate) fn make_room_for_installation(dirs: &DataDirectories) {
+    make_room_for_small_files(dirs, SpaceUser::LeaderSnapshot, || Ok(verified_zxid(dirs)));
+}
+
+/// Frees space for the small files that a start writes. No snapshot is verified yet, so this reads
+/// one if a volume is full.
+pub(crate) fn make_room_for_start(dirs: &DataDirectories) {
+    if let Err(error) = remove_snapshot_that_did_not_fit(dirs) {
+        tracing::warn!(%error, "cannot free space on a full disk");
+    }
+    make_room_for_small_files(dirs, SpaceUser::Other, || {
+        let intact = find_intact_snapshot(&*dirs.fs, &dirs.snap_dir)?;
+        Ok(intact.map(|(snapshot, _)| snapshot.zxid))
+    });
+}
+
+/// Whether the disk or the user's quota is exhausted.
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
+/// Recovery removes unfinished snapshots too, but a start writes files before that.
+fn remove_snapshot_that_did_not_fit(dirs: &DataDirectories) -> Result<(), IoError> {
+    let is_full = volumes::measure(dirs, &dirs.snap_dir)?.free_bytes < SMALL_FILES_BYTES_MAX;
+    // An intent refers to a complete snapshot under its partial name.
+    if is_full && !dirs.exists(&dirs.snap_dir.join(names::INTENT_FILE))? {
+        remove_partial_snapshots(dirs)?;
+        // A file system reuses the space only when the removal is durable.
+        dirs.sync_dir(&dirs.snap_dir)?;
+    }
+    Ok(())
+}
+
+/// A failure is only logged: the files may fit anyway, and otherwise their write reports it.
+fn make_room_for_small_files(
+    dirs: &DataDirectories,
+    user: SpaceUser,
+    find_verified_zxid: impl Fn() -> Result<Option<Zxid>, IoError>,
+) {
+    let make_room = |dir: &Path| {
+        let _deletions = dirs.space_deletions();
+        while volumes::measure(dirs, dir)?.free_bytes < SMALL_FILES_BYTES_MAX {
+            let has_freed = free_volume(dirs, dir, user, find_verified_zxid()?)?;
+            if !has_freed {
+                break;
+            }
+        }
+        Ok::<_, IoError>(())
+    };
+    for dir in [&dirs.snap_dir, &dirs.log_dir] {
+        if let Err(error) = make_room(dir) {
+            tracing::warn!(%error, "cannot free space on a full disk");
+        }
+    }
+}
+
+/// Deletes the least valuable group of files on the volume of `path`, and returns whether there was
+/// one. The groups are: purged files, spare files, and the snapshots that `user` would displace.
+fn free_volume(
+    dirs: &DataDirectories,
+    path: &Path,
+    user: SpaceUser,
+    verified_zxid: Option<Zxid>,
+) -> Result<bool, IoError> {
+    if delete_purged_files(dirs)? {
+        return Ok(true);
+    }
+    let volumes = Volumes::measure(dirs)?;
+    let budget = VolumeBytes::unlimited_except(volumes.volume_of(path));
+    let retained = dirs.config.retained_snapshots;
+    for retained in [retained, retained.map(|count| user.snapshots_min(count))] {
+        let mut spare = SpareFiles::find(dirs, retained, verified_zxid)?;
+        spare.exclude_those_within(dirs, &volumes, budget);
+        if !spare.is_empty() {
+            tracing::warn!(path = %path.display(), "the disk is full; deleting spare files");
+            spare.remove(dirs)?;
+            delete_purged_files(dirs)?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn verified_zxid(dirs: &DataDirectories) -> Option<Zxid> {
+    dirs.needed_files.snapshot().map(|snapshot| snapshot.zxid)
+}
+
+const fn is_sync(op: IoOp) -> bool {
+    matches!(op, IoOp::Sync | IoOp::SyncDir)
+}
