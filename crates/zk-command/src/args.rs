@@ -21,6 +21,7 @@ use crate::inspect::{SnapshotDiffArgs, SnapshotTopArgs};
 use crate::member::MemberVerb;
 use crate::purge::PurgeArgs;
 use crate::restore::RestoreArgs;
+use crate::restore_points::RestorePointsArgs;
 use crate::security::{Connector, SecurityOptions};
 use crate::set_aside::SetAsideVerb;
 use crate::verbs::recipes::{ConfigVerb, GroupVerb, QueueVerb, TaskVerb};
@@ -153,6 +154,8 @@ pub(crate) enum CliCommand {
     Backup(BackupArgs),
     /// Restore a backup, or an earlier state from the logs: all data or one subtree
     Restore(RestoreArgs),
+    /// Print the earlier states that the files of a server can rebuild, or who deleted a znode
+    RestorePoints(RestorePointsArgs),
     /// Print a transaction log file and check it for damage
     Txnlog(TxnlogArgs),
     /// List, show or remove the data that a server has set aside

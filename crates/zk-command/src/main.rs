@@ -19,6 +19,7 @@ mod output;
 mod probe;
 mod purge;
 mod restore;
+mod restore_points;
 mod security;
 mod session;
 mod set_aside;
@@ -86,6 +87,9 @@ fn run(cli: Cli) -> Result<u8> {
         Some(CliCommand::Bench(args)) => run_bench(&options, &args).map(|()| 0),
         Some(CliCommand::SetAside(verb)) => {
             set_aside::run(&verb, Printer::new(options.json)).map(|()| 0)
+        }
+        Some(CliCommand::RestorePoints(args)) => {
+            restore_points::run(&args, Printer::new(options.json)).map(|()| 0)
         }
         Some(CliCommand::Txnlog(args)) => {
             inspect::txnlog(&args, Printer::new(options.json)).map(|()| 0)

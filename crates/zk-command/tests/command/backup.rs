@@ -104,6 +104,40 @@ async fn a_backup_is_private_and_only_a_complete_one_replaces_it() {
 }
 
 #[tokio::test]
+async fn restore_points_lead_to_the_state_before_each_deleteall() {
+    let test = BackupFixture::start().await;
+    let search = "restore-points data --logs logs --deleted /app --json";
+    let other = test.server.client().await.unwrap();
+    test.create("/apple", "").await;
+    test.create("/apple/core", "").await;
+    other.delete("/apple/core").await.unwrap();
+    test.zk(search).await.assert_exit(1, "has deleted /app");
+    for child in ["/app/a", "/app/b"] {
+        for path in ["/app", child, &format!("{child}/leaf")] {
+            test.create(path, "").await;
+        }
+        // One session deletes the subtree, and another one writes meanwhile.
+        for path in [&format!("{child}/leaf"), child, "/app"] {
+            test.client.delete(path).await.unwrap();
+            other.set("/apple", "changed").await.unwrap();
+        }
+    }
+    let lines = test.zk(search).await.json();
+    let [oldest, _newest, first, second] = &lines[..] else {
+        panic!("expected two deletions: {lines:?}");
+    };
+    for (deletion, leaf) in [(first, "/app/a/leaf"), (second, "/app/b/leaf")] {
+        let zxid = deletion["to_zxid"].as_str().unwrap();
+        test.read_state(&format!("data --logs logs --to-zxid {zxid}"))
+            .await;
+        assert!(test.zk("snapshot state").await.text().contains(leaf));
+    }
+    let time = oldest["time"].as_str().unwrap();
+    test.read_state(&format!("data --logs logs --to-time {time}"))
+        .await;
+}
+
+#[tokio::test]
 async fn zxids_grow_when_one_backup_is_restored_twice_on_empty_disks() {
     let mut test = BackupFixture::start().await;
     test.back_up("b").await.text();

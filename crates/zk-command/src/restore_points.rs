@@ -1,0 +1,182 @@
+//! `zk restore-points`: shows which earlier states the files of a server can rebuild.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use jiff::Timestamp;
+use serde_json::json;
+use zk_proto::{SessionId, Txn, TxnHeader, TxnRecord, Zxid};
+use zk_startup::backup::BackupError;
+use zk_storage::{RealFileSystem, RestorePoint, StoredHistory};
+
+use crate::args::parse_znode_path;
+use crate::error::{CliError, Result};
+use crate::output::{Printer, TextOrJson};
+
+/// Two deletions of a session belong to one `deleteall` if they are at most this far apart.
+const DELETEALL_PAUSE_MS_MAX: i64 = 10_000;
+
+/// Options of `restore-points`.
+#[derive(Debug, Args)]
+pub(crate) struct RestorePointsArgs {
+    /// The server's dataDir, or a set-aside copy
+    source: PathBuf,
+    /// The server's dataLogDir, if it differs from dataDir
+    #[arg(long, value_name = "DIR")]
+    logs: Option<PathBuf>,
+    /// Also print each transaction that deleted this znode, and the --to-zxid that undoes it
+    #[arg(long, value_parser = parse_znode_path, value_name = "PATH")]
+    deleted: Option<String>,
+}
+
+pub(crate) fn run(args: &RestorePointsArgs, out: Printer) -> Result {
+    let log_dir = args.logs.as_ref().unwrap_or(&args.source);
+    let history = StoredHistory::open(Arc::new(RealFileSystem), &args.source, log_dir);
+    let history = history.map_err(BackupError::from)?;
+    let Some([oldest, newest]) = history.restore_points().map_err(BackupError::from)? else {
+        return Err(CliError::InvalidData(format!(
+            "{} has no logged transaction after a snapshot, so it has no earlier state: try \
+             another member",
+            args.source.display()
+        )));
+    };
+    out.print(&describe_point("oldest", oldest))?;
+    out.print(&describe_point("newest", newest))?;
+    let Some(path) = &args.deleted else {
+        return Ok(());
+    };
+    let deletions = find_deletions(&history, path).map_err(BackupError::from)?;
+    for deletion in &deletions {
+        out.print(&deletion.describe(path))?;
+    }
+    if deletions.is_empty() {
+        return Err(CliError::InvalidData(format!(
+            "no transaction since {} has deleted {path}: check the path, or use an older backup",
+            format_time(oldest.time_ms)
+        )));
+    }
+    Ok(())
+}
+
+/// A transaction that deleted the znode.
+#[derive(Debug)]
+struct Deletion {
+    header: TxnHeader,
+    /// The last transaction before the session began to delete the descendants of the znode. `None`
+    /// if the files cannot rebuild that state.
+    zxid_before: Option<Zxid>,
+}
+
+impl Deletion {
+    fn describe(&self, path: &str) -> TextOrJson {
+        let TxnHeader { zxid, session, .. } = self.header;
+        let time = format_time(self.header.time_ms);
+        let advice = match self.zxid_before {
+            Some(before) => format!("undo it with --to-zxid {before}"),
+            None => "the state before it is too old".to_owned(),
+        };
+        TextOrJson {
+            text: format!("session {session} deleted {path} at {time}, zxid {zxid}: {advice}"),
+            json: json!({
+                "deleted": path,
+                "time": time,
+                "zxid": zxid.to_string(),
+                "session": session.to_string(),
+                "to_zxid": self.zxid_before.map(|zxid| zxid.to_string()),
+            }),
+        }
+    }
+}
+
+/// Follows the deletions in one subtree through the transactions.
+#[derive(Debug)]
+struct DeletionSearch<'a> {
+    path: &'a str,
+    /// The newest state that the search has passed.
+    last_zxid: Option<Zxid>,
+    /// The newest deletion of each session that may be in the middle of a `deleteall`.
+    in_progress: BTreeMap<SessionId, Deletion>,
+    found: Vec<Deletion>,
+}
+
+impl DeletionSearch<'_> {
+    fn on_txn(&mut self, record: &TxnRecord) {
+        let header = record.header;
+        let previous_zxid = self.last_zxid.replace(header.zxid);
+        let deleted = deleted_paths(&record.txn);
+        if !deleted.iter().any(|path| self.is_in_subtree(path)) {
+            return;
+        }
+        self.in_progress.retain(|_, earlier| {
+            header.time_ms.saturating_sub(earlier.header.time_ms) <= DELETEALL_PAUSE_MS_MAX
+        });
+        let zxid_before = match self.in_progress.remove(&header.session) {
+            Some(earlier) => earlier.zxid_before,
+            None => previous_zxid.filter(|&previous| previous < header.zxid),
+        };
+        let deletion = Deletion {
+            header,
+            zxid_before,
+        };
+        if deleted.contains(&self.path) {
+            self.found.push(deletion);
+            self.in_progress.clear();
+        } else {
+            self.in_progress.insert(header.session, deletion);
+        }
+    }
+
+    fn is_in_subtree(&self, path: &str) -> bool {
+        let rest = path.strip_prefix(self.path);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}
+
+fn find_deletions(
+    history: &StoredHistory,
+    path: &str,
+) -> std::result::Result<Vec<Deletion>, zk_storage::IoError> {
+    let mut search = DeletionSearch {
+        path,
+        last_zxid: history.oldest_snapshot()?,
+        in_progress: BTreeMap::new(),
+        found: Vec::new(),
+    };
+    history.visit_restorable_txns(|record| {
+        search.on_txn(record);
+        ControlFlow::Continue(())
+    })?;
+    Ok(search.found)
+}
+
+fn deleted_paths(txn: &Txn) -> Vec<&str> {
+    match txn {
+        Txn::Delete { path } => vec![path],
+        Txn::CloseSession { paths: Some(paths) } => paths.iter().map(String::as_str).collect(),
+        // A multi with an error has changed nothing.
+        Txn::Multi(parts) if !parts.iter().any(|(_, part)| matches!(part, Txn::Error(_))) => parts
+            .iter()
+            .flat_map(|(_, part)| deleted_paths(part))
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn describe_point(name: &str, RestorePoint { zxid, time_ms }: RestorePoint) -> TextOrJson {
+    let time = format_time(time_ms);
+    TextOrJson {
+        text: format!("{name} state: {time}, zxid {zxid}"),
+        json: json!({ "state": name, "time": time, "zxid": zxid.to_string() }),
+    }
+}
+
+/// The format that `--to-time` reads.
+fn format_time(unix_ms: i64) -> String {
+    match Timestamp::from_millisecond(unix_ms) {
+        Ok(time) => format!("{time:.3}"),
+        Err(_) => format!("{unix_ms} ms"),
+    }
+}
