@@ -40,11 +40,25 @@ fn upload(ensemble: &Ensemble, sid: u8, file: &str) -> (u16, String) {
     )
 }
 
+fn upload_with_ticket(ensemble: &Ensemble, sid: u8, ticket: &str) -> (u16, String) {
+    let args = [SUPER_USER, "--data-binary", "@backup.zk"];
+    curl(ensemble, sid, &format!("restore?ticket={ticket}"), &args)
+}
+
+/// Restores the members with one ticket, and returns it.
 #[track_caller]
-fn restore(ensemble: &Ensemble, sid: u8) -> Value {
-    let (status, body) = upload(ensemble, sid, "@backup.zk");
+fn restore(ensemble: &Ensemble, sids: &[u8]) -> String {
+    let restore_next = |ticket: String, &sid| restore_member(ensemble, sid, &ticket);
+    sids.iter().fold("new".to_owned(), restore_next)
+}
+
+/// Returns the ticket in the answer.
+#[track_caller]
+fn restore_member(ensemble: &Ensemble, sid: u8, ticket: &str) -> String {
+    let (status, body) = upload_with_ticket(ensemble, sid, ticket);
     assert_eq!(status, 200, "{body}{}", ensemble.log_tails(&[sid]));
-    serde_json::from_str(&body).unwrap()
+    let answer: Value = serde_json::from_str(&body).unwrap();
+    answer.get("ticket").unwrap().as_str().unwrap().to_owned()
 }
 
 /// Starts the servers. `backup.zk` has `/before` and `/ephemeral`, and lacks `/after`.
@@ -77,7 +91,7 @@ fn assert_restored(ensemble: &mut Ensemble, sids: &[u8], old_epoch: u32) -> u32 
         assert_eq!(found, [true, false, false], "member {sid}");
     }
     let epoch = ensemble.status(leader).unwrap().zxid.epoch();
-    assert!(epoch >= old_epoch + 32_768, "{epoch} after {old_epoch}");
+    assert!(epoch > old_epoch, "{epoch} after {old_epoch}");
     epoch
 }
 
@@ -106,17 +120,49 @@ fn members_are_restored_one_after_the_other_and_keep_their_old_files() {
     }
 
     create_persistent(&mut connect(ensemble.address(1)), "/after", None);
-    let answers = [3, 2, 1, 1].map(|sid| restore(&ensemble, sid));
-    assert_eq!(
-        answers.each_ref().map(|it| *it == answers[0]),
-        [true, true, true, false]
-    );
+    assert_ne!(restore(&ensemble, &[3, 2, 1]), restore(&ensemble, &[1]));
     assert_restored(&mut ensemble, &[2, 3], epoch);
     assert!(ensemble.status(1).is_none());
     ensemble.stop(1);
     ensemble.wipe_data(1);
     ensemble.spawn(1);
     assert_restored(&mut ensemble, &[1, 2, 3], epoch);
+}
+
+#[test]
+fn a_member_needs_a_ticket_that_fits() {
+    let mut ensemble =
+        start_with_backup(EnsembleSettings::new(&[Ours; 3]).set(RATE_LIMIT_KEY, "0"));
+    let (status, body) = upload(&ensemble, 1, "@backup.zk");
+    assert!(status == 400 && body.contains("?ticket=new"), "{body}");
+    let ticket = restore(&ensemble, &[1, 2, 3]);
+    assert_restored(&mut ensemble, &[1, 2, 3], 1);
+    let mistyped = ticket.replacen('-', "-1", 1);
+    for (ticket, reason) in [
+        ("old", "expected the ticket"),
+        (&mistyped, "mistyped"),
+        (&ticket, "newer than the ticket"),
+    ] {
+        let (status, body) = upload_with_ticket(&ensemble, 1, ticket);
+        assert!(status == 400 && body.contains(reason), "{status} {body}");
+    }
+}
+
+#[test]
+fn tokens_grow_if_all_disks_are_lost_between_uploads() {
+    let settings = EnsembleSettings::standalone(Ours).set(RATE_LIMIT_KEY, "0");
+    let mut ensemble = start_with_backup(settings);
+    let mut epoch = 0;
+    for _ in 0..2 {
+        for _ in 0..2 {
+            restore(&ensemble, &[1]);
+            epoch = assert_restored(&mut ensemble, &[1], epoch);
+        }
+        ensemble.kill(1);
+        ensemble.wipe_data(1);
+        ensemble.spawn(1);
+        ensemble.wait_until_all_serve(WAIT_MAX);
+    }
 }
 
 #[test]
@@ -134,10 +180,11 @@ fn the_files_can_be_moved_away_before_each_upload() {
             let zxid_of = |sid| ensemble.status(sid).map(|status| status.zxid);
             wait_for_value("the zxid", &zxid_of(leader), || zxid_of(sid));
         }
+        let mut ticket = "new".to_owned();
         for &sid in &sids {
             let dir = ensemble.data_dir(sid);
             fs::rename(dir.join("version-2"), dir.join("moved")).unwrap();
-            restore(&ensemble, sid);
+            ticket = restore_member(&ensemble, sid, &ticket);
         }
         assert_restored(&mut ensemble, &sids, 1);
     }
@@ -151,7 +198,7 @@ fn a_member_without_a_quorum_is_restored_and_keeps_its_membership() {
     let config = send_reconfig(&ensemble, leader, incremental_reconfig(&[], &[removed])).unwrap();
     ensemble.kill_each(&[emptied, removed]);
     wait_for_value("serving", &false, || ensemble.status(leader).is_some());
-    restore(&ensemble, leader);
+    restore(&ensemble, &[leader]);
     ensemble.wipe_data(emptied);
     ensemble.spawn(emptied);
     assert_restored(&mut ensemble, &[leader, emptied], 1);
@@ -168,7 +215,11 @@ fn a_restore_is_rate_limited_and_survives_a_crash() {
         curl(&ensemble, 1, "rest", &["--data-binary", "@backup.zk"]).0,
         401
     );
-    assert_eq!(restore(&ensemble, 1)["last_zxid"], 3);
+    let (_, answer) = upload(&ensemble, 1, "@backup.zk");
+    assert_eq!(
+        serde_json::from_str::<Value>(&answer).unwrap()["last_zxid"],
+        3
+    );
     assert_eq!(upload(&ensemble, 1, "@backup.zk").0, 429);
     let stats = ensemble.mntr_stats(1);
     assert_eq!(stats.number("restore_rate_limited_count"), 1);
@@ -189,7 +240,7 @@ fn open_acls_admit_only_a_local_caller() {
         let ensemble = start_with_backup(settings.set("admin.trustRootAcl", is_trusted));
         let anybody = ["-HAuthorization: digest a:b", "--data-binary", "@backup.zk"];
         assert_eq!(curl(&ensemble, 1, "restore", &anybody).0, status);
-        restore(&ensemble, 1);
+        restore(&ensemble, &[1]);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::admin::AdminServer;
 use crate::config::Config;
 use crate::error::ServerError;
 use crate::instance::{InstanceEnd, InstanceEnvironment, ServerInstance};
-use crate::restore::RestoreRequest;
+use crate::restore::{RestoreRequest, write_backup};
 use crate::stats::to_millis;
 
 /// The parts of a server that outlive its instances.
@@ -56,17 +56,18 @@ impl Supervisor {
     ) -> Result<ServerInstance, ServerError> {
         let RestoreRequest {
             backup,
-            history,
+            ticket,
             reply,
         } = request;
         let clock = self.environment.clock;
         let (start, file_system) = (clock.elapsed(), Arc::clone(&self.environment.file_system));
-        let written = spawn_blocking(move || (history.write(backup, &config, file_system), config));
+        let written =
+            spawn_blocking(move || (write_backup(backup, ticket, &config, file_system), config));
         let (written, mut config) = written
             .await
             .map_err(|_| ServerError::UnexpectedExit("the restore"))?;
         match &written {
-            Ok(()) => info!(history = %history.id, "restored the uploaded snapshot"),
+            Ok(()) => info!(history = %ticket.id, "restored the uploaded snapshot"),
             Err(error) => error!(%error, "cannot write the uploaded snapshot"),
         }
         // If the operator has moved the files away, a failed write must not lead to an empty tree.

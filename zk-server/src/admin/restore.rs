@@ -3,13 +3,14 @@
 //! The server keeps serving while it receives and checks the snapshot. Only then does
 //! [the restore](crate::restore) begin, and it completes even if the client disconnects.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use axum::body::Body;
-use axum::extract::Request;
-use axum::http::{Method, StatusCode};
+use axum::extract::{Query, Request};
+use axum::http::{Method, StatusCode, Uri};
 use axum::response::Response;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -20,13 +21,42 @@ use zk_storage::RealFileSystem;
 use super::access::{AdminCaller, AdminError, RateLimiter, authorize};
 use super::commands::success_response;
 use super::upload::UploadFile;
-use crate::backup::Backup;
+use crate::backup::{Backup, RestoreTicket, clock_epoch, generate_history_id};
 use crate::config::Config;
 use crate::context::ServerContext;
 use crate::http;
-use crate::restore::{RestoreRequest, RestoredHistory, check_extended_types};
+use crate::restore::{RestoreRequest, check_extended_types};
 
-const ALLOW_INCONSISTENT_QUERY: &str = "allow_inconsistent=true";
+/// The options in the URL.
+#[derive(Debug, Clone, Copy)]
+struct RestoreOptions {
+    /// `None` if this server issues the ticket.
+    ticket: Option<RestoreTicket>,
+    allows_inconsistent: bool,
+}
+
+impl RestoreOptions {
+    fn parse(uri: &Uri, config: &Config) -> Result<Self, AdminError> {
+        let Query(query) = Query::<BTreeMap<String, String>>::try_from_uri(uri)
+            .map_err(|error| bad_request(error.body_text()))?;
+        let ticket = match query.get("ticket").map(String::as_str) {
+            // With Apache's procedure, each member would begin a history of its own.
+            None if config.membership.is_some() => {
+                return Err(bad_request(
+                    "all members need one ticket: add ?ticket=new for the first member, and the \
+                     ticket in its answer for all others",
+                ));
+            }
+            None | Some("new") => None,
+            Some(text) => Some(text.parse().map_err(bad_request)?),
+        };
+        let allow_inconsistent = query.get("allow_inconsistent");
+        Ok(Self {
+            ticket,
+            allows_inconsistent: allow_inconsistent.is_some_and(|value| value == "true"),
+        })
+    }
+}
 
 /// The state of the command. It outlives the instance that a restore stops.
 #[derive(Debug)]
@@ -57,14 +87,13 @@ impl RestoreCommand {
             let text = "this command is disabled: set admin.restore.enabled=true";
             return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
+        let options = RestoreOptions::parse(&head.uri, &server.config)?;
         let permit = (self.limiter.try_acquire(server.clock.elapsed())).inspect_err(|_| {
             server.stats.restores_rate_limited.fetch_add(1, Relaxed);
         })?;
         http::lift_answer_timeout(&head);
         let peer = caller.peer;
-        let restored = self
-            .restore(server, caller, Request::from_parts(head, body), permit)
-            .await;
+        let restored = self.restore(server, caller, options, body, permit).await;
         restored.inspect_err(|AdminError(_, error)| {
             server.stats.restore_errors.fetch_add(1, Relaxed);
             warn!(%peer, error, "cannot restore an uploaded snapshot");
@@ -75,15 +104,15 @@ impl RestoreCommand {
         &self,
         server: &Arc<ServerContext>,
         caller: AdminCaller,
-        request: Request,
+        options: RestoreOptions,
+        body: Body,
         permit: OwnedSemaphorePermit,
     ) -> Result<Response, AdminError> {
-        let allows_inconsistent = request.uri().query() == Some(ALLOW_INCONSISTENT_QUERY);
-        let (shared, body, peer) = (Arc::clone(server), request.into_body(), caller.peer);
+        let shared = Arc::clone(server);
         // The thread owns the permit, because it continues after the client has disconnected.
         let receive = move || {
             (
-                receive_backup(&shared.config, body, allows_inconsistent),
+                receive_backup(&shared.config, body, options.allows_inconsistent),
                 permit,
             )
         };
@@ -91,26 +120,25 @@ impl RestoreCommand {
             .await
             .map_err(|_| AdminError::stopping())?;
         let backup = backup?;
-        let (zxid, checksum) = (backup.zxid(), backup.checksum());
-        let history = server.query_core(move |core| {
-            // The ACLs may have changed during the upload.
-            caller.check_change_access(core)?;
-            RestoredHistory::after(core, zxid, checksum).map_err(bad_request)
+        let peer = caller.peer;
+        let ticket = obtain_ticket(server, caller, &backup, options.ticket).await?;
+        let zxid = backup.zxid();
+        warn!(%peer, %zxid, %ticket, "restarting to restore an uploaded snapshot");
+        self.submit(backup, ticket).await?;
+        let fields = json!({
+            "last_zxid": zxid.0,
+            "history_id": ticket.id.to_string(),
+            "ticket": ticket.to_string(),
         });
-        let history = history.await.ok_or_else(AdminError::stopping)??;
-        let RestoredHistory { id, epoch } = history;
-        warn!(%peer, %zxid, history = %id, epoch, "restarting to restore an uploaded snapshot");
-        self.submit(backup, history).await?;
-        let fields = json!({ "last_zxid": zxid.0, "history_id": id.to_string() });
         Ok(success_response("restore", &fields))
     }
 
     /// Waits until the backup is on disk and the server has started on it.
-    async fn submit(&self, backup: Backup, history: RestoredHistory) -> Result<(), AdminError> {
+    async fn submit(&self, backup: Backup, ticket: RestoreTicket) -> Result<(), AdminError> {
         let (reply, written) = oneshot::channel();
         let request = RestoreRequest {
             backup,
-            history,
+            ticket,
             reply,
         };
         self.requests
@@ -126,6 +154,42 @@ impl RestoreCommand {
     }
 }
 
+/// Checks the caller's ticket, or issues one. This uses the zxid in memory, because Apache's
+/// procedure moves the files away before the upload.
+async fn obtain_ticket(
+    server: &ServerContext,
+    caller: AdminCaller,
+    backup: &Backup,
+    given: Option<RestoreTicket>,
+) -> Result<RestoreTicket, AdminError> {
+    let state = server.query_core(move |core| {
+        // The ACLs may have changed during the upload.
+        caller.check_change_access(core)?;
+        let old_id = core.history_status().and_then(|status| status.final_id());
+        Ok::<_, AdminError>((core.last_zxid(), old_id))
+    });
+    let (last_zxid, old_id) = state.await.ok_or_else(AdminError::stopping)??;
+    let known = last_zxid.max(backup.zxid());
+    let clock = clock_epoch();
+    if let Some(ticket) = given {
+        let checked = ticket.check(backup.checksum(), known, clock);
+        return checked.map(|()| ticket).map_err(bad_request);
+    }
+    // Members with unrelated ids stop, and their uploads could then no longer arrive.
+    let unused_id = generate_history_id();
+    let id = old_id.map_or(unused_id, |old_id| old_id.successor(unused_id));
+    let ticket = RestoreTicket::issue(id, backup.checksum(), known, clock).map_err(bad_request)?;
+    match ticket.clock_wait(clock) {
+        Some(wait) => tokio::time::sleep(wait).await,
+        None => warn!(
+            %known,
+            "the epoch is ahead of the clock: check the time, and give a later `zk restore` \
+             --above-zxid, so that fencing tokens keep growing"
+        ),
+    }
+    Ok(ticket)
+}
+
 /// Receives a snapshot, and checks that this server can start on it. This function blocks.
 fn receive_backup(
     config: &Config,
@@ -136,10 +200,10 @@ fn receive_backup(
     let upload = UploadFile::receive(body, dir, UploadFile::bytes_max(dir)?, idle_timeout)?;
     let backup = Backup::read_file(&RealFileSystem, &upload.path).map_err(bad_request)?;
     if backup.is_inconsistent() && !allows_inconsistent {
-        return Err(bad_request(format_args!(
+        return Err(bad_request(
             "the snapshot is inconsistent, as when Apache's server applies writes while it takes \
-             one: add ?{ALLOW_INCONSISTENT_QUERY} to accept it"
-        )));
+             one: add allow_inconsistent=true to the URL to accept it",
+        ));
     }
     check_extended_types(&backup, config).map_err(bad_request)?;
     Ok(backup)

@@ -3,18 +3,15 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use jiff::Timestamp;
 use serde_json::json;
 use zk_proto::Zxid;
 use zk_startup::Config;
-use zk_startup::backup::{Backup, BackupError, clock_epoch, generate_history_id};
+use zk_startup::backup::{Backup, BackupError, RestoreTicket, clock_epoch, generate_history_id};
 use zk_storage::{RealFileSystem, RestoreTarget, SetAsideStore, StorageConfig};
 
 use super::RestoreArgs;
-use super::ticket::{CLOCK_WAIT_SECONDS_MAX, RestoreTicket, choose_epoch};
 use crate::args::GlobalOptions;
 use crate::backup::with_spinner;
 use crate::error::{Result, print_notice};
@@ -34,15 +31,15 @@ pub(super) fn restore(
         .map_err(BackupError::from)?
         .max(newest_source_zxid);
     let ticket = if let Some(ticket) = args.ticket {
-        ticket.check(backup.checksum(), newest_zxid, clock_epoch())?;
+        let checked = ticket.check(backup.checksum(), newest_source_zxid, clock_epoch());
+        checked.map_err(BackupError::from)?;
         ticket
     } else {
         let known = newest_zxid.max(Zxid(args.above_zxid.unwrap_or(0)));
-        let epoch = reserve_epoch(options, known.epoch())?;
-        RestoreTicket::new(generate_history_id(), epoch, backup.checksum())
+        issue_ticket(options, &backup, known)?
     };
     let (source_zxid, ephemerals) = (backup.zxid(), backup.tree().ephemeral_count());
-    let restore = || backup.restore(target, ticket.id, ticket.epoch);
+    let restore = || backup.restore_with_ticket(target, ticket);
     let first_zxid = with_spinner("writing the data directory", restore)?;
     print_notice(
         options.json,
@@ -114,25 +111,21 @@ fn check_owner(dir: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Chooses an epoch, and waits until the clock has reached it. So every later restore chooses a
-/// higher one.
-fn reserve_epoch(options: &GlobalOptions, known: u32) -> anyhow::Result<u32> {
+/// Issues a ticket, and waits until the clock has reached its epoch.
+fn issue_ticket(options: &GlobalOptions, backup: &Backup, known: Zxid) -> Result<RestoreTicket> {
     let clock = clock_epoch();
-    ensure!(
-        clock > 0,
-        "the clock shows {}: set the correct time",
-        Timestamp::now()
-    );
-    let epoch = choose_epoch(clock, known);
-    if epoch - clock > CLOCK_WAIT_SECONDS_MAX {
-        let what = format_args!(
-            "epoch {known} is ahead of the clock: check the time, and give later restores \
-             --above-zxid, so that fencing tokens keep growing"
-        );
-        print_notice(options.json, what);
-    } else {
-        let wait = Duration::from_secs((epoch - clock).into());
-        with_spinner("waiting for the clock", || std::thread::sleep(wait));
+    let ticket = RestoreTicket::issue(generate_history_id(), backup.checksum(), known, clock);
+    let ticket = ticket.map_err(BackupError::from)?;
+    match ticket.clock_wait(clock) {
+        Some(wait) => with_spinner("waiting for the clock", || std::thread::sleep(wait)),
+        None => print_notice(
+            options.json,
+            format_args!(
+                "epoch {} is ahead of the clock: check the time, and give later restores \
+                 --above-zxid, so that fencing tokens keep growing",
+                known.epoch()
+            ),
+        ),
     }
-    Ok(epoch)
+    Ok(ticket)
 }

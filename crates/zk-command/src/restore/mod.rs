@@ -3,7 +3,6 @@
 
 mod directories;
 mod subtree;
-mod ticket;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,14 +10,13 @@ use std::sync::Arc;
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use zk_proto::Zxid;
-use zk_startup::backup::{Backup, BackupError, ReplayEnd};
+use zk_startup::backup::{Backup, BackupError, ReplayEnd, RestoreTicket};
 use zk_storage::{RealFileSystem, StoredHistory};
 
 use crate::args::{GlobalOptions, parse_hex, parse_znode_path};
 use crate::backup::{PendingFile, check_consistency, print_summary, with_spinner};
 use crate::error::{Result, usage_error};
 use subtree::SubtreeArgs;
-use ticket::RestoreTicket;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target").required(true)))]

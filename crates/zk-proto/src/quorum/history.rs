@@ -65,13 +65,11 @@ impl HistoryId {
         (self.0 >> 64) as u64 ^ self.0 as u64
     }
 
-    /// The id of the history that replaces this one when an operator uploads the snapshot with
-    /// `checksum` to each member. It differs from this id, and is [related](Self::is_related_to).
+    /// An id that is [related](Self::is_related_to) to this one, and ends like `unused`.
     #[must_use]
-    pub fn successor(self, checksum: u64) -> Self {
-        let low_bits = u128::from(u64::MAX);
-        let sum = self.0.wrapping_add(checksum.max(1).into());
-        Self(self.0 & !low_bits | sum & low_bits)
+    pub const fn successor(self, unused: Self) -> Self {
+        let low_bits = u64::MAX as u128;
+        Self(self.0 & !low_bits | unused.0 & low_bits)
     }
 
     /// Whether both ids are equal, or are [successors](Self::successor) of one id.

@@ -2,8 +2,8 @@
 //!
 //! `zk restore` and the admin command `restore` share this module. It needs no running server.
 
-mod epoch;
 mod loader;
+mod ticket;
 
 use std::path::{Path, PathBuf};
 
@@ -17,10 +17,10 @@ use zk_storage::{
 };
 
 use crate::SnapshotViewSource;
-pub use epoch::{
-    RESTORED_EPOCH_MAX, clock_epoch, creation_epoch, epoch_above, generate_history_id,
-};
 use loader::BackupLoader;
+pub use ticket::{
+    RESTORED_EPOCH_MAX, RestoreTicket, TicketError, clock_epoch, epoch_above, generate_history_id,
+};
 
 /// The tree and the sessions of a backup, in memory.
 #[derive(Debug)]
@@ -64,6 +64,9 @@ pub enum BackupError {
              {RESTORED_EPOCH_MAX}; check the clock"
     )]
     Epoch(u32),
+    /// The ticket cannot be issued or used.
+    #[error(transparent)]
+    Ticket(#[from] TicketError),
     /// The file is no complete snapshot.
     #[error("cannot use {} as a backup: {source}", path.display())]
     File {
@@ -163,6 +166,20 @@ impl Backup {
             tree: self.tree().view(),
         };
         SnapshotViewSource(view).encode_file(sink)
+    }
+
+    /// Begins the history of `ticket` in `target`, if the ticket is valid there. Returns the first
+    /// zxid of that history.
+    ///
+    /// # Errors
+    /// [`BackupError::Ticket`] before any change, or as for [`restore`](Self::restore).
+    pub fn restore_with_ticket(
+        self,
+        target: RestoreTarget,
+        ticket: RestoreTicket,
+    ) -> Result<Zxid, BackupError> {
+        ticket.check(self.checksum(), target.newest_zxid()?, clock_epoch())?;
+        self.restore(target, ticket.id, ticket.epoch)
     }
 
     /// Begins the history `id` in `target`, as [`RecoveredState::into_restored`] and
