@@ -53,7 +53,7 @@ pub(crate) fn start_without_leader(
     Ok(RecoveredMember {
         history: state.history(),
         report: recovered.report,
-        worker: StorageWorker::new(TestHost::default(), recovered.log, Some(epochs)),
+        worker: StorageWorker::new(TestHost, recovered.log, Some(epochs)),
     })
 }
 

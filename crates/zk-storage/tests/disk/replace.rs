@@ -166,7 +166,7 @@ fn receive_snapshot(disk: &MemoryFileSystem, config: &StorageConfig) -> Outcome 
     let server = StorageServer::start_with(disk, config.clone());
     let recovered = server.map_err(|error| format!("{error:?}"))?.recovered;
     let epochs = recovered.epochs.load()?;
-    let mut worker = StorageWorker::new(TestHost::default(), recovered.log, Some(epochs));
+    let mut worker = StorageWorker::new(TestHost, recovered.log, Some(epochs));
     worker.lend_snapshot_store(recovered.snapshots);
     worker.perform_job(StorageJob::ReceiveSnapshot {
         zxid: Zxid(NEW_ZXID),
