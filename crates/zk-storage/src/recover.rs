@@ -257,7 +257,7 @@ pub(crate) fn recover(
         mark_file.write(
             logs.last()
                 .zip(log_end)
-                .map_or(FlushedMark::EMPTY_HISTORY, to_end),
+                .map_or(FlushedMark::of_snapshot(last), to_end),
         )?;
         mark_file.sync()?;
     }

@@ -14,7 +14,7 @@
 //! | 2. Create the copy, with the old id and epochs | uses the old history |
 //! | 3. Write the intent | as in step 2, or as in step 4 |
 //! | 4. Move the flushed mark, rename the snapshot, move the old files | repeats steps 4 to 6 |
-//! | 5. Write the id, the epochs and an empty flushed mark | repeats steps 4 to 6 |
+//! | 5. Write the id, the epochs and the flushed mark | repeats steps 4 to 6 |
 //! | 6. Remove the intent | as in step 5, or uses the new history |
 
 use zk_proto::{DecodeError, Reader, Record, Writer, Zxid};
@@ -119,7 +119,7 @@ impl Installation {
             committed_zxid: self.committed_zxid,
             ..HistoryMilestones::default()
         };
-        Ok(mark_file.write_final_mark(FlushedMark::EMPTY_HISTORY)?)
+        Ok(mark_file.write_final_mark(FlushedMark::of_snapshot(self.zxid))?)
     }
 
     /// Takes the old files away whose names the new history uses too: the flushed mark, and a

@@ -49,7 +49,7 @@ impl Truncation {
 
         remove_files(dirs, &dirs.snap_dir, snapshots.iter().rev())?;
         remove_files(dirs, &dirs.log_dir, logs.iter().rev())?;
-        let mut mark = FlushedMark::EMPTY_HISTORY;
+        let mut mark = FlushedMark::of_snapshot(self.snapshot);
         if let Some((offset, zxid)) = self.log.and_then(|log| log.truncate_at) {
             truncate_log(dirs, last_log, offset)?;
             mark = FlushedMark {

@@ -5,7 +5,7 @@
 //! slot           = int "ZKFL", int 2, long sequence, long log, long offset, long zxid,
 //!                  long inode, long born, long Adler-32 of the 56 bytes before,
 //!                  milestones, long Adler-32 of all bytes before, zeros
-//! log            = first zxid of the log's name
+//! log            = first zxid of the log's name; without a log, the zxid of the snapshot
 //! offset, zxid   = end and zxid of the newest flushed transaction
 //! inode, born    = identity of the file `flushed` itself while a server runs; zeros after an
 //!                  orderly stop
@@ -57,12 +57,15 @@ pub(crate) struct FlushedMark {
 }
 
 impl FlushedMark {
-    /// A mark for an empty history.
-    pub(crate) const EMPTY_HISTORY: Self = Self {
-        log: Zxid::ZERO,
-        offset: 0,
-        zxid: Zxid::ZERO,
-    };
+    /// The mark of a history that ends with the snapshot of `zxid`. Without it, the loss of that
+    /// snapshot would go unnoticed if an older one takes its place.
+    pub(crate) const fn of_snapshot(zxid: Zxid) -> Self {
+        Self {
+            log: zxid,
+            offset: 0,
+            zxid,
+        }
+    }
 }
 
 /// The result of reading the mark when the file is opened.
@@ -217,7 +220,8 @@ impl MarkFile {
 
     /// Writes changed milestones without a sync.
     pub(crate) fn write_milestones(&mut self) -> Result<(), IoError> {
-        self.write(self.newest_mark.unwrap_or(FlushedMark::EMPTY_HISTORY))
+        let empty_history = FlushedMark::of_snapshot(Zxid::ZERO);
+        self.write(self.newest_mark.unwrap_or(empty_history))
     }
 
     /// Makes the last mark durable and valid in copies, because the log no longer changes.

@@ -9,8 +9,9 @@ use zk_storage::{
 };
 
 use crate::common::{
-    EPOCH_1, EPOCH_2, EPOCH_3, EPOCH_5, StorageServer, THREE_EPOCH_ZXIDS, TestState,
-    disk_with_three_epochs, encode_snapshot, epoch_start_zxid, recovered_zxids, txn_record,
+    EPOCH_1, EPOCH_2, EPOCH_3, EPOCH_5, StorageServer, THREE_EPOCH_ZXIDS, TestState, config,
+    data_path, disk_with_three_epochs, encode_snapshot, epoch_start_zxid, recovered_zxids,
+    txn_record,
 };
 
 type BoxedError = Box<dyn std::error::Error>;
@@ -98,6 +99,20 @@ fn a_restart_finds_the_installed_snapshot_and_later_transactions() {
     };
     assert_eq!(state.snapshot, Some((zxid, trailer)));
     assert!(before.iter().any(|path| disk.content(path).is_none()));
+}
+
+#[test]
+fn an_older_snapshot_does_not_pass_for_the_installed_one() {
+    let disk = disk_with_three_epochs();
+    let older = disk.content(&data_path("snapshot.3")).unwrap();
+    let mut worker = start_receiving_snapshot(&disk, Zxid(EPOCH_5));
+    let stream = encode_snapshot(&TestState::sample());
+    worker.feed_snapshot(stream.into()).unwrap().unwrap();
+    worker.perform_job(StorageJob::InstallSnapshot).unwrap();
+    drop(worker);
+    disk.lose_file(&data_path("snapshot.500000000"));
+    disk.put_file(&data_path("snapshot.3"), &older);
+    assert!(StorageServer::start_with(&disk, config()).is_err());
 }
 
 #[test]
