@@ -20,6 +20,12 @@ pub enum DataError {
     /// Acknowledged writes cannot be read back completely.
     #[error("cannot recover: {}{}", .0, recovery_hint(.0))]
     Recover(#[from] RecoverError),
+    /// A member cannot read files that may be intact data of Apache's server.
+    #[error(
+        "cannot recover: {0}; if the other servers have a leader, it is safer to move the \
+         directory version-2 away, and this member receives all data from that leader"
+    )]
+    MemberData(#[source] RecoverError),
     /// There is no data, but the configuration expects some.
     #[error(
         "the data directories are empty, and db.autocreate is false: create the file {} to start \
@@ -95,6 +101,7 @@ impl DataError {
             Self::Snapshot(_) => 10,
             Self::Truncate { .. } => 13,
             Self::Recover(_)
+            | Self::MemberData(_)
             | Self::Epochs(_)
             | Self::EpochWrite(_)
             | Self::Membership(_)

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use tracing::{debug, warn};
 use zk_proto::Zxid;
-use zk_proto::quorum::{HistoryId, HistoryStatus};
+use zk_proto::quorum::{HistoryId, HistoryStage, HistoryStatus};
 use zk_server_core::election::ElectionConfig;
 use zk_server_core::membership::KnownMemberships;
 use zk_server_core::tree::RecoveredState;
 use zk_server_core::{Core, CoreConfig, InputTime, LocalSessions, MemberSettings};
 use zk_storage::{
-    EpochFiles, Epochs, FileSystem, HistoryReader, RecoveredFrom, RecoveryReport, SetAsideStore,
-    SnapshotStore, SpaceReclaimer, Storage, StorageWorker, WorkerHost as _,
+    EpochFiles, Epochs, FileSystem, HistoryReader, RecoverError, RecoveredFrom, RecoveryReport,
+    SetAsideStore, SnapshotStore, SpaceReclaimer, Storage, StorageWorker, WorkerHost as _,
 };
 
 use crate::backup::generate_history_id;
@@ -146,7 +146,8 @@ impl<'a> LockedDirectories<'a> {
         let mut restorer = host.new_restorer();
         let can_copy_data = config.membership.as_ref().is_some_and(has_other_voters);
         let recovered = if can_copy_data {
-            self.storage.recover_or_set_aside(&mut restorer)?
+            let recovered = self.storage.recover_or_set_aside(&mut restorer);
+            recovered.map_err(member_error)?
         } else {
             self.storage.recover(&mut restorer)?
         };
@@ -168,7 +169,11 @@ impl<'a> LockedDirectories<'a> {
                 (None, None)
             }
             Some(membership) => {
-                let epochs = load_epochs(recovered.epochs, is_data_missing)?;
+                let epochs = load_epochs(
+                    recovered.epochs,
+                    is_data_missing,
+                    state.lacks_txns && can_copy_data,
+                )?;
                 let member = LoadedMember {
                     settings: member_settings(config, membership, &epochs, entropy),
                     is_empty: state.last_zxid == Zxid::ZERO && epochs.current() == 0,
@@ -204,6 +209,7 @@ impl<O: RecoveryObserver> LoadedServer<O> {
     /// [`DataError::Snapshot`].
     pub fn start(self, now: InputTime) -> Result<StartedServer<O>, DataError> {
         let has_holes = self.state.zxid_gaps > 0;
+        let awaits_snapshot = self.state.lacks_txns && self.member.is_some();
         let mut core = match self.member {
             None => Core::standalone(self.core_config, self.state, now),
             Some(member) => Core::ensemble_member(
@@ -222,6 +228,8 @@ impl<O: RecoveryObserver> LoadedServer<O> {
                 let file = write_snapshot(&mut storage.snapshots, core.snapshot_view(), &|| true)?;
                 debug!(path = %file.path.display(), "wrote the first snapshot");
             }
+            // A snapshot of this tree would hide the loss from the next start.
+            RecoveredFrom::Snapshot { .. } if awaits_snapshot => {}
             // The next start reads this snapshot and no longer meets the gap in the log.
             RecoveredFrom::Snapshot { .. } if has_holes => {
                 core.begin_snapshot();
@@ -274,21 +282,43 @@ fn open_membership_files(
 }
 
 /// Reads a member's epochs and history id, and marks missing data as incomplete.
-fn load_epochs(files: EpochFiles, is_data_missing: bool) -> Result<Epochs, DataError> {
+fn load_epochs(
+    files: EpochFiles,
+    is_data_missing: bool,
+    lacks_txns: bool,
+) -> Result<Epochs, DataError> {
     let mut epochs = files.load()?;
     if is_data_missing {
         warn!(
             "the data directories are empty, and db.autocreate is false: to begin a new ensemble, \
              remove version-2, create the file initialize in dataDir, and start again"
         );
-        let (tag, is_incomplete) = (None, true);
-        let marked = epochs.set_history(HistoryStatus { tag, is_incomplete });
+    }
+    // Data without an established id may come from Apache's server, whose leader may have had a
+    // wrong tree. All members would then have the same mismatch.
+    let tag = epochs.history().tag;
+    let is_established = tag.is_some_and(|tag| tag.stage == HistoryStage::Established);
+    if is_data_missing || lacks_txns && is_established {
+        let marked = epochs.set_history(HistoryStatus {
+            tag: None,
+            is_incomplete: true,
+        });
         marked.map_err(DataError::EpochWrite)?;
     }
     if epochs.history().is_incomplete {
         warn!("this server lacks data, and votes once it has copied the data from a leader");
     }
     Ok(epochs)
+}
+
+/// Adds the advice that only a member with other voters can follow.
+fn member_error(error: RecoverError) -> DataError {
+    match error {
+        RecoverError::NoSnapshot { .. } | RecoverError::TxnRejected { .. } => {
+            DataError::MemberData(error)
+        }
+        _ => DataError::Recover(error),
+    }
 }
 
 /// Whether another server has the data that this server may have lost.
@@ -358,3 +388,6 @@ fn core_config(config: &Config, entropy: StartEntropy) -> CoreConfig {
     }
     core
 }
+
+#[cfg(test)]
+mod tests;

@@ -112,10 +112,14 @@ impl<O: RecoveryObserver> Restore for TreeRestorer<O> {
         true
     }
 
-    fn on_torn_log(&mut self) {
+    fn on_possible_gap(&mut self) {
         if let Some(replay) = &mut self.replay {
             replay.mark_possible_gap();
         }
+    }
+
+    fn lacks_txns(&self) -> bool {
+        self.replay.as_ref().is_some_and(LogReplay::lacks_txns)
     }
 }
 
@@ -131,8 +135,7 @@ enum LogGapError {
     /// A transaction is missing.
     #[error(
         "{0}; Apache ZooKeeper before 3.9.3 writes such a log if it loses its leader while it \
-         catches up (ZOOKEEPER-4712): move the directory version-2 away, and the member receives \
-         all data from its ensemble"
+         catches up (ZOOKEEPER-4712)"
     )]
     Lost(RecoveryError),
 }

@@ -127,9 +127,15 @@ pub trait Restore {
 
     /// Reports that transactions may be missing before the next one.
     ///
-    /// Recovery calls this when a log ends with an unreadable entry and the next log starts a newer
-    /// epoch. The zxids cannot show a loss there. The digest of the next transaction can.
-    fn on_torn_log(&mut self) {}
+    /// Recovery calls this when an epoch begins, unless the flushed mark proves that the epoch
+    /// before it ended here. A torn log, a lost one, or files from two directories can hide the
+    /// real end. The zxids cannot show a loss there. The digest of the next transaction can.
+    fn on_possible_gap(&mut self) {}
+
+    /// Whether transactions were missing at a [possible gap](Self::on_possible_gap).
+    fn lacks_txns(&self) -> bool {
+        false
+    }
 }
 
 /// The result of a recovery: which files and transactions were read.
@@ -334,6 +340,7 @@ pub(crate) fn replay_logs(
         log_bytes: 0,
         last_entry_offset: 0,
         epoch_ends: Vec::new(),
+        recorded_epoch_ends: milestones.epoch_ends.clone(),
         gapless_after,
         last_gap_end: base,
     };
@@ -382,7 +389,10 @@ pub(crate) fn replay_logs(
 
     milestones.gapless_after = gapless_after.unwrap_or(replay.last_gap_end);
     milestones.epoch_ends.retain(|&end| end < base);
-    milestones.epoch_ends.extend(replay.epoch_ends);
+    // A recorded end would hide the loss from the next start.
+    if !replay.restorer.lacks_txns() {
+        milestones.epoch_ends.extend(replay.epoch_ends);
+    }
     Ok(ReplayedLogs {
         last,
         txns,
@@ -635,10 +645,7 @@ fn replay_log<R: Restore>(
         };
         if let Some(unreadable) = &unreadable {
             let (fs, later) = (&*dirs.fs, later.iter().chain(continuation));
-            let next = check_older_log_end(fs, log, later, last_here, unreadable, &mut scanner)?;
-            if next.is_some_and(|next| next != last_here.next()) {
-                replay.restorer.on_torn_log();
-            }
+            check_older_log_end(fs, log, later, last_here, unreadable, &mut scanner)?;
         }
         if later.is_empty() {
             return check_newest_log_end(log, mark, unreadable, offset, &mut scanner);
@@ -717,8 +724,8 @@ fn check_newest_log_end(
 /// Another crash may have left the next log without a complete entry. The same check then also
 /// applies to the log after it, up to the first log with a complete entry.
 ///
-/// Returns an error for damage. Otherwise returns the zxid in the name of the last checked log. If
-/// `later` is empty, checks nothing and returns `None`.
+/// Returns an error for damage. Otherwise returns whether a later log continues the history. If
+/// `later` is empty, checks nothing.
 pub(crate) fn check_older_log_end<'a>(
     fs: &dyn FileSystem,
     log: &DataFile,
@@ -726,7 +733,7 @@ pub(crate) fn check_older_log_end<'a>(
     last: Zxid,
     unreadable: &UnreadableRange,
     scanner: &mut LogScanner,
-) -> Result<Option<Zxid>, RecoverError> {
+) -> Result<bool, RecoverError> {
     let mut is_at_end = || {
         Ok::<_, IoError>(
             LogRemainder::scan(unreadable, scanner)?
@@ -760,7 +767,7 @@ pub(crate) fn check_older_log_end<'a>(
             next.path.display()
         );
     }
-    Ok(continued.map(|next| next.zxid))
+    Ok(continued.is_some())
 }
 
 /// Returns the zxid of an entry. Rejects a log whose first transaction differs from the zxid in its
@@ -842,6 +849,8 @@ struct LogReplay<'a, R> {
     last_entry_offset: u64,
     /// The last transactions before changes of the epoch.
     epoch_ends: Vec<Zxid>,
+    /// The ends of epochs that the flushed mark has recorded.
+    recorded_epoch_ends: Vec<Zxid>,
     /// See [`HistoryMilestones::gapless_after`]. `None` if another server may have written logs.
     gapless_after: Option<Zxid>,
     /// The transaction after the newest gap, or the snapshot if there is no gap.
@@ -874,6 +883,10 @@ impl<R: Restore> LogReplay<'_, R> {
             }
         }
         let record = self.decode(log, entry.offset, &entry.body)?;
+        let begins_epoch = zxid.epoch() > previous.epoch();
+        if begins_epoch && !self.recorded_epoch_ends.contains(&previous) {
+            self.restorer.on_possible_gap();
+        }
         self.restorer
             .replay_txn(&record)
             .map_err(|source| RecoverError::TxnRejected {
@@ -882,7 +895,7 @@ impl<R: Restore> LogReplay<'_, R> {
                 zxid,
                 source,
             })?;
-        if zxid.epoch() > previous.epoch() {
+        if begins_epoch {
             self.epoch_ends.push(previous);
         }
         self.txns += 1;

@@ -400,6 +400,12 @@ impl LogReplay {
         self.has_possible_gap = true;
     }
 
+    /// See [`RecoveredState::lacks_txns`].
+    #[must_use]
+    pub const fn lacks_txns(&self) -> bool {
+        self.recovered.lacks_txns
+    }
+
     /// The last transaction so far.
     #[must_use]
     pub const fn last_zxid(&self) -> Zxid {

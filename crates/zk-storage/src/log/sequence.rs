@@ -100,7 +100,7 @@ impl MultiLogReader {
                 }
                 Some(ScannedPart::Unreadable(unreadable)) => {
                     let later = self.logs.iter().skip(self.log_index + 1);
-                    let next = check_older_log_end(
+                    let is_continued = check_older_log_end(
                         fs,
                         log_index,
                         later,
@@ -108,7 +108,7 @@ impl MultiLogReader {
                         &unreadable,
                         scanner,
                     )?;
-                    if next.is_none() {
+                    if !is_continued {
                         return Err(damaged_log_error(
                             log_index,
                             unreadable.offset,

@@ -70,8 +70,8 @@ pub(crate) struct TestState {
     pub(crate) nodes: Vec<(String, Vec<u8>, i64)>,
     pub(crate) snapshot: Option<(Zxid, SnapshotTrailer)>,
     pub(crate) txns: Vec<i64>,
-    /// The last transaction before a torn tail after which transactions may be missing.
-    pub(crate) torn_after_zxid: Option<i64>,
+    /// The last transaction after which transactions may be missing.
+    pub(crate) possible_gap_after: Option<i64>,
     /// Whether recovery leaves gaps in the zxids to this state, which accepts them all.
     pub(crate) accepts_gaps: bool,
 }
@@ -146,8 +146,8 @@ impl Restore for TestState {
         self.accepts_gaps
     }
 
-    fn on_torn_log(&mut self) {
-        self.torn_after_zxid = self.txns.last().copied();
+    fn on_possible_gap(&mut self) {
+        self.possible_gap_after = self.txns.last().copied();
     }
 }
 

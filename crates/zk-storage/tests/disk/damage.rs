@@ -420,7 +420,7 @@ fn a_torn_tail_of_apache_in_an_older_log_is_skipped() {
         let storage = Storage::open(Arc::new(disk.fork()), config()).unwrap();
         let mut state = TestState::default();
         storage.recover(&mut state).unwrap();
-        state.torn_after_zxid
+        state.possible_gap_after
     };
     let torn = tear_last_entry(encode_log(&[(1, 10), (2, 10), (3, 2000)], 0));
     let disk = disk_with_logs(&[
@@ -438,8 +438,10 @@ fn a_torn_tail_of_apache_in_an_older_log_is_skipped() {
     let epoch = 1 << 32;
     let newer = encode_log(&[(epoch + 1, 1)], 0);
     let disk = disk_with_logs(&[("log.1", torn), ("log.100000001", newer.clone())]);
-    assert_eq!(recover_history(&disk).unwrap(), [1, 2, epoch + 1]);
     assert_eq!(torn_behind(&disk), Some(2));
+    assert_eq!(recover_history(&disk).unwrap(), [1, 2, epoch + 1]);
+    // That start has found nothing missing, and has recorded the end of the epoch.
+    assert_eq!(torn_behind(&disk), None);
 
     let mut flipped = encode_log(&[(1, 10), (2, 10), (3, 2000)], 4096);
     flipped[700] ^= 1;
@@ -464,7 +466,7 @@ fn an_older_log_without_entries_does_not_replace_an_unreadable_transaction() {
     let mut state = TestState::default();
     storage.recover(&mut state).unwrap();
     assert_eq!(state.history(), [1, 2, epoch + 1]);
-    assert_eq!(state.torn_after_zxid, Some(2));
+    assert_eq!(state.possible_gap_after, Some(2));
 
     let mut flipped = whole;
     flipped[700] ^= 1;

@@ -1,0 +1,132 @@
+//! A member votes only with files that can hold everything that it has acknowledged.
+
+use std::path::{Path, PathBuf};
+
+use zk_proto::quorum::HistoryTag;
+use zk_proto::{
+    ErrorCode, OpCode, Record as _, SessionId, Txn, TxnDigest, TxnHeader, TxnRecord, Xid,
+};
+use zk_server_core::Effect;
+use zk_storage::StorageJob;
+use zk_storage::memory::MemoryFileSystem;
+
+use super::*;
+use crate::config::ConfigSources;
+
+const MEMBER: &str = "dataDir=/data\ninitLimit=5\nsyncLimit=2\nsnapCount=2\n\
+    server.1=a:1:2;2181\nserver.2=b:1:2;2181\nserver.3=c:1:2;2181\n";
+const NOW: InputTime = InputTime {
+    monotonic: Duration::ZERO,
+    wall_ms: 0,
+};
+
+fn load(disk: &MemoryFileSystem, settings: &str) -> Result<LoadedServer<()>, DataError> {
+    disk.kill_process();
+    let text = format!("{MEMBER}{settings}");
+    let sources = ConfigSources {
+        path: Path::new("zoo.cfg"),
+        text: text.as_bytes(),
+        jvm_flags: &[],
+        overrides: &[],
+    };
+    let my_id = |_: &Path| Ok(Some("1".to_owned()));
+    let config = Config::parse(&sources, my_id).unwrap().config;
+    LockedDirectories::open(&config, Arc::new(disk.clone()))?.load(StartEntropy::generate())
+}
+
+fn is_incomplete(loaded: &LoadedServer<()>) -> bool {
+    let member = loaded.member.as_ref().unwrap();
+    member.settings.history.is_incomplete
+}
+
+fn data_path(name: &str) -> PathBuf {
+    Path::new("/data/version-2").join(name)
+}
+
+/// The disk of a member whose first transaction of epoch 2 has the digest of another tree.
+fn disk_with_mismatch() -> MemoryFileSystem {
+    let disk = MemoryFileSystem::new();
+    let mut server = load(&disk, "").unwrap().start(NOW).unwrap();
+    let digest = server.core.tree().digest();
+    let txns = [
+        refused_write(Zxid::of_epoch(1).next(), digest),
+        refused_write(Zxid::of_epoch(2).next(), !digest),
+    ];
+    let history = HistoryStatus {
+        tag: Some(HistoryTag::new(HistoryId(7), HistoryStage::Established)),
+        is_incomplete: false,
+    };
+    let txns = txns.iter().map(|txn| (txn.header.zxid, txn.to_bytes()));
+    for job in [
+        StorageJob::AcceptEpoch(2),
+        StorageJob::StoreHistory(history),
+        StorageJob::SetCurrentEpoch(2),
+        StorageJob::Append(txns.collect()),
+    ] {
+        server.storage.worker.perform_job(job).unwrap();
+    }
+    disk
+}
+
+fn refused_write(zxid: Zxid, tree_digest: u64) -> TxnRecord {
+    TxnRecord {
+        header: TxnHeader {
+            session: SessionId(7),
+            cxid: Xid(1),
+            zxid,
+            time_ms: 0,
+            op: OpCode::ERROR,
+        },
+        txn: Txn::Error(ErrorCode::BAD_VERSION),
+        digest: Some(TxnDigest {
+            version: TxnDigest::VERSION,
+            tree_digest,
+        }),
+    }
+}
+
+#[test]
+fn a_mismatch_that_the_member_has_logged_itself_is_no_loss() {
+    let loaded = load(&disk_with_mismatch(), "").unwrap();
+    assert_eq!(loaded.state.digest_mismatches, 1);
+    assert!(!is_incomplete(&loaded));
+}
+
+#[test]
+fn a_member_does_not_vote_with_logs_that_do_not_fit_together() {
+    let disk = disk_with_mismatch();
+    disk.lose_file(&data_path("flushed"));
+    // The first start writes a flushed mark, which must not hide the loss from the second one.
+    for _ in 0..2 {
+        let loaded = load(&disk, "").unwrap();
+        assert!(is_incomplete(&loaded) && loaded.state.lacks_txns);
+        let mut core = loaded.start(NOW).unwrap().core;
+        let mut effects = core.drain_effects();
+        assert!(!effects.any(|effect| matches!(effect, Effect::Snapshot(_))));
+    }
+}
+
+#[test]
+fn a_member_that_refuses_its_data_names_the_safe_way_out() {
+    let disk = disk_with_mismatch();
+    for name in ["flushed", "historyId", "snapshot.0"] {
+        disk.lose_file(&data_path(name));
+    }
+    let error = load(&disk, "").unwrap_err().to_string();
+    assert!(
+        error.contains("move the directory version-2 away"),
+        "{error}"
+    );
+}
+
+#[test]
+fn without_autocreate_an_empty_member_votes_only_with_the_file_initialize() {
+    for has_file in [false, true] {
+        let disk = MemoryFileSystem::new();
+        if has_file {
+            disk.put_file(Path::new("/data/initialize"), b"");
+        }
+        let loaded = load(&disk, "db.autocreate=false").unwrap();
+        assert_eq!(is_incomplete(&loaded), !has_file);
+    }
+}
