@@ -84,7 +84,7 @@ pub(crate) fn zxid_in_name(path: &Path) -> Option<zk_proto::Zxid> {
     i64::from_str_radix(hex, 16).ok().map(zk_proto::Zxid)
 }
 
-fn file_name(path: &Path) -> &str {
+pub(crate) fn file_name(path: &Path) -> &str {
     let name = path.file_name().and_then(|name| name.to_str());
     name.expect("servers give their files plain names")
 }

@@ -7,7 +7,8 @@
 //! run, event for event.
 //!
 //! The module `check` lists the rules that must hold, `plan` the settings that a seed draws,
-//! `faults` the random faults, and `incidents` the losses of data with which worlds end.
+//! `faults` the random faults, `mistakes` the operator's mistakes with files, and `incidents` the
+//! losses of data with which worlds end.
 //! `elections` and `targeted_faults` run worlds by a script.
 
 mod apps;
@@ -18,6 +19,7 @@ mod elections;
 mod faults;
 mod file_damage;
 mod incidents;
+mod mistakes;
 mod net;
 mod plan;
 mod planted;

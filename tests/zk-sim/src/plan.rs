@@ -27,8 +27,8 @@ const SERVERS_MAX: usize = 7;
 /// disconnect timeouts.
 const DISCONNECT_SEED_SALT: u64 = 0xd15c_2b73;
 
-/// Like [`DISCONNECT_SEED_SALT`], for the worlds with lost disks and wrong volumes.
-const VOLUME_SEED_SALT: u64 = 0x1057_5eee;
+/// Like [`DISCONNECT_SEED_SALT`], for the worlds whose operator makes mistakes with files.
+const MISTAKE_SEED_SALT: u64 = 0x1057_5eee;
 
 /// The shortest mean time between two uses of a recipe. Shorter times make runs slower and find
 /// little more.
@@ -51,6 +51,8 @@ pub(crate) struct WorldPlan {
     pub(crate) sync_asks_quorum: bool,
     /// Whether an operator changes the membership.
     pub(crate) has_reconfigs: bool,
+    /// `db.autocreate`: whether a server accepts empty directories without the file `initialize`.
+    pub(crate) creates_database: bool,
     pub(crate) read_only_after: Option<Duration>,
     pub(crate) local_sessions: LocalSessions,
     /// The approximate number of transactions in an epoch.
@@ -187,8 +189,8 @@ pub(crate) struct FaultPlan {
     /// How often, in thousandths, the links of a leader break just when it sends a snapshot or
     /// begins an epoch.
     pub(crate) break_links_per_mille: u32,
-    /// Whether servers often lose their data, and the power fails while they repair it.
-    pub(crate) has_volume_faults: bool,
+    /// How often, in thousandths, the operator makes a mistake with files before a restart.
+    pub(crate) mistake_per_mille: u32,
 }
 
 impl WorldPlan {
@@ -230,6 +232,7 @@ impl WorldPlan {
             leader_serves: random.chance(900),
             sync_asks_quorum: random.chance(500),
             has_reconfigs,
+            creates_database: true,
             read_only_after: random
                 .chance(300)
                 .then(|| tick * narrow_to_u32(random.between(2, 8))),
@@ -292,23 +295,23 @@ impl WorldPlan {
         plan
     }
 
-    /// Adds frequent losses of data to a third of the worlds whose membership is fixed.
-    pub(crate) fn with_volume_faults(mut self, kinds: FaultKinds) -> Self {
-        let mut random = Random::new(self.seed ^ VOLUME_SEED_SALT);
-        if !random.chance(330) || self.has_reconfigs || self.is_standalone() {
+    /// Adds mistakes with files and frequent damage to a third of the worlds. Half of these have
+    /// `db.autocreate=false`.
+    pub(crate) fn with_mistakes(mut self, kinds: FaultKinds) -> Self {
+        let mut random = Random::new(self.seed ^ MISTAKE_SEED_SALT);
+        if !random.chance(330) {
             return self;
         }
-        self.faults.has_volume_faults = true;
-        for (weight, &kind) in self
-            .faults
-            .weights
-            .iter_mut()
-            .zip(FaultKind::value_variants())
-        {
-            if kind == FaultKind::Rot || kind.replaces_volume() {
+        let weights = self.faults.weights.iter_mut();
+        for (weight, &kind) in weights.zip(FaultKind::value_variants()) {
+            if matches!(kind, FaultKind::Rot | FaultKind::WrongFiles) {
                 let factor = random.pick(&[0, 4, 8, 16]) * u32::from(kinds.contains(kind));
                 *weight += kind.weight() * factor;
             }
+        }
+        self.creates_database = random.chance(500);
+        if kinds.contains(FaultKind::WrongFiles) {
+            self.faults.mistake_per_mille = random.pick(&[100, 500, 1_000]);
         }
         self
     }
@@ -543,10 +546,14 @@ impl FaultPlan {
         self.weights.iter().any(|&weight| weight > 0)
     }
 
+    pub(crate) fn has_mistakes(&self) -> bool {
+        self.mistake_per_mille > 0
+    }
+
     fn draw(random: &mut Random, kinds: FaultKinds, mix: &WorkloadPlan) -> Self {
         let all = FaultKind::value_variants();
         let mut weights: Vec<u32> = (all.iter())
-            .filter(|kind| !kind.needs_apps() && !kind.replaces_volume())
+            .filter(|kind| !kind.needs_apps() && **kind != FaultKind::WrongFiles)
             .map(|kind| {
                 let is_left_out = random.chance(450);
                 // Clients that only read can get replies from the old leader before it knows of a
@@ -575,7 +582,7 @@ impl FaultPlan {
             interval_mean: Duration::from_millis(random.log_uniform(300, 3_500)),
             duration_mean: Duration::from_millis(random.log_uniform(100, 8_000)),
             weights,
-            has_volume_faults: false,
+            mistake_per_mille: 0,
             lose_unsynced_per_mille: random.pick(&[0, 300, 1_000]),
             break_links_per_mille: if kinds == FaultKinds::default() {
                 0

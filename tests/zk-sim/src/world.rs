@@ -30,6 +30,7 @@ use crate::check::{Coverage, CoveragePoint, InvariantChecker, Violation};
 use crate::client::SimClient;
 use crate::context::SimContext;
 use crate::faults::{ActiveFaults, FaultKinds};
+use crate::mistakes::FileCopies;
 use crate::net::{ConnEvent, ConnNumber, ConnPurpose, ConnSide, SimNetwork};
 use crate::plan::WorldPlan;
 use crate::planted::PlantedBug;
@@ -60,6 +61,7 @@ pub(crate) struct World {
     pub(crate) clients: Vec<SimClient>,
     pub(crate) apps: Vec<SimApp>,
     pub(crate) faults: ActiveFaults,
+    pub(crate) file_copies: FileCopies,
     pub(crate) phase: WorldPhase,
     /// Servers that stay down until a quorum of the others works without them.
     pub(crate) servers_kept_down: BTreeSet<ServerIndex>,
@@ -154,7 +156,7 @@ impl World {
             let only = options.workload.or(of_bug.map(|(workload, _)| workload));
             plan.with_apps(options.faults, only)
         } else {
-            plan.with_volume_faults(options.faults)
+            plan.with_mistakes(options.faults)
         };
         let mut world = Self::from_plan(plan, options.trace);
         world.start();
@@ -192,19 +194,25 @@ impl World {
             random,
             plan,
         };
-        Self {
+        let mut world = Self {
             ctx,
             servers,
             clients: Vec::new(),
             apps: Vec::new(),
             faults: ActiveFaults::default(),
+            file_copies: FileCopies::default(),
             phase: WorldPhase::InjectingFaults,
             servers_kept_down: BTreeSet::new(),
             event_count: 0,
             has_final_power_cut,
             healed_at: SimTime(0),
             recovery_time: Duration::ZERO,
+        };
+        for index in 0..world.servers.len() {
+            world.server(index).install(&world.ctx.plan);
+            world.keep_copy_of_files(index);
         }
+        world
     }
 
     fn add_clients(&mut self) {
@@ -283,13 +291,7 @@ impl World {
             SimEvent::SnapshotDone(no, incarnation) => {
                 self.dispatch_to_server(no, incarnation, event, SimServer::on_snapshot_done);
             }
-            SimEvent::ServerStarts(no, incarnation) => {
-                let server = self.servers.get_mut(usize::from(no));
-                let server = server.expect("a server of the world");
-                if server.incarnation == incarnation && server.process.is_none() {
-                    server.start(&mut self.ctx);
-                }
-            }
+            SimEvent::ServerStarts(no, incarnation) => self.on_server_start(no.into(), incarnation),
             SimEvent::ServerResumes(no, incarnation) => self.resume_server(no, incarnation),
             SimEvent::ClientWakes(no) => {
                 let client = self.clients.get_mut(usize::from(no));
@@ -323,6 +325,20 @@ impl World {
             SimEvent::AllFaultsEnd => self.end_fault_phase(),
             SimEvent::HealthCheck => self.check_health(),
         }
+    }
+
+    fn on_server_start(&mut self, index: usize, incarnation: Incarnation) {
+        let server = self.server(index);
+        if server.incarnation != incarnation || server.process.is_some() {
+            return;
+        }
+        let faults = &self.ctx.plan.faults;
+        let may_err = faults.has_mistakes() && self.phase == WorldPhase::InjectingFaults;
+        if may_err && self.ctx.random.chance(faults.mistake_per_mille) {
+            self.make_survivable_mistake(index);
+        }
+        let (server, ctx) = self.server_and_context(index);
+        server.start(ctx);
     }
 
     /// Passes an event to the incarnation of a server to which it belongs. While the process is
@@ -424,6 +440,10 @@ impl World {
     pub(crate) fn app_and_context(&mut self, index: usize) -> (&mut SimApp, &mut SimContext) {
         let app = self.apps.get_mut(index);
         (app.expect("an application of the world"), &mut self.ctx)
+    }
+
+    pub(crate) fn server(&self, index: usize) -> &SimServer {
+        self.servers.get(index).expect("a server of the world")
     }
 
     pub(crate) fn server_mut(&mut self, index: usize) -> &mut SimServer {

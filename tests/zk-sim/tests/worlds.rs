@@ -79,6 +79,11 @@ fn the_first_seeds_restart_after_a_snapshot_transfer_and_lose_data() {
         CoveragePoint::MajorityLostDisks,
         CoveragePoint::DamageSetAside,
         CoveragePoint::StoppedOnWrongVolume,
+        CoveragePoint::ConfigCorrected,
+        CoveragePoint::EvidentLoss,
+        CoveragePoint::SilentLoss,
+        CoveragePoint::ArbitraryFiles,
+        CoveragePoint::UnexpectedlyEmpty,
     ];
     for seed in 0..SEED_COUNT {
         let never_reached = run(seed, world_options(false))

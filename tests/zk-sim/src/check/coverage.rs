@@ -67,8 +67,20 @@ pub enum CoveragePoint {
     RepairInterrupted,
     RestoreInterrupted,
     MinorityLostDisks,
-    /// A minority got old copies of its volumes.
-    MinorityRestoredCopies,
+    /// The operator changed `zoo.cfg`, the files beside it, or `myid`.
+    WrongConfig,
+    /// A server refused its configuration, and the operator corrected it.
+    ConfigCorrected,
+    /// A member refused its data, and the operator moved it away.
+    DataMovedAway,
+    /// The operator changed data files, and the remaining ones proved any loss.
+    EvidentLoss,
+    /// The operator changed data files without a trace, after a quorum had got further.
+    SilentLoss,
+    /// Servers got files that no protocol survives.
+    ArbitraryFiles,
+    /// A server started without data, although `db.autocreate` is false.
+    UnexpectedlyEmpty,
     MajorityLostDisks,
     /// A majority got old copies of its volumes, and acknowledged other writes.
     MajorityRestoredCopies,

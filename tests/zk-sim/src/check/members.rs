@@ -1,6 +1,6 @@
 //! The membership. Each reconfig must make exactly the requested change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer};
 use zk_proto::{ErrorCode, Reconfig, Request, Response, ServerId, Stat, Txn, TxnHeader, Zxid};
@@ -11,24 +11,51 @@ use super::{Coverage, CoveragePoint};
 /// A reconfig that leaves fewer voters is refused.
 const VOTERS_MIN: usize = 2;
 
-/// The memberships, oldest first. No transaction made the first one, and the first leader decides
-/// its version.
 #[derive(Debug, Clone)]
-pub(crate) struct MembershipHistory(Vec<EnsembleConfig>);
+pub(crate) struct MembershipHistory {
+    /// Oldest first. No transaction made the first one, and the first leader decides its version.
+    committed: Vec<EnsembleConfig>,
+    /// All memberships that a leader has proposed, by their versions.
+    proposed: BTreeMap<Zxid, EnsembleConfig>,
+}
 
 impl MembershipHistory {
     pub(super) fn new(first: EnsembleConfig) -> Self {
-        Self(vec![first])
+        Self {
+            committed: vec![first],
+            proposed: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn committed(&self) -> &[EnsembleConfig] {
+        &self.committed
+    }
+
+    pub(crate) fn record_proposed(&mut self, config: &EnsembleConfig) {
+        self.proposed.insert(config.version(), config.clone());
+    }
+
+    /// The newest membership, and the proposals that may still be committed after `newest_zxid`.
+    pub(crate) fn possible_after(
+        &self,
+        newest_zxid: Zxid,
+    ) -> impl Iterator<Item = &EnsembleConfig> {
+        let pending = self.proposed.range(newest_zxid.next()..);
+        pending.map(|(_, config)| config).chain([self.newest()])
     }
 
     pub(crate) fn newest(&self) -> &EnsembleConfig {
-        self.0.last().expect("the first one is always there")
+        self.committed
+            .last()
+            .expect("the first one is always there")
     }
 
     /// Whether a server may return this membership after the transaction `zxid`.
     pub(super) fn may_be_visible(&self, text: Option<&[u8]>, zxid: Zxid) -> bool {
-        let before = self.0.partition_point(|config| config.version() <= zxid);
-        let config = before.checked_sub(1).and_then(|at| self.0.get(at));
+        let before = self
+            .committed
+            .partition_point(|config| config.version() <= zxid);
+        let config = before.checked_sub(1).and_then(|at| self.committed.get(at));
         let expected = config.expect("the first one is older than any transaction");
         let text = text.and_then(|text| std::str::from_utf8(text).ok());
         let shown = text.and_then(|text| text.parse::<EnsembleConfig>().ok());
@@ -98,7 +125,7 @@ impl MembershipHistory {
         if !old.is_subset(&new) {
             coverage.record_hit(CoveragePoint::VoterLeft);
         }
-        self.0.extend(made);
+        self.committed.extend(made);
         Ok(Ok(Response::Data(Some(text.clone()), Stat::default())))
     }
 }

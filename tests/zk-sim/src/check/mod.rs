@@ -103,6 +103,9 @@ pub(crate) struct InvariantChecker {
     pub(crate) fault_free_since: Option<SimTime>,
     /// Whether most servers may have lost their data. Servers may then stop and raise alerts.
     pub(crate) has_lost_majority: bool,
+    /// Whether servers have files that no protocol survives. Any of them may then stop for any
+    /// reason, and have any tree.
+    pub(crate) has_arbitrary_files: bool,
     /// Whether the history has ended or split, so that servers no longer have to fit the ledger.
     pub(crate) is_ledger_closed: bool,
     /// Whether the first server runs standalone, so that its own disk commits transactions.
@@ -139,6 +142,7 @@ impl InvariantChecker {
             leaders_by_epoch: BTreeMap::new(),
             fault_free_since: None,
             has_lost_majority: false,
+            has_arbitrary_files: false,
             is_ledger_closed: false,
             is_first_server_standalone: plan.is_standalone(),
             tick: plan.tick,

@@ -194,6 +194,19 @@ impl InvariantChecker {
         }
     }
 
+    /// Whether servers have logged each of these transactions directly after the one before it.
+    pub(crate) fn was_logged_in_order(&self, read: &RecoveredHistory) -> bool {
+        let mut previous_zxid = read.snapshot_zxid;
+        for (zxid, _) in &read.txns {
+            let logged = self.logged_txns.get(zxid);
+            if logged.is_none_or(|logged| logged.previous_zxid != previous_zxid) {
+                return false;
+            }
+            previous_zxid = *zxid;
+        }
+        true
+    }
+
     /// Whether any server has logged a transaction.
     pub(super) fn is_logged(&self, zxid: Zxid) -> bool {
         self.logged_txns.contains_key(&zxid)
@@ -225,6 +238,9 @@ impl InvariantChecker {
         no: ServerIndex,
         recovered: &RecoveredState,
     ) {
+        if self.has_arbitrary_files {
+            return;
+        }
         if let Some(zxid) = recovered.digest_mismatch_at() {
             let what = format!(
                 "digest mismatch at {zxid} in the tree that server {} reads from its disk",

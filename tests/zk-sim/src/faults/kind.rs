@@ -74,21 +74,15 @@ pub enum FaultKind {
     AppStops,
     /// An application cannot reach any server, perhaps for longer than its session lasts.
     AppApart,
-    /// A server starts with an empty disk.
-    LostDisk,
-    /// A server has the volume of another ensemble for a while.
-    WrongVolume,
+    /// A server restarts. At this and at any other restart, some of its files may be missing,
+    /// older, or those of another server.
+    WrongFiles,
 }
 
 impl FaultKind {
     /// Whether it concerns applications, which only some worlds have.
     pub(crate) fn needs_apps(self) -> bool {
         matches!(self, Self::AppCrashes | Self::AppStops | Self::AppApart)
-    }
-
-    /// Whether it replaces a volume, which happens only in some worlds.
-    pub(crate) fn replaces_volume(self) -> bool {
-        matches!(self, Self::LostDisk | Self::WrongVolume)
     }
 
     /// How often it happens, compared with the others.
@@ -108,8 +102,7 @@ impl FaultKind {
             | Self::ClientsApart => 2,
             Self::ClockJumps | Self::ClockDrifts | Self::ClientsMove | Self::SessionsBeginAnew => 2,
             Self::AppCrashes | Self::AppStops | Self::AppApart => 8,
-            Self::LostDisk => 2,
-            Self::WrongVolume => 1,
+            Self::WrongFiles => 3,
         }
     }
 }

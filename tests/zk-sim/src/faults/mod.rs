@@ -1,7 +1,7 @@
 //! The faults, and how each one ends.
 
 mod kind;
-mod volumes;
+mod rot;
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::schedule::{Incarnation, ServerIndex, SimEvent};
 use crate::server::CrashKind;
 use crate::world::World;
 pub use kind::{FaultKind, FaultKinds};
-pub(crate) use volumes::REPAIR_FAULT_TIME;
+pub(crate) use rot::REPAIR_FAULT_TIME;
 
 /// A server that shuts down ends after this time, even if it has not finished.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ pub(crate) enum FaultEnd {
     StopDiskErrors(MachineIndex),
     ResetDiskCapacity(MachineIndex),
     ResetClock(MachineIndex),
-    MountOwnVolume(MachineIndex),
+    RestoreOwnFiles(MachineIndex),
     ForceExit(ServerIndex, Incarnation),
     /// Machines with slow disks lose power.
     CutPower(Vec<usize>),
@@ -56,6 +56,10 @@ impl World {
             .random
             .exponential_delay(self.ctx.plan.faults.interval_mean);
         self.ctx.schedule_after(gap, SimEvent::FaultBegins);
+        if self.ctx.plan.faults.has_mistakes() {
+            let server = self.draw_server();
+            self.keep_copy_of_files(server);
+        }
         let weights = &self.ctx.plan.faults.weights;
         let Some(drawn) = self.ctx.random.weighted_index(weights) else {
             return;
@@ -91,16 +95,16 @@ impl World {
             FaultKind::AppCrashes | FaultKind::AppStops | FaultKind::AppApart => {
                 Some(self.ctx.random.index(self.apps.len()))
             }
-            FaultKind::Rot | FaultKind::LostDisk | FaultKind::WrongVolume => {
-                self.draw_volume_target(kind)
-            }
+            FaultKind::Rot => self.draw_rot_target(),
             _ => Some(self.draw_server()),
         }
     }
 
     fn inject_fault(&mut self, kind: FaultKind, server: usize, duration: Duration) {
         match kind {
-            FaultKind::Kill => self.crash_server(server, CrashKind::ProcessKill, duration),
+            FaultKind::Kill | FaultKind::WrongFiles => {
+                self.crash_server(server, CrashKind::ProcessKill, duration)
+            }
             FaultKind::KillMany => self.crash_random_servers(CrashKind::ProcessKill),
             FaultKind::PowerCut => self.crash_server(server, CrashKind::PowerCut, duration),
             FaultKind::PowerCutMany => self.crash_random_servers(CrashKind::PowerCut),
@@ -165,9 +169,7 @@ impl World {
                 self.schedule_fault_end(duration, FaultEnd::StopDiskErrors(server));
             }
             FaultKind::DiskFull => self.fill_disk(server, duration),
-            FaultKind::Rot | FaultKind::LostDisk | FaultKind::WrongVolume => {
-                self.inject_volume_fault(kind, server, duration);
-            }
+            FaultKind::Rot => self.inject_rot(server, duration),
             FaultKind::ClockJumps => {
                 let ms = i64::try_from(self.ctx.random.log_uniform(1_000, 1 << 38)).expect("small");
                 let ms = if self.ctx.random.chance(500) { ms } else { -ms };
@@ -458,7 +460,7 @@ impl World {
         }
     }
 
-    fn schedule_fault_end(&mut self, wait: Duration, end: FaultEnd) {
+    pub(crate) fn schedule_fault_end(&mut self, wait: Duration, end: FaultEnd) {
         let number = u32::try_from(self.faults.pending_ends.len()).expect("few faults");
         self.faults.pending_ends.push(Some(end));
         self.ctx.schedule_after(wait, SimEvent::FaultEnds(number));
@@ -545,7 +547,7 @@ impl World {
                     }
                 }
             }
-            FaultEnd::MountOwnVolume(server) => self.mount_own_volume(server),
+            FaultEnd::RestoreOwnFiles(server) => self.restore_own_files(server),
             FaultEnd::ResetClock(server) => self.server_mut(server).clock.reset_wall_clock(),
         }
     }

@@ -17,7 +17,9 @@ impl World {
         self.roll_back_ledger(InvariantChecker::new(&self.ctx.plan));
         for server in &mut self.servers {
             server.mount(&mut self.ctx, MemoryFileSystem::new());
+            server.install(&self.ctx.plan);
         }
+        self.server(0).write_standalone_config(&self.ctx.plan);
         let first = BTreeSet::from([0]);
         self.ctx.checker.is_first_server_standalone = true;
         self.start_servers(&first);
@@ -31,6 +33,9 @@ impl World {
         // The first server also fails while it hands out its data.
         for _ in 0..=self.ctx.random.index(3) {
             self.crash_servers(&first);
+            let plan = &self.ctx.plan;
+            self.server(0)
+                .write_config(plan, &plan.initial_membership());
             self.ctx.checker.is_first_server_standalone = false;
             self.run_for_ticks(3)?;
             self.start_servers(&first);

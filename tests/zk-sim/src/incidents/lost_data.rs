@@ -1,6 +1,7 @@
-//! Servers lose their data: by damage, by a lost disk, by a wrong volume or by an old copy.
+//! Servers lose their data: by damage, or by mistakes of the operator.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
 use zk_server_core::MemberSettings;
@@ -10,9 +11,11 @@ use zk_storage::{MARK_SYNC_IDLE_DELAY, SetAsideKind};
 use super::steps::{StepResult, WriteLocation};
 use crate::check::markers::MarkerZnode;
 use crate::check::{CoveragePoint, InvariantChecker};
-use crate::faults::{FaultKind, REPAIR_FAULT_TIME};
+use crate::faults::REPAIR_FAULT_TIME;
+use crate::file_damage::DATA_DIR;
 use crate::random::Random;
 use crate::schedule::ServerIndex;
+use crate::server::{CrashKind, SimServer};
 use crate::world::World;
 
 impl World {
@@ -20,14 +23,13 @@ impl World {
     /// most of the servers, and they start first.
     pub(super) fn take_data_of_minority(&mut self) -> StepResult {
         let (mut behind, affected) = (self.draw_next_minority(), self.draw_next_minority());
-        // An old copy looks like a member that is behind, so only one of the two may occur.
-        let copies = self.ctx.random.chance(250).then(|| self.copy_volumes());
-        behind.retain(|no| copies.is_none() && !affected.contains(no));
+        behind.retain(|no| !affected.contains(no));
+        (0..self.servers.len()).for_each(|index| self.keep_copy_of_files(index));
         self.crash_servers(&behind);
         self.run_clients()?;
         self.write_marker(MarkerZnode::FIRST)?;
         for index in affected.iter().map(|&no| usize::from(no)) {
-            self.take_data_at_random(index, copies.as_ref().and_then(|it| it.get(index)));
+            self.take_data_at_random(index);
         }
         self.crash_all();
         self.start_servers(&(&behind | &affected));
@@ -37,25 +39,66 @@ impl World {
         self.end_all_faults();
         // A server with a wrong volume never serves, so it must stop.
         self.run_until_settled()?;
-        (0..self.servers.len()).for_each(|index| self.mount_own_volume(index));
+        (0..self.servers.len()).for_each(|index| self.restore_own_files(index));
         self.run_clients()?;
         self.check_full_recovery()
     }
 
-    fn take_data_at_random(&mut self, index: usize, old_copy: Option<&MemoryFileSystem>) {
+    fn take_data_at_random(&mut self, index: usize) {
+        let is_damaged = self.ctx.random.chance(250) && self.can_lose_data_of(index);
         let (server, ctx) = self.server_and_context(index);
-        if !server.has_intact_volume() {
-            self.take_data(FaultKind::LostDisk, index);
-        } else if let Some(copy) = old_copy {
-            server.mount(ctx, copy.clone());
-            ctx.checker
-                .record_coverage(CoveragePoint::MinorityRestoredCopies);
+        if is_damaged {
+            server.damage_random_file(ctx);
+            self.maybe_interrupt_repair(index, Duration::ZERO);
         } else {
-            let kinds = [FaultKind::Rot, FaultKind::LostDisk, FaultKind::WrongVolume];
-            let kind = ctx.random.pick(&kinds);
-            self.take_data(kind, index);
+            server.crash(ctx, CrashKind::ProcessKill);
+            self.make_survivable_mistake(index);
         }
-        self.maybe_interrupt_repair(index, Duration::ZERO);
+    }
+
+    /// Any servers but one get any files. Every acknowledged write must then be served, or be on a
+    /// disk while no server serves without it unnoticed.
+    pub(super) fn mix_up_files(&mut self) -> StepResult {
+        let servers = 0..self.servers.len();
+        servers
+            .clone()
+            .for_each(|index| self.keep_copy_of_files(index));
+        let was_idle = self.write_last_marker(MarkerZnode::FIRST, false)?;
+        let spared = servers
+            .clone()
+            .find(|&index| self.server(index).has_intact_volume());
+        let mistake_per_mille = self.ctx.random.pick(&[300, 700, 1_000]);
+        self.close_ledger();
+        for index in servers.filter(|&index| Some(index) != spared) {
+            if self.ctx.random.chance(mistake_per_mille) {
+                let (server, ctx) = self.server_and_context(index);
+                server.crash(ctx, CrashKind::ProcessKill);
+                self.make_any_mistake(index);
+                self.ctx
+                    .checker
+                    .record_coverage(CoveragePoint::ArbitraryFiles);
+            }
+        }
+        self.crash_all();
+        let mut early = self.all_except(&BTreeSet::new());
+        early.retain(|_| self.ctx.random.chance(600));
+        self.start_servers(&early);
+        self.run_for_ticks(10)?;
+        self.start_all();
+        self.run_for(self.recovery_timeout())?;
+        let marker = MarkerZnode::FIRST;
+        let is_in_place =
+            |server: &SimServer| marker.is_restorable(&server.disk, Path::new(DATA_DIR));
+        if self.serving_servers().next().is_none() && self.servers.iter().any(is_in_place) {
+            return Ok(());
+        }
+        let location = self.locate_writes(marker)?;
+        let lacks_alert =
+            matches!(location, WriteLocation::SetAside(kind) if kind != SetAsideKind::Committed);
+        self.require(
+            !(lacks_alert && was_idle),
+            "a server raises the alert for the lost writes",
+        )
     }
 
     /// Most or all servers have a damaged file. They may stop, but all checks still apply.
@@ -64,7 +107,8 @@ impl World {
         spared.retain(|_| self.ctx.random.chance(500));
         self.ctx.checker.has_lost_majority = true;
         for no in self.all_except(&spared) {
-            self.take_data(FaultKind::Rot, no.into());
+            let (server, ctx) = self.server_and_context(no.into());
+            server.damage_random_file(ctx);
         }
         self.crash_all();
         self.start_all();
@@ -94,11 +138,18 @@ impl World {
         self.ctx
             .checker
             .record_coverage(CoveragePoint::MajorityLostDisks);
-        if self.ctx.random.chance(400) {
+        // With `db.autocreate=false`, the empty servers cannot begin a history.
+        if self.ctx.random.chance(400) || !self.ctx.plan.creates_database {
             self.close_ledger();
             self.run_for_ticks(1)?;
             self.start_all();
             self.run_until_settled_or_stopped()?;
+            let lacks_marker = |server| !MarkerZnode::FIRST.is_in_tree_of(server);
+            let has_other_history = self.serving_servers().any(lacks_marker);
+            self.require(
+                self.ctx.plan.creates_database || !has_other_history,
+                "empty servers begin no history with db.autocreate=false",
+            )?;
             return self.locate_writes(MarkerZnode::FIRST).map(drop);
         }
         self.write_last_marker(MarkerZnode::SECOND, true)?;

@@ -25,6 +25,7 @@ enum Incident {
     MajorityIsDamaged,
     MajorityLosesDisks,
     MajorityGetsOldCopies,
+    ArbitraryFiles,
     Growth,
     Restore,
 }
@@ -43,6 +44,7 @@ impl World {
             Incident::MajorityIsDamaged => self.damage_majority(),
             Incident::MajorityLosesDisks => self.empty_majority(),
             Incident::MajorityGetsOldCopies => self.roll_back_majority(),
+            Incident::ArbitraryFiles => self.mix_up_files(),
             Incident::Growth => self.grow_from_one_server(),
             Incident::Restore => self.restore_backup(),
         }
@@ -57,6 +59,9 @@ impl World {
         let mut possible = vec![Incident::MajorityIsDamaged, Incident::Restore];
         if !plan.is_standalone() {
             possible.extend([Incident::MinorityLosesData; 2]);
+        }
+        if !plan.is_standalone() && plan.faults.has_mistakes() {
+            possible.extend([Incident::ArbitraryFiles; 6]);
         }
         // These incidents begin with the first membership again.
         if !plan.is_standalone() && !plan.has_reconfigs {

@@ -3,104 +3,157 @@
 
 use std::io;
 use std::num::NonZeroU64;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use zk_proto::Zxid;
 use zk_proto::quorum::{EnsembleConfig, ServerRole};
 use zk_server_core::LocalSessions;
-use zk_startup::config::{Config, ConfigSources};
+use zk_startup::config::{Config, ConfigError, ConfigSources, invalid};
 use zk_storage::{FileSystem, atomic};
 
-use super::SimServer;
 use super::disk::StorageFailure;
+use super::{CrashKind, SimServer};
+use crate::check::CoveragePoint;
 use crate::context::SimContext;
 use crate::file_damage::DATA_DIR;
 use crate::plan::{WorldPlan, server_line};
+use crate::schedule::SimEvent;
 
-const CONFIG_DIR: &str = "/conf";
-const CONFIG_FILE: &str = "zoo.cfg";
+pub(crate) const CONFIG_DIR: &str = "/conf";
+pub(crate) const CONFIG_FILE: &str = "zoo.cfg";
 /// The digest of [`SUPER_USER`](super::SUPER_USER).
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
+/// The mean time in which the operator corrects the files that a server refuses.
+const CORRECTION_TIME_MEAN: Duration = Duration::from_millis(300);
+
 impl SimServer {
-    /// Reads the configuration.
-    pub(super) fn load_config(
-        &self,
-        ctx: &SimContext,
-        file_system: &dyn FileSystem,
-    ) -> Result<Config, StorageFailure> {
-        let plan = &ctx.plan;
-        if ctx.checker.is_first_server_standalone && self.index == 0 {
-            let text = settings_text(plan) + "clientPort=2181\n";
-            return self.parse_config(plan, file_system, text.as_bytes());
+    /// Writes the files that a server needs for its first start.
+    pub(crate) fn install(&self, plan: &WorldPlan) {
+        let members = self.initial_membership(plan.planted_bug, plan.initial_membership());
+        self.write_config(plan, &members);
+        self.write_my_id();
+        let is_voter = members.participants().any(|(id, _)| id == self.id);
+        if is_voter && !plan.creates_database {
+            let path = Path::new(DATA_DIR).join("initialize");
+            self.disk.put_file(&path, b"");
         }
-        let path = Path::new(CONFIG_DIR).join(CONFIG_FILE);
-        let Some(text) = atomic::read_if_exists(file_system, &path, usize::MAX)? else {
-            let members = self.initial_membership(plan.planted_bug, plan.initial_membership());
-            return self.write_config(plan, file_system, &members);
-        };
-        let config = self.parse_config(plan, file_system, &text)?;
-        let members = &config.membership.as_ref().ok_or("no members")?.ensemble;
-        // In half of the worlds, the operator configures a removed server like a new one, as
-        // Apache's server demands.
-        if plan.seed % 2 == 1 && !members.servers().contains_key(&self.id) {
-            return self.write_config(plan, file_system, members);
-        }
-        Ok(config)
     }
 
     /// Configures these members without a version. A server that is not among them observes them.
-    fn write_config(
-        &self,
-        plan: &WorldPlan,
-        file_system: &dyn FileSystem,
-        members: &EnsembleConfig,
-    ) -> Result<Config, StorageFailure> {
+    pub(crate) fn write_config(&self, plan: &WorldPlan, members: &EnsembleConfig) {
         let mut servers = members.servers().clone();
-        (servers.entry(self.id)).or_insert_with(|| server_line(self.id, ServerRole::Observer));
-        let members = EnsembleConfig::new(servers, members.hierarchy().cloned(), Zxid::ZERO)?;
-        let text = settings_text(plan) + members.to_string().trim_end_matches("version=0");
-        // Without reconfigs the file never changes, so it need not be on the disk that fails.
-        if plan.has_reconfigs {
-            let dir = Path::new(CONFIG_DIR);
-            file_system.create_dir_all(dir)?;
-            atomic::sync_dir(file_system, Path::new("/"))?;
-            atomic::replace_file(file_system, dir, CONFIG_FILE, text.as_bytes())?;
-        }
-        self.parse_config(plan, file_system, text.as_bytes())
+        let observer = || server_line(self.id, ServerRole::Observer);
+        servers.entry(self.id).or_insert_with(observer);
+        let members = EnsembleConfig::new(servers, members.hierarchy().cloned(), Zxid::ZERO);
+        let lines = members.expect("there is a voter").to_string();
+        let text = settings_text(plan) + lines.trim_end_matches("version=0");
+        self.disk.put_file(&config_path(), text.as_bytes());
     }
 
-    fn parse_config(
+    /// Configures a server that runs alone.
+    pub(crate) fn write_standalone_config(&self, plan: &WorldPlan) {
+        let text = settings_text(plan) + "clientPort=2181\n";
+        self.disk.put_file(&config_path(), text.as_bytes());
+    }
+
+    pub(super) fn write_my_id(&self) {
+        self.disk
+            .put_file(&my_id_path(), self.id.to_string().as_bytes());
+    }
+
+    /// Corrects the file that an error names, and starts the server again after a while.
+    pub(super) fn correct_config(&mut self, ctx: &mut SimContext, error: &str) {
+        self.crash(ctx, CrashKind::ProcessKill);
+        self.disk.power_cut(|| true);
+        let has_own_id = self.disk.content(&my_id_path()) == Some(self.id.to_string().into());
+        if error.contains("myid") && !has_own_id {
+            self.write_my_id();
+        } else if error.contains(CONFIG_FILE) || error.contains("server.N") {
+            self.write_config(&ctx.plan, ctx.checker.members.newest());
+        } else {
+            self.fail_volume_check(ctx, &format!("names no file to correct: {error}"));
+        }
+        ctx.checker.record_coverage(CoveragePoint::ConfigCorrected);
+        self.start_after_correction(ctx);
+    }
+
+    pub(super) fn start_after_correction(&self, ctx: &mut SimContext) {
+        let wait = ctx.random.exponential_delay(CORRECTION_TIME_MEAN);
+        ctx.schedule_after(wait, SimEvent::ServerStarts(self.index, self.incarnation));
+    }
+
+    /// Fails as the real server does if its line has the address of another machine.
+    pub(super) fn open_ports(&self, config: &Config) -> Result<(), ConfigError> {
+        match &config.membership {
+            Some(membership) if membership.id != self.id => {
+                let advice = "this machine does not have the address: correct myid";
+                Err(invalid(format!("server.{}", membership.id), advice))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads the configuration.
+    pub(super) fn load_config(
         &self,
         plan: &WorldPlan,
         file_system: &dyn FileSystem,
-        text: &[u8],
-    ) -> Result<Config, StorageFailure> {
-        let path = Path::new(CONFIG_DIR).join(CONFIG_FILE);
-        let sources = ConfigSources {
-            path: &path,
-            text,
-            jvm_flags: &[],
-            overrides: &[],
-        };
-        let read_file = |path: &Path| {
-            if path.ends_with("myid") {
-                return Ok(Some(self.id.to_string()));
-            }
-            let content = atomic::read_if_exists(file_system, path, usize::MAX);
-            let text = content.map_err(io::Error::other)?.map(String::from_utf8);
-            text.transpose().map_err(io::Error::other)
-        };
-        let mut config = Config::parse(&sources, read_file)?.config;
-        config.file = Some(path);
-        // No key can make these limits as low as a world needs them.
-        config.core.turn_steps = plan.turn_steps;
-        config.core.long_write_steps = plan.turn_steps.max(100);
-        if let Some(bytes) = plan.txn_bytes_max {
-            config.core.limits.txn_bytes_max = bytes;
+    ) -> Result<Config, ConfigError> {
+        let config = read_config(plan, file_system)?;
+        // In half of the worlds, the operator configures a removed server like a new one, as
+        // Apache's server demands.
+        if let Some(membership) = &config.membership
+            && plan.seed % 2 == 1
+            && !membership.ensemble.servers().contains_key(&self.id)
+        {
+            self.write_config(plan, &membership.ensemble);
+            return read_config(plan, file_system);
         }
         Ok(config)
     }
+}
+
+pub(super) fn is_config_error(failure: &StorageFailure) -> bool {
+    failure.is::<ConfigError>()
+}
+
+fn config_path() -> PathBuf {
+    Path::new(CONFIG_DIR).join(CONFIG_FILE)
+}
+
+fn my_id_path() -> PathBuf {
+    Path::new(DATA_DIR).join("myid")
+}
+
+fn read_config(plan: &WorldPlan, file_system: &dyn FileSystem) -> Result<Config, ConfigError> {
+    let read_file = |path: &Path| {
+        let content = atomic::read_if_exists(file_system, path, usize::MAX);
+        let text = content.map_err(io::Error::other)?.map(String::from_utf8);
+        text.transpose().map_err(io::Error::other)
+    };
+    let path = config_path();
+    let text = read_file(&path).and_then(|text| text.ok_or(io::ErrorKind::NotFound.into()));
+    let text = text.map_err(|source| ConfigError::Read {
+        path: path.clone(),
+        source,
+    })?;
+    let sources = ConfigSources {
+        path: &path,
+        text: text.as_bytes(),
+        jvm_flags: &[],
+        overrides: &[],
+    };
+    let mut config = Config::parse(&sources, read_file)?.config;
+    config.file = Some(path);
+    // No key can make these limits as low as a world needs them.
+    config.core.turn_steps = plan.turn_steps;
+    config.core.long_write_steps = plan.turn_steps.max(100);
+    if let Some(bytes) = plan.txn_bytes_max {
+        config.core.limits.txn_bytes_max = bytes;
+    }
+    Ok(config)
 }
 
 /// The lines of `zoo.cfg` that all servers of a world share.
@@ -115,6 +168,7 @@ fn settings_text(plan: &WorldPlan) -> String {
         format!("initLimit={}", plan.init_limit),
         format!("syncLimit={}", plan.sync_limit),
         format!("reconfigEnabled={}", plan.has_reconfigs),
+        format!("db.autocreate={}", plan.creates_database),
         format!("leaderServes={leader_serves}"),
         format!("sync.asksQuorum={}", plan.sync_asks_quorum),
         format!("localSessionsEnabled={has_local_sessions}"),

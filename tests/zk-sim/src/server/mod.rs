@@ -25,18 +25,20 @@ use zk_server_core::election::links::{ElectionLinks, LinksConfig};
 use zk_server_core::membership::KnownMemberships;
 use zk_server_core::{Core, Input, InputTime};
 use zk_startup::{LoadedMember, LoadedServer, LockedDirectories, StartEntropy, storage_config};
-use zk_storage::FileSystem;
 use zk_storage::memory::MemoryFileSystem;
+use zk_storage::{FileSystem, RecoveredFrom};
 
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
+use crate::net::{ConnSide, MachineIndex};
 use crate::plan::{WorldPlan, server_id_of};
 use crate::schedule::{Incarnation, ServerIndex, SimEvent};
 use clock::MachineClock;
 use disk::{SimStorage, StorageFailure};
+pub(crate) use members::{CONFIG_DIR, CONFIG_FILE};
 use planted_disk::SyncSkippingDisk;
 use planted_storage::ShadowStorage;
-use process::SimProcess;
+use process::{RemotePeer, SimProcess};
 pub(crate) use restore::RecoveredHistory;
 use restore::SimStorageHost;
 pub(crate) use volume::VolumeState;
@@ -62,6 +64,12 @@ pub(crate) struct SimServer {
     /// The server is shutting down. It starts again after this time.
     restart_after_shutdown: Option<Duration>,
     pub(crate) volume: VolumeState,
+    /// The newest transaction that was on its disk when its last process ended, if that is certain.
+    pub(crate) last_flushed_zxid: Zxid,
+    /// Whether the machine has lost power since the last start.
+    pub(crate) has_lost_power: bool,
+    /// Whether the operator has made a mistake with its configuration, which it may then refuse.
+    pub(crate) may_have_wrong_config: bool,
     /// Why the server has stopped, if it waits for its operator.
     pub(crate) stop_reason: Option<String>,
     pub(crate) process: Option<SimProcess>,
@@ -89,6 +97,9 @@ impl SimServer {
             events_while_suspended: None,
             restart_after_shutdown: None,
             volume: VolumeState::default(),
+            last_flushed_zxid: Zxid::ZERO,
+            has_lost_power: false,
+            may_have_wrong_config: false,
             stop_reason: None,
             process: None,
         }
@@ -115,6 +126,18 @@ impl SimServer {
         })
     }
 
+    /// Whether it has a link that may come from the server on this machine.
+    pub(crate) fn has_learner(&self, ctx: &SimContext, machine: MachineIndex) -> bool {
+        let Some(process) = &self.process else {
+            return false;
+        };
+        process.connections.iter().any(|(&number, &peer)| {
+            let conn = ctx.net.get(number);
+            peer == RemotePeer::Learner
+                && conn.is_none_or(|conn| conn.machine_at(ConnSide::Dialler) == machine)
+        })
+    }
+
     /// Reads the state from disk, and begins to look for a leader. The disk may prevent that.
     pub(crate) fn start(&mut self, ctx: &mut SimContext) {
         assert!(self.process.is_none(), "it is down");
@@ -127,7 +150,7 @@ impl SimServer {
         self.disk_failures_at_start = self.disk.failed_call_count();
         let now = self.clock.now(ctx.now);
         match self.recover_process(ctx, now) {
-            Ok((process, read)) => {
+            Ok(process) => {
                 let last = process.core.last_zxid();
                 let epochs = process.disk.epochs();
                 ctx.trace_server(self.index, || {
@@ -136,10 +159,9 @@ impl SimServer {
                         self.incarnation
                     )
                 });
-                if self.is_compared_with_ledger(ctx) {
-                    ctx.checker.on_server_started(ctx.now, self.index, &read);
-                }
                 self.process = Some(process);
+                self.has_lost_power = false;
+                self.may_have_wrong_config = false;
                 self.check_volume_at_start(ctx);
                 self.finish_input_handling(ctx);
                 ctx.retry_stalled_arrivals();
@@ -153,14 +175,17 @@ impl SimServer {
         &self,
         ctx: &mut SimContext,
         now: InputTime,
-    ) -> Result<(SimProcess, RecoveredHistory), StorageFailure> {
+    ) -> Result<SimProcess, StorageFailure> {
         let file_system = self.file_system(&ctx.plan);
-        let config = self.load_config(ctx, &*file_system)?;
+        let config = self.load_config(&ctx.plan, &*file_system)?;
         let entropy = self.start_entropy(&ctx.plan);
         let directories = LockedDirectories::open(&config, file_system)?;
         let mut loaded = directories.load::<RecoveredHistory>(entropy)?;
-        ctx.checker.on_recovered(ctx.now, self.index, &loaded.state);
         record_start_coverage(ctx, &loaded);
+        let is_checked = !self.has_wrong_volume() && !self.has_noticed_splice(&loaded);
+        if is_checked {
+            ctx.checker.on_recovered(ctx.now, self.index, &loaded.state);
+        }
         let mut links = ElectionLinks::new(LinksConfig::new(self.id, ctx.random.next()));
         let members = match &mut loaded.member {
             Some(member) => {
@@ -174,6 +199,7 @@ impl SimServer {
         let last_zxid = loaded.report.last_zxid;
         let read = std::mem::take(&mut loaded.observer);
         let started = loaded.start(now)?;
+        self.open_ports(&config)?;
         ctx.net.machine_mut(self.index.into()).has_peer_ports = has_peer_ports;
         let shadow = ShadowStorage {
             disk: self.disk.clone(),
@@ -184,7 +210,10 @@ impl SimServer {
         let mut disk = SimStorage::new(&ctx.plan, started.storage, shadow, last_zxid);
         disk.slowdown = self.disk_slowdown;
         disk.newest_snapshot = read.snapshot_zxid;
-        Ok((SimProcess::new(started.core, links, disk, members), read))
+        if is_checked && self.is_compared_with_ledger(ctx) {
+            ctx.checker.on_server_started(ctx.now, self.index, &read);
+        }
+        Ok(SimProcess::new(started.core, links, disk, members))
     }
 
     fn file_system(&self, plan: &WorldPlan) -> Arc<dyn FileSystem> {
@@ -233,7 +262,9 @@ impl SimServer {
         // Events for the old incarnation no longer find a process.
         self.incarnation += 1;
         machine.incarnation = self.incarnation;
+        self.has_lost_power |= how == CrashKind::PowerCut;
         if let Some(process) = self.process.take() {
+            self.last_flushed_zxid = process.disk.flushed_zxid().unwrap_or(Zxid::ZERO);
             process.disk.interrupt_jobs(&self.disk, &mut ctx.random);
             if how == CrashKind::ProcessKill {
                 for (conn, end) in process.connections {
@@ -275,6 +306,15 @@ impl SimServer {
     fn on_storage_failure(&mut self, ctx: &mut SimContext, failure: &StorageFailure) {
         ctx.trace_server(self.index, || format!("stops: {failure}"));
         if self.disk.failed_call_count() == self.disk_failures_at_start {
+            if self.may_have_wrong_config && members::is_config_error(failure) {
+                return self.correct_config(ctx, &failure.to_string());
+            }
+            if self.is_tampered() && failure.to_string().contains("version-2 away") {
+                return self.move_data_away(ctx);
+            }
+            if ctx.checker.has_arbitrary_files || self.has_wrong_volume() {
+                return self.stop_for_operator(ctx, failure.to_string());
+            }
             if !self.has_damaged_volume() {
                 let id = self.id;
                 let what = format!("server {id} stops although its disk has not failed: {failure}");
@@ -345,6 +385,9 @@ fn record_start_coverage(ctx: &mut SimContext, loaded: &LoadedServer<RecoveredHi
     }
     if loaded.observer.is_snapshot_from_leader {
         checker.record_coverage(CoveragePoint::RestartAfterSnap);
+    }
+    if loaded.report.from == RecoveredFrom::UnexpectedlyEmpty {
+        checker.record_coverage(CoveragePoint::UnexpectedlyEmpty);
     }
     if loaded.report.torn_tail.is_some() {
         checker.record_coverage(CoveragePoint::LogTorn);

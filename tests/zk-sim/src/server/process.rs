@@ -181,7 +181,10 @@ impl SimServer {
             (ctx.checker).check_after_input(ctx.now, self.index, core, epochs, &effects, local);
         }
         for effect in effects {
-            if let Effect::Halt(reason @ HaltReason::HistoryConflict(_)) = effect {
+            if let Effect::Halt(reason) = &effect
+                && (matches!(reason, HaltReason::HistoryConflict(_))
+                    || ctx.checker.has_arbitrary_files)
+            {
                 return self.stop_for_operator(ctx, reason.to_string());
             }
             self.apply_effect(ctx, effect);
@@ -332,6 +335,9 @@ impl SimServer {
                     let active_config = active_config.version();
                     format!("  membership {active_config} is in force, proposed {proposed:?}")
                 });
+                if let Some(proposed) = proposed {
+                    ctx.checker.members.record_proposed(proposed);
+                }
                 process.disk.enqueue_effect(Effect::Quorum(effect));
             }
             QuorumEffect::MembershipChanged(known) => {

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use zk_proto::Zxid;
 use zk_proto::quorum::HistoryStage;
+use zk_startup::LoadedServer;
 use zk_storage::SetAsideKind;
 use zk_storage::memory::{FaultRates, MemoryFileSystem};
 
@@ -17,6 +18,7 @@ use super::{CrashKind, RecoveredHistory, SimServer};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
 use crate::file_damage::{DATA_DIR, FileDamage, data_files, file_kind, used_bits, zxid_in_name};
+use crate::mistakes::ServerFiles;
 
 #[derive(Debug, Default)]
 pub(crate) enum VolumeState {
@@ -35,8 +37,15 @@ pub(crate) enum VolumeState {
     Repairing { files: Vec<PathBuf> },
     /// The server has started without the damaged file. It may still need that file later.
     LatentDamage,
-    /// The volume belongs to another ensemble.
-    Wrong { own_volume: MemoryFileSystem },
+    /// The operator has changed files, and the server has not started since. It must start with
+    /// this transaction or a later one, unless it does not vote.
+    Tampered { flushed_zxid: Zxid },
+    /// The files have the id of another ensemble.
+    Wrong {
+        own_files: ServerFiles,
+        /// Whether `zk restore` could read the other ensemble's data before the server started.
+        is_restorable: bool,
+    },
 }
 
 impl SimServer {
@@ -55,6 +64,25 @@ impl SimServer {
         )
     }
 
+    pub(super) fn is_tampered(&self) -> bool {
+        matches!(self.volume, VolumeState::Tampered { .. })
+    }
+
+    /// Whether the operator has put parts of two histories together, and the server waits for a
+    /// leader's snapshot. It then shows these parts to no client and to no other server.
+    pub(super) fn has_noticed_splice(&self, loaded: &LoadedServer<RecoveredHistory>) -> bool {
+        let member = loaded.member.as_ref();
+        let is_incomplete = member.is_some_and(|member| member.settings.history.is_incomplete);
+        is_incomplete && loaded.state.lacks_txns && !self.has_intact_volume()
+    }
+
+    /// Follows the advice of a member that refuses its data.
+    pub(super) fn move_data_away(&mut self, ctx: &mut SimContext) {
+        self.mount(ctx, MemoryFileSystem::new());
+        ctx.checker.record_coverage(CoveragePoint::DataMovedAway);
+        self.start_after_correction(ctx);
+    }
+
     /// Whether the transactions of this server must fit the ledger.
     pub(super) fn is_compared_with_ledger(&self, ctx: &SimContext) -> bool {
         !self.has_wrong_volume() && !ctx.checker.is_ledger_closed
@@ -65,13 +93,8 @@ impl SimServer {
         self.process.as_ref()?.disk.flushed_zxid()
     }
 
-    /// Kills the server and gives it another volume. The configuration stays. Returns the previous
-    /// volume.
-    pub(crate) fn mount(
-        &mut self,
-        ctx: &mut SimContext,
-        volume: MemoryFileSystem,
-    ) -> MemoryFileSystem {
+    /// Kills the server and gives it another volume. The configuration and `myid` stay.
+    pub(crate) fn mount(&mut self, ctx: &mut SimContext, volume: MemoryFileSystem) {
         self.crash(ctx, CrashKind::ProcessKill);
         ctx.trace_server(self.index, || format!("mounts {volume:?}"));
         let is_configuration = |path: &&PathBuf| !path.starts_with(DATA_DIR);
@@ -86,7 +109,8 @@ impl SimServer {
         volume.set_fault_rates(0, FaultRates::default());
         volume.set_capacity(None);
         self.volume = VolumeState::Unsynchronized;
-        std::mem::replace(&mut self.disk, volume)
+        self.disk = volume;
+        self.write_my_id();
     }
 
     /// Kills the server and damages one file. Does nothing unless the volume is intact and its
@@ -141,6 +165,13 @@ impl SimServer {
                 }
                 ctx.checker.record_coverage(CoveragePoint::DamageTolerated);
                 self.volume = VolumeState::LatentDamage;
+            }
+            (VolumeState::Tampered { flushed_zxid }, _) => {
+                if last < *flushed_zxid && !self.is_incomplete() {
+                    let what = format!("starts with {last}, but had flushed {flushed_zxid}");
+                    self.fail_volume_check(ctx, &what);
+                }
+                self.volume = VolumeState::Unsynchronized;
             }
             (VolumeState::LatentDamage, true) => self.volume = VolumeState::Unsynchronized,
             (VolumeState::Intact, true) => self.fail_volume_check(ctx, "gives up intact data"),
