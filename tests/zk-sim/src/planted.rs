@@ -44,8 +44,8 @@ pub enum PlantedBug {
     DeafToVotes,
     /// Some servers start with an outdated membership (ZOOKEEPER-3829).
     OldMembership,
-    /// A server does not write the membership to its disk (ZOOKEEPER-2865).
-    MembersForgotten,
+    /// A server starts with the membership in its files, although its history has a newer one.
+    FileBeatsHistory,
     /// A server continues after a failure of its log (ZOOKEEPER-2247).
     LogFailureSurvived,
     /// A failed sync counts as done, as after a retry.

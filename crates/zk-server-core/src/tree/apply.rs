@@ -437,7 +437,7 @@ impl Tree {
     /// Writes the configured membership to `/zookeeper/config`. Servers do this without a
     /// transaction as long as no reconfig has changed the membership
     /// (`ZKDatabase.initConfigInZKDatabase`, 3.9.5). It triggers no watch.
-    pub(crate) fn set_config(&mut self, config: &str, version: Zxid, time_ms: i64) {
+    pub fn set_config(&mut self, config: &str, version: Zxid, time_ms: i64) {
         // Servers before ZooKeeper 3.5 had no such node.
         let found = self.find(CONFIG_PATH);
         let Some(id) = found.or_else(|| self.insert_config()) else {

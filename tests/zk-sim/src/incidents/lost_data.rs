@@ -12,7 +12,7 @@ use super::steps::{StepResult, WriteLocation};
 use crate::check::markers::MarkerZnode;
 use crate::check::{CoveragePoint, InvariantChecker};
 use crate::faults::REPAIR_FAULT_TIME;
-use crate::file_damage::DATA_DIR;
+use crate::file_damage::{DATA_DIR, VERSION_DIR};
 use crate::random::Random;
 use crate::schedule::ServerIndex;
 use crate::server::{CrashKind, SimServer};
@@ -171,10 +171,15 @@ impl World {
         let first_epoch = self.ctx.checker.newest_zxid().epoch();
         self.replace_volumes_except(&survivors, copies, checker);
         was_idle &= self.write_last_marker(MarkerZnode::SECOND, is_busy)?;
-        // Other writes can hide a loss from the learner, and so can equal epochs (ADR 19).
-        let is_loss_evident = was_idle
-            && self.has_long_epochs()
-            && first_epoch != self.ctx.checker.newest_zxid().epoch();
+        // Data that only Apache's server has used has no id, and no record of its epochs.
+        let has_ids = self.ctx.random.chance(500);
+        for &no in survivors.iter().filter(|_| !has_ids) {
+            let path = Path::new(VERSION_DIR).join("historyId");
+            self.server(no.into()).disk.lose_file(&path);
+        }
+        // Other writes can then hide a loss from the learner, and so can equal epochs (ADR 19).
+        let has_other_epoch = first_epoch != self.ctx.checker.newest_zxid().epoch();
+        let is_loss_evident = was_idle && (has_ids || self.has_long_epochs() && has_other_epoch);
         let has_kept_leader = self.reunite_servers()?;
         if has_kept_leader {
             self.require_location(MarkerZnode::SECOND, WriteLocation::Served)?;

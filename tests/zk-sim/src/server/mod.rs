@@ -32,6 +32,7 @@ use crate::check::CoveragePoint;
 use crate::context::SimContext;
 use crate::net::{ConnSide, MachineIndex};
 use crate::plan::{WorldPlan, server_id_of};
+use crate::planted::PlantedBug;
 use crate::schedule::{Incarnation, ServerIndex, SimEvent};
 use clock::MachineClock;
 use disk::{SimStorage, StorageFailure};
@@ -190,6 +191,9 @@ impl SimServer {
         let members = match &mut loaded.member {
             Some(member) => {
                 self.adjust_member(ctx, member);
+                if ctx.plan.planted_bug == Some(PlantedBug::FileBeatsHistory) {
+                    planted::forget_reconfigs(&mut loaded.state, member.memberships.active());
+                }
                 links.set_members(now.monotonic, member.memberships.voters());
                 member.memberships.clone()
             }

@@ -4,6 +4,7 @@ use zk_proto::quorum::{
     EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStage, HistoryTag, ServerState,
 };
 use zk_proto::{EventType, Request, Xid, Zxid};
+use zk_server_core::tree::RecoveredState;
 use zk_server_core::{Effect, Input, InputTime, MemberSettings, QuorumEffect, QuorumInput};
 
 use super::SimServer;
@@ -42,6 +43,16 @@ pub(super) fn distort_settings(planted: PlantedBug, settings: &mut MemberSetting
         }
         PlantedBug::StandaloneOverlooked => settings.awaited_server = None,
         _ => {}
+    }
+}
+
+/// Replaces the membership in a recovered history by the one in the files.
+pub(super) fn forget_reconfigs(state: &mut RecoveredState, configured: &EnsembleConfig) {
+    let recorded = state.tree.config().map(|config| config.version());
+    if recorded > Some(configured.version()) && recorded <= Some(state.committed_zxid) {
+        let text = configured.to_string();
+        state.tree.set_config(&text, configured.version(), 0);
+        state.previous_config = None;
     }
 }
 

@@ -35,9 +35,6 @@ impl ShadowStorage {
         last: Zxid,
     ) -> Result<ServerJobOutcome<RecoveredHistory>, DataError> {
         match (planted, job) {
-            (PlantedBug::MembersForgotten, StorageJob::StoreMembership { .. }) => {
-                Ok(JobOutcome::Completed)
-            }
             (PlantedBug::TruncForgotten, StorageJob::Truncate(_)) => {
                 worker.perform_job(StorageJob::Truncate(last))
             }
