@@ -17,12 +17,13 @@ mod pending;
 use std::sync::Arc;
 
 use zk_proto::Zxid;
+use zk_proto::quorum::HistoryStage;
 
 use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
 use crate::{
     EpochFiles, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport, Restore, Storage,
-    intent,
+    history_files, intent,
 };
 pub(crate) use pending::PendingRepair;
 
@@ -87,7 +88,10 @@ fn recover_member(
     diagnosis::check_member_files(dirs)?;
     let mut recovered = Storage::from_dirs(Arc::clone(dirs)).recover(into)?;
     let last_zxid = recovered.report.last_zxid;
-    if !recovered.epochs.exist()? {
+    // Missing epoch files alone prove nothing, because an operator can remove them.
+    let stage = history_files::read_status(dirs)?.stage();
+    let has_one_author = last_zxid.epoch() == 0 || stage == Some(HistoryStage::Unreplicated);
+    if has_one_author && !recovered.epochs.exist()? {
         // A standalone server or a restore wrote this history, so all of it is committed.
         recovered.report.committed_zxid = recovered.log.persist_committed(last_zxid)?;
     }

@@ -391,8 +391,17 @@ fn repeated_damage_never_displaces_the_last_complete_history() {
 }
 
 #[test]
+fn the_log_of_a_member_without_epoch_files_does_not_count_as_committed() {
+    let report = start(&disk_with_three_epochs(), &config()).unwrap().report;
+    assert_eq!(report.committed_zxid, Zxid::ZERO);
+}
+
+#[test]
 fn the_whole_log_of_a_standalone_server_counts_as_committed() {
     let disk = disk_with_three_epochs();
+    let epochs = StorageServer::start(&disk).recovered.epochs;
+    epochs.tag_as_standalone(HistoryId(7)).unwrap();
+    drop(epochs);
     for _ in 0..2 {
         assert_eq!(
             start(&disk, &config()).unwrap().report.committed_zxid,
