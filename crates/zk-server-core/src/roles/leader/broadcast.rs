@@ -580,6 +580,7 @@ impl Leader {
         }
         self.next_ping_at = ctx.now.monotonic + ctx.member.settings.tick / 2;
         self.check_no_voter_ahead(ctx.member)?;
+        self.check_no_copy_interrupted(ctx.member)?;
         self.resolve_id_conflicts(ctx);
         let is_lost = |learner: &LearnerHandler| {
             let is_late = learner.is_synced()

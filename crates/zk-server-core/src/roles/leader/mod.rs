@@ -671,6 +671,24 @@ impl Leader {
         }
     }
 
+    /// Leaves the role before Broadcast if the quorum needs an incomplete learner that has
+    /// connected late. That learner waits for a quorum too, so only the next epoch can include it.
+    fn check_no_copy_interrupted(&self, member: &MemberState) -> RoleResult {
+        let mut learners = self.learners.values();
+        let is_waiting = learners.any(|learner| learner.awaited_ping_round.is_some());
+        let stage = LearnerStage::EpochSent;
+        let takes_part = |id| {
+            id == member.id
+                || self.has_reached_stage(id, stage)
+                || self.has_incomplete_learner(id, stage)
+        };
+        let quorums = member.membership.quorums();
+        if is_waiting && !self.is_serving() && !quorums.is_joint_quorum_by(takes_part) {
+            return Err(LeaveReason::QuorumLost);
+        }
+        Ok(())
+    }
+
     /// Handles a learner's acknowledgement of NEWLEADER: the learner has the leader's history on
     /// its disk.
     fn on_new_leader_ack(&mut self, ctx: &mut RoleContext<'_>, link: QuorumLink) -> RoleResult {

@@ -313,3 +313,22 @@ fn a_voter_that_missed_a_reconfig_helps_an_incomplete_one_to_copy() {
     ensemble.start_and_settle([FIRST, SECOND, ServerId(4)]);
     ensemble.assert_voters(&[1, 2, 3, 4]);
 }
+
+#[test]
+fn an_interrupted_copy_between_two_voters_begins_again_at_once() {
+    let mut ensemble = CoreEnsemble::with_settings(2, 0, |settings| {
+        settings.init_limit = 10_000;
+        settings.force_snapshot_sync = true;
+    });
+    ensemble.connect_and_create(ensemble.leader(), "/old");
+    ensemble.lose_power();
+    ensemble.wipe([FIRST]);
+    ensemble.faults.holds_snapshots = true;
+    ensemble.start_all([FIRST, SECOND]);
+    ensemble.run_for(Duration::from_secs(1));
+    assert_eq!(ensemble.held_snapshots.drain(..).count(), 1);
+    ensemble.faults.holds_snapshots = false;
+    ensemble.restart(FIRST);
+    ensemble.run_for(SETTLE_TIME);
+    ensemble.assert_all_have("/old");
+}
