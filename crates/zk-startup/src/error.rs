@@ -47,6 +47,16 @@ pub enum DataError {
         /// The directory with the data.
         dir: PathBuf,
     },
+    /// The data was copied from an ensemble on other machines, whose members it contains.
+    #[error(
+        "the data comes from an ensemble with other addresses: no member of its reconfig {version} \
+         has a server.N line in the configuration. Check the volume and the server.N lines. To use \
+         the data with these servers, run `zk restore` on each"
+    )]
+    DataOfOtherServers {
+        /// The zxid of the last reconfig in the data.
+        version: Zxid,
+    },
     /// With this configuration, the server would delete znodes.
     #[error(
         "the data contains znodes with a TTL, such as {path:?}: set extendedTypesEnabled=true, or \
@@ -97,7 +107,10 @@ impl DataError {
     pub const fn exit_code(&self) -> u8 {
         match self {
             Self::NoConfigFile | Self::TtlWithoutExtendedTypes { .. } => 2,
-            Self::DataDir(_) | Self::UnexpectedlyEmpty { .. } | Self::DataOfMember { .. } => 3,
+            Self::DataDir(_)
+            | Self::UnexpectedlyEmpty { .. }
+            | Self::DataOfMember { .. }
+            | Self::DataOfOtherServers { .. } => 3,
             Self::Snapshot(_) => 10,
             Self::Truncate { .. } => 13,
             Self::Recover(_)

@@ -169,6 +169,13 @@ impl<'a> LockedDirectories<'a> {
                 (None, None)
             }
             Some(membership) => {
+                let memberships = membership.to_known();
+                if let Some(in_data) = state.tree.config()
+                    && memberships.are_unrelated_to(&in_data)
+                {
+                    let version = in_data.version();
+                    return Err(DataError::DataOfOtherServers { version });
+                }
                 let epochs = load_epochs(
                     recovered.epochs,
                     is_data_missing,
@@ -177,7 +184,7 @@ impl<'a> LockedDirectories<'a> {
                 let member = LoadedMember {
                     settings: member_settings(config, membership, &epochs, entropy),
                     is_empty: state.last_zxid == Zxid::ZERO && epochs.current() == 0,
-                    memberships: membership.to_known(),
+                    memberships,
                     election: election_config(config, membership),
                     epochs: (epochs.accepted(), epochs.current()),
                 };

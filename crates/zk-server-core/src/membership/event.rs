@@ -47,13 +47,14 @@ pub enum MembershipEvent<'a> {
 }
 
 impl MembershipEvent<'_> {
-    /// Whether the event brings a reconfig from this server's history or from its leader's.
-    pub(super) fn contains_reconfig(&self) -> bool {
+    /// The membership of a reconfig, if the event brings one from this server's history or from its
+    /// leader's.
+    pub(super) fn reconfig(&self) -> Option<&EnsembleConfig> {
         match self {
-            Self::Recovered(history) => history.last_reconfig().is_some(),
-            Self::SyncBegan { active } => active.as_ref().is_some_and(is_from_reconfig),
-            Self::ReconfigLogged(_) => true,
-            _ => false,
+            Self::Recovered(history) => history.last_reconfig(),
+            Self::SyncBegan { active } => active.as_ref().filter(|config| is_from_reconfig(config)),
+            Self::ReconfigLogged(config) => Some(config),
+            _ => None,
         }
     }
 }

@@ -16,7 +16,7 @@
 //!
 //! | Row | [Event](MembershipEvent) | Condition | Result |
 //! |---|---|---|---|
-//! | 1 | any | reconfig is disabled, and the history has none | nothing |
+//! | 1 | any | reconfig is disabled, and the history has made no other members | nothing |
 //! | 2 | `Recovered` | the log ends before the proposal, and no later epoch is current | drop the proposal |
 //! | 3 | `Recovered` | the history passes the proposal without containing it | drop the proposal |
 //! | 4 | `Recovered` | | activate the history's last committed reconfig, propose a later one |
@@ -43,7 +43,7 @@ mod tests;
 use alloc::string::{String, ToString as _};
 use core::iter::once;
 
-use zk_proto::quorum::EnsembleConfig;
+use zk_proto::quorum::{EnsembleConfig, EnsembleServer};
 use zk_proto::{ServerId, Zxid};
 
 use crate::quorum::Quorums;
@@ -92,6 +92,22 @@ impl KnownMemberships {
         (once(&self.active).chain(&self.proposed)).chain(&self.announced)
     }
 
+    /// Whether a history whose last membership is `config` comes from other machines: a newer
+    /// reconfig made it, and none of its servers has an address in these memberships.
+    ///
+    /// The history's membership would win. A copy of the data would then pose as a member of the
+    /// ensemble from which it was copied.
+    #[must_use]
+    pub fn are_unrelated_to(&self, config: &EnsembleConfig) -> bool {
+        let is_known = |server: &EnsembleServer| {
+            let mut known = self.all().flat_map(|known| known.servers().values());
+            known.any(|known| known.addresses() == server.addresses())
+        };
+        is_reconfig_zxid(config.version())
+            && self.all().all(|known| known.version() < config.version())
+            && !config.servers().values().any(is_known)
+    }
+
     /// The voters of each membership in turn.
     pub fn voters(&self) -> impl Iterator<Item = ServerId> {
         let voters = self.all().flat_map(EnsembleConfig::participants);
@@ -126,7 +142,8 @@ impl MembershipState {
 
     /// Applies the [table](self) to an event.
     pub fn on(&mut self, event: MembershipEvent<'_>) -> MembershipChange {
-        if !self.is_dynamic() && !event.contains_reconfig() {
+        let differs = |config| !have_same_members(config, self.latest());
+        if !self.is_dynamic() && !event.reconfig().is_some_and(differs) {
             return MembershipChange::None;
         }
         let change = match event {

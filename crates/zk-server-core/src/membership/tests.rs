@@ -88,6 +88,13 @@ fn row_01_only_a_reconfig_in_the_history_counts_while_reconfig_is_disabled() {
         .check(EpochChosen(1), FROM_FILE, None)
         .check(SeenInVote(&config(SECOND).to_string()), FROM_FILE, None)
         .check(ReconfigCommitted(config(SECOND)), FROM_FILE, None);
+    let same_members = HistoryEnd {
+        config: Some(config(FROM_FILE).with_version(zxid(SECOND))),
+        ..history((2, 1), 2, SECOND)
+    };
+    disabled
+        .clone()
+        .check(Recovered(same_members), FROM_FILE, None);
     let active = Some(config(SECOND));
     disabled.clone().check(SyncBegan { active }, SECOND, None);
     let recovered = Recovered(history((2, 1), 2, SECOND));
@@ -236,4 +243,20 @@ fn row_18_a_newer_membership_in_a_vote_counts_only_in_elections() {
         .announce(THIRD);
     assert!(state.election_quorums().is_voter(ServerId(7)));
     assert!(!state.quorums().is_voter(ServerId(7)));
+}
+
+#[test]
+fn a_newer_reconfig_without_a_known_address_is_unrelated() {
+    let files = known(FIRST, None);
+    for (lines, version, is_unrelated) in [
+        ("server.0=other:1:2", SECOND, true),
+        ("server.0=h:3:4", SECOND, true),
+        ("server.0=other:1:2\nserver.5=h:1:2", SECOND, false),
+        ("server.0=other:1:2", (2, 0), false),
+        ("server.0=other:1:2", (0, 5), false),
+    ] {
+        let config: EnsembleConfig = lines.parse().unwrap();
+        let config = config.with_version(zxid(version));
+        assert_eq!(files.are_unrelated_to(&config), is_unrelated, "{config}");
+    }
 }
