@@ -155,6 +155,49 @@ fn a_standalone_server_grows_to_three_and_its_successors_keep_the_data() {
 }
 
 #[test]
+fn the_first_zoo_cfg_undoes_a_reconfig_only_together_with_a_restore() {
+    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled());
+    create_persistent(&mut connect(ensemble.address(1)), "/kept", None);
+    run_program(&mut member_command(&ensemble, &["remove", "3"]), "");
+    let write_first_files = |ensemble: &mut Ensemble| {
+        for sid in ensemble.running_sids() {
+            ensemble.stop(sid);
+        }
+        for sid in ensemble.sids() {
+            let folder = ensemble.data_dir(sid);
+            fs::copy(folder.join("zoo.cfg.bak"), folder.join("zoo.cfg")).unwrap();
+        }
+    };
+    write_first_files(&mut ensemble);
+    ensemble.spawn_each(&[1, 2]);
+    assert_voters(&ensemble, &[1, 2]);
+    let warning = "ignoring the members in the configuration file";
+    assert!(ensemble.output(1).contains(warning));
+
+    write_first_files(&mut ensemble);
+    read_page().follow("Force other members", &mut ensemble);
+    let mut restore = GuidePage::read("docs/operators/backup-and-restore.md");
+    let export = format!("export ZK_SERVER={}", ensemble.address(1));
+    restore.run(&export, &mut ensemble);
+    restore.follow("Restore", &mut ensemble);
+    assert_voters(&ensemble, &[1, 2, 3]);
+    assert!(read_synced_tree(ensemble.address(3)).contains_key("/kept"));
+}
+
+#[test]
+fn a_copy_of_the_data_does_not_start_with_the_members_of_the_original() {
+    let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
+    let mut original = Ensemble::start(&settings);
+    run_program(&mut member_command(&original, &["remove", "3"]), "");
+    original.stop(1);
+    let mut copy = Ensemble::new(&settings);
+    copy.restore_data(1, &original.data_dir(1).join("version-2"));
+    copy.spawn(1);
+    assert_eq!(copy.wait_for_exit(1, WAIT_MAX), Some(3));
+    assert!(copy.output(1).contains("an ensemble with other addresses"));
+}
+
+#[test]
 fn unsafe_changes_are_refused() {
     let mut ensemble = start_three_of_four(Ours);
     let line = ensemble.reconfig_line(4, PeerType::Participant);

@@ -68,7 +68,7 @@ fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
 }
 
 /// Members 1 and 2 start from copies of their disks without `/app`, and reach a higher zxid. Then
-/// member 3 returns and follows them.
+/// member 3 returns and stops. Without its history id, as with Apache's data, it follows them.
 pub(crate) fn ensemble_with_lost_write() -> Ensemble {
     let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
     let old_disks = [1, 2].map(|sid| (sid, ensemble.folder().join(format!("old-{sid}"))));
@@ -95,6 +95,10 @@ pub(crate) fn ensemble_with_lost_write() -> Ensemble {
         restart(&mut ensemble, &[1, 2]);
     }
     create_persistent(&mut connect(ensemble.address(1)), "/later", None);
+    ensemble.spawn(3);
+    assert_eq!(ensemble.wait_for_exit(3, WAIT_MAX), Some(3));
+    assert!(ensemble.output(3).contains("began as copies"));
+    fs::remove_file(ensemble.data_dir(3).join("version-2/historyId")).unwrap();
     ensemble.spawn(3);
     ensemble.wait_until_all_serve(WAIT_MAX);
     wait_for_copies(&ensemble, 3, "committed", 1);
