@@ -402,8 +402,10 @@ impl LogReplay {
 
     /// See [`RecoveredState::lacks_txns`].
     #[must_use]
-    pub const fn lacks_txns(&self) -> bool {
-        self.recovered.lacks_txns
+    pub fn lacks_txns(&self) -> bool {
+        // After a snapshot without a digest, a mismatch stays a suspicion up to the end of the log.
+        let suspected = self.fuzzy.and_then(|fuzzy| fuzzy.digest_mismatch_at());
+        self.recovered.lacks_txns || self.has_possible_gap && suspected.is_some()
     }
 
     /// The last transaction so far.
@@ -474,6 +476,7 @@ impl LogReplay {
     /// Ends the recovery, and returns its result.
     #[must_use]
     pub fn finish(mut self) -> RecoveredState {
+        self.recovered.lacks_txns = self.lacks_txns();
         let recovered = &mut self.recovered;
         let is_open = |session| recovered.sessions.contains_key(&session);
         let tree = &mut recovered.tree;

@@ -43,8 +43,9 @@ fn data_path(name: &str) -> PathBuf {
     Path::new("/data/version-2").join(name)
 }
 
-/// The disk of a member whose first transaction of epoch 2 has the digest of another tree.
-fn disk_with_mismatch() -> MemoryFileSystem {
+/// The disk of a member whose first transaction of epoch 2 has the digest of another tree. Its
+/// snapshot has no digest, so only a transaction of epoch 1 shows that the tree was ever right.
+fn disk_with_mismatch(has_epoch_1: bool) -> MemoryFileSystem {
     let disk = MemoryFileSystem::new();
     let mut server = load(&disk, "").unwrap().start(NOW).unwrap();
     let digest = server.core.tree().digest();
@@ -56,7 +57,8 @@ fn disk_with_mismatch() -> MemoryFileSystem {
         tag: Some(HistoryTag::new(HistoryId(7), HistoryStage::Established)),
         is_incomplete: false,
     };
-    let txns = txns.iter().map(|txn| (txn.header.zxid, txn.to_bytes()));
+    let txns = txns.iter().skip(usize::from(!has_epoch_1));
+    let txns = txns.map(|txn| (txn.header.zxid, txn.to_bytes()));
     for job in [
         StorageJob::AcceptEpoch(2),
         StorageJob::StoreHistory(history),
@@ -87,28 +89,30 @@ fn refused_write(zxid: Zxid, tree_digest: u64) -> TxnRecord {
 
 #[test]
 fn a_mismatch_that_the_member_has_logged_itself_is_no_loss() {
-    let loaded = load(&disk_with_mismatch(), "").unwrap();
+    let loaded = load(&disk_with_mismatch(true), "").unwrap();
     assert_eq!(loaded.state.digest_mismatches, 1);
     assert!(!is_incomplete(&loaded));
 }
 
 #[test]
 fn a_member_does_not_vote_with_logs_that_do_not_fit_together() {
-    let disk = disk_with_mismatch();
-    disk.lose_file(&data_path("flushed"));
-    // The first start writes a flushed mark, which must not hide the loss from the second one.
-    for _ in 0..2 {
-        let loaded = load(&disk, "").unwrap();
-        assert!(is_incomplete(&loaded) && loaded.state.lacks_txns);
-        let mut core = loaded.start(NOW).unwrap().core;
-        let mut effects = core.drain_effects();
-        assert!(!effects.any(|effect| matches!(effect, Effect::Snapshot(_))));
+    for has_epoch_1 in [true, false] {
+        let disk = disk_with_mismatch(has_epoch_1);
+        disk.lose_file(&data_path("flushed"));
+        // The first start writes a flushed mark, which must not hide the loss from the next one.
+        for _ in 0..2 {
+            let loaded = load(&disk, "").unwrap();
+            assert!(is_incomplete(&loaded) && loaded.state.lacks_txns);
+            let mut core = loaded.start(NOW).unwrap().core;
+            let mut effects = core.drain_effects();
+            assert!(!effects.any(|effect| matches!(effect, Effect::Snapshot(_))));
+        }
     }
 }
 
 #[test]
 fn a_member_that_refuses_its_data_names_the_safe_way_out() {
-    let disk = disk_with_mismatch();
+    let disk = disk_with_mismatch(true);
     for name in ["flushed", "historyId", "snapshot.0"] {
         disk.lose_file(&data_path(name));
     }
