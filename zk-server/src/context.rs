@@ -13,17 +13,17 @@ use crate::admin::snapshot::SnapshotLimits;
 use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::Config;
-use crate::fair_mutex::FairMutex;
-use crate::memory::{MemoryBudget, MemoryReservation};
+use crate::lifecycle::status::ServerStatus;
+use crate::limits::fair_mutex::FairMutex;
+use crate::limits::memory::{MemoryBudget, MemoryReservation};
+use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::messages::{CoreQuery, ToCore};
 use crate::metrics::recent::RecentMetrics;
+use crate::monitoring::quota_log::QuotaRefusals;
 use crate::mutex::lock;
 use crate::net::ClientPort;
-use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
-use crate::quota_log::QuotaRefusals;
 use crate::security::Security;
 use crate::stats::ServerStats;
-use crate::status::ServerStatus;
 
 /// When this many bytes of transactions are not on disk yet, the loop takes no more packets from
 /// the leader. Connections with outstanding requests stop reading.

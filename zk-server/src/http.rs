@@ -32,9 +32,9 @@ use tracing::debug;
 use zk_tls::{CertificateDer, MaybeTlsStream};
 
 use crate::context::ServerContext;
-use crate::fair_mutex::FairMutex;
+use crate::limits::fair_mutex::FairMutex;
+use crate::limits::places::{PlaceOwner, PlacePool};
 use crate::net;
-use crate::places::{PlaceOwner, PlacePool};
 use crate::security::{PortTls, accept_with};
 
 /// Maximum number of open connections per port. A further one displaces another.

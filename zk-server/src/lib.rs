@@ -9,46 +9,35 @@
 //! configuration and decides how a server starts.
 
 mod admin;
-mod audit;
 mod clients;
 mod clock;
 mod context;
 mod driver;
 mod error;
-mod fair_mutex;
 mod four_letter;
 mod http;
-mod instance;
-mod local_ensemble;
-mod log_limit;
-#[cfg(feature = "program")]
-#[doc(hidden)]
-pub mod logging;
-mod memory;
+mod lifecycle;
+mod limits;
 mod messages;
 mod metrics;
+mod monitoring;
 mod mutex;
 mod net;
 mod peers;
-mod places;
-mod probe;
-mod quota_log;
-mod recovery;
-mod restore;
 mod security;
-mod server;
 mod stats;
-mod status;
 mod storage;
-mod supervisor;
 mod version;
 
 pub use error::ServerError;
-pub use local_ensemble::{LocalMember, local_ensemble};
+pub use lifecycle::local_ensemble::{LocalMember, local_ensemble};
+pub use lifecycle::server::{RunningServer, Server, ServerBuilder};
+pub use lifecycle::status::ServerStatus;
+#[cfg(feature = "program")]
+#[doc(hidden)]
+pub use monitoring::logging;
+pub use monitoring::probe::query_role;
 pub use peers::PeerListeners;
-pub use probe::query_role;
 pub use security::describe_security;
-pub use server::{RunningServer, Server, ServerBuilder};
-pub use status::ServerStatus;
 pub use version::{APACHE_VERSION, FULL_VERSION};
 pub use zk_startup::{Config, ConfigError, DataError, backup, config};

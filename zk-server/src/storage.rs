@@ -46,8 +46,8 @@ use zk_storage::{
 use crate::clock::wall_ms;
 use crate::config::{Config, StorageConfig};
 use crate::error::ServerError;
+use crate::lifecycle::recovery::{RecoveryProgress, log_report};
 use crate::peers::SnapshotStream;
-use crate::recovery::{RecoveryProgress, log_report};
 use crate::stats::{ServerStats, count_writes, to_millis};
 
 /// The log thread flushes a batch once it has this size.

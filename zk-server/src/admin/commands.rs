@@ -27,7 +27,6 @@ use super::responses::{
 use super::restore::RestoreCommand;
 use super::{host_names, json, shed, snapshot};
 use crate::context::ServerContext;
-use crate::fair_mutex::FairMutex;
 use crate::four_letter::AnswerError::{self, NotServing};
 use crate::four_letter::dump::SessionDump;
 use crate::four_letter::lists::ListWriter;
@@ -35,7 +34,8 @@ use crate::four_letter::report::CoreStats;
 use crate::four_letter::values::{ConnectionReport, DirSizes, SettingsReport, version_dir};
 use crate::four_letter::{environment, monitor, query_if_serving};
 use crate::http;
-use crate::places::PlaceOwner;
+use crate::limits::fair_mutex::FairMutex;
+use crate::limits::places::PlaceOwner;
 
 /// Minimum time between two commands. Further commands wait.
 const COMMAND_INTERVAL_MIN: Duration = Duration::from_millis(10);

@@ -25,12 +25,12 @@ use zk_proto::{ServerId, Stat};
 
 use crate::config::ConsoleMode;
 use crate::context::ServerContext;
-use crate::fair_mutex::FairMutex;
 use crate::four_letter::{self, FourLetterWord};
 use crate::http;
+use crate::limits::fair_mutex::FairMutex;
+use crate::limits::places::{PlaceOwner, PlacePool};
+use crate::monitoring::probe;
 use crate::net;
-use crate::places::{PlaceOwner, PlacePool};
-use crate::probe;
 
 const SESSIONS_MAX: usize = 64;
 /// The sessions also count for maxClientCnxns, and must leave room for clients at that address.

@@ -39,8 +39,8 @@ use restore::RestoreCommand;
 use crate::config::{Config, ListenAddress};
 use crate::context::ServerContext;
 use crate::http;
+use crate::lifecycle::restore::RestoreRequest;
 use crate::net;
-use crate::restore::RestoreRequest;
 
 /// The admin server.
 #[derive(Debug)]

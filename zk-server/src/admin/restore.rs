@@ -1,7 +1,7 @@
 //! The command `restore` (`Commands.RestoreCommand`, 3.9.5).
 //!
 //! The server keeps serving while it receives and checks the snapshot. Only then does
-//! [the restore](crate::restore) begin, and it completes even if the client disconnects.
+//! [the restore](crate::lifecycle::restore) begin, and it completes even if the client disconnects.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -25,7 +25,7 @@ use crate::backup::{Backup, RestoreTicket, clock_epoch, generate_history_id};
 use crate::config::Config;
 use crate::context::ServerContext;
 use crate::http;
-use crate::restore::{RestoreRequest, check_extended_types};
+use crate::lifecycle::restore::{RestoreRequest, check_extended_types};
 
 /// The options in the URL.
 #[derive(Debug, Clone, Copy)]

@@ -31,7 +31,7 @@ use super::access::{AdminCaller, AdminError, RateLimiter};
 use super::commands::success_response;
 use crate::config::AdminConfig;
 use crate::context::ServerContext;
-use crate::fair_mutex::FairMutex;
+use crate::limits::fair_mutex::FairMutex;
 
 /// Chunks that wait for the client. Each has about 64 KiB, or one larger znode.
 const QUEUED_CHUNKS_MAX: usize = 4;

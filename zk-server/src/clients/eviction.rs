@@ -1,4 +1,5 @@
-//! Disconnects the clients that hold most when the [memory budget](crate::memory) is exceeded.
+//! Disconnects the clients that hold most when the [memory budget](crate::limits::memory) is
+//! exceeded.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use futures::task::AtomicWaker;
 use zk_proto::{ConnectResponse, ReplyHeader, Response, SessionId};
 use zk_server_core::{ConnId, WatchNotification};
 
-use crate::memory::MemoryBudget;
+use crate::limits::memory::MemoryBudget;
 use crate::mutex::lock;
 use crate::stats::{ConnectionStats, ServerStats};
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use zk_server_core::ConnId;
 
 use super::ClientLink;
+use crate::limits::places::PlacePool;
 use crate::mutex::lock;
-use crate::places::PlacePool;
 
 /// The reason why a connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

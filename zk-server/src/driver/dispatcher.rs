@@ -12,13 +12,13 @@ use zk_server_core::{
 use zk_startup::{ServerJob, push_storage_job};
 
 use super::ensemble::EnsembleLinks;
-use crate::audit::AuditLog;
 use crate::clients::{ClientLink, ToClient};
 use crate::context::ServerContext;
 use crate::error::ServerError;
-use crate::log_limit::{WarningLimiter, warn_limited};
+use crate::limits::log_limit::{WarningLimiter, warn_limited};
+use crate::monitoring::audit::AuditLog;
+use crate::monitoring::quota_log::QuotaLog;
 use crate::peers::ToPeer;
-use crate::quota_log::QuotaLog;
 use crate::storage::StorageThread;
 
 /// The effects of one turn, collected by destination.

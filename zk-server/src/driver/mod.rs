@@ -35,12 +35,12 @@ use tracing::{error, info, warn};
 use zk_proto::quorum::ServerState;
 use zk_server_core::{Core, Input, InputTime};
 
-use crate::audit::AuditLog;
 use crate::context::{ServerContext, UNFLUSHED_BYTES_SOFT_LIMIT};
 use crate::error::ServerError;
+use crate::lifecycle::status::ServerStatus;
 use crate::messages::{CoreQuery, ToCore};
+use crate::monitoring::audit::AuditLog;
 use crate::peers::{FromPeer, PeerContext, PeerReceivers};
-use crate::status::ServerStatus;
 use crate::storage::{FromStorage, StorageThread};
 use dispatcher::EffectDispatcher;
 use ensemble::EnsembleLinks;

@@ -13,8 +13,8 @@ use super::*;
 use crate::clients::ClientLink;
 use crate::clock::ServerClock;
 use crate::config::Config;
+use crate::lifecycle::recovery;
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
-use crate::recovery;
 use crate::stats::ServerStats;
 
 /// The loop of a standalone server with an empty database.

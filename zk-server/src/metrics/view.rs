@@ -12,7 +12,7 @@ use super::MetricValue;
 use super::process::ProcessStats;
 use crate::context::ServerContext;
 use crate::four_letter::{CoreStats, ServerMode};
-use crate::quota_log::{namespace, namespace_entry};
+use crate::monitoring::quota_log::{namespace, namespace_entry};
 use crate::stats::{ServerStats, SizeStats, to_millis};
 
 /// Znodes below `/zookeeper/quota` that are searched for quotas.

@@ -43,9 +43,9 @@ use crate::clients::ClientLink;
 use crate::clients::blocking_worker::{LONG_MESSAGE_BYTES, encode_long_replies, has_long_reply};
 use crate::clients::link::{LinkCommand, ToClient};
 use crate::context::ServerContext;
-use crate::log_limit::warn_limited;
+use crate::limits::log_limit::warn_limited;
+use crate::limits::places::PlaceGuard;
 use crate::messages::ToCore;
-use crate::places::PlaceGuard;
 use crate::security::PortTls;
 use crate::stats::{LatencyClass, to_millis};
 

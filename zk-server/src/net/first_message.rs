@@ -21,7 +21,7 @@ use super::connection::{DisconnectReason, LINGER_TIMEOUT};
 use crate::clients::ClientLink;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
-use crate::places::{PlaceGuard, PlaceOwner};
+use crate::limits::places::{PlaceGuard, PlaceOwner};
 use crate::security::{PortTls, accept_with};
 
 /// The longest frame of a connection without a session.

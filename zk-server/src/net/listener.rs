@@ -20,8 +20,8 @@ use crate::clients::registry::ConnectionLimitError;
 use crate::clock::wall_ms;
 use crate::config::ListenAddress;
 use crate::context::ServerContext;
-use crate::log_limit::warn_limited;
-use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
+use crate::limits::log_limit::warn_limited;
+use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::security::PortTls;
 
 /// Number of connections that can wait to be accepted, unless the configuration sets another

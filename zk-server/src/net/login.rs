@@ -7,8 +7,8 @@ use zk_server_core::{IncomingRequest, PreparedAnswer, SaslOutcome};
 
 use crate::clients::ClientLink;
 use crate::context::ServerContext;
-use crate::log_limit::warn_limited;
-use crate::places::PlaceOwner;
+use crate::limits::log_limit::warn_limited;
+use crate::limits::places::PlaceOwner;
 
 /// A connection has one login. After it, each further token fails without any work.
 #[derive(Debug, Default)]

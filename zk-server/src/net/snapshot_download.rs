@@ -16,7 +16,7 @@ use crate::admin::snapshot::{self, SnapshotChunks};
 use crate::admin::{AdminCaller, AdminError};
 use crate::clients::ClientLink;
 use crate::context::ServerContext;
-use crate::log_limit::warn_limited;
+use crate::limits::log_limit::warn_limited;
 
 /// The most bytes of a snapshot in one reply.
 pub(super) const REPLY_BYTES_MAX: usize = 512 << 10;

@@ -21,7 +21,7 @@ use tracing::warn;
 use zk_proto::ServerId;
 
 use super::PeerContext;
-use crate::log_limit::warn_limited;
+use crate::limits::log_limit::warn_limited;
 use crate::mutex::lock;
 use crate::net::resolve;
 

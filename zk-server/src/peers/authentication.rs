@@ -23,8 +23,8 @@ use zk_sasl::{ClientLogin, Principal, SaslService, ServerLogin, TOKEN_BYTES_MAX}
 use zk_tls::{MaybeTlsStream, explain};
 
 use super::PeerContext;
-use crate::log_limit::warn_limited;
-use crate::places::PlaceOwner;
+use crate::limits::log_limit::warn_limited;
+use crate::limits::places::PlaceOwner;
 use crate::security::accept_with;
 
 /// The time limit for a TLS handshake, and for a login. A JVM that has just started is slow, and so

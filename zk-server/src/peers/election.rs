@@ -28,9 +28,9 @@ use zk_tls::MaybeTlsStream;
 
 use super::unreachable::UnreachableVoters;
 use super::{FromPeer, PeerContext, PeerPort, socket};
-use crate::log_limit::warn_limited;
+use crate::limits::log_limit::warn_limited;
+use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::net;
-use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
 
 /// Maximum size of one read.
 const READ_BUFFER_BYTES: usize = 4 << 10;

@@ -13,7 +13,7 @@ use zk_tls::TlsContext;
 
 use super::socket;
 use crate::config::{ClientPortConfig, Config, ListenAddress, Membership};
-use crate::probe::send_srvr;
+use crate::monitoring::probe::send_srvr;
 
 /// The time limit for looking up the own host.
 const BIND_TIMEOUT: Duration = Duration::from_secs(2);

@@ -32,9 +32,9 @@ use zk_tls::MaybeTlsStream;
 
 use super::send_queue::DRAIN_TIMEOUT;
 use super::{FromPeer, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses, socket};
-use crate::log_limit::warn_limited;
+use crate::limits::log_limit::warn_limited;
+use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::net;
-use crate::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::stats::LearnerStats;
 
 /// Maximum number of connected learners. Members and other servers are counted separately.

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::sync::Notify;
 
-use crate::fair_mutex::FairMutex;
-use crate::places::PlaceOwner;
+use crate::limits::fair_mutex::FairMutex;
+use crate::limits::places::PlaceOwner;
 
 /// Each queue does one step at a time, so it uses at most one processor. Addresses take turns.
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ use zk_sasl::{ClientLogin, NameRules, ServerLogin};
 use zk_tls::{ClientAuth, TlsConfig, TlsContext};
 
 use crate::config::{Config, ConfigError, SaslConfig, invalid};
-use crate::places::PlacePool;
+use crate::limits::places::PlacePool;
 pub(crate) use handshake_worker::HandshakeWorker;
 pub(crate) use port_tls::{PortTls, TlsStats, accept_with};
 pub use report::describe_security;

@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use zk_tls::{ClientAuth, MaybeTlsStream, TlsContext};
 
 use super::HandshakeWorker;
-use crate::log_limit::warn_limited;
-use crate::places::{PlaceOwner, PlacePool};
+use crate::limits::log_limit::warn_limited;
+use crate::limits::places::{PlaceOwner, PlacePool};
 
 /// The first byte of TLS. None of ZooKeeper's protocols begins with it, and neither does HTTP.
 const HANDSHAKE_RECORD: u8 = 0x16;

@@ -6,7 +6,7 @@ use smol_str::SmolStr;
 use zk_proto::{DecodeError, OpCode, Reader, Record as _, Request, Response, TxnHeader};
 
 use super::{KeyedDistributions, KeyedValueBatch};
-use crate::quota_log::namespace;
+use crate::monitoring::quota_log::namespace;
 
 /// Each read also counts the length of a Stat.
 const STAT_BYTES: usize = 68;

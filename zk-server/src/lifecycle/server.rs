@@ -13,11 +13,11 @@ use crate::admin::AdminServer;
 use crate::clock::ServerClock;
 use crate::config::{Config, Membership};
 use crate::error::ServerError;
-use crate::instance::{InstanceEnvironment, ServerInstance};
+use crate::lifecycle::instance::{InstanceEnvironment, ServerInstance};
+use crate::lifecycle::status::ServerStatus;
+use crate::lifecycle::supervisor::Supervisor;
 use crate::peers::PeerListeners;
 use crate::security::Security;
-use crate::status::ServerStatus;
-use crate::supervisor::Supervisor;
 
 /// A ZooKeeper server within this process.
 ///

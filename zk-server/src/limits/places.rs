@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-use crate::log_limit::warn_limited;
+use crate::limits::log_limit::warn_limited;
 use crate::mutex::lock;
 
 /// Only this many of the oldest places are compared, so that a newcomer causes little work.

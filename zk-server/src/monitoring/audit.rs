@@ -26,7 +26,7 @@ use zk_server_core::{AuditedChange, AuditedWrite};
 
 use crate::context::ServerContext;
 use crate::four_letter::environment;
-use crate::log_limit::warn_limited;
+use crate::limits::log_limit::warn_limited;
 use crate::stats::to_millis;
 
 /// The thread drops work beyond these bytes, or beyond a quarter of the memory budget.

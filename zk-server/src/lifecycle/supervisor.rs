@@ -1,5 +1,6 @@
 //! The task that owns a server. It runs one [`ServerInstance`], and replaces it for each
-//! [restore](crate::restore). The admin server runs throughout, so that it can report the result.
+//! [restore](crate::lifecycle::restore). The admin server runs throughout, so that it can report
+//! the result.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,8 +13,8 @@ use tracing::{error, info};
 use crate::admin::AdminServer;
 use crate::config::Config;
 use crate::error::ServerError;
-use crate::instance::{InstanceEnd, InstanceEnvironment, ServerInstance};
-use crate::restore::{RestoreRequest, write_backup};
+use crate::lifecycle::instance::{InstanceEnd, InstanceEnvironment, ServerInstance};
+use crate::lifecycle::restore::{RestoreRequest, write_backup};
 use crate::stats::to_millis;
 
 /// The parts of a server that outlive its instances.

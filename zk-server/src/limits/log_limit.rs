@@ -13,7 +13,7 @@ macro_rules! warn_limited {
         }
     };
     ($($line:tt)+) => {{
-        use $crate::log_limit::WarningLimiter;
+        use $crate::limits::log_limit::WarningLimiter;
         static LIMITER: WarningLimiter = WarningLimiter::new();
         warn_limited!(in LIMITER, $($line)+)
     }};

@@ -25,22 +25,22 @@ use zk_storage::FileSystem;
 
 #[cfg(feature = "console")]
 use crate::admin::console::console_routes;
-use crate::audit::{AuditJoinHandle, AuditLog};
 use crate::clients::eviction;
 use crate::clock::ServerClock;
 use crate::config::{Config, SecurePortConfig};
 use crate::context::ServerContext;
 use crate::driver::ServerDriver;
 use crate::error::ServerError;
+use crate::lifecycle::recovery;
+use crate::lifecycle::restore::RestoreRequest;
+use crate::lifecycle::status::ServerStatus;
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
 use crate::metrics;
+use crate::monitoring::audit::{AuditJoinHandle, AuditLog};
 use crate::net::{BoundClientPort, ClientPort};
 use crate::peers::{PeerContext, PeerListeners};
-use crate::recovery;
-use crate::restore::RestoreRequest;
 use crate::security::Security;
 use crate::stats::ServerStats;
-use crate::status::ServerStatus;
 use crate::storage::{StorageJoinHandle, StorageThread};
 
 /// Time for clients to receive their last replies when the server stops.

@@ -1,0 +1,9 @@
+//! The start, the restart after a restore, and the stop of a server.
+
+pub(crate) mod instance;
+pub(crate) mod local_ensemble;
+pub(crate) mod recovery;
+pub(crate) mod restore;
+pub(crate) mod server;
+pub(crate) mod status;
+pub(crate) mod supervisor;
