@@ -7,7 +7,7 @@ tools=$PWD/target/ci/tools
 export ZK_TESTS_PYTHON=$python/bin/python
 # Both make a build slower, and nobody edits or debugs here.
 export CARGO_INCREMENTAL=0
-export CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_RELEASE_DEBUG=false
+export CARGO_PROFILE_RELEASE_DEBUG=false
 
 print_heading() { printf '\n== %s (%ss)\n' "$1" "$SECONDS"; }
 
