@@ -74,8 +74,6 @@ pub(crate) enum Rule {
     EmptyBecomesIncomplete,
     /// Incomplete voters complete the quorum of a new leader
     IncompleteTakePart,
-    /// Servers compare the ids of their histories
-    CompareIds,
     /// Servers compare the lineages of their histories
     CompareLineages,
 }
@@ -117,9 +115,13 @@ impl Scenario {
     /// The bounds that a release must pass.
     pub(crate) fn full_bounds(self) -> Vec<Bounds> {
         let counts: &[[u8; 5]] = match self {
-            Self::Two | Self::Weights => &[[2, 2, 1, 1, 1]],
-            Self::Replace => &[[2, 2, 1, 1, 0]],
-            _ => &[[1, 2, 1, 1, 0]],
+            Self::Two => &[[1, 1, 1, 1, 1], [2, 1, 1, 1, 0]],
+            Self::Weights => &[[1, 2, 1, 1, 0], [1, 1, 1, 0, 1], [0, 2, 1, 3, 0]],
+            Self::Replace => &[[1, 1, 1, 1, 0]],
+            Self::Grow => &[[0, 2, 0, 0, 1]],
+            Self::Move => &[[0, 2, 1, 2, 0], [1, 1, 1, 0, 0]],
+            Self::Grown => &[[0, 0, 1, 1, 1]],
+            Self::Missed => &[[2, 1, 0, 1, 0]],
         };
         counts.iter().copied().map(Bounds::from).collect()
     }

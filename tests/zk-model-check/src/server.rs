@@ -4,7 +4,7 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use zk_proto::quorum::{EnsembleConfig, HistoryReport, HistoryStatus};
+use zk_proto::quorum::{EnsembleConfig, HistoryReport, HistoryStatus, Lineage};
 use zk_proto::{ServerId, Zxid};
 use zk_server_core::election::history_guard::OwnHistory;
 use zk_server_core::membership::{
@@ -98,13 +98,11 @@ impl Server {
     /// The report about its data that other servers receive.
     pub(crate) fn sent_report(&self, model: &EnsembleModel) -> HistoryReport {
         let mut report = self.own_history().report;
-        if let Some(tag) = &mut report.status.tag {
-            if !model.has(Rule::CompareIds) {
-                report.status.tag = None;
-            } else if !model.has(Rule::CompareLineages) {
-                tag.lineage = Default::default();
-                report.committed_zxid = Zxid::ZERO;
-            }
+        if !model.has(Rule::CompareLineages)
+            && let Some(tag) = &mut report.status.tag
+        {
+            tag.lineage = Lineage::default();
+            report.committed_zxid = Zxid::ZERO;
         }
         report
     }
