@@ -136,6 +136,15 @@ fn a_member_needs_a_ticket_that_fits() {
     let (status, body) = upload(&ensemble, 1, "@backup.zk");
     assert!(status == 400 && body.contains("?ticket=new"), "{body}");
     let ticket = restore(&ensemble, &[1, 2, 3]);
+    // Before the first write, only its epoch shows that a member is newer than the ticket.
+    ensemble.wait_until_all_serve(WAIT_MAX);
+    for sid in [1, 2, 3] {
+        let (status, body) = upload_with_ticket(&ensemble, sid, &ticket);
+        assert!(
+            status == 400 && body.contains("newer than"),
+            "{status} {body}"
+        );
+    }
     assert_restored(&mut ensemble, &[1, 2, 3], 1);
     let mistyped = ticket.replacen('-', "-1", 1);
     for (ticket, reason) in [

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -16,6 +17,7 @@ use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tracing::warn;
+use zk_proto::Zxid;
 use zk_storage::RealFileSystem;
 
 use super::access::{AdminCaller, AdminError, RateLimiter, authorize};
@@ -169,7 +171,11 @@ async fn obtain_ticket(
         Ok::<_, AdminError>((core.last_zxid(), old_id))
     });
     let (last_zxid, old_id) = state.await.ok_or_else(AdminError::stopping)??;
-    let known = last_zxid.max(backup.zxid());
+    let data_dir = server.config.data_dir.clone();
+    let accepted_epoch = spawn_blocking(move || read_accepted_epoch(data_dir));
+    let accepted_epoch = accepted_epoch.await.map_err(|_| AdminError::stopping())?;
+    let epoch_start = Zxid::of_epoch(accepted_epoch.unwrap_or(0));
+    let known = last_zxid.max(backup.zxid()).max(epoch_start);
     let clock = clock_epoch();
     if let Some(ticket) = given {
         let checked = ticket.check(backup.checksum(), known, clock);
@@ -188,6 +194,16 @@ async fn obtain_ticket(
         ),
     }
     Ok(ticket)
+}
+
+/// The epoch that a member has accepted. It is ahead of the last zxid until the first write, and
+/// the restore checks the ticket against it after the instance has stopped. Like that check, this
+/// function ignores a missing or damaged file. It blocks.
+#[expect(clippy::disallowed_methods, reason = "the admin server reads a file")]
+fn read_accepted_epoch(mut path: PathBuf) -> Option<u32> {
+    path.push("version-2/acceptedEpoch");
+    let content = std::fs::read(path).ok()?;
+    String::from_utf8_lossy(&content).trim().parse().ok()
 }
 
 /// Receives a snapshot, and checks that this server can start on it. This function blocks.
