@@ -1,6 +1,7 @@
 //! `zk restore-points`: shows which earlier states the files of a server can rebuild.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ pub(crate) struct RestorePointsArgs {
     /// The server's dataLogDir, if it differs from dataDir
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
-    /// Also print each transaction that deleted this znode, and the --to-zxid that undoes it
+    /// Also print each deletion of this znode or of descendants, and the --to-zxid that undoes it
     #[arg(long, value_parser = parse_znode_path, value_name = "PATH")]
     deleted: Option<String>,
 }
@@ -54,17 +55,21 @@ pub(crate) fn run(args: &RestorePointsArgs, out: Printer) -> Result {
     }
     if deletions.is_empty() {
         return Err(CliError::InvalidData(format!(
-            "no transaction since {} has deleted {path}: check the path, or use an older backup",
+            "no transaction since {} has deleted {path} or a descendant: check the path, or use an \
+             older backup",
             format_time(oldest.time_ms)
         )));
     }
     Ok(())
 }
 
-/// A transaction that deleted the znode.
+/// Consecutive deletions of one session in the subtree, as `deleteall` sends them.
 #[derive(Debug)]
 struct Deletion {
+    /// The last of the transactions.
     header: TxnHeader,
+    /// Whether that transaction deleted the znode itself. Otherwise only descendants were deleted.
+    includes_top: bool,
     /// The last transaction before the session began to delete the descendants of the znode. `None`
     /// if the files cannot rebuild that state.
     zxid_before: Option<Zxid>,
@@ -78,10 +83,16 @@ impl Deletion {
             Some(before) => format!("undo it with --to-zxid {before}"),
             None => "the state before it is too old".to_owned(),
         };
+        let what = if self.includes_top {
+            path.to_owned()
+        } else {
+            format!("descendants of {path}")
+        };
         TextOrJson {
-            text: format!("session {session} deleted {path} at {time}, zxid {zxid}: {advice}"),
+            text: format!("session {session} deleted {what} at {time}, zxid {zxid}: {advice}"),
             json: json!({
                 "deleted": path,
+                "only_descendants": !self.includes_top,
                 "time": time,
                 "zxid": zxid.to_string(),
                 "session": session.to_string(),
@@ -110,27 +121,39 @@ impl DeletionSearch<'_> {
         if !deleted.iter().any(|path| self.is_in_subtree(path)) {
             return;
         }
-        self.in_progress.retain(|_, earlier| {
-            header.time_ms.saturating_sub(earlier.header.time_ms) <= DELETEALL_PAUSE_MS_MAX
+        let includes_top = deleted.contains(&self.path);
+        if !includes_top && matches!(record.txn, Txn::CloseSession { .. }) {
+            // Ephemeral descendants end with their session, and no restore creates them.
+            return;
+        }
+        let ended = self.in_progress.extract_if(.., |_, earlier| {
+            header.time_ms.saturating_sub(earlier.header.time_ms) > DELETEALL_PAUSE_MS_MAX
         });
+        self.found.extend(ended.map(|(_, deletion)| deletion));
         let zxid_before = match self.in_progress.remove(&header.session) {
             Some(earlier) => earlier.zxid_before,
             None => previous_zxid.filter(|&previous| previous < header.zxid),
         };
         let deletion = Deletion {
             header,
+            includes_top,
             zxid_before,
         };
-        if deleted.contains(&self.path) {
+        if includes_top {
             self.found.push(deletion);
-            self.in_progress.clear();
+            self.finish_deletions();
         } else {
             self.in_progress.insert(header.session, deletion);
         }
     }
 
+    fn finish_deletions(&mut self) {
+        let ended = mem::take(&mut self.in_progress);
+        self.found.extend(ended.into_values());
+    }
+
     fn is_in_subtree(&self, path: &str) -> bool {
-        let rest = path.strip_prefix(self.path);
+        let rest = path.strip_prefix(self.path.trim_end_matches('/'));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     }
 }
@@ -149,6 +172,8 @@ fn find_deletions(
         search.on_txn(record);
         ControlFlow::Continue(())
     })?;
+    search.finish_deletions();
+    search.found.sort_by_key(|deletion| deletion.header.zxid);
     Ok(search.found)
 }
 

@@ -18,7 +18,7 @@ const GOLDEN_DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/gold
 
 /// A server with the directories `data` and `logs` in the working directory of zk.
 pub(super) struct BackupFixture {
-    server: TestServer,
+    pub(super) server: TestServer,
     pub(super) client: Client,
     dir: TempDir,
 }
@@ -41,7 +41,7 @@ impl BackupFixture {
         }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
@@ -135,6 +135,30 @@ async fn restore_points_lead_to_the_state_before_each_deleteall() {
     let time = oldest["time"].as_str().unwrap();
     test.read_state(&format!("data --logs logs --to-time {time}"))
         .await;
+}
+
+#[tokio::test]
+async fn restore_points_show_a_deleteall_that_was_interrupted() {
+    let test = BackupFixture::start().await;
+    let search = "restore-points data --logs logs --deleted /app --json";
+    for path in ["/app", "/app/a", "/app/b"] {
+        test.create(path, "").await;
+    }
+    test.zk("create -e /app/ephemeral").await.text();
+    test.zk("delete /app/a").await.text();
+    let partial = test.zk(search).await.json().split_off(2);
+    assert_eq!(partial.len(), 1, "{partial:?}");
+    assert_eq!(partial[0]["only_descendants"], true);
+
+    test.zk("deleteall /app").await.text();
+    let both = test.zk(search).await.json().split_off(2);
+    assert_eq!(both.len(), 2, "{both:?}");
+    assert_eq!(both[0], partial[0]);
+    assert_eq!(both[1]["only_descendants"], false);
+    let zxid = both[0]["to_zxid"].as_str().unwrap();
+    let source = format!("data --logs logs --to-zxid {zxid}");
+    let state = test.read_state(&source).await;
+    assert!(state.tree().get("/app/a").is_some());
 }
 
 #[tokio::test]
