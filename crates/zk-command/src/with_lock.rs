@@ -501,15 +501,15 @@ impl JobControlSignals {
     }
 }
 
-/// Signals that end zk. zk forwards them to the command.
-struct TerminationSignals {
+/// Signals that end zk. After `listen`, the caller decides when zk ends.
+pub(crate) struct TerminationSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
     hang_up: tokio::signal::unix::Signal,
 }
 
 impl TerminationSignals {
-    fn listen() -> Result<Self> {
+    pub(crate) fn listen() -> Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
@@ -518,7 +518,7 @@ impl TerminationSignals {
     }
 
     /// The next signal. Cancel-safe.
-    async fn next(&mut self) -> Signal {
+    pub(crate) async fn next(&mut self) -> Signal {
         tokio::select! {
             _ = self.interrupt.recv() => Signal::INT,
             _ = self.terminate.recv() => Signal::TERM,

@@ -1,10 +1,15 @@
 //! `zk restore --subtree` loses no znode in silence, and keeps the order of sequential znodes.
 
 use std::ops::Range;
+use std::process::Stdio;
 
-use zk_client::{Client, ErrorKind};
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::Command;
+use zk_client::{Acl, Client, ErrorKind, Id, OpCode, Perms};
+use zk_testkit::Direction;
 
 use super::backup::BackupFixture;
+use super::{wait_for_output, with_hang_timeout};
 
 const RESTORE: &str = "restore b --subtree /q";
 
@@ -173,5 +178,116 @@ async fn the_plan_names_each_znode_of_which_only_one_version_remains() {
         assert_eq!(test.zk("get /q/a").await.text(), data);
         let is_restored = test.client.exists("/q/b").await.unwrap().is_some();
         assert_eq!(is_restored, code == 0, "{policy}");
+    }
+}
+
+#[tokio::test]
+async fn an_item_counts_as_restored_only_with_the_descendants_of_the_source() {
+    let test = BackupFixture::start().await;
+    let zk = &test.client;
+    let payload = "/q/job-0000000000/payload";
+    let create_job = async |data: &'static str| {
+        zk.create("/q", "").await.unwrap();
+        zk.create("/q/job-", "").sequential().await.unwrap();
+        zk.create(payload, data).await.unwrap();
+    };
+    create_job("old").await;
+    test.back_up("b").await.text();
+    test.zk("deleteall /q").await.text();
+    create_job("new").await;
+    for policy in ["keep", "overwrite"] {
+        let run = test.zk(&format!("{RESTORE} --existing {policy}")).await;
+        run.assert_exit(1, "--renumber");
+    }
+    assert_eq!(zk.get(payload).await.unwrap().data, "new");
+
+    let keep = format!("{RESTORE} --existing keep");
+    zk.set(payload, "old").await.unwrap();
+    test.zk(&keep).await.text();
+    zk.create(format!("{payload}/more"), "").await.unwrap();
+    test.zk(&keep).await.assert_exit(1, "--renumber");
+}
+
+#[tokio::test]
+async fn an_ephemeral_znode_never_counts_as_restored() {
+    let test = BackupFixture::start().await;
+    let zk = &test.client;
+    zk.create("/q", "").await.unwrap();
+    zk.create("/q/a", "same").await.unwrap();
+    test.back_up("b").await.text();
+    zk.delete("/q/a").await.unwrap();
+    zk.create("/q/a", "same").ephemeral().await.unwrap();
+    for policy in ["fail", "keep", "overwrite"] {
+        let run = test.zk(&format!("{RESTORE} --existing {policy}")).await;
+        run.assert_exit(1, "/q/a is ephemeral");
+    }
+}
+
+#[tokio::test]
+async fn original_items_do_not_hinder_raising_the_counter() {
+    // The ensemble returns to an earlier state, which has only the first items of the backup.
+    let mut test = BackupFixture::start().await;
+    test.client.create("/q", "").await.unwrap();
+    add_items(&test.client, "old", 0..2).await;
+    test.back_up("early").await.text();
+    add_items(&test.client, "old", 2..4).await;
+    test.back_up("b").await.text();
+    test.server.stop().await.unwrap();
+    let go_back = "restore early --data-dir data --data-log-dir logs --overwrite";
+    test.zk(go_back).await.text();
+    test.server.resume().await.unwrap();
+    test.zk(&format!("{RESTORE} --existing keep")).await.text();
+    let zk = test.server.client().await.unwrap();
+    assert_eq!(read_items(&zk).await, items("old", 0..4));
+}
+
+#[tokio::test]
+async fn a_temporary_acl_is_narrow_and_a_signal_does_not_leave_it_behind() {
+    let test = BackupFixture::start().await;
+    let zk = &test.client;
+    let acl = vec![Acl::new(Perms::READ | Perms::ADMIN, Id::anyone())];
+    zk.create("/q", "").await.unwrap();
+    zk.create("/q/a", "").await.unwrap();
+    // Each queue begins another transaction.
+    for queue in ["/q/b", "/q/c", "/q/d"] {
+        zk.create(queue, "").await.unwrap();
+        let item = zk.create(format!("{queue}/item-"), "");
+        item.sequential().await.unwrap();
+    }
+    zk.set_acl("/q", acl.clone()).await.unwrap();
+    test.back_up("b").await.text();
+    let backup = test.path("b");
+
+    for (signal, login, scheme) in [
+        (Signal::INT, None, "world"),
+        (Signal::TERM, Some("--auth=digest:a:b"), "digest"),
+    ] {
+        zk.set_acl("/q", vec![Acl::open()]).await.unwrap();
+        test.zk("deleteall /q").await.text();
+        // The proxy holds the reply to the first transaction until zk has received the signal.
+        let proxy = test.server.proxy().await.unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_zk"));
+        command
+            .args(["--server", &proxy.connect_string()])
+            .args(login);
+        command
+            .arg("restore")
+            .arg(&backup)
+            .args(["--subtree", "/q"]);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let sent = proxy.wait_for_request(OpCode::MULTI);
+        let child = command.kill_on_drop(true).spawn().unwrap();
+        with_hang_timeout(sent).await;
+        let held = proxy.hold_frames(Direction::ToClient);
+        let created = async { while zk.exists("/q").await.unwrap().is_none() {} };
+        with_hang_timeout(created).await;
+        let temporary = zk.get_acl("/q").await.unwrap().0.pop().unwrap();
+        assert_eq!(temporary.perms, Perms::CREATE | Perms::ADMIN);
+        assert_eq!(temporary.id.scheme, scheme);
+        let pid = Pid::from_raw(child.id().unwrap().try_into().unwrap());
+        kill_process(pid.unwrap(), signal).unwrap();
+        drop(held);
+        wait_for_output(child).await.assert_exit(130, "incomplete");
+        assert_eq!(zk.get_acl("/q").await.unwrap().0, acl);
     }
 }

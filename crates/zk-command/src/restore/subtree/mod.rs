@@ -18,9 +18,10 @@ use zk_client::Handle;
 use zk_server_core::tree::Tree;
 
 use crate::args::{ExistingNodePolicy, GlobalOptions};
-use crate::error::{Result, print_notice};
+use crate::error::{CliError, Result, print_notice};
 use crate::output::Printer;
 use crate::session::CliSession;
+use crate::with_lock::TerminationSignals;
 use plan::RestorePlan;
 
 /// The options of `--subtree`.
@@ -47,7 +48,10 @@ pub(super) async fn restore(
     let session = CliSession::open(options, mpsc::channel(1).0).await?;
     let top = session.prepend_chroot(top);
     let restored = plan_and_write(session.root_handle(), tree, &top, args, options.json);
-    let restored = crate::run_reporting_outages(session.report_outages(), restored).await;
+    let restored = tokio::select! {
+        restored = restored => restored,
+        never = session.report_outages() => match never {},
+    };
     session.close().await;
     restored
 }
@@ -65,8 +69,15 @@ async fn plan_and_write(
         return Err(error.into());
     }
     let out = Printer::new(json);
-    zk.sync(top).await?;
-    let plan = RestorePlan::compare(zk, tree, top, args).await?;
+    let mut signals = TerminationSignals::listen()?;
+    let compare = async {
+        zk.sync(top).await?;
+        RestorePlan::compare(zk, tree, top, args).await
+    };
+    let plan = tokio::select! {
+        plan = compare => plan?,
+        _ = signals.next() => return Err(CliError::Interrupted),
+    };
     out.print(&plan)?;
     plan.check_conflicts()?;
     if let Some(warning) = plan.warning() {
@@ -75,5 +86,5 @@ async fn plan_and_write(
     if args.dry_run {
         return Ok(());
     }
-    writer::write_steps(zk, tree, plan.steps(), out).await
+    writer::write_steps(zk, tree, plan.steps(), out, signals).await
 }

@@ -16,7 +16,7 @@ use zk_proto::path::{join, parent_of};
 use zk_server_core::tree::{NodeRef, Tree};
 
 use super::SubtreeArgs;
-use super::sequence::{counter_of, has_number_below, number_in_source};
+use super::sequence::{counter_of, has_number_in, number_in_source};
 use crate::args::ExistingNodePolicy;
 use crate::error::Result;
 use crate::output::Printable;
@@ -64,6 +64,8 @@ enum NoteKind {
     Conflict,
     /// Newer children have the numbers of the source, and `--renumber` is not given.
     NumberConflict,
+    /// An ephemeral znode has the path. It ends with its session, so no option accepts it.
+    EphemeralConflict,
     Keep,
     Overwrite,
     Renumber,
@@ -79,6 +81,12 @@ struct LiveNode {
     is_original: bool,
     has_same_data: bool,
     has_same_acl: bool,
+}
+
+impl LiveNode {
+    const fn is_ephemeral(&self) -> bool {
+        self.stat.ephemeral_owner != 0
+    }
 }
 
 /// A znode of the source for which the plan has no step yet.
@@ -144,6 +152,14 @@ impl RestorePlan {
             )
             .into());
         }
+        if let Some(note) = self.notes_of(NoteKind::EphemeralConflict).next() {
+            return Err(anyhow!(
+                "nothing was restored: {} is ephemeral in the ensemble, but not in the source; \
+                 stop the client that owns it, or delete it",
+                note.path
+            )
+            .into());
+        }
         if let Some(note) = self.notes_of(NoteKind::Conflict).next() {
             let path = &note.path;
             let error = anyhow!("nothing was restored: {path} already exists; see --existing");
@@ -193,6 +209,10 @@ impl<'a> Planner<'a> {
             });
             return;
         };
+        if live.is_ephemeral() {
+            let detail = "it exists as an ephemeral znode";
+            return self.plan.note(NoteKind::EphemeralConflict, &path, detail);
+        }
         let difference = match (live.has_same_data, live.has_same_acl) {
             _ if BUILT_IN_PATHS.contains(&path.as_str()) => None,
             (true, true) => None,
@@ -285,18 +305,44 @@ impl<'a> Planner<'a> {
         let children = self.zk.child_pages(parent).names().await?;
         let counter = counter_of(&children.stat);
         let names = children.names.iter();
-        let names = names.filter(|name| has_number_below(name, end));
+        let names = names.filter(|name| has_number_in(name, 0..end));
         let (in_source, others): (Vec<_>, Vec<_>) = names
             .map(|name| join(parent, name))
             .partition(|path| self.tree.get(path).is_some());
         // An earlier run has raised the counter before it created a child. Equal data is no proof,
         // so `--renumber` prefers a duplicate to a loss.
         let may_be_restored = counter >= end && !self.args.renumber;
-        let is_newer =
-            |live: &LiveNode| !(live.is_original || may_be_restored && live.has_same_data);
-        let compared = self.read_children(in_source, true).await?;
-        let compared = compared.into_iter().filter_map(|child| child.live);
-        Ok((counter, others.len() + compared.filter(is_newer).count()))
+        let mut newer = others.len();
+        for child in self.read_children(in_source, true).await? {
+            if child.live.is_none_or(|live| live.is_original) {
+                continue;
+            }
+            let is_restored = may_be_restored && self.is_complete_copy(child).await?;
+            if !is_restored {
+                newer += 1;
+            }
+        }
+        Ok((counter, newer))
+    }
+
+    /// Whether the ensemble has a znode with exactly the data and the descendants that a restore
+    /// gives it. The data alone says little: the content of a queue item may be in its children.
+    async fn is_complete_copy(&self, top: PendingNode) -> Result<bool> {
+        let mut stack = vec![top];
+        while let Some(node) = stack.pop() {
+            let mut paths = self.child_paths(&node.path);
+            paths.retain(|path| !matches!(self.source(path).owner(), EphemeralOwner::Session(_)));
+            let is_copy = node.live.is_some_and(|live| {
+                live.has_same_data
+                    && !live.is_ephemeral()
+                    && usize::try_from(live.stat.num_children) == Ok(paths.len())
+            });
+            if !is_copy {
+                return Ok(false);
+            }
+            stack.extend(self.read_children(paths, true).await?);
+        }
+        Ok(true)
     }
 
     /// The children of a znode of the source, in the order in which consumers must see them. The
@@ -362,7 +408,9 @@ impl Printable for RestorePlan {
         )?;
         for PlanNote { kind, path, detail } in &self.notes {
             let action = match kind {
-                NoteKind::Conflict | NoteKind::NumberConflict => "conflict",
+                NoteKind::Conflict | NoteKind::NumberConflict | NoteKind::EphemeralConflict => {
+                    "conflict"
+                }
                 NoteKind::Keep => "keep",
                 NoteKind::Overwrite => "overwrite",
                 NoteKind::Renumber => "renumber",

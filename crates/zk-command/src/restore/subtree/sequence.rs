@@ -1,5 +1,7 @@
 //! The numbers of sequential znodes. No file marks a znode as sequential, so its name decides.
 
+use std::ops::Range;
+
 use zk_client::Stat;
 use zk_proto::EphemeralOwner;
 use zk_proto::path::parent_of;
@@ -17,9 +19,9 @@ pub(super) fn split_number(path: &str) -> Option<(&str, i64)> {
     Some((prefix, digits.parse().ok()?))
 }
 
-/// Whether a name has a sequence number below `end`.
-pub(super) fn has_number_below(name: &str, end: i64) -> bool {
-    split_number(name).is_some_and(|(_, number)| number < end)
+/// Whether a name has one of these sequence numbers.
+pub(super) fn has_number_in(name: &str, numbers: Range<i64>) -> bool {
+    split_number(name).is_some_and(|(_, number)| numbers.contains(&number))
 }
 
 /// The number of a sequential znode of the source. Its parent must have issued this number.

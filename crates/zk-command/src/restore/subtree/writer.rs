@@ -8,6 +8,7 @@ use std::mem;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use futures::FutureExt as _;
 use indicatif::ProgressIterator as _;
 use serde_json::json;
 use zk_client::ops::{SetAcl, TxnOp, TxnResult};
@@ -17,9 +18,10 @@ use zk_proto::path::{join, split};
 use zk_server_core::tree::{NodeRef, Tree};
 
 use super::plan::Step;
-use super::sequence::{has_number_below, split_number};
-use crate::error::{Result, print_notice};
+use super::sequence::{has_number_in, split_number};
+use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printer, TextOrJson};
+use crate::with_lock::TerminationSignals;
 
 /// A transaction has at most about this size, unless it has only one operation. It is half of the
 /// usual `jute.maxbuffer`.
@@ -28,13 +30,26 @@ const TXN_BYTES_MAX: usize = 512 << 10;
 const OP_OVERHEAD_BYTES: usize = 100;
 /// The child that one transaction creates and deletes to raise a counter.
 const COUNTER_CHILD: &str = "zk-restore-counter";
+/// The schemes of the identities that the scheme `auth` stands for.
+const LOGIN_SCHEMES: [&str; 3] = ["digest", "sasl", "x509"];
 
 /// Performs the steps, and prints the result. After a failure, the earlier steps stay in effect.
-pub(super) async fn write_steps(zk: &Handle, tree: &Tree, steps: &[Step], out: Printer) -> Result {
+///
+/// A signal ends the work before the next transaction. This function is not cancel-safe: znodes
+/// would keep their temporary ACLs.
+pub(super) async fn write_steps(
+    zk: &Handle,
+    tree: &Tree,
+    steps: &[Step],
+    out: Printer,
+    signals: TerminationSignals,
+) -> Result {
     let mut writer = SubtreeWriter {
         zk,
         tree,
         out,
+        signals,
+        is_logged_in: None,
         ops: Vec::new(),
         txn_bytes: 0,
         new_paths: BTreeMap::new(),
@@ -43,7 +58,7 @@ pub(super) async fn write_steps(zk: &Handle, tree: &Tree, steps: &[Step], out: P
         overwritten: 0,
     };
     let mut result = writer.write_all(steps).await;
-    // The ACLs are also set after a failure, so that no znode stays open.
+    // The ACLs are also set after a failure or a signal, so that no temporary ACL stays.
     for set_acl in mem::take(&mut writer.final_acls) {
         let set = set_acl.await;
         result = result.and(set.map(drop).map_err(Into::into));
@@ -67,6 +82,9 @@ struct SubtreeWriter<'a> {
     zk: &'a Handle,
     tree: &'a Tree,
     out: Printer,
+    signals: TerminationSignals,
+    /// `None` until the first temporary ACL, because servers before 3.7 lack whoAmI.
+    is_logged_in: Option<bool>,
     /// The operations of the next transaction.
     ops: Vec<(TxnOp, OpPurpose<'a>)>,
     txn_bytes: usize,
@@ -81,8 +99,14 @@ struct SubtreeWriter<'a> {
 
 /// What remains to do after an operation is committed. The paths are those of the source.
 enum OpPurpose<'a> {
-    Create { path: &'a str, has_open_acl: bool },
-    Overwrite { path: &'a str, acl_version: i32 },
+    Create {
+        path: &'a str,
+        has_temporary_acl: bool,
+    },
+    Overwrite {
+        path: &'a str,
+        acl_version: i32,
+    },
     AdvanceCounter,
 }
 
@@ -118,11 +142,10 @@ impl<'a> SubtreeWriter<'a> {
         let node = self.source(path);
         let mut acl = node.acl().to_vec();
         let grants = |perms| acl.iter().any(|entry| entry.perms.intersects(perms));
-        let has_open_acl = node.num_children() > 0 && !grants(Perms::CREATE)
+        let has_temporary_acl = node.num_children() > 0 && !grants(Perms::CREATE)
             || needs_counter && !grants(Perms::DELETE);
-        if has_open_acl {
-            let perms = Perms::CREATE | Perms::DELETE | Perms::READ | Perms::ADMIN;
-            acl.push(Acl::new(perms, Id::anyone()));
+        if has_temporary_acl {
+            acl.push(self.temporary_acl_entry(needs_counter).await?);
         }
         let target = self.target_path(path);
         let data = node.data_bytes().unwrap_or_default();
@@ -138,7 +161,10 @@ impl<'a> SubtreeWriter<'a> {
             EphemeralOwner::Ttl(ttl_ms) => create.ttl(Duration::from_millis(ttl_ms.unsigned_abs())),
             EphemeralOwner::Session(_) => unreachable!("the plan skips ephemeral znodes"),
         };
-        let purpose = OpPurpose::Create { path, has_open_acl };
+        let purpose = OpPurpose::Create {
+            path,
+            has_temporary_acl,
+        };
         self.make_room(bytes).await?;
         self.ops.push((create.acl(acl).into(), purpose));
         if node.num_children() > 0 && (is_renumbered || target != path) {
@@ -146,6 +172,24 @@ impl<'a> SubtreeWriter<'a> {
             self.commit().await?;
         }
         Ok(())
+    }
+
+    /// The entry that lets this client create the children of a znode, and then set its final ACL.
+    async fn temporary_acl_entry(&mut self, needs_counter: bool) -> Result<Acl> {
+        if self.is_logged_in.is_none() {
+            let ids = self.zk.who_am_i().await?;
+            let is_login = |id: &Id| LOGIN_SCHEMES.contains(&id.scheme.as_str());
+            self.is_logged_in = Some(ids.iter().any(is_login));
+        }
+        let mut perms = Perms::CREATE | Perms::ADMIN;
+        perms.set(Perms::DELETE, needs_counter);
+        if self.is_logged_in == Some(true) {
+            // `advance_counter` may list the children.
+            perms.set(Perms::READ, needs_counter);
+            Ok(Acl::new(perms, Id::new("auth", "")))
+        } else {
+            Ok(Acl::new(perms, Id::anyone()))
+        }
     }
 
     async fn overwrite(&mut self, path: &'a str, stat: &Stat) -> Result {
@@ -160,9 +204,9 @@ impl<'a> SubtreeWriter<'a> {
 
     /// Creates and deletes a child once for each missing number. Fails if another client has taken
     /// one of these numbers since the plan.
-    async fn advance_counter(&mut self, parent: &str, from: i64, to: i64) -> Result {
-        let parent = self.new_paths.get(parent).map_or(parent, String::as_str);
-        let parent = parent.to_owned();
+    async fn advance_counter(&mut self, source_parent: &str, from: i64, to: i64) -> Result {
+        let new_parent = self.new_paths.get(source_parent);
+        let parent = new_parent.map_or(source_parent, String::as_str).to_owned();
         let child = join(&parent, COUNTER_CHILD);
         for _ in from..to {
             self.make_room(2 * child.len() + OP_OVERHEAD_BYTES).await?;
@@ -171,12 +215,20 @@ impl<'a> SubtreeWriter<'a> {
             self.ops.push((create, OpPurpose::AdvanceCounter));
             self.ops.push((delete, OpPurpose::AdvanceCounter));
         }
+        let creates_parent = matches!(
+            self.ops.first(),
+            Some((_, OpPurpose::Create { path, .. })) if *path == source_parent
+        );
         self.commit().await?;
+        if creates_parent {
+            // One transaction has created the parent and taken all numbers.
+            return Ok(());
+        }
         let children = self.zk.child_pages(&parent).names().await?;
         match children
             .names
             .iter()
-            .find(|name| has_number_below(name, to))
+            .find(|name| has_number_in(name, from..to))
         {
             None => Ok(()),
             Some(name) => Err(anyhow!(
@@ -203,6 +255,10 @@ impl<'a> SubtreeWriter<'a> {
         if self.ops.is_empty() {
             return Ok(());
         }
+        let signal = self.signals.next().now_or_never();
+        if signal.is_some() {
+            return Err(CliError::Interrupted);
+        }
         let mut txn = self.zk.txn();
         let mut purposes = Vec::new();
         for (op, purpose) in mem::take(&mut self.ops) {
@@ -214,11 +270,14 @@ impl<'a> SubtreeWriter<'a> {
         for (purpose, result) in purposes.into_iter().zip(txn.await?) {
             match (purpose, result) {
                 (
-                    OpPurpose::Create { path, has_open_acl },
+                    OpPurpose::Create {
+                        path,
+                        has_temporary_acl,
+                    },
                     TxnResult::Created { path: new, .. },
                 ) => {
                     self.created += 1;
-                    if has_open_acl {
+                    if has_temporary_acl {
                         let set_acl = self.zk.set_acl(&new, self.source(path).acl().to_vec());
                         self.final_acls.push(set_acl);
                     }
