@@ -1,4 +1,4 @@
-//! An operator's mistakes with the files of one stopped server, and what can be promised after each.
+//! An operator's mistakes with the files of one stopped server, and the promise after each.
 
 use zk_proto::quorum::{EpochStart, HistoryId, HistoryStage, HistoryTag};
 use zk_proto::{ServerId, Zxid};
@@ -7,7 +7,7 @@ use crate::model::{EnsembleModel, EnsembleState};
 use crate::scenario::Rule;
 use crate::server::{Server, SharedMemberships, Txn};
 
-/// What the ensemble guarantees. Each variant includes the earlier ones.
+/// The guarantees of the ensemble. Each variant includes the earlier ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Promise {
     /// No server replaces a transaction that it knows to be committed without an alert.

@@ -1,4 +1,4 @@
-//! What a run explores: the memberships, the bounds, and the rule that is removed.
+//! The choices of a run: the memberships, the bounds, and the rule that is removed.
 
 use std::fmt;
 use std::str::FromStr;

@@ -17,7 +17,7 @@
 //! | Row | [Event](MembershipEvent) | Condition | Result |
 //! |---|---|---|---|
 //! | 1 | any | reconfig is disabled, and the history has made no other members | nothing |
-//! | 2 | `Recovered` | the log ends before the proposal, and no later epoch is current | drop the proposal |
+//! | 2 | `Recovered` | the proposal is not logged, and no later epoch is current | drop it |
 //! | 3 | `Recovered` | the history passes the proposal without containing it | drop the proposal |
 //! | 4 | `Recovered` | | activate the history's last committed reconfig, propose a later one |
 //! | 5 | `EpochChosen` | no membership has a version | propose the active one with a version |
