@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -168,14 +167,12 @@ async fn obtain_ticket(
         // The ACLs may have changed during the upload.
         caller.check_change_access(core)?;
         let old_id = core.history_status().and_then(|status| status.final_id());
-        Ok::<_, AdminError>((core.last_zxid(), old_id))
+        // The accepted epoch is ahead of the last zxid until its first write.
+        let epoch_start = Zxid::of_epoch(core.accepted_epoch().unwrap_or(0));
+        Ok::<_, AdminError>((core.last_zxid().max(epoch_start), old_id))
     });
-    let (last_zxid, old_id) = state.await.ok_or_else(AdminError::stopping)??;
-    let data_dir = server.config.data_dir.clone();
-    let accepted_epoch = spawn_blocking(move || read_accepted_epoch(data_dir));
-    let accepted_epoch = accepted_epoch.await.map_err(|_| AdminError::stopping())?;
-    let epoch_start = Zxid::of_epoch(accepted_epoch.unwrap_or(0));
-    let known = last_zxid.max(backup.zxid()).max(epoch_start);
+    let (newest_zxid, old_id) = state.await.ok_or_else(AdminError::stopping)??;
+    let known = newest_zxid.max(backup.zxid());
     let clock = clock_epoch();
     if let Some(ticket) = given {
         let checked = ticket.check(backup.checksum(), known, clock);
@@ -194,16 +191,6 @@ async fn obtain_ticket(
         ),
     }
     Ok(ticket)
-}
-
-/// The epoch that a member has accepted. It is ahead of the last zxid until the first write, and
-/// the restore checks the ticket against it after the instance has stopped. Like that check, this
-/// function ignores a missing or damaged file. It blocks.
-#[expect(clippy::disallowed_methods, reason = "the admin server reads a file")]
-fn read_accepted_epoch(mut path: PathBuf) -> Option<u32> {
-    path.push("version-2/acceptedEpoch");
-    let content = std::fs::read(path).ok()?;
-    String::from_utf8_lossy(&content).trim().parse().ok()
 }
 
 /// Receives a snapshot, and checks that this server can start on it. This function blocks.

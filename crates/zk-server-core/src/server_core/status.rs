@@ -32,6 +32,12 @@ impl Core {
         Some(self.member()?.state.history.clone())
     }
 
+    /// The newest epoch that a member has accepted. `None` for a standalone server.
+    #[must_use]
+    pub fn accepted_epoch(&self) -> Option<u32> {
+        Some(self.member()?.state.accepted_epoch)
+    }
+
     /// The zxid of the last applied transaction.
     #[must_use]
     pub fn last_zxid(&self) -> Zxid {
