@@ -370,8 +370,14 @@ impl<M: Clone> ElectionLinks<M> {
     /// If no dial of this peer is in progress.
     pub fn on_dial_failed(&mut self, now: Duration, to: ServerId) {
         let peer = self.finish_dial(to);
-        if peer.link.is_none() && peer.dials_in_progress == 0 && peer.dial == DialState::Idle {
-            self.on_unreachable(now, to);
+        if peer.link.is_some() || peer.dials_in_progress > 0 {
+            return;
+        }
+        match &mut peer.dial {
+            DialState::Idle => self.on_unreachable(now, to),
+            // The peer has called during this dial.
+            DialState::DialDue(at) => *at = (*at).min(now + CALL_BACK_INTERVAL_MIN),
+            DialState::AwaitingCallBack(_) | DialState::ProbeDue(_) => {}
         }
     }
 
@@ -552,12 +558,13 @@ impl<M: Clone> ElectionLinks<M> {
             self.effects.push_back(close);
             self.effects.push_back(LinkEffect::Down { peer: id });
         }
-        let is_slow = peer.dialled_at.is_some_and(|at| now >= at + SLOW_DIAL_TIME);
-        if peer.dials_in_progress == 0 || (is_slow && peer.dials_in_progress < CONCURRENT_DIALS_MAX)
-        {
-            let soonest = peer
-                .dialled_at
-                .map_or(now, |at| at + CALL_BACK_INTERVAL_MIN);
+        // A dial in progress may have begun before the peer listened, so another one becomes due.
+        let wait = match peer.dials_in_progress {
+            0 => CALL_BACK_INTERVAL_MIN,
+            _ => SLOW_DIAL_TIME,
+        };
+        if peer.dials_in_progress < CONCURRENT_DIALS_MAX {
+            let soonest = peer.dialled_at.map_or(now, |at| at + wait);
             peer.dial = DialState::DialDue(soonest.max(now));
         }
         self.on_tick(now);

@@ -187,6 +187,16 @@ fn a_call_back_does_not_wait_for_a_slow_dial() {
 }
 
 #[test]
+fn a_call_during_a_dial_that_fails_is_answered_without_a_backoff() {
+    let mut links = links_with_members(&[SMALLER_ID]);
+    links.on_accepted(millis(1), LinkId(1), SMALLER_ID, Vec::new());
+    links.on_dial_failed(millis(2), SMALLER_ID);
+    assert_eq!(links.next_deadline(), Some(millis(7)));
+    links.on_tick(millis(7));
+    links.assert_effects(&[dial_effect(SMALLER_ID)]);
+}
+
+#[test]
 fn a_linked_peer_receives_no_announcement() {
     let mut links = links_with_members(&[LARGER_ID]);
     links.on_accepted(millis(1), LinkId(1), LARGER_ID, Vec::new());
