@@ -1,5 +1,6 @@
 //! The ways in which a disk or a file system damages one file.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use zk_storage::SECTOR_BYTES;
@@ -87,4 +88,25 @@ pub(crate) fn zxid_in_name(path: &Path) -> Option<zk_proto::Zxid> {
 pub(crate) fn file_name(path: &Path) -> &str {
     let name = path.file_name().and_then(|name| name.to_str());
     name.expect("servers give their files plain names")
+}
+
+/// Whether a purge would delete this log or snapshot. A server on a full disk may delete such a
+/// file, also before it has noticed damage.
+pub(crate) fn is_purgeable(disk: &MemoryFileSystem, file: &Path) -> bool {
+    /// The default of `autopurge.snapRetainCount`.
+    const RETAINED_SNAPSHOTS: usize = 3;
+    let mut paths = disk.paths();
+    paths.retain(|path| path.parent() == Some(Path::new(VERSION_DIR)));
+    let zxids = |kind| -> BTreeSet<_> {
+        let files = paths.iter().filter(|path| file_kind(path) == kind);
+        files.filter_map(|path| zxid_in_name(path)).collect()
+    };
+    let snapshot = zxids("snapshot")
+        .into_iter()
+        .nth_back(RETAINED_SNAPSHOTS - 1);
+    let oldest_kept = match file_kind(file) {
+        "log" => snapshot.and_then(|zxid| zxids("log").range(..=zxid.next()).next_back().copied()),
+        _ => snapshot,
+    };
+    zxid_in_name(file) < oldest_kept
 }

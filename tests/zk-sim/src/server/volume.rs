@@ -17,7 +17,9 @@ use zk_storage::memory::{FaultRates, MemoryFileSystem};
 use super::{CrashKind, RecoveredHistory, SimServer};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
-use crate::file_damage::{DATA_DIR, FileDamage, data_files, file_kind, used_bits, zxid_in_name};
+use crate::file_damage::{
+    DATA_DIR, FileDamage, data_files, file_kind, is_purgeable, used_bits, zxid_in_name,
+};
 use crate::mistakes::ServerFiles;
 
 #[derive(Debug, Default)]
@@ -30,7 +32,7 @@ pub(crate) enum VolumeState {
     /// A file is damaged, and the server has not started since.
     Damaged {
         flushed_zxid: Zxid,
-        /// The logs and snapshots up to that transaction.
+        /// The logs and snapshots up to that transaction, unless a purge would delete them.
         files: Vec<PathBuf>,
     },
     /// The server has found the damage. It must keep these logs and snapshots.
@@ -142,6 +144,7 @@ impl SimServer {
     pub(crate) fn record_damage(&mut self, flushed_zxid: Zxid) {
         let mut files = data_files(&self.disk);
         files.retain(|path| zxid_in_name(path).is_some_and(|zxid| zxid <= flushed_zxid));
+        files.retain(|path| !is_purgeable(&self.disk, path));
         self.volume = VolumeState::Damaged {
             flushed_zxid,
             files,
