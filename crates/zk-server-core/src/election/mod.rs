@@ -649,6 +649,7 @@ impl Election {
     ///
     /// A quorum of the announced membership is enough. So is a quorum of the active one, if the
     /// leader has a later epoch than the proposal: its history may have dropped the proposal.
+    /// Incomplete voters can complete each quorum, as they do for the leader.
     fn has_quorum_to_join(
         &self,
         membership: &MembershipState,
@@ -660,7 +661,8 @@ impl Election {
         let may_be_dropped = membership.proposed_reconfig().is_some_and(is_later);
         let can_elect = |voters: &Membership| self.peers.can_elect_in(voters, vote, &is_in);
         vote.leader != self.config.me
-            && (quorums.announced().is_some_and(can_elect)
+            && (self.peers.can_elect(quorums, vote, &is_in)
+                || quorums.announced().is_some_and(can_elect)
                 || may_be_dropped && can_elect(quorums.active()))
     }
 

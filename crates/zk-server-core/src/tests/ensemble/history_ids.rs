@@ -332,3 +332,17 @@ fn an_interrupted_copy_between_two_voters_begins_again_at_once() {
     ensemble.run_for(SETTLE_TIME);
     ensemble.assert_all_have("/old");
 }
+
+/// Each quorum contains all three voters, so the leader needs both incomplete ones at once.
+#[test]
+fn several_incomplete_voters_join_a_leader_that_needs_them_all() {
+    let mut ensemble = CoreEnsemble::new(3, 0);
+    let grouped = format!("group.1=1:2\ngroup.2=3\n{}", ensemble.config);
+    ensemble.config = grouped.parse().unwrap();
+    ensemble.restart_all();
+    ensemble.connect_and_create(ensemble.leader(), "/old");
+    ensemble.lose_power();
+    ensemble.wipe([FIRST, SECOND]);
+    ensemble.start_and_settle(ensemble.ids());
+    ensemble.assert_all_have("/old");
+}
