@@ -32,7 +32,12 @@ impl HistoryMilestones {
 
     /// Removes the facts about transactions after `last`.
     pub(crate) fn truncate(&mut self, last: Zxid) {
-        self.committed_zxid = self.committed_zxid.min(last);
+        self.committed_zxid = if self.committed_zxid.epoch() > last.epoch() {
+            // The leader of the later epoch may have dropped the end of this log.
+            Zxid::ZERO
+        } else {
+            self.committed_zxid.min(last)
+        };
         self.gapless_after = self.gapless_after.min(last);
         self.epoch_ends.retain(|&end| end < last);
     }
@@ -54,5 +59,27 @@ impl HistoryMilestones {
             gapless_after: Zxid(reader.i64()?),
             epoch_ends: reader.vec(size_of::<i64>(), |reader| reader.i64().map(Zxid))?,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_beyond_the_log_proves_only_the_transactions_of_its_own_epoch() {
+        let last = Zxid(0x6_0000_0002);
+        for (committed_zxid, expected) in [
+            (Zxid(0x5_0000_0009), Zxid(0x5_0000_0009)),
+            (Zxid(0x6_0000_0008), last),
+            (Zxid(0x7_0000_0008), Zxid::ZERO),
+        ] {
+            let mut milestones = HistoryMilestones {
+                committed_zxid,
+                ..HistoryMilestones::default()
+            };
+            milestones.truncate(last);
+            assert_eq!(milestones.committed_zxid, expected, "{committed_zxid}");
+        }
     }
 }
