@@ -113,7 +113,10 @@ impl World {
         self.crash_all();
         self.start_all();
         let do_all_run = self.servers.iter().all(|server| server.process.is_some());
-        if do_all_run && self.is_quorum_by(|server| !server.is_incomplete()) {
+        // A quorum without ids looks like Apache's data, and may choose a new id (ADR 14).
+        let may_choose_new_id = self.is_quorum_by(|server| !server.has_final_history_id());
+        let has_intact_quorum = self.is_quorum_by(|server| !server.is_incomplete());
+        if do_all_run && has_intact_quorum && !may_choose_new_id {
             return self.check_full_recovery();
         }
         self.ctx

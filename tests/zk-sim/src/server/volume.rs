@@ -9,7 +9,7 @@
 use std::path::PathBuf;
 
 use zk_proto::Zxid;
-use zk_proto::quorum::HistoryStage;
+use zk_proto::quorum::{HistoryStage, HistoryStatus};
 use zk_startup::LoadedServer;
 use zk_storage::SetAsideKind;
 use zk_storage::memory::{FaultRates, MemoryFileSystem};
@@ -251,11 +251,15 @@ impl SimServer {
     }
 
     pub(crate) fn is_incomplete(&self) -> bool {
-        let status = self
-            .process
-            .as_ref()
-            .and_then(|it| it.disk.history_status());
-        status.is_some_and(|status| status.is_incomplete)
+        (self.history_status()).is_some_and(|status| status.is_incomplete)
+    }
+
+    pub(crate) fn has_final_history_id(&self) -> bool {
+        (self.history_status()).is_some_and(|status| status.final_id().is_some())
+    }
+
+    fn history_status(&self) -> Option<HistoryStatus> {
+        self.process.as_ref()?.disk.history_status()
     }
 
     pub(crate) fn fail_volume_check(&self, ctx: &mut SimContext, what: &str) {
