@@ -10,7 +10,6 @@ pub(crate) mod members;
 pub(crate) mod session_info;
 pub(crate) mod state_stream;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -23,7 +22,6 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use hashbrown::HashMap;
 use rand::RngExt;
-use rand::seq::SliceRandom;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, Sleep};
 use tracing::Span;
@@ -39,6 +37,7 @@ use crate::error::Result;
 use crate::metrics;
 use crate::net::connect_string::HostPort;
 use crate::net::dial::{Dialer, connect, find_writable_server, lookup_timeout_error, resolve};
+use crate::net::host_list::{ConnectStep, HostList, ServerAddress};
 use crate::net::security::explain;
 use crate::net::transport::ServerStream;
 use crate::session::token::SessionToken;
@@ -85,17 +84,16 @@ pub(crate) struct DriverChannels {
 /// [`DriverCommand::Close`], [`DriverCommand::Detach`], or the drop of the last handle.
 pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
     let config = settings.config;
-    let mut hosts = settings.servers.hosts().to_vec();
     let dialer = settings.dialer;
     let random = &dialer.random;
-    random.with_rng(|random| hosts.shuffle(random));
+    let hosts = HostList::new(settings.servers.hosts(), random);
     let session = Session::new(SessionConfig {
         timeout: config.session_timeout,
         disconnect_timeout: config.disconnect_timeout,
         read_only: config.read_only,
         extensions: config.extensions,
         request_bytes_max: config.request_bytes_max,
-        server_count: hosts.len(),
+        server_count: hosts.address_count(),
         backoff_min: config.backoff_min,
         backoff_max: config.backoff_max,
         seed: random.with_rng(|random| random.random()),
@@ -118,25 +116,14 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         inbox: CommandReceiver(inbox),
         session,
         clock_origin,
-        hosts: hosts
-            .iter()
-            .cloned()
-            .map(|host| (host, Vec::new()))
-            .collect(),
-        next_host: 0,
-        untried_addresses: Vec::new(),
-        unanswered_address: None,
-        timed_out_addresses: BTreeSet::new(),
+        hosts,
         dialer,
         reply_bytes_max: config.reply_bytes_max,
         connection: None,
         pending_dial: None,
         lookups: FuturesUnordered::new(),
         writable_server_search: None,
-        preferred_address: None,
-        server: None,
         connect_attempts: Some(0),
-        configured_hosts: hosts,
         membership_watch: config
             .follow_members
             .then(|| async { MembershipUpdate::Changed }.boxed()),
@@ -171,7 +158,7 @@ type DialFuture = BoxFuture<'static, io::Result<DialProgress>>;
 enum DialProgress {
     /// The attempt stops waiting for the addresses of its server.
     LookupTimedOut(io::Error),
-    Connected(Box<ServerConnection>, SocketAddr),
+    Connected(Box<ServerConnection>, ServerAddress),
 }
 
 struct Driver {
@@ -179,15 +166,7 @@ struct Driver {
     session: Session<ReplySender>,
     /// Time zero of the session's clock.
     clock_origin: Instant,
-    /// The servers, and the last known addresses of each.
-    hosts: Vec<(HostPort, Vec<SocketAddr>)>,
-    next_host: usize,
-    /// Addresses of the present server that were not tried yet. The next one is at the end.
-    untried_addresses: Vec<SocketAddr>,
-    /// The address of the last attempt, until it accepts or refuses the client.
-    unanswered_address: Option<SocketAddr>,
-    /// The addresses that did not answer their last attempt in time.
-    timed_out_addresses: BTreeSet<SocketAddr>,
+    hosts: HostList,
     dialer: Dialer,
     reply_bytes_max: usize,
     connection: Option<ServerConnection>,
@@ -195,15 +174,9 @@ struct Driver {
     /// The lookups in progress, including those of earlier attempts.
     lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,
     /// Searches for a server that accepts writes, while the client uses a read-only one.
-    writable_server_search: Option<BoxFuture<'static, SocketAddr>>,
-    /// The server for the next attempt.
-    preferred_address: Option<SocketAddr>,
-    /// The server of the present or the last connection.
-    server: Option<SocketAddr>,
+    writable_server_search: Option<BoxFuture<'static, ServerAddress>>,
     /// Number of attempts since the client was last connected. `None` after the warning was logged.
     connect_attempts: Option<usize>,
-    /// The servers in the client's configuration.
-    configured_hosts: Vec<HostPort>,
     /// Waits for a change of the ensemble's members, if the client follows them.
     membership_watch: Option<BoxFuture<'static, MembershipUpdate>>,
     in_flight_limit: Arc<InFlightLimit>,
@@ -263,7 +236,7 @@ enum WakeReason {
     SocketReady,
     LookupFinished(LookupResult),
     DialProgress(io::Result<DialProgress>),
-    WritableServerFound(SocketAddr),
+    WritableServerFound(ServerAddress),
     MembershipUpdate(MembershipUpdate),
     Deadline,
 }
@@ -294,8 +267,8 @@ impl Driver {
                 dialed = await_if_some(self.pending_dial.as_mut()) => {
                     WakeReason::DialProgress(dialed)
                 }
-                address = await_if_some(self.writable_server_search.as_mut()) => {
-                    WakeReason::WritableServerFound(address)
+                server = await_if_some(self.writable_server_search.as_mut()) => {
+                    WakeReason::WritableServerFound(server)
                 }
                 members = await_if_some(self.membership_watch.as_mut()) => {
                     WakeReason::MembershipUpdate(members)
@@ -319,9 +292,9 @@ impl Driver {
                 WakeReason::SocketReady => self.read(now),
                 WakeReason::LookupFinished(lookup) => self.on_lookup_finished(now, lookup),
                 WakeReason::DialProgress(result) => self.on_dial_progress(now, result),
-                WakeReason::WritableServerFound(address) => {
+                WakeReason::WritableServerFound(server) => {
                     self.writable_server_search = None;
-                    self.preferred_address = Some(address);
+                    self.hosts.prefer(server);
                     self.session.on_writable_server_found(now);
                 }
                 WakeReason::MembershipUpdate(members) => self.on_membership_update(now, members),
@@ -430,8 +403,8 @@ impl Driver {
                     time_limit,
                     same_server,
                 } => {
-                    if same_server {
-                        self.preferred_address = self.server;
+                    if same_server && let Some(server) = self.hosts.last_server() {
+                        self.hosts.prefer(server.clone());
                     }
                     self.count_connect_attempt();
                     self.dial(time_limit);
@@ -537,7 +510,7 @@ impl Driver {
             return;
         };
         self.connect_attempts =
-            Some(connect_attempts + 1).filter(|_| connect_attempts < self.server_count());
+            Some(connect_attempts + 1).filter(|_| connect_attempts < self.hosts.address_count());
         if self.connect_attempts.is_none() {
             let reason = self.last_connect_error.borrow().clone();
             tracing::warn!(
@@ -545,11 +518,6 @@ impl Driver {
                 "cannot connect to any server; trying again"
             );
         }
-    }
-
-    fn server_count(&self) -> usize {
-        let addresses = self.hosts.iter().map(|(_, known)| known.len().max(1));
-        addresses.sum()
     }
 
     fn complete_request(&self, reply_sender: ReplySender, result: Result<Reply>) {
@@ -562,8 +530,9 @@ impl Driver {
         if let Some(timer) = timer {
             timer.stop(&result);
         }
+        let server = self.hosts.last_address();
         if !span.is_disabled() {
-            if let Some(server) = self.server {
+            if let Some(server) = server {
                 span.record("zk.server", tracing::field::display(server));
             }
             match &result {
@@ -577,7 +546,7 @@ impl Driver {
             }
         }
         // The caller may have stopped waiting.
-        let _ignored = result_sender.send(result.map_err(|error| error.with_server(self.server)));
+        let _ignored = result_sender.send(result.map_err(|error| error.with_server(server)));
     }
 
     fn report_first_session(&mut self, answer: std::result::Result<(), SessionEnd>) {
@@ -602,22 +571,15 @@ impl Driver {
         if from == State::Suspended && matches!(to, State::Connected { .. }) {
             metrics::count_reconnect();
         }
-        self.writable_server_search = (to == State::Connected { read_only: true }).then(|| {
-            let hosts = self.hosts.iter().map(|(host, _)| host.clone()).collect();
-            find_writable_server(hosts, self.dialer.clone()).boxed()
-        });
-        let server = match to {
-            State::Connected { .. } => {
-                // Look up the names again for the next connection, because the addresses may
-                // change.
-                self.untried_addresses.clear();
-                self.on_server_answered();
-                self.connect_attempts = Some(0);
-                self.server
-            }
-            State::Connecting | State::Suspended | State::Closed | State::AuthFailed => None,
-        };
-        tracing::debug!(target: "zk_client", ?from, ?to, server = ?self.server, "state");
+        self.writable_server_search = (to == State::Connected { read_only: true })
+            .then(|| find_writable_server(self.hosts.names(), self.dialer.clone()).boxed());
+        let is_connected = matches!(to, State::Connected { .. });
+        if is_connected {
+            self.hosts.on_accepted();
+            self.connect_attempts = Some(0);
+        }
+        let server = self.hosts.last_address();
+        tracing::debug!(target: "zk_client", ?from, ?to, ?server, "state");
         // There may be no reader.
         let _ignored = self.state_changes.send(StateChange {
             from,
@@ -628,7 +590,7 @@ impl Driver {
                 .as_ref()
                 .map_or(0, |session_info| session_info.generation),
             at: Instant::now(),
-            server,
+            server: server.filter(|_| is_connected),
         });
     }
 
@@ -637,16 +599,10 @@ impl Driver {
         self.membership_watch = match members {
             MembershipUpdate::Unavailable => None,
             MembershipUpdate::Changed => Some(self.read_membership(now)),
-            MembershipUpdate::Servers(mut servers, changed) => {
-                // The names of the members may have no meaning in the client's network.
-                servers.extend(self.configured_hosts.iter().cloned());
-                let mut seen = BTreeSet::new();
-                servers.retain(|server| seen.insert(server.to_string()));
-                let random = &self.dialer.random;
-                random.with_rng(|random| servers.shuffle(random));
-                let hosts = servers.into_iter().map(|host| (host, Vec::new()));
-                self.hosts = hosts.collect();
-                self.session.set_server_count(now, self.server_count());
+            MembershipUpdate::Servers(servers, changed) => {
+                self.hosts.set_members(servers, &self.dialer.random);
+                self.session
+                    .set_server_count(now, self.hosts.address_count());
                 Some(changed)
             }
         };
@@ -661,78 +617,50 @@ impl Driver {
     /// Connects to the next address. If there is none left, looks up the next server.
     fn dial(&mut self, time_limit: Duration) {
         self.connection = None;
-        let address = self
-            .preferred_address
-            .take()
-            .or_else(|| self.untried_addresses.pop());
-        let unanswered = std::mem::replace(&mut self.unanswered_address, address);
-        self.timed_out_addresses.extend(unanswered);
-        self.pending_dial = match address {
-            Some(address) => {
-                let host = self.host_of(address);
-                Some(dial_address(address, host, self.dialer.clone(), time_limit))
-            }
-            None => {
-                self.next_host = (self.next_host + 1) % self.hosts.len();
-                self.start_lookup(time_limit / 2)
-            }
-        };
+        self.pending_dial = Some(match self.hosts.next_step() {
+            ConnectStep::Dial(server) => dial_server(server, self.dialer.clone(), time_limit),
+            ConnectStep::Resolve(host) => self.start_lookup(host, time_limit / 2),
+        });
     }
 
-    /// The configured name under which the client has found an address. TLS and Kerberos check it.
-    fn host_of(&self, address: SocketAddr) -> String {
-        let mut hosts = self
-            .hosts
-            .get(self.next_host)
-            .into_iter()
-            .chain(&self.hosts);
-        let found = hosts.find(|(_, known)| known.contains(&address));
-        found.map_or_else(|| address.ip().to_string(), |(name, _)| name.host.clone())
-    }
-
-    /// Looks up the present server. The attempt waits for the answer for at most `wait`, but the
-    /// lookup continues. Otherwise the client could never connect with a slow name service.
-    fn start_lookup(&mut self, wait: Duration) -> Option<DialFuture> {
-        let host = self.hosts.get(self.next_host)?.0.clone();
+    /// Looks up a server. The attempt waits for the answer for at most `wait`, but the lookup
+    /// continues. Otherwise the client could never connect with a slow name service.
+    fn start_lookup(&mut self, host: HostPort, wait: Duration) -> DialFuture {
         let timed_out = DialProgress::LookupTimedOut(lookup_timeout_error(&host));
         if self.lookups.len() < LOOKUPS_MAX {
             let lookup = resolve(host.clone(), self.dialer.clone());
             self.lookups.push(lookup.map(|found| (host, found)).boxed());
         }
-        Some(tokio::time::sleep(wait).map(|()| Ok(timed_out)).boxed())
+        tokio::time::sleep(wait).map(|()| Ok(timed_out)).boxed()
     }
 
     /// Continues an attempt that waits for this name, or that has no address at all. Otherwise,
     /// keeps the addresses for a later attempt.
     fn on_lookup_finished(&mut self, now: Duration, (host, found): LookupResult) {
-        let Some(index) = self.hosts.iter().position(|(name, _)| *name == host) else {
-            return;
-        };
-        let is_waiting = self.pending_dial.is_some() && self.unanswered_address.is_none();
-        match (self.hosts.get(self.next_host).filter(|_| is_waiting), found) {
-            (Some((name, _)), found) if *name == host => self.on_resolved(now, found),
-            (Some((_, known)), Ok(addresses)) if known.is_empty() => {
-                self.next_host = index;
-                self.on_resolved(now, Ok(addresses));
+        let is_waiting = self.pending_dial.is_some() && !self.hosts.is_dialing();
+        if let Ok(addresses) = &found {
+            if is_waiting {
+                self.hosts.replace_unresolved(&host);
             }
-            (_, Ok(addresses)) => {
-                if let Some((_, known)) = self.hosts.get_mut(index) {
-                    *known = addresses;
-                }
-            }
-            (_, Err(error)) => tracing::debug!(target: "zk_client", %error, "a late lookup failed"),
+            self.hosts.set_addresses(&host, addresses);
+        }
+        if is_waiting && self.hosts.is_current(&host) {
+            self.continue_after_lookup(now, found.err());
+        } else if let Err(error) = found {
+            tracing::debug!(target: "zk_client", %error, "a late lookup failed");
         }
     }
 
     fn on_dial_progress(&mut self, now: Duration, result: io::Result<DialProgress>) {
         self.pending_dial = None;
         match result {
-            Ok(DialProgress::LookupTimedOut(error)) => self.on_resolved(now, Err(error)),
+            Ok(DialProgress::LookupTimedOut(error)) => self.continue_after_lookup(now, Some(error)),
             Ok(DialProgress::Connected(connection, server)) => {
-                self.server = Some(server);
                 self.last_connect_error.send_replace(format!(
-                    "{server} accepts connections but does not open a session"
+                    "{} accepts connections but does not open a session",
+                    server.address
                 ));
+                self.hosts.on_connected(server);
                 self.connection = Some(*connection);
                 self.session.on_connected(now);
             }
@@ -740,47 +668,31 @@ impl Driver {
         }
     }
 
-    /// Uses the last known addresses if the lookup fails. A failing name service must not end the
-    /// session.
-    fn on_resolved(&mut self, now: Duration, resolved: io::Result<Vec<SocketAddr>>) {
+    /// Uses the last known addresses if the lookup has failed. A failing name service must not end
+    /// the session.
+    fn continue_after_lookup(&mut self, now: Duration, error: Option<io::Error>) {
         self.pending_dial = None;
-        let Some((_, known)) = self.hosts.get_mut(self.next_host) else {
-            return;
-        };
-        match resolved {
-            Ok(addresses) => *known = addresses,
-            Err(error) if known.is_empty() => return self.on_connection_lost(now, &error),
-            Err(error) => tracing::debug!(target: "zk_client", %error, "using the last addresses"),
+        let has_addresses = self.hosts.queue_addresses();
+        if let Some(error) = error {
+            if !has_addresses {
+                return self.on_connection_lost(now, &error);
+            }
+            tracing::debug!(target: "zk_client", %error, "using the last addresses");
         }
-        // Each attempt at a silent address uses up a part of the lease, so these come late. The
-        // address of the last connection comes at the end, because its server has just failed.
-        known.sort_by_key(|address| {
-            (
-                Some(*address) != self.server,
-                !self.timed_out_addresses.contains(address),
-            )
-        });
-        self.untried_addresses.clone_from(known);
-        let is_known = |address: &_| self.hosts.iter().any(|(_, known)| known.contains(address));
-        self.timed_out_addresses.retain(is_known);
-        let time_limit = self.session.set_server_count(now, self.server_count());
+        let time_limit = self
+            .session
+            .set_server_count(now, self.hosts.address_count());
         self.dial(time_limit);
     }
 
-    /// Records that the address of the last attempt is not silent.
-    fn on_server_answered(&mut self) {
-        if let Some(address) = self.unanswered_address.take() {
-            self.timed_out_addresses.remove(&address);
-        }
-    }
-
     fn on_connection_lost(&mut self, now: Duration, error: &io::Error) {
-        if error.kind() != io::ErrorKind::TimedOut {
-            self.on_server_answered();
-        }
-        tracing::debug!(target: "zk_client", %error, server = ?self.server, "no connection");
+        let server = self.hosts.last_address();
+        tracing::debug!(target: "zk_client", %error, ?server, "no connection");
         self.last_connect_error.send_replace(error.to_string());
         self.connection = None;
+        if error.kind() != io::ErrorKind::TimedOut {
+            self.hosts.on_answered();
+        }
         self.session.on_connection_lost(now);
     }
 
@@ -859,20 +771,15 @@ impl Driver {
     }
 }
 
-fn dial_address(
-    address: SocketAddr,
-    host: String,
-    dialer: Dialer,
-    time_limit: Duration,
-) -> DialFuture {
+fn dial_server(server: ServerAddress, dialer: Dialer, time_limit: Duration) -> DialFuture {
     let connecting = async move {
         let connection = ServerConnection {
-            stream: connect(address, &host, &dialer, time_limit).await?,
+            stream: connect(&server, &dialer, time_limit).await?,
             input: BytesMut::new(),
             #[cfg(feature = "sasl")]
-            login: dialer.security.begin_login(&host).await?,
+            login: dialer.security.begin_login(&server.host).await?,
         };
-        Ok(DialProgress::Connected(Box::new(connection), address))
+        Ok(DialProgress::Connected(Box::new(connection), server))
     };
     connecting.boxed()
 }

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 use crate::net::connect_string::HostPort;
+use crate::net::host_list::ServerAddress;
 use crate::net::resolve::Resolve;
 use crate::net::security::ConnectionSecurity;
 use crate::net::transport::{Connect, PolledTransport, ServerStream};
@@ -64,14 +65,14 @@ pub(crate) fn lookup_timeout_error(host: &HostPort) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, message)
 }
 
-/// Connects to an address of `host`. This may take half of the time for the attempt. The rest is
+/// Connects to a server. This may take half of the time for the attempt. The rest is
 /// for the handshakes of TLS and of the session.
 pub(crate) async fn connect(
-    address: SocketAddr,
-    host: &str,
+    server: &ServerAddress,
     dialer: &Dialer,
     time_limit: Duration,
 ) -> io::Result<ServerStream> {
+    let (host, address) = (&server.host, server.address);
     let describe = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
     let late = || {
         io::Error::new(
@@ -94,7 +95,7 @@ pub(crate) async fn connect(
 }
 
 /// Checks one server after the other, with growing waits, until one accepts writes.
-pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -> SocketAddr {
+pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -> ServerAddress {
     let mut wait = WRITABLE_CHECK_INTERVAL_MIN;
     loop {
         for host in &hosts {
@@ -102,13 +103,10 @@ pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -
             let resolved = resolve(host.clone(), dialer.clone()).await;
             // If a name has no address, continue with the next server.
             for address in resolved.unwrap_or_default() {
-                if let Ok(Ok(true)) = timeout(
-                    WRITABLE_CHECK_TIMEOUT,
-                    is_server_writable(address, &host.host, &dialer),
-                )
-                .await
-                {
-                    return address;
+                let server = ServerAddress::new(host, address);
+                let check = is_server_writable(&server, &dialer);
+                if let Ok(Ok(true)) = timeout(WRITABLE_CHECK_TIMEOUT, check).await {
+                    return server;
                 }
             }
         }
@@ -116,8 +114,8 @@ pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -
     }
 }
 
-async fn is_server_writable(address: SocketAddr, host: &str, dialer: &Dialer) -> io::Result<bool> {
-    let stream = connect(address, host, dialer, WRITABLE_CHECK_TIMEOUT).await?;
+async fn is_server_writable(server: &ServerAddress, dialer: &Dialer) -> io::Result<bool> {
+    let stream = connect(server, dialer, WRITABLE_CHECK_TIMEOUT).await?;
     let mut stream = stream.into_transport();
     stream.write_all(b"isro").await?;
     stream.flush().await?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod connect_string;
 pub(crate) mod dial;
+pub(crate) mod host_list;
 #[cfg(feature = "sasl")]
 pub(crate) mod login;
 pub(crate) mod resolve;
