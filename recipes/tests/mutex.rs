@@ -468,21 +468,19 @@ async fn the_policy_on_suspend_loses_the_lock_with_the_connection() {
     assert_eq!(guard.loss().unwrap().reason, LossReason::Suspended);
 }
 
-/// The connection still works, but its replies are too old to extend the lease.
+/// The connection is still open, but its replies are too early to extend the lease.
 #[tokio::test]
 async fn a_lease_that_runs_out_loses_the_lock_even_while_connected() {
     let server = start_server_on_real_clock().await;
     let client = ProxiedClient::connect_with_timeout(&server, SHORT_SESSION_TIMEOUT).await;
     let guard = client.lock_with_policy(LossPolicy::OnSuspend).await;
-    // The reply arrives late, but before the client closes the connection.
-    let replies = client.proxy.hold_frames(Direction::ToClient);
-    let sent = client.proxy.wait_for_request(OpCode::SYNC);
-    let late_reply = client.zk.sync("/").into_future();
-    or_timeout(sent).await;
+    // These replies postpone the read timeout. No request may wait during the next skip, because
+    // the client would then leave the server.
+    skip_time(SHORT_SESSION_TIMEOUT / 7);
+    for _ in 0..2 {
+        or_timeout(client.zk.sync("/")).await.unwrap();
+    }
     let _renewals = client.proxy.hold_frames(Direction::ToServer);
-    skip_time(SHORT_SESSION_TIMEOUT / 3);
-    drop(replies);
-    or_timeout(late_reply).await.unwrap();
     assert!(guard.is_held());
 
     skip_time(guard.valid_until() - Instant::now());

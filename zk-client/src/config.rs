@@ -55,7 +55,8 @@ pub struct ClientConfig {
     #[serde(with = "humantime_serde")]
     pub backoff_min: Duration,
     /// The longest wait between two attempts to connect. While the session can still be resumed,
-    /// the wait is at most an eighth of the session timeout. Default: 5 s.
+    /// the wait is at most an eighth of the session timeout, or of the remaining validity of a
+    /// lease. Default: 5 s.
     #[serde(with = "humantime_serde")]
     pub backoff_max: Duration,
     /// The maximal number of requests without a reply. Further requests wait, or fail if they were

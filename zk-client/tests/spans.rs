@@ -43,7 +43,7 @@ async fn requests_create_spans_and_failures_log_warnings() {
     subscriber.init();
     let fake = FakeServer::start();
     let accept_late = async {
-        for _ in 0..2 {
+        for _ in 0..4 {
             drop(fake.read_handshake().await);
         }
         fake.accept(FIRST_SESSION_ID).await

@@ -176,7 +176,7 @@ struct Driver {
     /// Searches for a server that accepts writes, while the client uses a read-only one.
     writable_server_search: Option<BoxFuture<'static, ServerAddress>>,
     /// Number of attempts since the client was last connected. `None` after the warning was logged.
-    connect_attempts: Option<usize>,
+    connect_attempts: Option<u32>,
     /// Waits for a change of the ensemble's members, if the client follows them.
     membership_watch: Option<BoxFuture<'static, MembershipUpdate>>,
     in_flight_limit: Arc<InFlightLimit>,
@@ -509,8 +509,8 @@ impl Driver {
         let Some(connect_attempts) = self.connect_attempts else {
             return;
         };
-        self.connect_attempts =
-            Some(connect_attempts + 1).filter(|_| connect_attempts < self.hosts.address_count());
+        let servers = self.session.assumed_server_count();
+        self.connect_attempts = (connect_attempts < servers).then_some(connect_attempts + 1);
         if self.connect_attempts.is_none() {
             let reason = self.last_connect_error.borrow().clone();
             tracing::warn!(
@@ -690,7 +690,9 @@ impl Driver {
         tracing::debug!(target: "zk_client", %error, ?server, "no connection");
         self.last_connect_error.send_replace(error.to_string());
         self.connection = None;
-        if error.kind() != io::ErrorKind::TimedOut {
+        if error.kind() == io::ErrorKind::TimedOut {
+            self.session.count_timed_out_attempt();
+        } else {
             self.hosts.on_answered();
         }
         self.session.on_connection_lost(now);

@@ -29,7 +29,7 @@ impl ReconnectBackoff {
     }
 
     /// How often the client has tried all servers since the first failure.
-    pub(super) fn failed_rounds(&self, servers: u32) -> u32 {
+    fn failed_rounds(&self, servers: u32) -> u32 {
         self.failures.saturating_sub(1) / servers
     }
 

@@ -18,7 +18,8 @@
 //! A quorum must commit the rejected write, and zxids only grow. If the ensemble still has all
 //! transactions that the client has seen, the zxid in the reply is newer than all of them. An older
 //! zxid proves a loss. A server that is only behind, or has no quorum, cannot send an older zxid
-//! (`docs/adr/0010-an-ensemble-that-lost-its-history.md`).
+//! (`docs/adr/0010-an-ensemble-that-lost-its-history.md`). So the result is also right if a load
+//! balancer passes the check to another server.
 
 use std::time::Duration;
 
@@ -92,8 +93,7 @@ impl<T> Session<T> {
     pub(super) fn check_history_if_due(&mut self, now: Duration) {
         let wait_max = HISTORY_CHECK_DELAY.min(self.timeout() / 4);
         let is_due = self.refusals.since + wait_max <= now
-            && usize::try_from(self.refusals.attempts).unwrap_or(usize::MAX)
-                >= self.config.server_count;
+            && self.refusals.attempts >= self.assumed_server_count();
         if is_due && self.seen_history.last_zxid > Zxid::ZERO && self.closing.is_none() {
             self.phase = ConnectionPhase::BackingOff { until: now };
             self.refusals.is_history_check_due = true;

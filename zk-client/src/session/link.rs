@@ -45,6 +45,8 @@ pub(super) struct SessionLink<T> {
     /// When the client sent the newest request that can extend the validity of the session.
     pub(super) last_renewal_sent: Duration,
     pub(super) last_received: Duration,
+    /// How long the last reply from the leader has taken.
+    pub(super) leader_round_trip: Duration,
 }
 
 #[derive(Debug)]
@@ -146,6 +148,7 @@ impl<T> SessionLink<T> {
             last_sent: now,
             last_renewal_sent: now,
             last_received: now,
+            leader_round_trip: Duration::ZERO,
         }
     }
 
@@ -467,6 +470,8 @@ impl<T> Session<T> {
         }
         let by = if header.err.is_ok() && is_answered_by_leader(&entry.request) {
             link.last_renewal_sent = link.last_renewal_sent.max(sent);
+            link.leader_round_trip = now.saturating_sub(sent);
+            self.allow_failovers_if_prompt(now.saturating_sub(sent));
             ReplySource::Leader
         } else {
             ReplySource::Server
@@ -636,7 +641,7 @@ impl<T> Session<T> {
     /// Handles the loss of the connection. The client sends reads again on the next link, before
     /// all waiting requests. Other unanswered requests fail, and their outcome is unknown.
     pub(super) fn reset_connection(&mut self, now: Duration, repeat: ResendPolicy) {
-        let until = now.saturating_add(self.next_reconnect_wait());
+        let until = now.saturating_add(self.next_reconnect_wait(now));
         self.refusals
             .count_attempt(now, matches!(self.phase, ConnectionPhase::Handshake { .. }));
         self.refusals.is_history_check_due = false;

@@ -94,8 +94,8 @@ pub(crate) struct SessionConfig {
     pub(crate) extensions: bool,
     /// The maximal length of a request, without its length field.
     pub(crate) request_bytes_max: usize,
-    /// The number of servers. [`Session::set_server_count`] corrects it when the names are
-    /// resolved. The client waits between two attempts only after each server has failed once.
+    /// The number of addresses. [`Session::set_server_count`] corrects it when the names are
+    /// resolved. The client waits between two attempts only after each address has failed once.
     pub(crate) server_count: usize,
     /// The first wait between two attempts to connect.
     pub(crate) backoff_min: Duration,
@@ -238,9 +238,11 @@ pub(crate) struct Session<T> {
     next_xid: i32,
     /// A lower bound for the deadlines of all requests.
     earliest_request_deadline: Option<Duration>,
-    /// Limits how often the holder of a lease leaves a silent server early. If all servers are
-    /// slow, it would otherwise never receive a reply.
-    earliest_lease_failover: Duration,
+    /// How often the holder of a lease has left a silent server since the leader last answered
+    /// promptly.
+    lease_failovers: u32,
+    /// How many attempts to connect have reached their time limit since the last link began.
+    timed_out_attempts: u32,
     /// Set when the caller has closed or detached the client.
     closing: Option<CloseProgress>,
     state: State,
@@ -329,7 +331,8 @@ impl<T> Session<T> {
             refusals: HandshakeRefusals::default(),
             next_xid: 1,
             earliest_request_deadline: None,
-            earliest_lease_failover: Duration::ZERO,
+            lease_failovers: 0,
+            timed_out_attempts: 0,
             closing: None,
             state: State::Connecting,
             output: BytesMut::new(),
@@ -393,7 +396,7 @@ impl<T> Session<T> {
     /// progress, its time starts now. Returns the time limit for an attempt.
     pub(crate) fn set_server_count(&mut self, now: Duration, servers: usize) -> Duration {
         self.config.server_count = servers;
-        let time_limit = self.connect_timeout();
+        let time_limit = self.connect_timeout(now);
         if let ConnectionPhase::Connecting { deadline } = &mut self.phase {
             *deadline = now + time_limit;
         }
@@ -677,6 +680,7 @@ impl<T> Session<T> {
             open.leader_epoch = disconnect.epoch;
         }
         self.refusals.reset();
+        self.timed_out_attempts = 0;
         self.phase = ConnectionPhase::Established(SessionLink::new(now, response.has_extensions));
         self.set_state(State::Connected { read_only });
         self.send_auths(now);

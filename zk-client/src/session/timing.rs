@@ -1,5 +1,17 @@
 //! Everything that happens at a certain time: timeouts, pings, renewals and new attempts to
 //! connect.
+//!
+//! An address can be a load balancer. So every connection may reach another server, or the same
+//! one again, however many addresses the client knows.
+//!
+//! A lease has half of the session timeout left when the client sends a regular renewal. If the
+//! server does not answer, the client divides that time:
+//!
+//! ```text
+//!   renewal                         failover                        valid_until
+//!      ├───── wait for the reply ──────┼── attempt ──┼───────┼─────┼───┤
+//!      0                              1/4                             1/2
+//! ```
 
 use std::time::Duration;
 
@@ -12,6 +24,16 @@ use crate::state::{SessionEnd, State};
 /// The shortest time limit for an attempt to connect.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
+/// The client assumes at least this many servers behind its addresses.
+const ASSUMED_SERVERS_MIN: u32 = 3;
+
+/// This many attempts to connect have the first time limit. Then the limit doubles with each one.
+const SHORT_ATTEMPTS: u32 = 3;
+
+/// How often the holder of a lease leaves a silent server without a prompt reply from the leader in
+/// between. Then all servers seem to be slow, and a client that kept moving would get no reply.
+const LEASE_FAILOVERS_MAX: u32 = 2;
+
 /// The client gives up a link after receiving nothing for this long.
 fn read_timeout(timeout: Duration) -> Duration {
     timeout * 2 / 3
@@ -21,6 +43,21 @@ fn read_timeout(timeout: Duration) -> Duration {
 /// validity would end with the [`read_timeout`], before it could reach another server.
 fn lease_reply_timeout(timeout: Duration) -> Duration {
     timeout / 4
+}
+
+/// The holder of a lease waits at least this long for a reply, also if its validity is short.
+fn lease_reply_timeout_min(timeout: Duration) -> Duration {
+    timeout / 8
+}
+
+/// The part of its validity that the holder of a lease keeps for attempts to connect.
+fn failover_reserve(timeout: Duration) -> Duration {
+    timeout / 4
+}
+
+/// The holder of a lease gives an attempt to connect at least this long.
+fn lease_connect_timeout_min(timeout: Duration) -> Duration {
+    timeout / 24
 }
 
 /// A server that works resumes a session within this time.
@@ -81,7 +118,7 @@ impl<T> Session<T> {
         }
         match &self.phase {
             ConnectionPhase::BackingOff { until } if *until <= now => {
-                let time_limit = self.connect_timeout();
+                let time_limit = self.connect_timeout(now);
                 self.phase = ConnectionPhase::Connecting {
                     deadline: now + time_limit,
                 };
@@ -95,9 +132,11 @@ impl<T> Session<T> {
             | ConnectionPhase::ClosingAbandonedSession { deadline, .. }
                 if *deadline <= now =>
             {
+                self.count_timed_out_attempt();
                 self.drop_connection(now);
             }
             ConnectionPhase::CheckingHistory(check) if check.deadline <= now => {
+                self.count_timed_out_attempt();
                 self.actions.push_back(SessionAction::Disconnect);
                 self.end_history_check(now);
             }
@@ -106,7 +145,7 @@ impl<T> Session<T> {
                 if link.last_received + read_timeout(timeout) <= now {
                     self.drop_connection(now);
                 } else if self.lease_failover_at().is_some_and(|at| at <= now) {
-                    self.earliest_lease_failover = now + self.timeout() * 2;
+                    self.lease_failovers += 1;
                     self.drop_connection(now);
                 } else if self.next_renewal_at().is_some_and(|renewal| renewal <= now) {
                     self.send_validity_renewal(now);
@@ -152,14 +191,36 @@ impl<T> Session<T> {
         (open.leases > 0).then(|| link.last_renewal_sent + renewal_interval(open.timeout))
     }
 
-    /// When the holder of a lease leaves a silent server for another one.
+    /// When the holder of a lease leaves a silent server for another one. A new link or a write can
+    /// leave less validity than regular renewals do. The client then leaves earlier, unless the
+    /// leader is known to be slow.
     fn lease_failover_at(&self) -> Option<Duration> {
         let (ConnectionPhase::Established(link), Some(open)) = (&self.phase, &self.open_session)
         else {
             return None;
         };
-        let at = link.silent_since()? + lease_reply_timeout(open.timeout);
-        (open.leases > 0 && self.server_count() > 1).then(|| at.max(self.earliest_lease_failover))
+        if open.leases == 0 || self.lease_failovers >= LEASE_FAILOVERS_MAX {
+            return None;
+        }
+        let silent_since = link.silent_since()?;
+        let wait_min = lease_reply_timeout_min(open.timeout).max(link.leader_round_trip * 2);
+        let validity = open.validity.valid_until().saturating_sub(silent_since);
+        let wait = validity.saturating_sub(failover_reserve(open.timeout));
+        Some(silent_since + wait.max(wait_min).min(lease_reply_timeout(open.timeout)))
+    }
+
+    /// A prompt reply from the leader shows that the ensemble is not slow. The next silence is then
+    /// another failure.
+    pub(super) fn allow_failovers_if_prompt(&mut self, leader_round_trip: Duration) {
+        if leader_round_trip < lease_reply_timeout_min(self.timeout()) {
+            self.lease_failovers = 0;
+        }
+    }
+
+    /// The rest of the validity, if a lease depends on it and it has not ended.
+    fn lease_time_left(&self, now: Duration) -> Option<Duration> {
+        let open = self.open_session.as_ref().filter(|open| open.leases > 0)?;
+        open.validity.valid_until().checked_sub(now)
     }
 
     /// The granted session timeout, or the requested one if there is no session.
@@ -184,29 +245,44 @@ impl<T> Session<T> {
         Some(open.last_answered_sent_at + local_expiry_timeout(open.timeout))
     }
 
-    fn server_count(&self) -> u32 {
+    fn address_count(&self) -> u32 {
         u32::try_from(self.config.server_count.max(1)).unwrap_or(u32::MAX)
     }
 
-    /// The time limit for one attempt to connect. It is short enough to try every server before the
-    /// session would expire.
+    /// The number of attempts after which the client has probably tried every server.
+    pub(crate) fn assumed_server_count(&self) -> u32 {
+        self.address_count().max(ASSUMED_SERVERS_MIN)
+    }
+
+    /// Reports that a step of an attempt to connect has reached its time limit.
+    pub(crate) fn count_timed_out_attempt(&mut self) {
+        if !matches!(self.phase, ConnectionPhase::Established(_)) {
+            self.timed_out_attempts = self.timed_out_attempts.saturating_add(1);
+        }
+    }
+
+    /// The time limit for one attempt to connect.
     ///
-    /// A server needs no quorum to resume a session, so one that takes long is regarded as broken.
-    /// The holder of a lease must reach another server in time. The limit grows with each round
-    /// over all servers, for slow networks.
-    pub(super) fn connect_timeout(&self) -> Duration {
-        let rounds = self.backoff.failed_rounds(self.server_count());
-        // After the first round, a disconnect timeout has either passed or never started.
-        let timeout = match rounds {
-            0 => self.link_timeout(),
-            _ => self.timeout(),
-        };
-        let share = read_timeout(timeout) / self.server_count();
-        let share = match &self.open_session {
-            None => share,
-            Some(_) => share.min(resume_timeout(timeout) * (1 << rounds.min(2))),
-        };
-        share.max(CONNECT_TIMEOUT_MIN)
+    /// The first limit is short enough to try every server before the session would expire. But a
+    /// server may wait for a commit before it answers the handshake. So the limit grows up to the
+    /// read timeout if attempts keep reaching it. Closed connections do not count: an election
+    /// causes many, and the next attempt may reach the frozen leader.
+    ///
+    /// While a lease is valid, an attempt takes at most a third of the remaining validity.
+    pub(super) fn connect_timeout(&self, now: Duration) -> Duration {
+        let timeout = self.link_timeout();
+        let mut first = read_timeout(timeout) / self.assumed_server_count();
+        if self.open_session.is_some() {
+            first = first.min(resume_timeout(timeout));
+        }
+        let doublings = self.timed_out_attempts.saturating_sub(SHORT_ATTEMPTS - 1);
+        let factor = 2_u32.saturating_pow(doublings);
+        let grown = first.max(CONNECT_TIMEOUT_MIN).saturating_mul(factor);
+        let mut limit = grown.min(read_timeout(self.timeout()));
+        if let Some(left) = self.lease_time_left(now) {
+            limit = limit.min((left / 3).max(lease_connect_timeout_min(timeout)));
+        }
+        limit.max(CONNECT_TIMEOUT_MIN)
     }
 
     /// Counts a lost link or a failed attempt, and returns the wait before the next attempt.
@@ -215,18 +291,19 @@ impl<T> Session<T> {
     /// single answer is not enough. A server may answer at first and then always close the
     /// connection because of one request or the watches. The client would otherwise reconnect to it
     /// without any wait.
-    pub(super) fn next_reconnect_wait(&mut self) -> Duration {
+    pub(super) fn next_reconnect_wait(&mut self, now: Duration) -> Duration {
         let (min, mut max) = (self.config.backoff_min, self.config.backoff_max);
         if let ConnectionPhase::Established(link) = &self.phase
             && link.stable_duration() >= self.backoff.last_wait().max(min)
         {
             self.backoff.reset();
         }
-        // Do not wait so long that a session expires which the client could still resume.
+        // Do not wait so long that a lease or a session ends which the client could still keep.
         if self.open_session.is_some() {
-            max = max.min((self.link_timeout() / 8).max(min));
+            let left = self.lease_time_left(now).unwrap_or(Duration::MAX);
+            max = max.min((left.min(self.link_timeout()) / 8).max(min));
         }
-        self.backoff.count_failure(self.server_count(), min, max)
+        self.backoff.count_failure(self.address_count(), min, max)
     }
 
     /// Fails all requests whose time limit has passed. It searches all requests only if one may be

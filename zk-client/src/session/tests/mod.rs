@@ -1,6 +1,7 @@
 //! Tests of the session without I/O. They pass time, frames and lost connections, and check the
 //! actions and the output.
 
+mod failover;
 mod history_check;
 
 use std::collections::VecDeque;
@@ -670,30 +671,6 @@ fn a_lease_extends_the_validity_in_time() {
     harness.session.remove_lease(1);
     harness.tick(SESSION_TIMEOUT / 3);
     assert_eq!(harness.take_requests(), [(Xid::PING, Request::Ping)]);
-}
-
-#[test]
-fn the_holder_of_a_lease_leaves_a_silent_server_in_time_but_not_each_slow_one() {
-    let wait_for_disconnect = |harness: &mut SessionHarness| {
-        while !harness.take_actions().iter().any(is_disconnect) {
-            harness.tick_to_deadline();
-        }
-    };
-    for renewals in 0..6 {
-        let mut harness = SessionHarness::connected();
-        harness.session.set_server_count(harness.now, 3);
-        harness.session.add_lease(1);
-        for number in 1..=renewals {
-            harness.tick_to_deadline();
-            harness.reply(Xid(number), 0, Ok(&Response::Path("/".into())));
-        }
-        wait_for_disconnect(&mut harness);
-        assert!(harness.session.valid_until().unwrap() >= harness.now + SESSION_TIMEOUT / 10);
-        harness.open_link(7);
-        let resumed = harness.now;
-        wait_for_disconnect(&mut harness);
-        assert_eq!(harness.now - resumed, SESSION_TIMEOUT * 2 / 3);
-    }
 }
 
 /// The disconnect timeout that the server grants in the next tests.
