@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::Span;
 use zk_proto::{OpCode, Stat};
 
+use crate::config::AnyCredentials;
 use crate::error::{Error, ErrorKind, Result};
 use crate::metrics::RequestTimer;
 use crate::session::token::SessionToken;
@@ -59,6 +60,7 @@ pub(crate) enum DriverCommand {
         auth: Bytes,
         result_sender: oneshot::Sender<Result<Reply>>,
     },
+    SetCredentials(Box<AnyCredentials>),
     Close {
         drain: Duration,
         result_sender: oneshot::Sender<CloseReport>,
@@ -88,6 +90,7 @@ impl DriverCommand {
             } => (result_sender, closed(OpCode::DELETE, None)),
             Self::Auth { result_sender, .. } => (result_sender, closed(OpCode::AUTH, None)),
             Self::Unwatch(_)
+            | Self::SetCredentials(_)
             | Self::AddLease(_)
             | Self::RemoveLease(_)
             | Self::Cleanup {

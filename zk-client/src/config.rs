@@ -160,6 +160,36 @@ impl fmt::Debug for Credentials {
     }
 }
 
+/// The argument of [`Client::set_credentials`](crate::Client::set_credentials).
+///
+/// ```
+/// # use zk_client::*;
+/// let credentials = AnyCredentials::from(Credentials::new("digest", "app:secret"));
+/// assert!(!format!("{credentials:?}").contains("secret"));
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AnyCredentials {
+    /// An identity of a scheme such as `digest`.
+    Auth(Credentials),
+    /// A SASL login.
+    #[cfg(feature = "sasl")]
+    Sasl(zk_sasl::ClientLogin),
+}
+
+impl From<Credentials> for AnyCredentials {
+    fn from(credentials: Credentials) -> Self {
+        Self::Auth(credentials)
+    }
+}
+
+#[cfg(feature = "sasl")]
+impl From<zk_sasl::ClientLogin> for AnyCredentials {
+    fn from(login: zk_sasl::ClientLogin) -> Self {
+        Self::Sasl(login)
+    }
+}
+
 /// The data with which the client's task starts.
 #[derive(Debug)]
 pub(crate) struct ValidatedConfig {

@@ -97,8 +97,8 @@ pub enum ErrorKind {
     /// The ACL is not valid.
     #[error("the ACL is not valid")]
     InvalidAcl,
-    /// A server rejected an identity. If that identity was in the client's configuration, the
-    /// client stops.
+    /// A server rejected the identity of `add_auth`, or the servers refused the credentials of a
+    /// client that was connecting for the first time.
     #[error("authentication failed")]
     AuthFailed,
     /// The request would exceed a hard quota.

@@ -102,7 +102,7 @@ mod watch;
 #[cfg(feature = "blocking")]
 pub use blocking::Wait;
 pub use codec::{BigEndian, Codec, CodecError, IntoData, Json, Raw, Utf8};
-pub use config::{ClientConfig, Credentials};
+pub use config::{AnyCredentials, ClientConfig, Credentials};
 pub use driver::state_stream::{StateChange, StateStream};
 pub use error::{Error, ErrorKind, Outcome, Result};
 pub use handle::builder::ClientBuilder;

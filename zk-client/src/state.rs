@@ -7,7 +7,7 @@ use std::fmt;
 /// ```text
 ///  Connecting ──► Connected ◄──► Suspended
 ///      ▲           │               │ session over
-///      └───────────┴───────────────┘       any ──► Closed, AuthFailed
+///      └───────────┴───────────────┘       any ──► Closed
 /// ```
 ///
 /// ```
@@ -30,7 +30,8 @@ pub enum State {
     Suspended,
     /// The client was closed or detached.
     Closed,
-    /// A server refused an identity of the client.
+    /// The servers refused the credentials, and [`connect`](crate::ClientBuilder::connect) fails.
+    /// A client that has connected once never has this state: it keeps trying.
     AuthFailed,
 }
 
@@ -60,7 +61,7 @@ pub enum SessionEnd {
     /// restored from a backup. A [`Client`](crate::Client) continues with a new session. Data that
     /// it read before may be wrong.
     HistoryLost,
-    /// A server refused an identity. The client stops.
+    /// The servers refused the credentials of a client that was connecting for the first time.
     AuthFailed,
 }
 

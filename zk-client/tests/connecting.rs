@@ -219,6 +219,39 @@ async fn an_address_that_stayed_silent_is_tried_last() {
     }
 }
 
+#[cfg(feature = "sasl")]
+#[tokio::test]
+async fn a_client_outlasts_refused_logins_and_uses_a_changed_password() {
+    use zk_client::{Client, ClientLogin};
+    use zk_testkit::{Ensemble, FaultProxy};
+
+    let mut ensemble = Ensemble::builder(3).secured().start().await.unwrap();
+    let plain_address = ensemble.member(1).server().local_addr();
+    let proxy = FaultProxy::start(plain_address).await.unwrap();
+    let login = |password| ClientLogin::digest_md5("client", password);
+    let builder = Client::builder().servers(proxy.connect_string());
+    let builder = builder.backoff(Duration::from_millis(1), Duration::from_millis(5));
+    let refused = builder.clone().sasl(login("wrong")).connect().await;
+    assert_eq!(refused.unwrap_err().kind(), ErrorKind::AuthFailed);
+
+    let zk = builder
+        .sasl(login("client-password"))
+        .connect()
+        .await
+        .unwrap();
+    let session = zk.session();
+    zk.set_credentials(login("wrong")).unwrap();
+    session.exists("/").await.unwrap();
+    proxy.cut_connections();
+    // Each login has two requests, so these are more refusals than a new client accepts.
+    for _ in 0..20 {
+        proxy.wait_for_request(OpCode::SASL).await;
+    }
+    zk.set_credentials(login("client-password")).unwrap();
+    let identities = session.who_am_i().await.unwrap();
+    assert!(identities.iter().any(|id| id.scheme == "sasl"));
+}
+
 /// Takes 5 s for each lookup, as glibc does while its first name server is down.
 #[derive(Debug)]
 struct SlowResolver(FakeResolver);

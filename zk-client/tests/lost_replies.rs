@@ -719,16 +719,17 @@ async fn the_client_and_its_streams_continue_after_an_expired_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejected_identity_in_the_configuration_stops_the_client() {
+async fn connect_fails_if_the_servers_keep_rejecting_an_identity() {
     let fake = FakeServer::start();
     let builder = fake.client_builder().auth("digest", "user:password");
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        link.reject_request(OpCode::AUTH, ErrorCode::AUTH_FAILED)
-            .await;
-        link
+        for _ in 0..6 {
+            let mut link = fake.accept(FIRST_SESSION_ID).await;
+            link.reject_request(OpCode::AUTH, ErrorCode::AUTH_FAILED)
+                .await;
+        }
     };
-    let (built, _link) = tokio::join!(builder.connect(), server);
+    let (built, ()) = tokio::join!(builder.connect(), server);
     assert_eq!(built.unwrap_err().kind(), ErrorKind::AuthFailed);
 }
 

@@ -28,7 +28,7 @@ use tracing::Span;
 use zk_proto::{Zxid, split_frame};
 
 use crate::command::{CommandReceiver, DriverCommand, EventSender, ReplySender};
-use crate::config::ValidatedConfig;
+use crate::config::{AnyCredentials, ValidatedConfig};
 use crate::driver::in_flight_limit::InFlightLimit;
 use crate::driver::members::MembershipUpdate;
 use crate::driver::session_info::SessionInfo;
@@ -377,6 +377,14 @@ impl Driver {
                 self.session
                     .add_auth(now, scheme, auth, reply_sender(result_sender));
             }
+            DriverCommand::SetCredentials(credentials) => match *credentials {
+                AnyCredentials::Auth(identity) => {
+                    self.session
+                        .replace_identity(identity.scheme, identity.auth.into());
+                }
+                #[cfg(feature = "sasl")]
+                AnyCredentials::Sasl(login) => self.dialer.security.set_login(login),
+            },
             DriverCommand::Close {
                 drain,
                 result_sender,
@@ -462,6 +470,7 @@ impl Driver {
                     }
                 }
                 SessionAction::StateChanged(to) => self.change_state(to),
+                SessionAction::CredentialsRefused { reason } => self.report_refusal(now, &reason),
                 SessionAction::HandshakesRefused { last_zxid } => {
                     tracing::warn!(
                         target: "zk_client",
@@ -516,6 +525,23 @@ impl Driver {
             tracing::warn!(
                 target: "zk_client", %reason,
                 "cannot connect to any server; trying again"
+            );
+        }
+    }
+
+    /// Logs a warning, once for each server, that it refuses the client's credentials.
+    fn report_refusal(&mut self, now: Duration, reason: &str) {
+        let is_first = self.hosts.on_refused(now);
+        let Some(server) = self.hosts.last_server() else {
+            return;
+        };
+        self.last_connect_error
+            .send_replace(format!("{server}: {reason}"));
+        if is_first {
+            tracing::warn!(
+                target: "zk_client::login", %server, %reason,
+                "the login failed; trying again: check the credentials on the client and on this \
+                 server"
             );
         }
     }
@@ -762,9 +788,8 @@ impl Driver {
                     frames.iter().for_each(|it| self.session.on_frame(now, it));
                 }
                 Err(reason) => {
-                    tracing::warn!(target: "zk_client::login", %reason, "the SASL login failed");
                     self.connection = None;
-                    self.session.on_login_refused();
+                    self.session.on_credentials_refused(now, reason);
                 }
             }
             return;

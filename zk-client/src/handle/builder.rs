@@ -169,7 +169,7 @@ impl ClientBuilder {
     }
 
     /// Logs in with SASL on every connection. If a server refuses the login or has no SASL, the
-    /// client stops with [`State::AuthFailed`](crate::State::AuthFailed).
+    /// client tries the other servers. [`Client::set_credentials`] changes the login.
     ///
     /// ```no_run
     /// # use zk_client::*;
@@ -228,7 +228,7 @@ impl ClientBuilder {
     /// - [`ErrorKind::Unreachable`] if no server opened a session within
     ///   [`ClientConfig::connect_timeout`]. Its text names the last cause, such as an expired
     ///   certificate
-    /// - [`ErrorKind::AuthFailed`] if a server rejected an identity
+    /// - [`ErrorKind::AuthFailed`] if the servers keep refusing the login or an identity
     /// - [`ErrorKind::SessionEnded`] if the session to resume has ended
     ///
     /// # Cancel safety

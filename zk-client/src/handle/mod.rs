@@ -16,7 +16,7 @@ use zk_proto::{Acl, OpCode, Path, PathError, SessionId};
 
 use crate::codec::IntoData;
 use crate::command::DriverCommand;
-use crate::config::ValidatedConfig;
+use crate::config::{AnyCredentials, ValidatedConfig};
 use crate::driver;
 use crate::driver::in_flight_limit::InFlightLimit;
 use crate::driver::session_info::SessionInfo;
@@ -263,8 +263,8 @@ impl Handle {
     /// Waits for a session that has not ended, and returns it. A [`SessionRef`] returns itself.
     ///
     /// # Errors
-    /// [`ErrorKind::Closed`] or [`ErrorKind::AuthFailed`] if the client has stopped; for a
-    /// [`SessionRef`], [`ErrorKind::SessionEnded`].
+    /// [`ErrorKind::Closed`] if the client has stopped; for a [`SessionRef`],
+    /// [`ErrorKind::SessionEnded`].
     pub async fn live_session(&self) -> Result<SessionRef> {
         let mut sessions = self.0.shared.sessions.clone();
         loop {
@@ -463,6 +463,34 @@ impl Client {
                 Outcome::Unknown,
             )),
         }
+    }
+
+    /// Replaces credentials from the next connection on. The present connection keeps its
+    /// identities. A SASL login replaces the client's login.
+    /// [`Credentials`](crate::Credentials) replace all identities of their scheme. If servers
+    /// refuse the credentials, the client logs a warning and keeps trying.
+    ///
+    /// ```
+    /// # use zk_client::*;
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// zk.set_credentials(Credentials::new("digest", "app:next-secret"))?;
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::InvalidCredentials`] if a Kerberos login cannot be used. The client then keeps
+    /// its credentials.
+    pub fn set_credentials(&self, credentials: impl Into<AnyCredentials>) -> Result<()> {
+        let credentials = credentials.into();
+        #[cfg(feature = "sasl")]
+        if let AnyCredentials::Sasl(login) = &credentials
+            && let Err(error) = login.check()
+        {
+            let kind = ErrorKind::InvalidCredentials(error.to_string());
+            return Err(Error::not_applied(OpCode::SASL, None, kind));
+        }
+        self.send(DriverCommand::SetCredentials(Box::new(credentials)));
+        Ok(())
     }
 
     /// Ends the session. The client first waits up to `drain` for replies and for deletions in the

@@ -1,13 +1,18 @@
 //! Chooses the server for the next attempt to connect. This module does no I/O: the caller looks up
 //! names, opens connections, and reports the results.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use rand::seq::SliceRandom;
 
 use crate::net::connect_string::HostPort;
 use crate::random::RandomSource;
+
+/// Refusals of one server count as one incident unless this much time lies between two of them.
+const REFUSAL_INCIDENT_GAP: Duration = Duration::from_secs(10 * 60);
 
 /// An address, and the name under which the client has found it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +26,12 @@ impl ServerAddress {
     pub(crate) fn new(name: &HostPort, address: SocketAddr) -> Self {
         let host = name.host.clone();
         Self { host, address }
+    }
+}
+
+impl fmt::Display for ServerAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.host, self.address)
     }
 }
 
@@ -49,6 +60,8 @@ pub(crate) struct HostList {
     silent: BTreeSet<SocketAddr>,
     /// The server of the present or the last connection.
     last_server: Option<ServerAddress>,
+    /// When each address last refused the client's credentials.
+    refused_at: BTreeMap<SocketAddr, Duration>,
 }
 
 impl HostList {
@@ -61,6 +74,7 @@ impl HostList {
             unanswered: None,
             silent: BTreeSet::new(),
             last_server: None,
+            refused_at: BTreeMap::new(),
         }
     }
 
@@ -176,6 +190,18 @@ impl HostList {
         self.untried.clear();
         self.on_answered();
     }
+
+    /// Records that the last server has refused the credentials. Returns whether this refusal is
+    /// the first one of an incident at this server.
+    pub(crate) fn on_refused(&mut self, now: Duration) -> bool {
+        self.on_answered();
+        self.refused_at
+            .retain(|_, at| now < *at + REFUSAL_INCIDENT_GAP);
+        let Some(address) = self.last_address() else {
+            return false;
+        };
+        self.refused_at.insert(address, now).is_none()
+    }
 }
 
 fn shuffle_hosts(
@@ -250,5 +276,17 @@ mod tests {
         hosts.on_accepted();
         let [_, second, third] = [(); 3].map(|()| next_server(&mut hosts, &addresses));
         assert_eq!((second, third), (silent, last));
+    }
+
+    #[test]
+    fn each_server_has_one_first_refusal_in_an_incident() {
+        let mut hosts = host_list(&["zk"]);
+        let mut refuse = |last, now| {
+            hosts.on_connected(ServerAddress::new(&name("zk"), address(last)));
+            hosts.on_refused(now)
+        };
+        let firsts = [1, 2, 1, 2].map(|last| refuse(last, Duration::ZERO));
+        assert_eq!(firsts, [true, true, false, false]);
+        assert!(refuse(1, REFUSAL_INCIDENT_GAP));
     }
 }

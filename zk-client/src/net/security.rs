@@ -44,6 +44,12 @@ impl ConnectionSecurity {
         Ok(security)
     }
 
+    /// Sets the login for later connections.
+    #[cfg(feature = "sasl")]
+    pub(crate) fn set_login(&mut self, login: zk_sasl::ClientLogin) {
+        self.sasl = Some(login);
+    }
+
     pub(crate) const fn has_tls(&self) -> bool {
         #[cfg(feature = "tls")]
         return self.tls.is_some();

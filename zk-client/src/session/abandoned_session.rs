@@ -41,7 +41,7 @@ const CLOSE_TRIES_MAX: u32 = 3;
 pub(super) struct AbandonedSession {
     pub(super) id: SessionId,
     pub(super) password: Bytes,
-    /// How often the client has sent closeSession.
+    /// How often a server has resumed the session.
     close_tries: u32,
 }
 
@@ -80,7 +80,7 @@ impl<T> Session<T> {
         &mut self,
         now: Duration,
         deadline: Duration,
-        mut abandoned_session: AbandonedSession,
+        abandoned_session: AbandonedSession,
         response: &ConnectResponse,
     ) {
         self.refusals.reset();
@@ -94,9 +94,19 @@ impl<T> Session<T> {
         let xid = take_xid(&mut self.next_xid);
         write_request(&mut self.output, xid, &Request::CloseSession);
         self.phase = ConnectionPhase::ClosingAbandonedSession { xid, deadline };
-        abandoned_session.close_tries += 1;
-        self.abandoned_session = Some(abandoned_session)
-            .filter(|abandoned_session| abandoned_session.close_tries < CLOSE_TRIES_MAX);
+        self.abandoned_session = Some(abandoned_session);
+        self.count_close_try();
+    }
+
+    /// Counts a connection on which a server has resumed the old session. At the limit, the client
+    /// leaves the session to expire.
+    pub(super) fn count_close_try(&mut self) {
+        if let Some(abandoned_session) = &mut self.abandoned_session {
+            abandoned_session.close_tries += 1;
+            if abandoned_session.close_tries >= CLOSE_TRIES_MAX {
+                self.abandoned_session = None;
+            }
+        }
     }
 
     /// Processes a packet that arrives after the client has sent closeSession with this xid.

@@ -55,6 +55,16 @@ impl<T> Identities<T> {
         id
     }
 
+    /// Stores an identity in place of the others of its scheme. An identity whose caller still
+    /// waits for the result stays.
+    pub(super) fn replace(&mut self, scheme: String, auth: Bytes) {
+        self.by_id.retain(|_, known| {
+            known.waiter.is_some()
+                || !matches!(&known.request, Request::Auth(known) if known.scheme == scheme)
+        });
+        self.add(scheme, auth, None);
+    }
+
     /// Writes the requests that prove all identities.
     pub(super) fn write_requests(&self, out: &mut BytesMut) {
         for identity in self.by_id.values() {

@@ -23,7 +23,7 @@ use crate::watch::event::{GapCause, WatchEvent};
 
 /// How often the client sends a read that lost its reply. This limit is needed because the reply
 /// itself may be the reason why each connection is lost.
-const SEND_TRIES_MAX: u32 = 4;
+pub(super) const SEND_TRIES_MAX: u32 = 4;
 
 /// The state of the present link.
 #[derive(Debug)]
@@ -68,7 +68,8 @@ pub(super) struct PendingRequest<T> {
     pub(super) cost: u32,
     /// Set for a create that the caller may want to undo.
     pub(super) attempt: Option<CreateAttempt>,
-    /// Set if the server of the present link lacks the operation, and so has not applied it.
+    /// Set if the server of the present link lacks the operation or requires a login, and so has
+    /// not applied the request.
     pub(super) if_unsupported: Option<UnsupportedOpAction>,
     /// Whether the request is a create that has replaced a create2.
     pub(super) needs_stat: bool,
@@ -356,8 +357,11 @@ impl<T> Session<T> {
                 Ok(event) => self.on_event(now, header.zxid, &event),
                 Err(_) => self.on_protocol_violation(now),
             },
-            Xid::PING => self.on_ping_reply(now, header.zxid),
             Xid::AUTH => self.on_auth_reply(now, header.err),
+            xid if header.err == ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH => {
+                self.on_authentication_required(now, xid);
+            }
+            Xid::PING => self.on_ping_reply(now, header.zxid),
             _ => self.on_reply(now, header, reader),
         }
     }
@@ -416,12 +420,9 @@ impl<T> Session<T> {
             return self.on_protocol_violation(now);
         };
         self.record_round_trip(now, sent, ReplySource::Server);
-        let Some(identity) = self.identities.by_id.get_mut(&id) else {
-            return;
-        };
-        let waiter = identity.waiter.take();
-        if err.is_ok() {
-            if let Some(waiter) = waiter {
+        let identity = self.identities.by_id.get_mut(&id);
+        match identity.and_then(|identity| identity.waiter.take()) {
+            Some(waiter) if err.is_ok() => {
                 let reply = Reply {
                     response: Response::Empty,
                     xid: Xid::AUTH,
@@ -429,17 +430,17 @@ impl<T> Session<T> {
                 };
                 self.push_result(waiter, Ok(reply));
             }
-            return;
-        }
-        self.identities.by_id.remove(&id);
-        match waiter {
             // The client forgets the identity. The server closes the connection.
             Some(waiter) => {
+                self.identities.by_id.remove(&id);
                 let error = Error::not_applied(OpCode::AUTH, None, ErrorKind::AuthFailed);
                 self.push_result(waiter, Err(error));
             }
-            // The client must not continue without an identity on which its caller relies.
-            None => self.stop_client(SessionEnd::AuthFailed, false),
+            None if err.is_ok() => self.record_acceptance(),
+            None => {
+                let reason = format!("the server has refused an identity with {err}");
+                self.on_credentials_refused(now, reason);
+            }
         }
     }
 

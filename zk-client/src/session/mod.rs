@@ -13,7 +13,7 @@
 //!  BackingOff ──tick──► Connecting ──┴─on_connected──► Handshake ──► Established
 //!       ▲                                                                 │
 //!       └─────────────────────── connection lost ─────────────────────────┘
-//!     any phase ── closed, detached, or the server rejected an identity ──► Stopped
+//!     any phase ── closed, detached, or never accepted (`refusal.rs`) ──► Stopped
 //! ```
 //!
 //! Some connections have another purpose and never reach `Established`. `CheckingHistory` replaces
@@ -37,6 +37,7 @@ mod create_attempt;
 mod history_check;
 mod identities;
 mod link;
+mod refusal;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -184,6 +185,8 @@ pub(crate) enum SessionAction<T> {
     SessionEnded { end: SessionEnd },
     /// The state of the client has changed.
     StateChanged(State),
+    /// The server of the last connection has refused the credentials, or requires some.
+    CredentialsRefused { reason: String },
     /// Servers keep closing the connection during the handshake. Either they have no quorum, or
     /// they have not applied all transactions that this client has seen. This is reported once,
     /// until a server accepts the client again.
@@ -235,6 +238,8 @@ pub(crate) struct Session<T> {
     identities: Identities<T>,
     backoff: ReconnectBackoff,
     refusals: HandshakeRefusals,
+    /// How often servers have refused the credentials. `None` after a server has accepted them.
+    first_refusals: Option<u32>,
     next_xid: i32,
     /// A lower bound for the deadlines of all requests.
     earliest_request_deadline: Option<Duration>,
@@ -329,6 +334,7 @@ impl<T> Session<T> {
             identities: Identities::new(std::mem::take(&mut config.auths)),
             backoff: ReconnectBackoff::new(config.seed),
             refusals: HandshakeRefusals::default(),
+            first_refusals: Some(0),
             next_xid: 1,
             earliest_request_deadline: None,
             lease_failovers: 0,
@@ -576,12 +582,6 @@ impl<T> Session<T> {
         self.advance_closing(now);
     }
 
-    /// Reports that the SASL login has failed. The client must not continue without that identity.
-    #[cfg(feature = "sasl")]
-    pub(crate) fn on_login_refused(&mut self) {
-        self.stop_client(SessionEnd::AuthFailed, false);
-    }
-
     /// Reports that the server sent invalid data, such as a frame with an invalid length. The
     /// client drops the connection. It does not repeat the unanswered requests, because one of them
     /// may be the cause.
@@ -684,6 +684,7 @@ impl<T> Session<T> {
         self.phase = ConnectionPhase::Established(SessionLink::new(now, response.has_extensions));
         self.set_state(State::Connected { read_only });
         self.send_auths(now);
+        self.record_acceptance();
         self.restore_watches(now, cause);
         self.send_queued_requests(now);
         self.start_cleanups(now);

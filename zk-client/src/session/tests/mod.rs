@@ -3,6 +3,7 @@
 
 mod failover;
 mod history_check;
+mod refusal;
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -1130,7 +1131,7 @@ fn every_link_starts_with_the_identities() {
 }
 
 #[test]
-fn the_client_stops_if_a_proved_identity_is_rejected_later() {
+fn the_client_forgets_an_added_identity_that_the_server_rejects() {
     let mut harness = SessionHarness::connected();
     let (session, now) = (&mut harness.session, harness.now);
     session.add_auth(now, "a".to_owned(), Bytes::new(), 1);
@@ -1143,11 +1144,6 @@ fn the_client_stops_if_a_proved_identity_is_rejected_later() {
     harness.take_requests();
     harness.reconnect(7);
     assert_eq!(harness.take_requests().len(), 1);
-    harness.submit(3, set_data_request("/a"));
-    harness.reply(Xid::AUTH, 0, Err(ErrorCode::AUTH_FAILED));
-    assert!(harness.session.is_stopped());
-    let done = harness.take_results();
-    assert_failed(&done[0].1, &ErrorKind::AuthFailed, Outcome::Unknown);
 }
 
 // --- watches ---
