@@ -160,8 +160,9 @@ impl Voter {
         }
         let own = self.server.own_history();
         let memberships = self.server.memberships.to_mut();
-        let vote = self.guard.filter_vote(&own, memberships, from, vote).vote;
-        self.election.on_notification(memberships, now, from, &vote);
+        let verdict = self.guard.check_vote(&own, memberships, from, &vote);
+        self.election
+            .on_notification(memberships, now, from, &vote, verdict.conflict);
     }
 
     fn withhold_input_of_removed_rule(

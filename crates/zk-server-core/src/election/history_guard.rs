@@ -1,8 +1,8 @@
 //! Keeps the votes of unsuitable servers out of an election, and detects that no quorum is left
 //! (ADR 14).
 //!
-//! The guard reads each vote before the election does. It replaces the vote by one for nobody in
-//! these cases:
+//! The guard reads each vote before the election does. It reports a conflict, and the vote does not
+//! count, in these cases:
 //!
 //! - The sender has another history: its id differs, or its lineage shows that it has diverged.
 //! - The sender is *incomplete*: it may have lost transactions that it acknowledged.
@@ -18,7 +18,6 @@ use core::time::Duration;
 use zk_proto::quorum::{HistoryId, HistoryReport, HistoryStage, Notification, ServerState};
 use zk_proto::{ServerId, Zxid};
 
-use super::Vote;
 use crate::membership::MembershipState;
 
 /// How long a conflict lasts before the server stops. In this time newer votes replace outdated
@@ -59,6 +58,13 @@ pub enum HistoryConflict {
     /// Epochs only grow while a quorum keeps its data, so most servers have gone back to old data.
     #[error("the other servers serve clients in epoch {0}, which is older than this server's data")]
     OlderEpoch(u32),
+}
+
+impl HistoryConflict {
+    /// Whether the other server belongs to another ensemble, so that its membership means nothing.
+    pub(super) const fn is_other_ensemble(self) -> bool {
+        matches!(self, Self::OtherHistory { .. } | Self::Diverged { .. })
+    }
 }
 
 /// A server's own data, with which it compares the reports of other servers.
@@ -106,13 +112,13 @@ impl OwnHistory {
     }
 }
 
-/// A vote as the election must see it.
-#[derive(Debug)]
-pub struct FilteredVote {
-    /// The vote, or one for nobody.
-    pub vote: Notification,
-    /// Why a voter's vote does not count, unless its previous vote had the same reason.
-    pub new_conflict: Option<HistoryConflict>,
+/// The guard's result for a vote.
+#[derive(Debug, Clone, Copy)]
+pub struct VoteVerdict {
+    /// Why the vote does not count.
+    pub conflict: Option<HistoryConflict>,
+    /// Whether the sender is a voter whose previous vote did not have this conflict.
+    pub is_new: bool,
 }
 
 /// The conflicts of one server with the voters. The [module](self) explains them.
@@ -146,15 +152,15 @@ impl HistoryGuard {
     }
 
     /// Reads a vote before the election does.
-    pub fn filter_vote(
+    pub fn check_vote(
         &mut self,
         own: &OwnHistory,
         membership: &MembershipState,
         from: ServerId,
-        vote: Notification,
-    ) -> FilteredVote {
+        vote: &Notification,
+    ) -> VoteVerdict {
         let is_voter = membership.election_quorums().is_voter(from);
-        if is_voter && reports_stage(&vote, HistoryStage::Unreplicated) {
+        if is_voter && reports_stage(vote, HistoryStage::Unreplicated) {
             // A learner has the id before it has the data.
             let is_looking = vote.state == ServerState::Looking;
             self.awaited_server = Some(if is_looking { from } else { vote.leader });
@@ -163,19 +169,13 @@ impl HistoryGuard {
             self.awaited_server.take_if(|awaited| *awaited == from);
         }
         self.disconnected.remove(&from);
-        let Some(conflict) = self.find_conflict(own, from, &vote) else {
-            self.conflicts.remove(&from);
-            let new_conflict = None;
-            return FilteredVote { vote, new_conflict };
-        };
-        let mut is_new = false;
-        if is_voter {
-            is_new = self.conflicts.insert(from, conflict) != Some(conflict);
+        let conflict = self.find_conflict(own, from, vote);
+        let previous = self.conflicts.remove(&from);
+        if is_voter && let Some(conflict) = conflict {
+            self.conflicts.insert(from, conflict);
         }
-        FilteredVote {
-            vote: withdraw_candidate(vote, conflict),
-            new_conflict: is_new.then_some(conflict),
-        }
+        let is_new = is_voter && conflict != previous;
+        VoteVerdict { conflict, is_new }
     }
 
     pub(crate) fn on_disconnected(&mut self, peer: ServerId) {
@@ -297,28 +297,6 @@ impl HistoryGuard {
         let mut memberships = membership.election_quorums().all();
         let is_possible = memberships.any(|voters| voters.can_begin_epoch(takes_part, is_intact));
         (!is_possible).then_some(first)
-    }
-}
-
-/// Turns a vote into one for nobody. A server of another history loses its membership and its
-/// report too, because they describe another ensemble.
-fn withdraw_candidate(vote: Notification, conflict: HistoryConflict) -> Notification {
-    let has_same_history = !matches!(
-        conflict,
-        HistoryConflict::OtherHistory { .. } | HistoryConflict::Diverged { .. }
-    );
-    Notification {
-        // A LOOKING sender still gets an answer, which shows it the conflict or the leader.
-        state: match vote.state {
-            ServerState::Looking => ServerState::Looking,
-            _ => ServerState::Observing,
-        },
-        leader: Vote::NONE.leader,
-        zxid: Vote::NONE.zxid,
-        peer_epoch: Vote::NONE.epoch,
-        config: vote.config.filter(|_| has_same_history),
-        history: vote.history.filter(|_| has_same_history),
-        ..vote
     }
 }
 

@@ -9,9 +9,9 @@
 //!   epoch, then zxid, then server id. So the server with the most recent log wins.
 //! - The *round* numbers the elections. It keeps votes of an earlier election out of the current
 //!   one.
-//! - A vote with the zxid −1 is *void*. Its sender may have lost its data, so the vote never
-//!   counts. The sender can only join a leader that the other servers have elected. If it is our
-//!   server, and the others provably have every commit, they count on it to complete their quorum.
+//!
+//! The work has three parts. `eligibility.rs` decides whether a vote counts, and `tally.rs` counts
+//! the votes. This file has the rounds, the timers and the sending.
 //!
 //! ```text
 //!              begin                        Decided
@@ -42,8 +42,10 @@
 //!    instead.
 //!
 //! A server can also look for a leader while the others already have one, for example after a
-//! restart. The others answer with the leader that they follow. The server joins this leader if the
-//! leader itself reports LEADING, and if a quorum follows it when this server is included.
+//! restart. The others answer with the leader that they follow, and the server joins this leader.
+//!
+//! A round without a quorum ends after a timeout, and the next round begins from this server's own
+//! vote. So a vote that the others never adopt cannot block an election.
 //!
 //! The caller reports connections with [`Election::on_connected`], [`Election::on_disconnected`]
 //! and [`Election::on_unreachable`]. They show which votes can still arrive. [`links`] decides
@@ -61,7 +63,7 @@
 //!
 //! Apache's server always waits, because a voter that has not sent its vote yet might have a higher
 //! one. This server stops waiting as soon as every voter either has the same vote in this round or
-//! is unreachable. Then a higher vote is not to be expected:
+//! is unreachable or excluded. Then a higher vote is not to be expected:
 //!
 //! - A voter with the same vote has no higher vote to send. It could still receive one from a
 //!   server that this server cannot reach. Even then the chosen leader has the highest vote of a
@@ -76,47 +78,29 @@
 //!   after Apache's wait. [`ElectionEffect::SupportLost`] reports it at once, before a timeout
 //!   does.
 //!
-//! # Other differences from Apache's server
+//! An empty candidate waits longer for missing voters, because they may have the only data.
 //!
-//! To its peers, this server looks like Apache's server with fortunate timing. These rules make
-//! elections faster or prevent a useless leader:
+//! # When a server sends its vote
 //!
-//! - The server sends its current vote as soon as a link is connected.
-//! - The server sends its decision to every peer that it knows to be LOOKING. Such a peer might
-//!   repeat its own vote only a minute later.
-//! - A vote that arrived shortly before the election began counts in it, because its sender does
-//!   not repeat it soon.
-//! - The server repeats its vote after ever longer waits. The wait is short again whenever a peer
-//!   sends something different.
-//! - A settled peer may vote for this server because this server led before a restart. The vote
-//!   counts only if it names the end of this server's current log.
-//! - A settled peer that becomes LOOKING withdraws its earlier vote.
-//! - An empty candidate waits for missing voters, which may have the only data: for
-//!   [`ElectionConfig::empty_candidate_wait`], or for [`ElectionConfig::start_grace`] if such a
-//!   voter accepts connections.
-//! - A server of weight zero cannot lead. No server votes for it, not even the server itself.
-//! - To join a leader whose epoch is later than a proposed membership, the server needs no
-//!   quorum of that membership.
-//! - If this server could not follow an elected leader, it does not vote for that leader for
-//!   [`ElectionConfig::exclusion_time`]. Otherwise an unreachable server with the highest vote
-//!   would win every election.
-//! - A notification also contains the sender's membership. If this membership is newer, the server
-//!   uses it only to find the leader. Anyone who can connect to the election port can send one, so
-//!   it never makes a server the leader. It becomes active only with the leader's history. If
-//!   this server has already logged the same membership, the notification shows that it is
-//!   committed.
-//! - The server votes for another server that can lead in its own membership or in the newer one.
-//!   If one of the two gives the candidate no weight and the election stalls, the server begins the
-//!   next round.
-//! - The server enters the later round of a voter even if that voter's candidate is no voter.
-//! - A *non-voter* is a server that votes in no known membership, such as an observer. The server
-//!   answers a non-voter only while the non-voter is LOOKING, and answers repeated notifications at
-//!   a limited rate. Otherwise two servers that are non-voters to each other would answer each
-//!   other forever.
+//! Apache's server may repeat its own vote only after a minute. So this server never waits for a
+//! repetition. To its peers, it looks like Apache's server with fortunate timing.
+//!
+//! | Event | The vote goes to |
+//! |---|---|
+//! | The vote or the round changes, or a wait ends. Each wait is twice as long | all voters |
+//! | A link is connected | that voter |
+//! | A LOOKING peer may not know the vote | that peer, at a limited rate |
+//! | The election ends | all peers that are LOOKING |
+//!
+//! For the same reason, a vote that arrived shortly before an election counts in it.
+//!
+//! A notification also contains the sender's membership. ADR 11 says what a server does with it.
 
+mod eligibility;
 pub mod history_guard;
 pub mod links;
 mod peers;
+mod tally;
 mod vote;
 
 #[cfg(test)]
@@ -130,16 +114,19 @@ use core::time::Duration;
 use zk_proto::quorum::{NOTIFICATION_VERSION, Notification, ServerRole, ServerState};
 use zk_proto::{ServerId, Zxid};
 
+use crate::HistoryConflict;
 use crate::membership::{MembershipChange, MembershipEvent, MembershipState};
-use crate::quorum::Membership;
+use eligibility::EligibilityRules;
 use peers::ElectionPeers;
-use vote::ReceivedVote;
+use tally::{BallotBox, Tally, can_elect};
+use vote::Ballot;
 pub use vote::Vote;
 
 /// An elected leader that still reports LOOKING after this time is not receiving our messages.
 const LEADER_LOOKING_TIMEOUT: Duration = Duration::from_secs(1);
-/// An election makes no progress if the wait before a repeated vote has grown to this time.
-const STALLED_RESEND_WAIT: Duration = Duration::from_secs(3);
+/// How long the first round of an election may be without a quorum. The time doubles with each
+/// round that ends so, up to [`ElectionConfig::resend_max`].
+const ROUND_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// Settings of an [`Election`].
 #[derive(Debug, Clone)]
@@ -253,6 +240,9 @@ struct LookingState {
     proposal: Vote,
     resend_wait: Duration,
     resend_at: Duration,
+    round_timeout: Duration,
+    /// When the next round begins, unless a quorum has the same vote as this server.
+    round_ends_at: Duration,
     /// Since when a quorum has had the same vote as this server.
     quorum_since: Option<Duration>,
 }
@@ -316,16 +306,17 @@ impl Election {
         leader: ServerId,
         epoch: u32,
     ) -> bool {
-        let serves = |received: &ReceivedVote| {
+        let serves = |received: &Ballot| {
             // The leader's vote contains its new epoch only once it serves in it.
             received.leads_or_follows()
+                && received.conflict.is_none()
                 && received.vote.leader == leader
                 && received.vote.epoch == i64::from(epoch)
         };
         let me = self.config.me;
         membership
             .election_quorums()
-            .is_joint_quorum_by(|id| id != me && self.peers.last_vote(id).is_some_and(serves))
+            .is_joint_quorum_by(|id| id != me && self.peers.last_ballot(id).is_some_and(serves))
     }
 
     /// Begins an election in the next round. If an election is already in progress, it starts
@@ -337,6 +328,10 @@ impl Election {
         candidate: CandidateHistory,
     ) {
         self.candidate = candidate;
+        self.begin_round(membership, now, ROUND_TIMEOUT_MIN);
+    }
+
+    fn begin_round(&mut self, membership: &MembershipState, now: Duration, timeout: Duration) {
         self.excluded_leaders.retain(|_, until| now < *until);
         self.round = self.round.saturating_add(1);
         let initial_vote = self.initial_vote(membership);
@@ -345,10 +340,12 @@ impl Election {
             proposal: initial_vote,
             resend_wait: self.config.resend_min,
             resend_at: now,
+            round_timeout: timeout,
+            round_ends_at: now + timeout,
             quorum_since: None,
         });
         for kept in self.forget_old_votes(membership, now) {
-            self.adopt_if_higher(membership, &kept);
+            self.adopt_if_higher(membership, now, &kept);
         }
         self.broadcast_vote(membership, now);
         self.try_decide(membership, now);
@@ -400,33 +397,37 @@ impl Election {
         });
     }
 
-    /// Handles a notification from a peer.
+    /// Handles a notification from a peer. `conflict` is the result of the [`history_guard`].
     pub fn on_notification(
         &mut self,
         membership: &mut MembershipState,
         now: Duration,
         from: ServerId,
         notification: &Notification,
+        conflict: Option<HistoryConflict>,
     ) {
-        let received = ReceivedVote::new(now, notification);
         if from == self.config.me {
             return;
         }
-        match self.on_membership(membership, notification) {
+        let received = Ballot::new(from, notification, conflict);
+        let is_other_ensemble = conflict.is_some_and(HistoryConflict::is_other_ensemble);
+        let config = notification.config.as_deref();
+        match self.on_membership(membership, config.filter(|_| !is_other_ensemble)) {
             MembershipChange::Announced => self.broadcast_vote(membership, now),
             // The votes so far were counted against outdated quorums.
             MembershipChange::Active {
                 has_other_members: true,
             } => {
-                self.record_vote(membership, from, received);
+                self.record_ballot(membership, now, received);
                 return self.begin(membership, now, self.candidate);
             }
             _ => {}
         }
-        let Some(is_fresh) = self.record_vote(membership, from, received) else {
+        let Some(is_fresh) = self.record_ballot(membership, now, received) else {
             return;
         };
         if !membership.election_quorums().is_voter(from) {
+            // Two settled servers that are no voters to each other would answer each other forever.
             if received.is_looking() {
                 self.answer_vote(membership, now, from, is_fresh);
             }
@@ -438,16 +439,14 @@ impl Election {
                 if received.is_looking() {
                     self.answer_vote(membership, now, from, is_fresh);
                 }
-                self.check_support(membership, from, &received);
+                self.check_support(membership, now, &received);
             }
             ElectionPhase::Looking(looking) => {
                 if is_fresh {
                     looking.resend_soon(now, self.config.resend_min);
                 }
                 if received.is_looking() {
-                    self.on_looking_vote(membership, now, from, &received, is_fresh);
-                } else if received.leads_or_follows() {
-                    self.on_settled_vote(membership, &received);
+                    self.on_looking_vote(membership, now, &received, is_fresh);
                 }
                 self.try_decide(membership, now);
             }
@@ -494,30 +493,23 @@ impl Election {
         }
     }
 
-    /// Does what is due: repeats the vote or ends the election. If an exclusion ends during an
-    /// election, begins the next round, so that the excluded server can win again.
+    /// Does what is due: ends the election, begins the next round, or repeats the vote.
     pub fn on_tick(&mut self, membership: &MembershipState, now: Duration) {
-        let is_over = self.excluded_leaders.values().any(|&until| until <= now);
-        if matches!(self.phase, ElectionPhase::Looking(_)) && is_over {
-            self.begin(membership, now, self.candidate);
-        }
         self.try_decide(membership, now);
+        let exclusion_ends_at = self.excluded_leaders.values().min().copied();
         let ElectionPhase::Looking(looking) = &mut self.phase else {
             return;
         };
-        if looking.resend_at <= now {
-            let wait = (looking.resend_wait * 2).min(self.config.resend_max);
-            // Other voters may never adopt a vote for a server that cannot lead in some membership.
-            // Only the next round frees this server from such a vote.
-            let (quorums, leader) = (membership.election_quorums(), looking.proposal.leader);
-            let is_disputed = !quorums.active().can_lead(leader)
-                || quorums.announced().is_some_and(|it| !it.can_lead(leader));
-            let is_stalled = wait >= STALLED_RESEND_WAIT.min(self.config.resend_max);
-            if is_disputed && is_stalled && looking.proposal != looking.initial_vote {
-                return self.begin(membership, now, self.candidate);
-            }
-            looking.resend_wait = wait;
-            looking.resend_at = now + wait;
+        let wait_max = self.config.resend_max;
+        if exclusion_ends_at.is_some_and(|at| at <= now) {
+            // This server has ignored votes that count from now on.
+            self.begin_round(membership, now, ROUND_TIMEOUT_MIN);
+        } else if looking.quorum_since.is_none() && looking.round_ends_at <= now {
+            let timeout = (looking.round_timeout * 2).min(wait_max.max(ROUND_TIMEOUT_MIN));
+            self.begin_round(membership, now, timeout);
+        } else if looking.resend_at <= now {
+            looking.resend_wait = (looking.resend_wait * 2).min(wait_max);
+            looking.resend_at = now + looking.resend_wait;
             self.send_to_voters(membership);
         }
     }
@@ -528,12 +520,14 @@ impl Election {
         let ElectionPhase::Looking(looking) = &self.phase else {
             return None;
         };
-        let decided = looking
-            .quorum_since
-            .map(|since| self.decision_deadline(membership, looking, since));
-        let excluded = self.excluded_leaders.values().min().copied();
-        let due = [Some(looking.resend_at), decided, excluded];
-        due.into_iter().flatten().min()
+        let round_ends_at = match looking.quorum_since {
+            Some(since) => self.decision_deadline(membership, looking, since),
+            None => looking.round_ends_at,
+        };
+        let exclusion_ends = self.excluded_leaders.values().copied();
+        exclusion_ends
+            .chain([looking.resend_at, round_ends_at])
+            .min()
     }
 
     /// Takes the actions that have accumulated since the last call.
@@ -602,23 +596,19 @@ impl Election {
     /// - It arrived a moment ago.
     /// - It belongs to this round or a later one, and the peer is still linked. Apache's server
     ///   does not answer a lower vote of its own round.
-    fn forget_old_votes(
-        &mut self,
-        membership: &MembershipState,
-        now: Duration,
-    ) -> Vec<ReceivedVote> {
+    fn forget_old_votes(&mut self, membership: &MembershipState, now: Duration) -> Vec<Ballot> {
         let quorums = membership.election_quorums();
         let oldest = now.saturating_sub(self.config.resend_min);
         let round = self.round;
         let mut kept = Vec::new();
         for (id, peer) in self.peers.iter_mut() {
             peer.answered_at = None;
-            let is_ahead = |received: &ReceivedVote| peer.is_linked && received.round >= round;
-            peer.last_vote = (peer.last_vote).filter(|received| {
-                received.is_looking() && (received.received_at >= oldest || is_ahead(received))
-            });
+            let is_ahead = |received: &Ballot| peer.is_linked && received.round >= round;
+            let is_recent = peer.received_at >= oldest;
+            peer.last_ballot = (peer.last_ballot)
+                .filter(|received| received.is_looking() && (is_recent || is_ahead(received)));
             if quorums.is_voter(id) {
-                kept.extend(peer.last_vote);
+                kept.extend(peer.last_ballot);
             }
         }
         self.peers.remove_silent_non_voters(quorums.voters());
@@ -630,9 +620,9 @@ impl Election {
     fn on_membership(
         &mut self,
         membership: &mut MembershipState,
-        notification: &Notification,
+        config: Option<&str>,
     ) -> MembershipChange {
-        let (ElectionPhase::Looking(_), Some(text)) = (&self.phase, &notification.config) else {
+        let (ElectionPhase::Looking(_), Some(text)) = (&self.phase, config) else {
             return MembershipChange::None;
         };
         let change = membership.on(MembershipEvent::SeenInVote(text));
@@ -642,54 +632,36 @@ impl Election {
         change
     }
 
-    /// Whether the voters for which `is_in` holds let this server join a leader, although this
-    /// server's memberships may be outdated. Such a quorum counts only once that leader reports
-    /// LEADING. A follower excludes a candidate that stays LOOKING, even if the candidate only
-    /// waits for other voters.
-    ///
-    /// A quorum of the announced membership is enough. So is a quorum of the active one, if the
-    /// leader has a later epoch than the proposal: its history may have dropped the proposal.
-    /// Incomplete voters can complete each quorum, as they do for the leader.
-    fn has_quorum_to_join(
-        &self,
-        membership: &MembershipState,
-        vote: &Vote,
-        is_in: impl Fn(ServerId) -> bool,
-    ) -> bool {
-        let quorums = membership.election_quorums();
-        let is_later = |reconfig: Zxid| vote.epoch > i64::from(reconfig.epoch());
-        let may_be_dropped = membership.proposed_reconfig().is_some_and(is_later);
-        let can_elect = |voters: &Membership| self.peers.can_elect_in(voters, vote, &is_in);
-        vote.leader != self.config.me
-            && (self.peers.can_elect(quorums, vote, &is_in)
-                || quorums.announced().is_some_and(can_elect)
-                || may_be_dropped && can_elect(quorums.active()))
+    fn eligibility_rules<'a>(&'a self, membership: &'a MembershipState) -> EligibilityRules<'a> {
+        EligibilityRules {
+            me: self.config.me,
+            quorums: membership.election_quorums(),
+            excluded: &self.excluded_leaders,
+        }
     }
 
-    /// Whether this server may vote for `leader`. For another server, the announced membership is
-    /// enough, because this server's own membership may be outdated.
-    fn is_candidate(&self, membership: &MembershipState, leader: ServerId) -> bool {
-        let quorums = membership.election_quorums();
-        let announced = quorums.announced().filter(|_| leader != self.config.me);
-        quorums.can_lead(leader) || announced.is_some_and(|it| it.can_lead(leader))
+    /// The ballot of this server with this vote, in the present round.
+    const fn own_ballot(&self, vote: Vote) -> Ballot {
+        Ballot::looking(self.config.me, vote, self.round)
     }
 
-    /// Stores a peer's newest notification. Returns whether it differs from the one before. Returns
+    /// Stores a peer's newest ballot. Returns whether it differs from the one before. Returns
     /// `None` without storing it if there are too many non-voters.
-    fn record_vote(
+    fn record_ballot(
         &mut self,
         membership: &MembershipState,
-        from: ServerId,
-        received: ReceivedVote,
+        now: Duration,
+        received: Ballot,
     ) -> Option<bool> {
-        let quorums = membership.election_quorums();
+        let (quorums, from) = (membership.election_quorums(), received.sender);
         let peer = if quorums.is_voter(from) {
             self.peers.voter_mut(from)
         } else {
             self.peers.non_voter_mut(from, quorums.voters())?
         };
-        let before = peer.last_vote.replace(received);
-        let is_fresh = before.is_none_or(|before| !before.has_same_content(&received));
+        let is_fresh = peer.last_ballot != Some(received);
+        peer.last_ballot = Some(received);
+        peer.received_at = now;
         if is_fresh {
             peer.answered_at = None;
         }
@@ -700,17 +672,17 @@ impl Election {
     }
 
     /// Handles the vote of another voter that is LOOKING. Adopts a higher vote or a later round,
-    /// and answers a vote of an earlier round. Answers a lower vote only if the peer may have
+    /// and answers a vote of an earlier round. Answers another vote only if the peer may have
     /// missed this server's vote, because the peer was still settled or its link broke.
     fn on_looking_vote(
         &mut self,
         membership: &MembershipState,
         now: Duration,
-        from: ServerId,
-        received: &ReceivedVote,
+        received: &Ballot,
         is_fresh: bool,
     ) {
-        if self.adopt_if_higher(membership, received) {
+        let from = received.sender;
+        if self.adopt_if_higher(membership, now, received) {
             self.broadcast_vote(membership, now);
             return;
         }
@@ -718,12 +690,9 @@ impl Election {
             self.answer_vote(membership, now, from, is_fresh);
             return;
         }
-        let ElectionPhase::Looking(looking) = &self.phase else {
-            return;
-        };
-        let is_below = self.supersedes(membership, &looking.proposal, &received.vote);
+        let has_other_vote = self.vote() != Some(received.vote);
         let knows = self.peers.get(from).is_some_and(|peer| peer.knows_proposal);
-        if is_below && !knows {
+        if has_other_vote && !knows {
             self.send_vote(membership, from);
         }
     }
@@ -731,34 +700,38 @@ impl Election {
     /// Adopts a vote if it is higher than the proposal. If the vote belongs to a later round, this
     /// server enters that round, where its proposal starts again from its first vote. Returns
     /// whether the proposal or the round changed, so that the caller must send it.
-    fn adopt_if_higher(&mut self, membership: &MembershipState, received: &ReceivedVote) -> bool {
+    fn adopt_if_higher(
+        &mut self,
+        membership: &MembershipState,
+        now: Duration,
+        received: &Ballot,
+    ) -> bool {
         let ElectionPhase::Looking(looking) = &self.phase else {
             return false;
         };
-        // A server whose vote is void may have lost its data, and must not help to elect a leader.
-        // So other servers do not adopt its vote, and it does not adopt theirs.
-        let is_void = received.vote.is_void() || looking.initial_vote.is_void();
+        let rules = self.eligibility_rules(membership);
+        let is_ignored = (rules.check(received)).is_err_and(|reason| !reason.has_valid_round());
         // Other servers do not adopt the round of a server that votes for nobody. So while this
         // server votes for nobody, it adopts their round, even an earlier one.
         let is_behind = received.round < self.round && looking.proposal != Vote::NONE;
-        // A voter that has missed a reconfig may vote for a removed server. That vote never wins,
-        // but its round counts. Otherwise the voter would ignore all votes of this server.
-        if is_void || is_behind || received.vote == Vote::NONE {
+        // A server that may have lost its data must not help to elect a leader.
+        if is_ignored || is_behind || looking.initial_vote.is_void() {
             return false;
         }
-        let before = if received.round == self.round {
-            looking.proposal
-        } else {
+        let is_other_round = received.round != self.round;
+        let before = if is_other_round {
             looking.initial_vote
+        } else {
+            looking.proposal
         };
-        let is_above = self.supersedes(membership, &received.vote, &before);
+        let is_above = rules.supersedes(received, &self.own_ballot(before));
         if received.round <= self.round && !is_above {
             return false;
         }
         // Once a quorum agrees, only a higher vote ends the agreement. A later round alone does
         // not. Apache's server does the same.
-        if self.has_quorum_for_proposal(membership, looking)
-            && !self.supersedes(membership, &received.vote, &looking.proposal)
+        if matches!(self.tally(membership, looking), Tally::Elect { .. })
+            && !rules.supersedes(received, &self.own_ballot(looking.proposal))
         {
             return false;
         }
@@ -766,146 +739,60 @@ impl Election {
         if let ElectionPhase::Looking(looking) = &mut self.phase {
             looking.proposal = if is_above { received.vote } else { before };
             looking.quorum_since = None;
+            if is_other_round {
+                looking.round_ends_at = now + looking.round_timeout;
+            }
         }
         true
-    }
-
-    /// Whether `vote` wins against `before` (`totalOrderPredicate`). A vote for a server that is
-    /// excluded or has weight zero never wins.
-    fn supersedes(&self, membership: &MembershipState, vote: &Vote, before: &Vote) -> bool {
-        let may_win = |vote: &Vote| {
-            self.is_candidate(membership, vote.leader) && !self.is_excluded(vote.leader)
-        };
-        may_win(vote) && (!may_win(before) || vote.is_higher_than(before))
     }
 
     fn is_excluded(&self, leader: ServerId) -> bool {
         self.excluded_leaders.contains_key(&leader)
     }
 
-    /// Handles the vote of a settled voter. This server joins that voter's leader if a quorum
-    /// follows the leader, this server included.
-    ///
-    /// The server tries two counts. The first counts LOOKING and settled servers of the current
-    /// round, and needs a quorum of both memberships during a reconfig. If that fails, the second
-    /// counts settled servers of any round, and needs a quorum of either membership. The other
-    /// membership may lack a quorum until this server joins.
-    fn on_settled_vote(&mut self, membership: &MembershipState, received: &ReceivedVote) {
-        let quorums = membership.election_quorums();
-        let ElectionPhase::Looking(looking) = &self.phase else {
-            return;
+    fn tally(&self, membership: &MembershipState, looking: &LookingState) -> Tally {
+        let ballot_box = BallotBox {
+            rules: self.eligibility_rules(membership),
+            own: self.own_ballot(looking.proposal),
+            initial_vote: looking.initial_vote,
+            peers: &self.peers,
         };
-        if !quorums.is_voter(received.vote.leader) || self.is_excluded(received.vote.leader) {
-            return;
-        }
-        let in_round = |id: ServerId| match self.peers.last_vote(id) {
-            _ if id == self.config.me => looking.proposal == received.vote,
-            other => other.is_some_and(|other| other.agrees_in_round(received)),
-        };
-        let settled = |id: ServerId| match self.peers.last_vote(id) {
-            _ if id == self.config.me => received.vote.leader != id,
-            other => other.is_some_and(|other| other.agrees_in_any_round(received)),
-        };
-        let supporters: BTreeSet<ServerId> = if received.round == self.round
-            && (quorums.is_joint_quorum_by(in_round)
-                || self.has_quorum_to_join(membership, &received.vote, in_round))
-            && self.is_leader_confirmed(looking, received, |leader| leader.round == self.round)
-        {
-            filter_voters(membership, in_round)
-        } else if (quorums.is_either_quorum_by(settled)
-            || self.has_quorum_to_join(membership, &received.vote, settled))
-            && self.is_leader_confirmed(looking, received, |_| true)
-        {
-            filter_voters(membership, settled)
-        } else {
-            return;
-        };
-        self.round = received.round;
-        self.decide_leader(membership, received.received_at, received.vote, supporters);
+        ballot_box.tally()
     }
 
-    /// Whether the leader that the settled peer's vote `received` names really leads
-    /// (`checkLeader`). The votes of its followers do not prove that: they still name a leader that
-    /// has just crashed.
-    ///
-    /// - If the leader is another server, its own last notification must report LEADING, and
-    ///   `counts` must accept that notification.
-    /// - If the leader is this server, it must be able to lead. The vote must also belong to this
-    ///   round and name the end of this server's log. Any other vote is left from an earlier
-    ///   election, for example from before a restart of this server.
-    fn is_leader_confirmed(
-        &self,
-        looking: &LookingState,
-        received: &ReceivedVote,
-        counts: impl Fn(&ReceivedVote) -> bool,
-    ) -> bool {
-        if received.vote.leader != self.config.me {
-            let leader = self.peers.last_vote(received.vote.leader);
-            return leader
-                .is_some_and(|leader| leader.state == ServerState::Leading && counts(leader));
-        }
-        let own = &looking.initial_vote;
-        let is_own_log = received.vote.zxid == own.zxid
-            && (received.version == 0 || received.vote.epoch == own.epoch);
-        own.leader == self.config.me && is_own_log && received.round == self.round
-    }
-
-    /// Ends the election if a quorum agrees and need not wait any longer.
+    /// Counts the votes, and ends the election if it need not wait any longer.
     fn try_decide(&mut self, membership: &MembershipState, now: Duration) {
         let ElectionPhase::Looking(looking) = &self.phase else {
             return;
         };
-        let proposal = looking.proposal;
-        let is_agreed_on = self.has_quorum_for_proposal(membership, looking);
-        let since = is_agreed_on.then(|| looking.quorum_since.unwrap_or(now));
-        if since.is_some_and(|since| self.decision_deadline(membership, looking, since) <= now) {
-            let supporters = filter_voters(membership, |id| {
-                self.supports_proposal(membership, id, &proposal)
-            });
-            self.decide_leader(membership, now, proposal, supporters);
-        } else if let ElectionPhase::Looking(looking) = &mut self.phase {
-            looking.quorum_since = since;
+        let quorum_since = match self.tally(membership, looking) {
+            Tally::Pending => None,
+            Tally::Elect { supporters } => {
+                let since = looking.quorum_since.unwrap_or(now);
+                if self.decision_deadline(membership, looking, since) <= now {
+                    return self.decide_leader(membership, now, looking.proposal, supporters);
+                }
+                Some(since)
+            }
+            Tally::Join {
+                vote,
+                round,
+                supporters,
+            } => {
+                self.round = round;
+                return self.decide_leader(membership, now, vote, supporters);
+            }
+        };
+        if let ElectionPhase::Looking(looking) = &mut self.phase {
+            looking.quorum_since = quorum_since;
         }
-    }
-
-    /// Whether a quorum has the same vote as this server. Never true if this server's first vote is
-    /// void, because the quorum would include this server.
-    fn has_quorum_for_proposal(
-        &self,
-        membership: &MembershipState,
-        looking: &LookingState,
-    ) -> bool {
-        let quorums = membership.election_quorums();
-        let proposal = &looking.proposal;
-        let is_supporter = |id| self.supports_proposal(membership, id, proposal);
-        !looking.initial_vote.is_void()
-            && self.is_candidate(membership, proposal.leader)
-            && self.peers.can_elect(quorums, proposal, is_supporter)
-    }
-
-    /// Whether server `id` votes for `proposal` in the current round. `proposal` must be this
-    /// server's vote, so this server always counts.
-    ///
-    /// An OBSERVING server counts only if it is a future voter. It may have missed the reconfig,
-    /// and the future voters may have no quorum without it.
-    fn supports_proposal(
-        &self,
-        membership: &MembershipState,
-        id: ServerId,
-        proposal: &Vote,
-    ) -> bool {
-        let received = self.peers.last_vote(id).filter(|received| {
-            received.state != ServerState::Observing
-                || !membership.election_quorums().active().is_voter(id)
-        });
-        id == self.config.me
-            || received.is_some_and(|received| received.supports(proposal, self.round))
     }
 
     /// When the election ends, if a quorum has had the same vote since `since`.
     ///
-    /// The election ends as soon as all voters without this vote are unreachable, and at the latest
-    /// after `finalize_wait`. If the chosen leader is unreachable, this server waits the full time.
+    /// The election ends as soon as all voters without this vote are unreachable or excluded, and
+    /// at the latest after `finalize_wait`. If the chosen leader is unreachable, this server waits
+    /// the full time.
     fn decision_deadline(
         &self,
         membership: &MembershipState,
@@ -923,8 +810,12 @@ impl Election {
         if absent_from(proposal.leader).is_some() {
             return waited;
         }
-        let missing = membership.election_quorums().voters().iter().copied();
-        let missing = missing.filter(|&id| !self.supports_proposal(membership, id, proposal));
+        let own = self.own_ballot(*proposal);
+        let has_voted =
+            |id| (self.peers.last_ballot(id)).is_some_and(|peer| peer.has_vote_of(&own));
+        let voters = membership.election_quorums().voters().iter().copied();
+        let missing =
+            voters.filter(|&id| id != own.sender && !has_voted(id) && !self.is_excluded(id));
         let all_absent = missing
             .map(absent_from)
             .try_fold(since, |latest, from| from.map(|from| from.max(latest)));
@@ -935,7 +826,7 @@ impl Election {
     fn wait_for_voters_with_data(&self, membership: &MembershipState) -> Option<Duration> {
         let voters = membership.election_quorums().voters().iter().copied();
         let missing =
-            voters.filter(|&id| id != self.config.me && self.peers.last_vote(id).is_none());
+            voters.filter(|&id| id != self.config.me && self.peers.last_ballot(id).is_none());
         let waits = missing.map(|id| match self.peers.get(id) {
             Some(peer) if peer.was_never_reachable() => self.config.empty_candidate_wait,
             _ => self.config.start_grace,
@@ -953,7 +844,7 @@ impl Election {
     ) {
         let state = self.state_under_leader(membership, vote.leader);
         assert!(
-            state != ServerState::Leading || self.is_candidate(membership, self.config.me),
+            state != ServerState::Leading || membership.election_quorums().can_lead(vote.leader),
             "a server of weight zero must not lead: {vote:?}"
         );
         let round = self.round;
@@ -972,9 +863,9 @@ impl Election {
             round,
             supporters,
         }));
-        let is_looking = |received: &ReceivedVote| received.is_looking();
+        let is_looking = |received: &Ballot| received.is_looking();
         let looking = self.peers.iter();
-        let looking = looking.filter(|(_, peer)| peer.last_vote.as_ref().is_some_and(is_looking));
+        let looking = looking.filter(|(_, peer)| peer.last_ballot.as_ref().is_some_and(is_looking));
         let looking: Vec<ServerId> = looking.map(|(id, _)| id).collect();
         for id in looking {
             self.send_vote(membership, id);
@@ -983,35 +874,32 @@ impl Election {
 
     /// Checks whether the election's result still holds before the new epoch has begun. A leader
     /// needs the votes of a quorum. A follower needs a leader that does not look for another one.
-    fn check_support(
-        &mut self,
-        membership: &MembershipState,
-        from: ServerId,
-        received: &ReceivedVote,
-    ) {
+    fn check_support(&mut self, membership: &MembershipState, now: Duration, received: &Ballot) {
         let ElectionPhase::Settled(settled) = &mut self.phase else {
             return;
         };
         if settled.is_synced || settled.has_lost_support {
             return;
         }
-        let me = self.config.me;
+        let from = received.sender;
+        let names_leader =
+            received.conflict.is_none() && received.vote.leader == settled.vote.leader;
         let has_lost_support = if settled.state == ServerState::Leading {
-            if received.vote.leader == me {
+            if names_leader {
                 settled.supporters.insert(from);
             } else {
                 settled.supporters.remove(&from);
             }
-            let is_supporter = |id| id == me || settled.supporters.contains(&id);
-            let quorums = membership.election_quorums();
-            !self.peers.can_elect(quorums, &settled.vote, is_supporter)
+            let mut memberships = membership.election_quorums().active_and_proposed();
+            !memberships
+                .all(|voters| can_elect(voters, &self.peers, &settled.vote, &settled.supporters))
         } else {
             // The leader may still be LOOKING for a moment, because it has not counted the quorum
             // of this round yet.
             let may_not_know = received.round == settled.round
-                && received.received_at < settled.decided_at + LEADER_LOOKING_TIMEOUT;
-            let leads_still = received.vote.leader == from
-                && (received.state == ServerState::Leading || may_not_know);
+                && now < settled.decided_at + LEADER_LOOKING_TIMEOUT;
+            let leads_still =
+                names_leader && (received.state == ServerState::Leading || may_not_know);
             from == settled.vote.leader && !leads_still
         };
         if has_lost_support {
@@ -1099,12 +987,4 @@ impl LookingState {
         self.resend_wait = wait;
         self.resend_at = self.resend_at.min(now + wait);
     }
-}
-
-fn filter_voters(
-    membership: &MembershipState,
-    is_in: impl Fn(ServerId) -> bool,
-) -> BTreeSet<ServerId> {
-    let voters = membership.election_quorums().voters().iter().copied();
-    voters.filter(|&id| is_in(id)).collect()
 }

@@ -5,8 +5,7 @@ use core::time::Duration;
 
 use zk_proto::ServerId;
 
-use super::vote::{ReceivedVote, Vote};
-use crate::quorum::{Membership, Quorums};
+use super::vote::Ballot;
 
 /// How many non-voters (servers that vote in no known membership) an election remembers. It does
 /// not answer any others.
@@ -16,7 +15,9 @@ pub(super) const NON_VOTERS_MAX: usize = 1_024;
 #[derive(Debug, Default)]
 pub(super) struct ElectionPeer {
     /// The server's last notification, received in this election or just before it.
-    pub(super) last_vote: Option<ReceivedVote>,
+    pub(super) last_ballot: Option<Ballot>,
+    /// When that notification arrived.
+    pub(super) received_at: Duration,
     /// When this server last answered that notification on the current link.
     pub(super) answered_at: Option<Duration>,
     /// Whether this server sent its current vote while the peer was LOOKING.
@@ -69,34 +70,8 @@ impl ElectionPeers {
         self.by_id.get(&id)
     }
 
-    pub(super) fn last_vote(&self, id: ServerId) -> Option<&ReceivedVote> {
-        self.get(id)?.last_vote.as_ref()
-    }
-
-    /// Whether the supporters of `vote` can elect its candidate in the active and the proposed
-    /// membership.
-    pub(super) fn can_elect(
-        &self,
-        quorums: &Quorums,
-        vote: &Vote,
-        is_supporter: impl Fn(ServerId) -> bool,
-    ) -> bool {
-        let mut memberships = quorums.active_and_proposed();
-        memberships.all(|voters| self.can_elect_in(voters, vote, &is_supporter))
-    }
-
-    /// Whether the supporters of `vote` can elect its candidate in one membership. Incomplete
-    /// voters do not vote, but they can complete a quorum, because they will copy the candidate's
-    /// data. An empty candidate may have lost its data too.
-    pub(super) fn can_elect_in(
-        &self,
-        voters: &Membership,
-        vote: &Vote,
-        is_supporter: impl Fn(ServerId) -> bool,
-    ) -> bool {
-        let will_copy =
-            |id| !vote.is_empty() && self.last_vote(id).is_some_and(|last| last.is_incomplete);
-        voters.can_begin_epoch(|id| is_supporter(id) || will_copy(id), &is_supporter)
+    pub(super) fn last_ballot(&self, id: ServerId) -> Option<&Ballot> {
+        self.get(id)?.last_ballot.as_ref()
     }
 
     pub(super) fn get_mut(&mut self, id: ServerId) -> Option<&mut ElectionPeer> {
@@ -126,7 +101,7 @@ impl ElectionPeers {
 
     /// Forgets the non-voters without a notification, such as the voters of an earlier membership.
     pub(super) fn remove_silent_non_voters(&mut self, voters: &BTreeSet<ServerId>) {
-        (self.by_id).retain(|id, peer| voters.contains(id) || peer.last_vote.is_some());
+        (self.by_id).retain(|id, peer| voters.contains(id) || peer.last_ballot.is_some());
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (ServerId, &ElectionPeer)> {

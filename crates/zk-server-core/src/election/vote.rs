@@ -1,10 +1,10 @@
 //! Votes: how they are ordered, and when two of them support the same leader (`Vote.java`,
 //! `totalOrderPredicate`).
 
-use core::time::Duration;
-
-use zk_proto::quorum::{Notification, ServerState};
+use zk_proto::quorum::{NOTIFICATION_VERSION, Notification, ServerState};
 use zk_proto::{ServerId, Zxid};
+
+use crate::HistoryConflict;
 
 /// A vote: the server that should lead, and the end of its log.
 ///
@@ -46,22 +46,26 @@ impl Vote {
     }
 }
 
-/// The newest notification of a peer, without its membership.
+/// A server's vote with its state and its round: a notification without its membership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ReceivedVote {
-    pub(super) received_at: Duration,
+pub(super) struct Ballot {
+    pub(super) sender: ServerId,
     pub(super) state: ServerState,
     pub(super) vote: Vote,
     pub(super) round: i64,
     pub(super) version: i32,
-    /// Whether the sender may have lost its data, and waits to copy it from a leader.
-    pub(super) is_incomplete: bool,
+    /// The result of the [guard](super::history_guard) for this vote.
+    pub(super) conflict: Option<HistoryConflict>,
 }
 
-impl ReceivedVote {
-    pub(super) fn new(received_at: Duration, notification: &Notification) -> Self {
+impl Ballot {
+    pub(super) fn new(
+        sender: ServerId,
+        notification: &Notification,
+        conflict: Option<HistoryConflict>,
+    ) -> Self {
         Self {
-            received_at,
+            sender,
             state: notification.state,
             vote: Vote {
                 leader: notification.leader,
@@ -70,22 +74,25 @@ impl ReceivedVote {
             },
             round: notification.round,
             version: notification.version,
-            is_incomplete: (notification.history.as_ref())
-                .is_some_and(|report| report.status.is_incomplete),
+            conflict,
         }
     }
 
-    /// Whether two notifications have the same content, whenever they arrived.
-    pub(super) fn has_same_content(&self, other: &Self) -> bool {
-        let content = |received: &Self| {
-            (
-                received.state,
-                received.vote,
-                received.round,
-                received.version,
-            )
-        };
-        content(self) == content(other)
+    /// The ballot of one of our servers that is LOOKING.
+    pub(super) const fn looking(sender: ServerId, vote: Vote, round: i64) -> Self {
+        Self {
+            sender,
+            state: ServerState::Looking,
+            vote,
+            round,
+            version: NOTIFICATION_VERSION,
+            conflict: None,
+        }
+    }
+
+    /// Whether the sender may have lost its data, and waits to copy it from a leader.
+    pub(super) fn is_incomplete(&self) -> bool {
+        matches!(self.conflict, Some(HistoryConflict::LostData(_)))
     }
 
     pub(super) fn is_looking(&self) -> bool {
@@ -98,12 +105,17 @@ impl ReceivedVote {
         matches!(self.state, ServerState::Following | ServerState::Leading)
     }
 
-    /// Whether this notification supports `candidate` in the election of `round`.
-    pub(super) fn supports(&self, candidate: &Vote, round: i64) -> bool {
-        self.round == round && self.vote == *candidate && !self.vote.is_void()
+    /// Whether both ballots have the same vote in the same round.
+    pub(super) fn has_vote_of(&self, other: &Self) -> bool {
+        (self.vote, self.round) == (other.vote, other.round)
     }
 
-    /// Whether this notification supports the leader that a settled peer names, in the same round
+    /// Whether this ballot supports the leader that a settled peer names.
+    pub(super) fn agrees_with(&self, settled: &Self) -> bool {
+        self.agrees_in_round(settled) || self.agrees_in_any_round(settled)
+    }
+
+    /// Whether this ballot supports the leader that a settled peer names, in the same round
     /// (`recvset`).
     ///
     /// The vote of a LOOKING server must be equal in all parts. Votes of settled servers must name
@@ -114,17 +126,17 @@ impl ReceivedVote {
             return false;
         }
         if self.is_looking() {
-            return self.vote == settled.vote && !self.vote.is_void();
+            return self.vote == settled.vote;
         }
         self.vote.leader == settled.vote.leader
             && (settled.version > 0 || self.vote.epoch == settled.vote.epoch)
     }
 
-    /// Whether this notification supports the leader that a settled peer names, in any round
+    /// Whether this ballot supports the leader that a settled peer names, in any round
     /// (`outofelection`). The leader and the epoch must be equal. Zxid and round do not matter:
     /// they depend on when a server joined the leader (ZOOKEEPER-1805). The epoch does not matter
     /// either if only one of the two notifications has a version (ZOOKEEPER-1732).
-    pub(super) fn agrees_in_any_round(&self, settled: &Self) -> bool {
+    fn agrees_in_any_round(&self, settled: &Self) -> bool {
         self.leads_or_follows()
             && self.vote.leader == settled.vote.leader
             && ((self.version > 0) != (settled.version > 0)
@@ -144,15 +156,14 @@ mod tests {
         }
     }
 
-    fn received_vote(state: ServerState, vote: Vote, round: i64, version: i32) -> ReceivedVote {
-        let received_at = Duration::ZERO;
-        ReceivedVote {
-            received_at,
+    fn ballot(state: ServerState, vote: Vote, round: i64, version: i32) -> Ballot {
+        Ballot {
+            sender: ServerId(2),
             state,
             vote,
             round,
             version,
-            is_incomplete: false,
+            conflict: None,
         }
     }
 
@@ -185,14 +196,15 @@ mod tests {
             (ServerState::Looking, candidate, 6, false),
             (ServerState::Looking, vote(3, 5, 1), 7, false),
         ] {
-            let other = received_vote(state, vote, round, 2);
-            assert_eq!(other.supports(&candidate, 7), supports, "{other:?}");
+            let other = ballot(state, vote, round, 2);
+            let own = Ballot::looking(ServerId(1), candidate, 7);
+            assert_eq!(other.has_vote_of(&own), supports, "{other:?}");
         }
     }
 
     #[test]
     fn votes_of_settled_peers_agree_whatever_their_zxid_and_round() {
-        let leading = received_vote(ServerState::Leading, vote(3, 5, 2), 7, 2);
+        let leading = ballot(ServerState::Leading, vote(3, 5, 2), 7, 2);
         for (state, vote, round, version, agrees) in [
             (ServerState::Following, vote(3, 5, 2), 7, 2, true),
             (ServerState::Following, vote(3, 4, 2), 9, 2, true),
@@ -202,17 +214,17 @@ mod tests {
             (ServerState::Looking, vote(3, 5, 2), 7, 2, false),
             (ServerState::Observing, vote(3, 5, 2), 7, 2, false),
         ] {
-            let other = received_vote(state, vote, round, version);
+            let other = ballot(state, vote, round, version);
             assert_eq!(other.agrees_in_any_round(&leading), agrees, "{other:?}");
         }
-        let old = received_vote(ServerState::Leading, vote(3, 5, 2), 7, 0);
-        let older = received_vote(ServerState::Following, vote(3, 5, 1), 7, 0);
+        let old = ballot(ServerState::Leading, vote(3, 5, 2), 7, 0);
+        let older = ballot(ServerState::Following, vote(3, 5, 1), 7, 0);
         assert!(!older.agrees_in_any_round(&old));
     }
 
     #[test]
     fn a_looking_vote_of_the_same_round_must_match_in_all_fields() {
-        let leading = received_vote(ServerState::Leading, vote(3, 5, 2), 7, 2);
+        let leading = ballot(ServerState::Leading, vote(3, 5, 2), 7, 2);
         for (state, vote, round, agrees) in [
             (ServerState::Looking, vote(3, 5, 2), 7, true),
             (ServerState::Looking, vote(3, 4, 2), 7, false),
@@ -222,11 +234,11 @@ mod tests {
             (ServerState::Following, vote(2, 5, 2), 7, false),
             (ServerState::Observing, vote(3, 5, 2), 7, false),
         ] {
-            let other = received_vote(state, vote, round, 2);
+            let other = ballot(state, vote, round, 2);
             assert_eq!(other.agrees_in_round(&leading), agrees, "{other:?}");
         }
-        let unversioned = received_vote(ServerState::Leading, vote(3, 5, 2), 7, 0);
-        let follower = received_vote(ServerState::Following, vote(3, 5, 1), 7, 2);
+        let unversioned = ballot(ServerState::Leading, vote(3, 5, 2), 7, 0);
+        let follower = ballot(ServerState::Following, vote(3, 5, 1), 7, 2);
         assert!(!follower.agrees_in_round(&unversioned));
     }
 }

@@ -324,7 +324,7 @@ impl QuorumPeer {
         let monotonic = now.monotonic;
         match (input, &mut self.role) {
             (QuorumInput::Vote { from, notification }, _) => {
-                self.on_vote(replica, from, notification, now)
+                self.on_vote(replica, from, &notification, now)
             }
             (QuorumInput::VoterConnected(peer), _) => {
                 self.election
@@ -453,7 +453,7 @@ impl QuorumPeer {
         &mut self,
         replica: &mut Replica,
         from: ServerId,
-        vote: Notification,
+        vote: &Notification,
         now: InputTime,
     ) {
         (self.state).record_server_kind(from, vote.history.is_some());
@@ -461,19 +461,19 @@ impl QuorumPeer {
         let has_same_leader =
             vote.state != ServerState::Looking && self.leader() == Some(vote.leader);
         let is_voter = self.state.membership.election_quorums().is_voter(from);
-        if is_voter && !has_same_leader && self.state.own_history().may_be_lost(&vote) {
+        if is_voter && !has_same_leader && self.state.own_history().may_be_lost(vote) {
             self.state.mark_incomplete(replica);
             self.leave_role(LeaveReason::DataMissing, replica, now);
         }
         let own = self.state.own_history();
         let membership = &mut self.state.membership;
-        let filtered = self.guard.filter_vote(&own, membership, from, vote);
-        if let Some(conflict) = filtered.new_conflict {
+        let verdict = self.guard.check_vote(&own, membership, from, vote);
+        if let Some(conflict) = verdict.conflict.filter(|_| verdict.is_new) {
             let warning = QuorumEffect::Warn(QuorumWarning::VoteIgnored(conflict));
             replica.effects.push(Effect::Quorum(warning));
         }
         self.election
-            .on_notification(membership, now.monotonic, from, &filtered.vote);
+            .on_notification(membership, now.monotonic, from, vote, verdict.conflict);
     }
 
     fn on_role_result(&mut self, result: RoleResult, replica: &mut Replica, now: InputTime) {

@@ -3,3 +3,4 @@
 mod links;
 mod rules;
 mod script;
+mod tally;

@@ -37,7 +37,7 @@ fn commit_by_vote(election: &mut Election, membership: &mut MembershipState, mem
         ..looking_vote(2, 0, 1)
     };
     _ = membership.on(MembershipEvent::ReconfigLogged(config));
-    election.on_notification(membership, millis(1), ServerId(2), &vote);
+    election.on_notification(membership, millis(1), ServerId(2), &vote, None);
 }
 
 fn looking_vote(leader: i64, zxid: i64, round: i64) -> Notification {
@@ -83,6 +83,7 @@ fn an_empty_candidate_waits_for_a_voter_that_may_be_loading_its_data() {
             millis(0),
             ServerId(3),
             &looking_vote(3, 0, 1),
+            None,
         );
         election.on_tick(&membership, millis(wait_ms - 1));
         assert_eq!(election_result(&mut election), None);
@@ -119,12 +120,14 @@ fn a_server_sends_nothing_before_its_first_election() {
         millis(0),
         ServerId(2),
         &looking_vote(2, 9, 4),
+        None,
     );
     election.on_notification(
         &mut membership,
         millis(0),
         ServerId(9),
         &looking_vote(2, 9, 4),
+        None,
     );
     election.on_tick(&membership, millis(1));
     assert_eq!(sent_votes(&mut election), []);
@@ -147,6 +150,7 @@ fn a_participant_outside_the_membership_follows_and_an_observer_observes() {
                 millis(0),
                 ServerId(voter),
                 &looking_vote(3, 7, 1),
+                None,
             );
         }
         let decision = election_result(&mut election).unwrap();
@@ -179,6 +183,7 @@ fn a_server_reports_its_appointed_leader_and_later_the_new_epoch() {
             millis(0),
             ServerId(2),
             &looking_vote(2, 9, epoch),
+            None,
         );
         let (_, answer) = sent_votes(&mut election).remove(0);
         assert_eq!(answer.state, ServerState::Following);
@@ -199,6 +204,7 @@ fn the_round_number_does_not_overflow() {
         millis(0),
         ServerId(2),
         &looking_vote(2, 7, i64::MAX),
+        None,
     );
     election.begin(&membership, millis(1), CANDIDATE_HISTORY);
     assert_eq!(election.round(), i64::MAX);
@@ -221,7 +227,7 @@ fn no_vote_of_a_peer_makes_an_observer_lead() {
                     peer_epoch: Vote::NONE.epoch,
                     ..looking_vote(leader, 0, 1)
                 };
-                election.on_notification(&mut membership, millis(0), ServerId(voter), &vote);
+                election.on_notification(&mut membership, millis(0), ServerId(voter), &vote, None);
                 election.on_tick(&membership, millis(300));
             }
         }
@@ -240,6 +246,7 @@ fn non_voters_are_limited_and_removed_on_disconnect() {
             millis(1),
             ServerId(id),
             &looking_vote(id, 7, 1),
+            None,
         );
         let answers = sent_votes(&mut election).len();
         if id == 1_100 {
@@ -273,7 +280,7 @@ fn a_vote_with_an_unreadable_membership_counts() {
         config: Some("server.x".into()),
         ..looking_vote(2, 7, 1)
     };
-    election.on_notification(&mut membership, millis(0), ServerId(2), &vote);
+    election.on_notification(&mut membership, millis(0), ServerId(2), &vote, None);
     assert_eq!(
         election_result(&mut election).unwrap().vote.leader,
         ServerId(2)
@@ -290,7 +297,7 @@ fn a_membership_in_a_vote_never_makes_a_server_the_leader() {
         ..looking_vote(1, 7, 1)
     };
     for from in [2, 2, 9] {
-        election.on_notification(&mut membership, millis(0), ServerId(from), &forged);
+        election.on_notification(&mut membership, millis(0), ServerId(from), &forged, None);
     }
     while let Some(now) = election
         .next_deadline(&membership)
@@ -299,12 +306,10 @@ fn a_membership_in_a_vote_never_makes_a_server_the_leader() {
         election.on_tick(&membership, now);
         assert_eq!(election_result(&mut election), None);
     }
-    election.on_notification(
-        &mut membership,
-        millis(10_000),
-        ServerId(3),
-        &looking_vote(1, 7, 1),
-    );
+    let vote = looking_vote(1, 7, election.round());
+    for from in [2, 3].map(ServerId) {
+        election.on_notification(&mut membership, millis(10_000), from, &vote, None);
+    }
     election.on_tick(&membership, millis(10_300));
     assert_eq!(election_result(&mut election).unwrap().supporters.len(), 3);
 }
@@ -318,7 +323,7 @@ fn a_newer_membership_in_a_vote_is_ignored_while_reconfig_is_disabled() {
         config: Some("server.9=a:1:2\nversion=7".into()),
         ..looking_vote(2, 7, 1)
     };
-    election.on_notification(&mut membership, millis(0), ServerId(2), &vote);
+    election.on_notification(&mut membership, millis(0), ServerId(2), &vote, None);
     let effects: Vec<_> = election.drain_effects().collect();
     assert!(
         effects
@@ -338,7 +343,7 @@ fn a_server_enters_the_round_of_a_voter_that_votes_for_a_removed_server() {
     let (mut election, mut membership) = new_election(1, &["1", "2", "3"]);
     election.begin(&membership, millis(0), CANDIDATE_HISTORY);
     let vote = looking_vote(7, 9, 3);
-    election.on_notification(&mut membership, millis(0), ServerId(2), &vote);
+    election.on_notification(&mut membership, millis(0), ServerId(2), &vote, None);
     let (_, sent) = sent_votes(&mut election).pop().unwrap();
     assert_eq!((sent.leader, sent.round), (ServerId(1), 3));
 }
@@ -361,10 +366,10 @@ fn a_server_votes_for_a_disputed_candidate_until_the_election_stalls() {
             ..looking_vote(1, 8, 1)
         };
         for (from, vote) in [(1, informed), (7, looking_vote(7, 9, 1))] {
-            election.on_notification(&mut membership, millis(0), ServerId(from), &vote);
+            election.on_notification(&mut membership, millis(0), ServerId(from), &vote, None);
         }
         assert_eq!(election.vote().unwrap().leader, ServerId(7), "{own}");
-        for ms in (0..10_000).step_by(100) {
+        for ms in (0..5_000).step_by(100) {
             election.on_tick(&membership, millis(ms));
         }
         let (leader, round) = (election.vote().unwrap().leader, election.round());
@@ -384,7 +389,7 @@ fn a_server_gives_up_its_vote_for_a_candidate_that_a_later_hint_omits() {
             config: Some(parse_ensemble(members).to_string()),
             ..looking_vote(99, 9, 1)
         };
-        election.on_notification(&mut membership, millis(0), ServerId(98), &forged);
+        election.on_notification(&mut membership, millis(0), ServerId(98), &forged, None);
     }
     assert_eq!(election.vote().unwrap().leader, ServerId(99));
     for ms in (0..10_000).step_by(100) {

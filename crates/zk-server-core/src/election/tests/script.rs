@@ -203,7 +203,7 @@ impl ScriptRunner {
         };
         let (now, from) = (self.now, parse_id(from.trim_end_matches(':')));
         self.with_server(parse_id(to), |server, membership| {
-            server.on_notification(membership, now, from, &notification)
+            server.on_notification(membership, now, from, &notification, None)
         });
     }
 
@@ -216,7 +216,7 @@ impl ScriptRunner {
             let now = self.now;
             if self.servers.contains_key(&to) {
                 self.with_server(to, |server, membership| {
-                    server.on_notification(membership, now, from, &notification)
+                    server.on_notification(membership, now, from, &notification, None)
                 });
             }
         }
@@ -232,7 +232,7 @@ impl ScriptRunner {
         for (_, _, notification) in picked {
             let now = self.now;
             self.with_server(to, |server, membership| {
-                server.on_notification(membership, now, from, &notification)
+                server.on_notification(membership, now, from, &notification, None)
             });
         }
     }
