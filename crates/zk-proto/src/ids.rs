@@ -79,6 +79,9 @@ impl Xid {
     pub const AUTH: Self = Self(-4);
     /// The xid of setWatches requests, which a client sends after it has reconnected.
     pub const SET_WATCHES: Self = Self(-8);
+    /// The xid of the error transaction with which our leader records that a client has resumed its
+    /// session. No request has it.
+    pub const RESUME: Self = Self(-16);
 }
 
 /// The id of a server in its ensemble, as in the file `myid`.

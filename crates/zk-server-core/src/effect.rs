@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 use zk_proto::quorum::{
-    EnsembleConfig, EnsembleServer, HistoryStatus, HistoryTag, Notification, ServerState,
+    EnsembleConfig, EnsembleServer, Heartbeat, HistoryStatus, HistoryTag, Notification, ServerState,
 };
 use zk_proto::{
     ConnectResponse, ErrorCode, EventType, Id, ReplyHeader, Response, ServerId, SessionId,
@@ -228,6 +228,16 @@ pub enum QuorumEffect {
         /// The vote.
         notification: Notification,
     },
+    /// Send a heartbeat to a member's election port, if there is a connection. It replaces an
+    /// earlier heartbeat that is not sent yet.
+    Heartbeat {
+        /// The receiver.
+        to: ServerId,
+        /// The heartbeat, in which the caller sets [`Heartbeat::sent_bytes`].
+        heartbeat: Heartbeat,
+        /// The link whose bytes the caller counts for that.
+        link: Option<QuorumLink>,
+    },
     /// Connect to a server as its learner. The answer is [`QuorumInput::Dialled`] or
     /// [`QuorumInput::DialFailed`].
     Dial {
@@ -303,6 +313,40 @@ pub enum QuorumEffect {
     StateChanged(ServerState),
     /// The server has left its role for this reason.
     RoleLeft(LeaveReason),
+    /// Log that the server has closed connections because it cannot serve them.
+    ClientsDisconnected {
+        /// The number of connections, at least one.
+        count: usize,
+        /// The reason.
+        cause: DisconnectCause,
+    },
+}
+
+/// The reason why a member closes the connections of clients that have done nothing wrong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[non_exhaustive]
+pub enum DisconnectCause {
+    /// The member leaves its role without holding the connections, or stops.
+    #[error("this server leaves its role")]
+    RoleEnded,
+    /// The connections cannot be held.
+    #[error("they have a local session, or were still being set up when the election began")]
+    NotHoldable,
+    /// The grace period has ended during an election.
+    #[error("no new leader served within a quarter of minSessionTimeout")]
+    NoLeaderInTime,
+    /// The member cannot tell the outcome of the writes that were under way.
+    #[error("the outcome of their writes is unknown")]
+    UnknownOutcome,
+    /// The leader has sent a snapshot, or truncated the log.
+    #[error("the leader has replaced this server's tree")]
+    TreeReplaced,
+    /// The member misses its leader, or the leader misses a quorum.
+    #[error("this server is cut off from a quorum: check the network")]
+    CutOff,
+    /// The member is far behind its leader.
+    #[error("this server lags behind its leader: check its disk and its load")]
+    Lagging,
 }
 
 /// The reason why a server leaves its role and starts an election.
@@ -335,6 +379,9 @@ pub enum LeaveReason {
     /// As a learner: the connection to the leader closed.
     #[error("lost the connection to the leader")]
     LeaderLost,
+    /// A quorum of voters misses the leader's heartbeats, and this server is cut off too.
+    #[error("a quorum of voters no longer reaches the leader")]
+    LeaderAbandoned,
     /// As a learner: the leader did not answer in time.
     #[error("the leader does not answer")]
     LeaderSilent,

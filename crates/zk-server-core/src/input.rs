@@ -7,7 +7,7 @@ use core::net::IpAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::quorum::{FromLeader, FromLearner, Notification};
+use zk_proto::quorum::{FromLeader, FromLearner, Heartbeat, Notification};
 use zk_proto::{ConnectRequest, DecodeError, ErrorCode, Request, RequestHeader, ServerId, Zxid};
 
 use crate::tree::RecoveredState;
@@ -134,6 +134,17 @@ pub enum Input {
     /// [`Core::outstanding_count`](crate::Core::outstanding_count) is zero. If the server leads,
     /// its followers then have every transaction.
     BeginShutdown,
+    /// A member sent a heartbeat to the election port. The caller passes it even while it holds
+    /// back packets.
+    Heartbeat {
+        /// The sender.
+        from: ServerId,
+        /// The heartbeat.
+        heartbeat: Heartbeat,
+        /// The bytes that have arrived on [the link](crate::Core::link_to) to the sender. `None` if
+        /// there is no such link, or if the caller is not waiting for its next bytes.
+        received_bytes: Option<u64>,
+    },
     /// An event that concerns the other servers of the ensemble.
     Quorum(QuorumInput),
 }

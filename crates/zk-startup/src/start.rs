@@ -351,7 +351,8 @@ fn member_settings(
         sync_limit: quorum.sync_limit,
         leader_serves: quorum.leader_serves,
         recent_txns: config.storage.commit_log_count as usize,
-        sync_asks_quorum: quorum.sync_asks_quorum,
+        failover_timeout: quorum.failover_timeout,
+        holds_clients: quorum.holds_clients,
         voters_min: if quorum.may_run_alone { 2 } else { 1 },
         has_observer_masters: config.quorum.observer_master_port.is_some(),
         read_only_after: config

@@ -9,13 +9,14 @@
 //! The module `check` lists the rules that must hold, `plan` the settings that a seed draws,
 //! `faults` the random faults, `mistakes` the operator's mistakes with files, and `incidents` the
 //! losses of data with which worlds end.
-//! `elections` and `targeted_faults` run worlds by a script.
+//! `elections`, `failovers` and `targeted_faults` run worlds by a script.
 
 mod apps;
 mod check;
 mod client;
 mod context;
 mod elections;
+mod failovers;
 mod faults;
 mod file_damage;
 mod incidents;
@@ -34,6 +35,7 @@ mod world;
 pub use apps::workloads::RecipeWorkload;
 pub use check::{Coverage, CoveragePoint, Violation};
 pub use elections::{ElectionTimes, measure_elections};
+pub use failovers::check_failovers;
 pub use faults::{FaultKind, FaultKinds};
 pub use planted::PlantedBug;
 pub use real_clients::RealClients;

@@ -20,6 +20,9 @@ use crate::random::Random;
 use crate::schedule::{EventSchedule, Incarnation, SimEvent, SimTime};
 use crate::trace::Trace;
 
+/// Enough for a heartbeat, and too little for the proposal of a write.
+const SHORT_SEGMENT_BYTES_MAX: usize = 70;
+
 /// Number of a connection. Numbers are never used again.
 pub(crate) type ConnNumber = u32;
 
@@ -140,6 +143,8 @@ enum SideState {
 struct SegmentQueue {
     segments: VecDeque<Segment>,
     bytes: usize,
+    /// All bytes that were sent, including those that have arrived.
+    total_bytes: u64,
     last_arrival_at: SimTime,
     /// The number of arrivals that wait for the end of a fault.
     stalled_arrivals: u32,
@@ -177,6 +182,8 @@ pub(crate) struct RouteState {
     pub(crate) delay: Duration,
     /// The bandwidth in bytes per ms; 0 for no limit.
     pub(crate) bytes_per_ms: u64,
+    /// Whether a segment above [`SHORT_SEGMENT_BYTES_MAX`] waits, and with it all later ones.
+    pub(crate) drops_long_segments: bool,
 }
 
 #[derive(Debug)]
@@ -354,6 +361,16 @@ impl SimNetwork {
         self.get(number).map_or(0, |conn| conn.pipes[to].bytes)
     }
 
+    /// The number of bytes that a side has sent.
+    pub(crate) fn sent_bytes(&self, number: ConnNumber, from: ConnSide) -> u64 {
+        (self.get(number)).map_or(0, |conn| conn.pipes[from.other()].total_bytes)
+    }
+
+    /// The number of bytes that have arrived at a side, or were lost when the connection broke.
+    pub(crate) fn received_bytes(&self, number: ConnNumber, at: ConnSide) -> u64 {
+        self.sent_bytes(number, at.other()) - self.bytes_in_flight(number, at.other()) as u64
+    }
+
     fn enqueue_segment(
         &mut self,
         net_ctx: &mut NetContext<'_>,
@@ -382,6 +399,7 @@ impl SimNetwork {
         }
         pipe.last_arrival_at = at;
         pipe.bytes += length;
+        pipe.total_bytes += length as u64;
         pipe.segments.push_back(segment);
         net_ctx
             .schedule
@@ -400,7 +418,10 @@ impl SimNetwork {
         };
         let from = to.other();
         let (place, incarnation) = (conn.machines[to], conn.incarnations[to]);
-        let is_blocked = self.route(conn.machines[from], place).blocking_faults > 0;
+        let route = self.route(conn.machines[from], place);
+        let is_long = matches!(conn.pipes[to].segments.front(),
+            Some(Segment::Bytes(bytes)) if bytes.len() > SHORT_SEGMENT_BYTES_MAX);
+        let is_blocked = route.blocking_faults > 0 || route.drops_long_segments && is_long;
         let machine = self.machine(place).clone();
         let is_begin = matches!(conn.pipes[to].segments.front(), Some(Segment::Open));
         if is_blocked || !machine.has_power || machine.is_suspended {

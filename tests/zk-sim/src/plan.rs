@@ -48,7 +48,11 @@ pub(crate) struct WorldPlan {
     pub(crate) init_limit: u32,
     pub(crate) sync_limit: u32,
     pub(crate) leader_serves: bool,
-    pub(crate) sync_asks_quorum: bool,
+    /// `failover.timeoutMs` and `failover.holdClients`.
+    pub(crate) failover_timeout: Duration,
+    pub(crate) holds_clients: bool,
+    /// Whether the leader may be Apache's server, which answers a sync without a quorum.
+    pub(crate) may_have_apache_leader: bool,
     /// Whether an operator changes the membership.
     pub(crate) has_reconfigs: bool,
     /// `db.autocreate`: whether a server accepts empty directories without the file `initialize`.
@@ -230,7 +234,9 @@ impl WorldPlan {
             init_limit: narrow_to_u32(random.between(5, 10)),
             sync_limit: narrow_to_u32(random.between(2, 5)),
             leader_serves: random.chance(900),
-            sync_asks_quorum: random.chance(500),
+            failover_timeout: Duration::ZERO,
+            holds_clients: random.chance(850),
+            may_have_apache_leader: false,
             has_reconfigs,
             creates_database: true,
             read_only_after: random
@@ -274,8 +280,19 @@ impl WorldPlan {
         if random.chance(40) {
             plan.into_standalone()
         } else {
-            plan
+            plan.with_heartbeats(random)
         }
+    }
+
+    /// Draws the timeout of heartbeats. Like an operator, it allows for the network's delays.
+    fn with_heartbeats(mut self, random: &mut Random) -> Self {
+        let timeout = Duration::from_millis(random.pick(&[300, 500, 500, 1_000]));
+        self.failover_timeout = if random.chance(850) {
+            timeout.max(self.net.delay_max())
+        } else {
+            Duration::ZERO
+        };
+        self
     }
 
     /// Three voters without faults, on a fast network. They write no further snapshots.
@@ -285,6 +302,8 @@ impl WorldPlan {
             voters: 3,
             clients,
             tick: Duration::from_secs(1),
+            failover_timeout: Duration::from_millis(500),
+            holds_clients: true,
             snapshot_txns: 1_000,
             ..Self::draw(0, FaultKinds::default()).into_standalone()
         };
@@ -361,6 +380,7 @@ impl WorldPlan {
             },
             ..self
         };
+        let plan = plan.with_heartbeats(random);
         let mut faults = plan.faults.clone();
         faults.phase_duration = Duration::from_secs(random.between(12, 18));
         for (weight, kind) in faults.weights.iter_mut().zip(FaultKind::value_variants()) {

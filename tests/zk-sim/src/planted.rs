@@ -75,6 +75,22 @@ pub enum PlantedBug {
     CommittedFilesDeleted,
     /// An empty member does not look for a standalone server with data.
     StandaloneOverlooked,
+    /// A leader answers syncs and handshakes without a quorum's confirmation.
+    SyncWithoutQuorum,
+    /// A server that holds its clients shows them the end of its log.
+    UncommittedWhileHolding,
+    /// A server drops the events of the transactions that it applied while it held its clients.
+    HeldEventsDropped,
+    /// A server sends a held write to the next leader although the history contains it.
+    HeldWriteRepeated,
+    /// A server takes no notice of heartbeats.
+    HeartbeatsIgnored,
+    /// A follower leaves its leader although the other voters still reach it.
+    PreVoteSkipped,
+    /// A leader takes no notice of heartbeats, so it keeps its clients when it is replaced.
+    ReplacedLeaderKeepsClients,
+    /// A server overlooks that its link to the leader is stuck.
+    StuckLinkOverlooked,
     /// A contender for a lock overlooks the first one in the queue.
     ContestOverlooksFirst,
     /// A recipe does not create the znode that it keeps alive again after a deletion.
@@ -137,6 +153,19 @@ impl PlantedBug {
     #[must_use]
     pub const fn is_in_recipes(self) -> bool {
         self.workload_and_check().is_some()
+    }
+
+    /// Whether the bug breaks only a promise about time. Only [`crate::check_failovers`] shows such
+    /// a bug.
+    #[must_use]
+    pub const fn affects_only_timing(self) -> bool {
+        matches!(
+            self,
+            Self::HeartbeatsIgnored
+                | Self::PreVoteSkipped
+                | Self::ReplacedLeaderKeepsClients
+                | Self::StuckLinkOverlooked
+        )
     }
 
     /// For a bug in the recipes: the workload that shows it, and the check that must find it.

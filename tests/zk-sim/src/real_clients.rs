@@ -84,7 +84,7 @@ impl RealClients {
     #[must_use]
     pub fn new(seed: u64, clients: usize) -> Self {
         let plan = WorldPlan {
-            sync_asks_quorum: false,
+            may_have_apache_leader: true,
             local_sessions: LocalSessions::Off,
             txn_bytes_max: None,
             close_session_paths: true,

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::ValueEnum as _;
-use zk_sim::{FaultKinds, PlantedBug, TraceLevel, Violation, WorldOptions, run};
+use zk_sim::{FaultKinds, PlantedBug, TraceLevel, Violation, WorldOptions, check_failovers, run};
 
 /// A bug must be found within this number of worlds.
 const SEEDS_MAX: u64 = 2_000;
@@ -66,6 +66,10 @@ fn assert_bugs_found(of_recipes: bool) {
 /// The number of worlds until the bug was found, and the violation in the last of them.
 /// A bug in the recipes counts only if the check of the broken promise finds it.
 fn find_planted_bug(bug: PlantedBug) -> Option<(u64, String)> {
+    if bug.affects_only_timing() {
+        let violation = check_failovers(0, Some(bug)).err()?;
+        return (violation.check == "C10").then_some((1, violation.description));
+    }
     let (workload, expected_check) = bug.workload_and_check().unzip();
     let options = WorldOptions {
         faults: FaultKinds::all(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use tracing::{debug, info, warn};
-use zk_proto::quorum::ServerState;
+use zk_proto::quorum::{ElectionMessage, ServerState};
 use zk_server_core::{
     CloseReason, ConnId, Effect, HaltReason, LeaveReason, Limit, QuorumEffect, QuorumWarning,
 };
@@ -18,7 +18,7 @@ use crate::error::ServerError;
 use crate::limits::log_limit::{WarningLimiter, warn_limited};
 use crate::monitoring::audit::AuditLog;
 use crate::monitoring::quota_log::QuotaLog;
-use crate::peers::ToPeer;
+use crate::peers::{LinkTraffic, ToPeer};
 use crate::storage::StorageThread;
 
 /// The effects of one turn, collected by destination.
@@ -150,7 +150,18 @@ impl EffectDispatcher {
         let ensemble = self.ensemble.as_mut();
         let ensemble = ensemble.expect("only a member of an ensemble has quorum effects");
         match effect {
-            QuorumEffect::Vote { to, notification } => ensemble.election.send(to, &notification),
+            QuorumEffect::Vote { to, notification } => {
+                (ensemble.election).send(to, &ElectionMessage::Vote(notification));
+            }
+            QuorumEffect::Heartbeat {
+                to,
+                mut heartbeat,
+                link,
+            } => {
+                let traffic = link.and_then(|link| ensemble.traffic(link));
+                heartbeat.sent_bytes = traffic.map_or(0, LinkTraffic::sent_bytes);
+                (ensemble.election).send(to, &ElectionMessage::Heartbeat(heartbeat));
+            }
             QuorumEffect::Dial { to, port, attempt } => ensemble.dial(to, port, attempt),
             QuorumEffect::Send { link, packets } => ensemble.send(link, ToPeer::Packets(packets)),
             QuorumEffect::SendSnapshot { link, view } => {
@@ -184,6 +195,9 @@ impl EffectDispatcher {
                 warn!(%reason, "leaving the leader to rejoin with a full snapshot");
             }
             QuorumEffect::RoleLeft(reason) => info!(%reason, "leaving the current role"),
+            QuorumEffect::ClientsDisconnected { count, cause } => {
+                info!(count, %cause, "disconnecting clients");
+            }
         }
     }
 

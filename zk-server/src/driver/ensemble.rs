@@ -13,7 +13,8 @@ use zk_server_core::membership::KnownMemberships;
 use zk_server_core::{LearnerPort, QuorumInput, QuorumLink};
 
 use crate::peers::{
-    ElectionConnections, PeerContext, QuorumEvent, SendQueue, SnapshotStream, ToPeer, dial_master,
+    ElectionConnections, LinkTraffic, PeerContext, QuorumEvent, SendQueue, SnapshotStream, ToPeer,
+    dial_master,
 };
 use crate::stats::LearnerStats;
 
@@ -119,6 +120,11 @@ impl EnsembleLinks {
     /// The statistics of a link to a learner. `None` if the link has closed.
     pub(super) fn learner_stats(&self, link: QuorumLink) -> Option<&LearnerStats> {
         self.links.get(&link)?.outgoing.learner_stats()
+    }
+
+    /// The bytes of a link. `None` if the link has closed.
+    pub(super) fn traffic(&self, link: QuorumLink) -> Option<&LinkTraffic> {
+        Some(&self.links.get(&link)?.outgoing.traffic)
     }
 
     /// Whether a learner is connected to this server.

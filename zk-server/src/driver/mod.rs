@@ -32,15 +32,16 @@ use tokio::sync::mpsc;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
-use zk_proto::quorum::ServerState;
-use zk_server_core::{Core, Input, InputTime};
+use zk_proto::ServerId;
+use zk_proto::quorum::{ElectionMessage, ServerState};
+use zk_server_core::{Core, Input, InputTime, QuorumInput};
 
 use crate::context::{ServerContext, UNFLUSHED_BYTES_SOFT_LIMIT};
 use crate::error::ServerError;
 use crate::lifecycle::status::ServerStatus;
 use crate::messages::{CoreQuery, ToCore};
 use crate::monitoring::audit::AuditLog;
-use crate::peers::{FromPeer, PeerContext, PeerReceivers};
+use crate::peers::{FromPeer, LinkTraffic, PeerContext, PeerReceivers};
 use crate::storage::{FromStorage, StorageThread};
 use dispatcher::EffectDispatcher;
 use ensemble::EnsembleLinks;
@@ -125,13 +126,15 @@ impl ServerDriver {
                 armed = Some(deadline);
                 timer.as_mut().reset(clock.to_instant(deadline).into());
             }
-            let (mut from_disk, mut from_peer, mut from_leader) = (None, None, None);
+            let (mut from_disk, mut from_election) = (None, None);
+            let (mut from_peer, mut from_leader) = (None, None);
             tokio::select! {
                 biased;
                 () = &mut stop, if state.shutdown_deadline.is_none() => {
                     state.begin_shutdown(clock.now());
                 }
                 Some(from) = from_storage.recv() => from_disk = Some(from),
+                Some(from) = peers.from_election.recv() => from_election = Some(from),
                 Some(from) = peers.from_others.recv(), if state.accepts_packets() => {
                     from_peer = Some(from);
                 }
@@ -151,6 +154,7 @@ impl ServerDriver {
             while let Some(from) = from_disk.take().or_else(|| from_storage.try_recv().ok()) {
                 state.on_storage_message(now, from)?;
             }
+            state.take_packets(now, from_election, &mut peers.from_election, |_| true)?;
             let accepts = LoopState::accepts_packets;
             state.take_packets(now, from_peer, &mut peers.from_others, accepts)?;
             let accepts = LoopState::accepts_leader_packets;
@@ -343,8 +347,9 @@ impl LoopState {
         let ensemble = ensemble.expect("only members have links to other servers");
         match from {
             FromPeer::Election(event) => {
-                if let Some(input) = ensemble.election.on_event(now.monotonic, event) {
-                    self.handle_input(now, Input::Quorum(input));
+                if let Some((from, message)) = ensemble.election.on_event(now.monotonic, event) {
+                    let input = election_input(&self.core, ensemble, from, message);
+                    self.handle_input(now, input);
                 }
                 self.drain_election_inputs(now);
             }
@@ -468,6 +473,28 @@ impl LoopState {
             info!("no longer serving clients");
         } else if leader.is_some() {
             info!(leader, "found a leader");
+        }
+    }
+}
+
+/// The core's input for a message on the election port.
+fn election_input(
+    core: &Core,
+    ensemble: &EnsembleLinks,
+    from: ServerId,
+    message: ElectionMessage,
+) -> Input {
+    match message {
+        ElectionMessage::Vote(notification) => {
+            Input::Quorum(QuorumInput::Vote { from, notification })
+        }
+        ElectionMessage::Heartbeat(heartbeat) => {
+            let traffic = core.link_to(from).and_then(|link| ensemble.traffic(link));
+            Input::Heartbeat {
+                from,
+                heartbeat,
+                received_bytes: traffic.and_then(LinkTraffic::received_bytes),
+            }
         }
     }
 }

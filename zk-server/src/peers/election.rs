@@ -1,4 +1,4 @@
-//! The election port: connections on which servers exchange votes.
+//! The election port: connections on which servers exchange votes and heartbeats.
 //!
 //! One task serves each connection. [`ElectionLinks`] decides which connections are kept. A peer
 //! that does not answer delays only its own task.
@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::debug;
 use zk_proto::quorum::{
-    Address, InitialMessage, InitialMessageError, InitialMessageFormat, NOTIFICATION_BYTES_MAX,
-    Notification,
+    Address, ElectionMessage, InitialMessage, InitialMessageError, InitialMessageFormat,
+    NOTIFICATION_BYTES_MAX,
 };
 use zk_proto::{FrameError, ServerId, split_frame};
 use zk_server_core::QuorumInput;
@@ -67,14 +67,14 @@ pub(crate) enum ElectionEvent {
         /// The reason.
         error: io::Error,
     },
-    /// A vote arrived.
-    Vote {
+    /// A vote or a heartbeat arrived.
+    Received {
         /// The connection.
         link: LinkId,
-        /// The vote.
-        notification: Notification,
+        /// The message.
+        message: ElectionMessage,
     },
-    /// The last vote has been written to the socket.
+    /// The last message has been written to the socket.
     Written {
         /// The connection.
         link: LinkId,
@@ -88,7 +88,7 @@ pub(crate) enum ElectionEvent {
 
 /// Sends messages to a connection's task. When it is dropped, the task writes the remaining
 /// messages and closes the connection. If this server has opened the connection, the first message
-/// is the initial message. All others are votes, and the task reports when each is written.
+/// is the initial message. All others are frames, and the task reports when each is written.
 type VoterSender = mpsc::UnboundedSender<Bytes>;
 
 /// The loop's view of the connections on the election port.
@@ -147,15 +147,23 @@ impl ElectionConnections {
         self.links.on_tick(now);
     }
 
-    /// Sends a vote. It replaces an earlier vote that still waits for the same server.
-    pub(crate) fn send(&mut self, to: ServerId, notification: &Notification) {
+    /// Sends a message. It replaces one of the same kind that still waits for the same server.
+    pub(crate) fn send(&mut self, to: ServerId, message: &ElectionMessage) {
         let mut frame = BytesMut::new();
-        notification.encode_frame(&mut frame);
-        self.links.send(to, frame.freeze());
+        message.encode_frame(&mut frame);
+        match message {
+            ElectionMessage::Vote(_) => self.links.send(to, frame.freeze()),
+            ElectionMessage::Heartbeat(_) => self.links.send_heartbeat(to, frame.freeze()),
+        }
     }
 
-    /// Handles an event. Returns the vote, if the event is a vote on a current connection.
-    pub(crate) fn on_event(&mut self, now: Duration, event: ElectionEvent) -> Option<QuorumInput> {
+    /// Handles an event. Returns a message that has arrived on a current connection, with its
+    /// sender.
+    pub(crate) fn on_event(
+        &mut self,
+        now: Duration,
+        event: ElectionEvent,
+    ) -> Option<(ServerId, ElectionMessage)> {
         match event {
             ElectionEvent::Accepted {
                 link,
@@ -191,10 +199,10 @@ impl ElectionConnections {
                 self.unreachable.record_dial_result(to, Some(error));
                 self.links.on_dial_failed(now, to);
             }
-            ElectionEvent::Vote { link, notification } => {
+            ElectionEvent::Received { link, message } => {
                 let from = self.open_links.get(&link)?.peer;
                 let counts = self.links.is_current(from, link);
-                return counts.then_some(QuorumInput::Vote { from, notification });
+                return counts.then_some((from, message));
             }
             ElectionEvent::Written { link } => {
                 if let Some(open) = self.open_links.get(&link) {
@@ -445,7 +453,7 @@ impl PeerContext {
 
 /// Sends an event to the loop. If the loop has ended, the event is dropped.
 async fn send_to_loop(peers: &PeerContext, event: ElectionEvent) {
-    _ = peers.to_loop.send(FromPeer::Election(event)).await;
+    _ = peers.from_election.send(FromPeer::Election(event)).await;
 }
 
 /// The reason why a connection ended.
@@ -477,21 +485,21 @@ async fn serve(
     let (reader, writer) = split(stream);
     let ended = tokio::select! {
         biased;
-        ended = write_votes(peers, link, writer, orders) => ended,
-        ended = read_votes(peers, link, reader, input) => ended,
+        ended = write_frames(peers, link, writer, orders) => ended,
+        ended = read_frames(peers, link, reader, input) => ended,
     };
     debug!(?link, %ended, "connection on the election port ended");
     send_to_loop(peers, ElectionEvent::Closed { link }).await;
 }
 
-async fn write_votes(
+async fn write_frames(
     peers: &PeerContext,
     link: LinkId,
     mut socket: WriteHalf<MaybeTlsStream>,
     mut orders: mpsc::UnboundedReceiver<Bytes>,
 ) -> ElectionLinkError {
-    while let Some(vote) = orders.recv().await {
-        if let Err(ended) = write_message(peers, &mut socket, &vote).await {
+    while let Some(frame) = orders.recv().await {
+        if let Err(ended) = write_message(peers, &mut socket, &frame).await {
             return ended;
         }
         send_to_loop(peers, ElectionEvent::Written { link }).await;
@@ -512,7 +520,7 @@ async fn write_message(
     Ok(written.or(Err(ElectionLinkError::WriteTimeout))??)
 }
 
-async fn read_votes(
+async fn read_frames(
     peers: &PeerContext,
     link: LinkId,
     mut socket: ReadHalf<MaybeTlsStream>,
@@ -520,9 +528,9 @@ async fn read_votes(
 ) -> ElectionLinkError {
     loop {
         match split_frame(&mut input, NOTIFICATION_BYTES_MAX) {
-            Ok(Some(frame)) => match Notification::decode(&frame) {
-                Ok(notification) => {
-                    send_to_loop(peers, ElectionEvent::Vote { link, notification }).await;
+            Ok(Some(frame)) => match ElectionMessage::decode(&frame) {
+                Ok(message) => {
+                    send_to_loop(peers, ElectionEvent::Received { link, message }).await;
                 }
                 Err(error) => {
                     warn_limited!(?link, %error, "ignoring an invalid vote");

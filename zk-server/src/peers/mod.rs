@@ -17,6 +17,7 @@ pub(crate) mod growth;
 mod quorum;
 mod send_queue;
 mod socket;
+mod traffic;
 mod unreachable;
 
 use std::net::TcpListener as StdTcpListener;
@@ -47,6 +48,7 @@ use address_check::AddressChecker;
 pub(crate) use election::{ElectionConnections, ElectionEvent};
 pub(crate) use quorum::{SnapshotStream, dial_master};
 pub(crate) use send_queue::{SendQueue, ToPeer};
+pub(crate) use traffic::LinkTraffic;
 
 /// Maximum number of messages of one kind that wait for the loop. When it is reached, senders wait.
 const MESSAGES_WAITING_MAX: usize = 256;
@@ -141,8 +143,11 @@ pub(crate) struct PeerContext {
     address_check: AddressChecker,
     stats: Arc<ServerStats>,
     clock: ServerClock,
-    /// Sends all messages except those from the leader to the loop.
+    /// Sends messages about learners and ports to the loop.
     to_loop: mpsc::Sender<FromPeer>,
+    /// Sends the events of the election port to the loop. The loop always takes them, so that
+    /// heartbeats wait for nothing.
+    from_election: mpsc::Sender<FromPeer>,
     /// Sends messages from the leader to the loop. The loop takes none of them while the disk is
     /// behind.
     from_leader: mpsc::Sender<FromPeer>,
@@ -154,7 +159,9 @@ pub(crate) struct PeerContext {
 /// The queues of messages from other servers to the loop.
 #[derive(Debug)]
 pub(crate) struct PeerReceivers {
-    /// All messages except those from the leader.
+    /// Events of the election port.
+    pub(crate) from_election: mpsc::Receiver<FromPeer>,
+    /// Messages about learners and ports.
     pub(crate) from_others: mpsc::Receiver<FromPeer>,
     /// Messages from the leader.
     pub(crate) from_leader: mpsc::Receiver<FromPeer>,
@@ -165,7 +172,9 @@ impl PeerReceivers {
     pub(crate) fn for_standalone() -> Self {
         let (_, all) = mpsc::channel(1);
         let (_, leader) = mpsc::channel(1);
+        let (_, election) = mpsc::channel(1);
         Self {
+            from_election: election,
             from_others: all,
             from_leader: leader,
         }
@@ -200,6 +209,7 @@ impl PeerContext {
     ) -> (Arc<Self>, PeerReceivers) {
         let (to_loop, all) = mpsc::channel(MESSAGES_WAITING_MAX);
         let (from_leader, leader) = mpsc::channel(MESSAGES_WAITING_MAX);
+        let (from_election, election) = mpsc::channel(MESSAGES_WAITING_MAX);
         let quorum = &config.quorum;
         let connect_limit = quorum.connect_limit.map_or(quorum.init_limit, u32::from);
         let configured = Some(&membership.ensemble).filter(|config| !has_version(config));
@@ -221,6 +231,7 @@ impl PeerContext {
             is_reconfig_enabled: config.core.reconfig_enabled,
             last_link_id: AtomicU64::new(0),
             to_loop,
+            from_election,
             from_leader,
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -228,6 +239,7 @@ impl PeerContext {
         (
             Arc::new(peers),
             PeerReceivers {
+                from_election: election,
                 from_others: all,
                 from_leader: leader,
             },

@@ -24,14 +24,16 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{debug, info};
 use zk_proto::quorum::{FromLeader, FromLearner, HistoryReport, Packet, split_packet};
-use zk_proto::{DecodeError, ServerId};
+use zk_proto::{DecodeError, Record as _, ServerId};
 use zk_server_core::{LearnerPort, QuorumLink, SnapshotView};
 use zk_startup::SnapshotViewSource;
 use zk_storage::send_snapshot;
 use zk_tls::MaybeTlsStream;
 
 use super::send_queue::DRAIN_TIMEOUT;
-use super::{FromPeer, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses, socket};
+use super::{
+    FromPeer, LinkTraffic, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses, socket,
+};
 use crate::limits::log_limit::warn_limited;
 use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
 use crate::net;
@@ -175,6 +177,7 @@ async fn serve_accepted(
     let link = QuorumLink(peers.next_link_id());
     let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
     let outgoing = Arc::new(SendQueue::new(peers.queue_bytes_max).with_learner_stats(learner));
+    (outgoing.traffic).count_received(introduced.to_bytes().len());
     let to_loop = &peers.to_loop;
     let accepted = QuorumEvent::Accepted {
         link,
@@ -186,7 +189,7 @@ async fn serve_accepted(
         link,
         packets: vec![introduced],
     };
-    let reader = PacketReader::<FromLearner>::new(peers, to_loop, link);
+    let reader = PacketReader::<FromLearner>::new(peers, to_loop, link, &outgoing.traffic);
     let serving = serve(
         peer,
         stream,
@@ -286,7 +289,7 @@ pub(crate) fn dial_master(peers: &Arc<PeerContext>, to: ServerId, port: LearnerP
             peer,
             outgoing: Arc::clone(&outgoing),
         };
-        let reader = PacketReader::<FromLeader>::new(&dialling, to_loop, link);
+        let reader = PacketReader::<FromLeader>::new(&dialling, to_loop, link, &outgoing.traffic);
         serve(peer, stream, &outgoing, [begin], reader, input).await;
     });
 }
@@ -334,6 +337,7 @@ async fn serve<P: IncomingPacket>(
     for event in begin {
         send_to_loop(to_loop, event).await;
     }
+    outgoing.traffic.count_received(read_already.len());
     let (input, output) = split(&mut stream);
     let ended = tokio::select! {
         biased;
@@ -410,6 +414,7 @@ impl IncomingPacket for FromLeader {
 struct PacketReader<'a, P> {
     to_loop: &'a mpsc::Sender<FromPeer>,
     link: QuorumLink,
+    traffic: &'a LinkTraffic,
     packet_bytes_max: usize,
     /// Maximum pause while a snapshot arrives. The core has no time limit for the leader during a
     /// snapshot.
@@ -418,10 +423,16 @@ struct PacketReader<'a, P> {
 }
 
 impl<'a, P: IncomingPacket> PacketReader<'a, P> {
-    fn new(peers: &PeerContext, to_loop: &'a mpsc::Sender<FromPeer>, link: QuorumLink) -> Self {
+    fn new(
+        peers: &PeerContext,
+        to_loop: &'a mpsc::Sender<FromPeer>,
+        link: QuorumLink,
+        traffic: &'a LinkTraffic,
+    ) -> Self {
         Self {
             to_loop,
             link,
+            traffic,
             packet_bytes_max: peers.packet_bytes_max,
             snapshot_stall_timeout: peers.snapshot_stall_timeout,
             packets: PhantomData,
@@ -443,7 +454,7 @@ impl<'a, P: IncomingPacket> PacketReader<'a, P> {
         loop {
             let (packets, ends_with_snap) = self.split_packets(&mut input)?;
             if packets.is_empty() {
-                read_more(socket, &mut input).await?;
+                read_more(socket, &mut input, self.traffic).await?;
                 continue;
             }
             let chunks = ends_with_snap.then(|| mpsc::channel(CHUNKS_WAITING_MAX));
@@ -466,7 +477,8 @@ impl<'a, P: IncomingPacket> PacketReader<'a, P> {
             }
             if let Some((to_storage, after)) = chunks {
                 let pause_max = self.snapshot_stall_timeout;
-                input = read_snapshot(socket, input, &to_storage, after, pause_max).await?;
+                input = read_snapshot(socket, input, self.traffic, &to_storage, after, pause_max)
+                    .await?;
             }
         }
     }
@@ -490,14 +502,21 @@ impl<'a, P: IncomingPacket> PacketReader<'a, P> {
 
 /// Reads the bytes that have arrived. Packets share the memory of the buffer from which they were
 /// split. The buffers are short, so a long-lived packet keeps few other bytes in memory.
-async fn read_more(socket: &mut ReadHalf<'_>, input: &mut BytesMut) -> Result<(), QuorumLinkError> {
+async fn read_more(
+    socket: &mut ReadHalf<'_>,
+    input: &mut BytesMut,
+    traffic: &LinkTraffic,
+) -> Result<(), QuorumLinkError> {
     if input.capacity() - input.len() < READ_SPACE_BYTES_MIN {
         input.reserve(READ_BUFFER_BYTES.max(input.len()));
     }
-    match socket.read_buf(input).await? {
-        0 => Err(QuorumLinkError::ClosedByPeer),
-        _ => Ok(()),
+    let _reading = traffic.begin_read();
+    let bytes = socket.read_buf(input).await?;
+    if bytes == 0 {
+        return Err(QuorumLinkError::ClosedByPeer);
     }
+    traffic.count_received(bytes);
+    Ok(())
 }
 
 /// Passes the snapshot to storage until storage has found its end. Returns the bytes that follow
@@ -505,6 +524,7 @@ async fn read_more(socket: &mut ReadHalf<'_>, input: &mut BytesMut) -> Result<()
 async fn read_snapshot(
     socket: &mut ReadHalf<'_>,
     mut input: BytesMut,
+    traffic: &LinkTraffic,
     to_storage: &mpsc::Sender<Bytes>,
     mut trailing_bytes: oneshot::Receiver<Bytes>,
     pause_max: Duration,
@@ -521,7 +541,7 @@ async fn read_snapshot(
         tokio::select! {
             biased;
             trailing_bytes = &mut trailing_bytes => break trailing_bytes,
-            read = timeout(pause_max, read_more(socket, &mut input)) => match read {
+            read = timeout(pause_max, read_more(socket, &mut input, traffic)) => match read {
                 Ok(read) => read?,
                 // Storage has found the end, but is still writing the snapshot to disk.
                 Err(_) if to_storage.is_closed() => {}
@@ -577,6 +597,7 @@ async fn write_packets(
     packets: &mut VecDeque<Bytes>,
     socket: &mut WriteHalf<'_>,
 ) -> io::Result<()> {
+    (outgoing.traffic).count_sent(packets.iter().map(Bytes::len).sum());
     while !packets.is_empty() {
         let first = packets.iter().take(SLICES_PER_WRITE);
         let slices: Vec<_> = first.map(|packet| IoSlice::new(packet)).collect();
@@ -617,6 +638,7 @@ async fn write_snapshot(
         send_snapshot(&SnapshotViewSource(view), &mut ChannelWriter(to_socket)).ok()
     });
     while let Some(chunk) = chunks.recv().await {
+        outgoing.traffic.count_sent(chunk.len());
         socket.write_all(&chunk).await?;
         socket.flush().await?;
         outgoing.on_snapshot_bytes_written(chunk.len());
@@ -666,7 +688,16 @@ mod tests {
         let mut stream = MaybeTlsStream::Plain(stream);
         let (mut input, _) = split(&mut stream);
         let pause_max = Duration::from_millis(50);
-        let ended = read_snapshot(&mut input, BytesMut::new(), &to_storage, after, pause_max).await;
+        let traffic = LinkTraffic::default();
+        let ended = read_snapshot(
+            &mut input,
+            BytesMut::new(),
+            &traffic,
+            &to_storage,
+            after,
+            pause_max,
+        )
+        .await;
         assert!(
             matches!(ended, Err(QuorumLinkError::SnapshotIncomplete)),
             "{ended:?}"

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use zk_server_core::SnapshotView;
 
+use super::LinkTraffic;
 use crate::mutex::lock;
 use crate::stats::LearnerStats;
 
@@ -38,6 +39,7 @@ pub(crate) struct SendQueue {
     closed: CancellationToken,
     /// The statistics of the link, if the other server is a learner.
     learner: Option<Arc<LearnerStats>>,
+    pub(crate) traffic: LinkTraffic,
 }
 
 impl SendQueue {
@@ -50,6 +52,7 @@ impl SendQueue {
             finishing: CancellationToken::new(),
             closed: CancellationToken::new(),
             learner: None,
+            traffic: LinkTraffic::default(),
         }
     }
 

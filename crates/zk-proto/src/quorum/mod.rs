@@ -4,7 +4,7 @@
 //! quorum port     learner ── FromLearner packets ──▶ leader    packets without frames; a snapshot
 //!                 learner ◀── FromLeader packets ─── leader    follows FromLeader::Snap
 //! election port   dialler ── InitialMessage, then frames ──▶   each frame contains one
-//!                 dialler ◀────────────────── frames ───────   Notification
+//!                 dialler ◀────────────────── frames ───────   ElectionMessage
 //! ```
 //!
 //! If servers authenticate each other, they first exchange [`AuthPacket`]s. [`EnsembleConfig`] is
@@ -18,6 +18,7 @@ mod auth_packet;
 mod ensemble_config;
 mod from_leader;
 mod from_learner;
+mod heartbeat;
 mod history;
 mod initial_message;
 mod java_order;
@@ -32,6 +33,7 @@ pub use auth_packet::{AuthPacket, AuthStatus};
 pub use ensemble_config::{EnsembleConfig, EnsembleConfigError, GroupId, Hierarchy};
 pub use from_leader::{FromLeader, SNAPSHOT_SIGNATURE, put_inform, put_proposal};
 pub use from_learner::FromLearner;
+pub use heartbeat::{ElectionMessage, Heartbeat, HeartbeatEcho};
 pub use history::{HistoryId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag};
 pub use initial_message::{
     INITIAL_TEXT_BYTES_MAX, InitialMessage, InitialMessageError, InitialMessageFormat,

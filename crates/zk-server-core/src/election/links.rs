@@ -29,7 +29,8 @@
 //! only to call it back.
 //!
 //! Only the newest message for a peer waits to be sent. If no message waits when a new link begins,
-//! the last message is sent again, because the connection before may have lost it.
+//! the last message is sent again, because the connection before may have lost it. A heartbeat has
+//! its own place behind that message, and is never sent again.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -204,7 +205,7 @@ pub struct ElectionLinks<M> {
 #[derive(Debug)]
 struct PeerLinkState<M> {
     is_member: bool,
-    link: Option<ElectionLink>,
+    link: Option<ElectionLink<M>>,
     dial: DialState,
     /// The number of dials in progress.
     dials_in_progress: u32,
@@ -217,10 +218,11 @@ struct PeerLinkState<M> {
 }
 
 #[derive(Debug)]
-struct ElectionLink {
+struct ElectionLink<M> {
     id: LinkId,
     opened_at: Duration,
     is_writing: bool,
+    unsent_heartbeat: Option<M>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -301,6 +303,14 @@ impl<M: Clone> ElectionLinks<M> {
     pub fn send(&mut self, to: ServerId, message: M) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.unsent_message = Some(message);
+        }
+    }
+
+    /// Sends a heartbeat to a peer as soon as its link is free. It replaces a heartbeat that still
+    /// waits. It is dropped if there is no link.
+    pub fn send_heartbeat(&mut self, to: ServerId, heartbeat: M) {
+        if let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) {
+            link.unsent_heartbeat = Some(heartbeat);
         }
     }
 
@@ -462,9 +472,11 @@ impl<M: Clone> ElectionLinks<M> {
         }
         self.peers.iter_mut().find_map(|(&peer, state)| {
             let link = state.link.as_mut().filter(|link| !link.is_writing)?;
-            let message = state.unsent_message.take()?;
+            let message = match state.unsent_message.take() {
+                Some(message) => state.last_message.insert(message).clone(),
+                None => link.unsent_heartbeat.take()?,
+            };
             link.is_writing = true;
-            state.last_message = Some(message.clone());
             Some(LinkEffect::Write {
                 peer,
                 link: link.id,
@@ -489,7 +501,7 @@ impl<M: Clone> ElectionLinks<M> {
             .is_some_and(|peer| peer.link.is_some())
     }
 
-    fn current_link_mut(&mut self, peer: ServerId, link: LinkId) -> Option<&mut ElectionLink> {
+    fn current_link_mut(&mut self, peer: ServerId, link: LinkId) -> Option<&mut ElectionLink<M>> {
         let current = self.peers.get_mut(&peer)?.link.as_mut()?;
         (current.id == link).then_some(current)
     }
@@ -527,6 +539,7 @@ impl<M: Clone> ElectionLinks<M> {
             id: link,
             opened_at: now,
             is_writing: false,
+            unsent_heartbeat: None,
         };
         if let Some(before) = peer.link.replace(fresh) {
             let close = LinkEffect::Close { link: before.id };

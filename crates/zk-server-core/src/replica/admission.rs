@@ -25,7 +25,7 @@ impl Replica {
         let (conn, now) = (self.conns.get_mut(slot), self.scheduler.now);
         let latest = *(conn.queue.rate_deadline).get_or_insert(now + conn.session_timeout / 4);
         match (self.rates).check(conn.identities.ids(), now, &mut self.effects) {
-            Some(due) if now < latest => Err(WaitReason::Rate(due.min(latest))),
+            Some(due) if now < latest => Err(WaitReason::Until(due.min(latest))),
             _ => Ok(()),
         }
     }

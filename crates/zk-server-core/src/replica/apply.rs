@@ -1,6 +1,6 @@
 //! Applies committed transactions, sends watch events, and answers clients.
 
-use zk_proto::{ErrorCode, MultiResult, OpCode, Response, Txn, TxnHeader};
+use zk_proto::{ErrorCode, MultiResult, OpCode, Response, Txn, TxnHeader, Xid};
 
 use super::Replica;
 use crate::history::unapplied_txn::UnappliedTxn;
@@ -52,6 +52,10 @@ impl Replica {
             Txn::CloseSession { .. } => self.end_session(header),
             _ => self.answer_write(header, txn, outcome, steps),
         }
+        // The client's new connection is accepted only after this transaction.
+        if header.cxid == Xid::RESUME && matches!(txn, Txn::Error(ErrorCode::SESSION_MOVED)) {
+            self.close_old_connection(header.session);
+        }
         AppliedTxn {
             committed,
             has_expected_result,
@@ -61,6 +65,9 @@ impl Replica {
     /// Applies a transaction before the server accepts clients. The tree may already contain its
     /// changes, because a server sent its snapshot while it applied transactions.
     pub(crate) fn replay_txn(&mut self, committed: &UnappliedTxn) {
+        if self.is_holding_connections() {
+            return self.apply_while_holding(committed.clone());
+        }
         let UnappliedTxn {
             header,
             txn,
@@ -107,7 +114,7 @@ impl Replica {
         self.count_digest_mismatch(suspected.is_none());
     }
 
-    fn count_digest_mismatch(&mut self, is_expected: bool) {
+    pub(super) fn count_digest_mismatch(&mut self, is_expected: bool) {
         self.counters.digest_mismatches += u64::from(!is_expected);
     }
 
@@ -127,9 +134,12 @@ impl Replica {
             result = fix_local_session_error(result);
         }
         if let Some(mut audited) = answered.audited {
-            audited.set_result(&result);
-            if answered.extended.is_some() {
-                audited.set_expansion(txn);
+            // During a hold, the transaction may not be committed, so the result stays unknown.
+            if self.hold.is_none() {
+                audited.set_result(&result);
+                if answered.extended.is_some() {
+                    audited.set_expansion(txn);
+                }
             }
             self.effects.push(Effect::Audit(audited));
         }

@@ -81,6 +81,10 @@ impl PendingOutput {
         }
     }
 
+    pub(super) const fn is_event(&self) -> bool {
+        matches!(self.item, OutputItem::Cursor(..))
+    }
+
     fn bytes(&self) -> usize {
         size_of::<Self>()
             + match &self.item {
@@ -173,7 +177,7 @@ impl Replica {
 
     /// Sends a reply after the events so far.
     pub(super) fn send_answer(&mut self, slot: ConnSlot, header: ReplyHeader, response: Response) {
-        if self.conns.get(slot).queue.outputs.is_empty() {
+        if self.conns.get(slot).queue.outputs.is_empty() && !self.is_holding_connections() {
             return self.send_reply(slot, header, response);
         }
         self.events.last_number += 1;
@@ -186,8 +190,7 @@ impl Replica {
     /// If an answer waits too, they stay: it may show their changes.
     pub(super) fn drop_trailing_events(&mut self, slot: ConnSlot) {
         let queue = &self.conns.get(slot).queue;
-        let is_event = |output: &PendingOutput| matches!(output.item, OutputItem::Cursor(..));
-        if queue.paused_request.is_none() && queue.outputs.iter().all(is_event) {
+        if queue.paused_request.is_none() && queue.outputs.iter().all(PendingOutput::is_event) {
             self.drop_unserved_work(slot);
         }
     }

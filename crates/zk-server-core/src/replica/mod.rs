@@ -23,6 +23,7 @@ mod apply;
 mod connect;
 mod events;
 mod filtered_list;
+mod hold;
 mod keeper;
 mod local_sessions;
 mod login;
@@ -59,6 +60,7 @@ pub(crate) use apply::AppliedTxn;
 pub(crate) use connect::RequestedSession;
 pub(crate) use events::PendingOutput;
 use events::{TxnEvents, new_notification};
+use hold::ConnectionHold;
 use long_txn::PartlyAppliedTxn;
 pub(crate) use serve::PausedRequest;
 
@@ -86,6 +88,8 @@ pub(crate) struct Replica {
     /// The transaction that is partly applied, if there is one.
     long_txn: Option<PartlyAppliedTxn>,
     events: TxnEvents,
+    /// Set while the server keeps its connections without serving them.
+    hold: Option<ConnectionHold>,
     pub(crate) scheduler: Scheduler,
     pub(crate) rates: RateLimiter,
     /// The [steps](crate::scheduler::cost) of all work so far, except for ACLs.
@@ -129,6 +133,7 @@ impl Replica {
             is_shutting_down: false,
             long_txn: None,
             events: TxnEvents::default(),
+            hold: None,
             scheduler: Scheduler::new(config.turn_steps, now.monotonic),
             rates: RateLimiter::new(config.rates),
             steps: 0,

@@ -153,10 +153,19 @@ impl Replica {
             kind,
             extended: ExtendedWrite::of(request),
             audited: self.config.is_audited.then(audit).flatten(),
+            request: None,
         };
         let session = conn.session_slot;
         let session = session.expect("only accepted connections send requests");
         self.sessions.get_mut(session).submit(submitted);
+    }
+
+    /// Stores the request that was [recorded](Self::record_submitted) last, so that the server can
+    /// repeat it after an election.
+    pub(crate) fn keep_submitted_request(&mut self, slot: ConnSlot, request: Request) {
+        let session = self.conns.get(slot).session_slot;
+        let session = session.expect("only accepted connections send requests");
+        self.sessions.get_mut(session).keep_last_request(request);
     }
 
     /// Answers a client's sync after the leader has confirmed it. This server has then applied

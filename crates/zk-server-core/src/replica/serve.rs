@@ -40,6 +40,12 @@ pub(super) enum RemainingWork {
     Read(LongRead),
 }
 
+impl PausedRequest {
+    pub(super) const fn is_set_watches(&self) -> bool {
+        matches!(self.work, RemainingWork::SetWatches(_))
+    }
+}
+
 impl Replica {
     /// Does the next piece of the connection's work, except for requests that have not begun.
     /// Returns `false` if there is none.
@@ -49,7 +55,7 @@ impl Replica {
     pub(crate) fn continue_connection(&mut self, slot: ConnSlot) -> Result<bool, WaitReason> {
         let queue = &self.conns.get(slot).queue;
         if let Some(paused) = &queue.paused_request {
-            if matches!(paused.work, RemainingWork::SetWatches(_)) && self.is_applying_long_txn() {
+            if paused.is_set_watches() && self.is_applying_long_txn() {
                 return Err(WaitReason::Txns);
             }
             let paused = self.conns.get_mut(slot).queue.paused_request.take();
@@ -119,10 +125,11 @@ impl Replica {
     }
 
     /// Sends the waiting events and answers of a connection that closes, as far as the turn can
-    /// afford that.
+    /// afford that. A held connection sends nothing, because its outputs may not be committed.
     pub(super) fn flush_outputs(&mut self, slot: ConnSlot) {
         let end = self.scheduler.txn_steps_end + FORCED_STEPS_MAX;
         while let queue = &self.conns.get(slot).queue
+            && !self.is_holding_connections()
             && queue.paused_request.is_none()
             && (queue.outputs.peek()).is_some_and(|output| output.zxid() <= self.visible_zxid())
             && self.steps_done() < end
@@ -206,7 +213,7 @@ impl Replica {
     }
 }
 
-fn split_result(
+pub(super) fn split_result(
     xid: Xid,
     zxid: Zxid,
     result: Result<Response, ErrorCode>,

@@ -12,10 +12,10 @@
 //! - *Leading*: the server is the leader.
 //! - *Learning*: the server is a follower or an observer.
 //!
-//! When a server leaves a role, it closes all connections of that role and of its clients. Before
-//! the next election, it applies every transaction in its log, including those that are not known
-//! to be committed. So the server enters the election with the same history that it would have
-//! after a restart.
+//! When a server leaves a role, it closes all links of that role. `failover.rs` decides about the
+//! connections of its clients. Before the next election, the server applies every transaction in
+//! its log, including those that are not known to be committed. So it enters the election with the
+//! same history that it would have after a restart.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -26,6 +26,7 @@ use zk_proto::{ServerId, Zxid};
 
 use super::RequestProcessor;
 use super::context::RoleContext;
+use super::failover::FailoverState;
 use super::leader::Leader;
 use super::learner::Learner;
 use super::member_state::{MemberState, RoleResult};
@@ -37,7 +38,7 @@ use crate::replica::{AppliedTxn, Replica};
 use crate::sequencer::TxnSequencer;
 use crate::tree::RecoveredState;
 use crate::{
-    CloseReason, Effect, HaltReason, HistoryConflict, InputTime, LearnerPort, LearnerStatus,
+    DisconnectCause, Effect, HaltReason, HistoryConflict, InputTime, LearnerPort, LearnerStatus,
     LeaveReason, QuorumEffect, QuorumInput, QuorumLink, QuorumWarning,
 };
 
@@ -58,6 +59,7 @@ pub(crate) struct QuorumPeer {
     is_synced: bool,
     early_learners: BTreeMap<QuorumLink, EarlyLearner>,
     guard: HistoryGuard,
+    pub(super) failover: FailoverState,
 }
 
 /// A learner that connected before this server knew that it is the leader.
@@ -101,6 +103,7 @@ impl QuorumPeer {
         let mut member = Self {
             guard: HistoryGuard::new(state.settings.awaited_server),
             election: Election::new(election),
+            failover: FailoverState::new(&state.settings, replica, now),
             role: MemberRole::AwaitingDisk {
                 unapplied: VecDeque::new(),
                 is_reloading: false,
@@ -130,6 +133,16 @@ impl QuorumPeer {
 
     /// Whether this server serves clients.
     pub(crate) fn is_serving(&self) -> bool {
+        self.has_serving_role() && self.failover.accepts_clients()
+    }
+
+    /// When heartbeats are due. They do not wait for the tick of the role.
+    pub(crate) fn next_heartbeat_at(&self) -> Option<Duration> {
+        self.failover.next_heartbeat_at()
+    }
+
+    /// Whether the role allows this server to serve clients.
+    pub(super) fn has_serving_role(&self) -> bool {
         match &self.role {
             MemberRole::AwaitingDisk { .. } => false,
             MemberRole::Looking(looking) => looking.read_only.is_some(),
@@ -258,11 +271,16 @@ impl QuorumPeer {
         };
         let early = self.early_learners.values().map(|early| early.deadline);
         let others = self.election.next_deadline(&self.state.membership);
-        [role, others, self.guard.next_deadline()]
-            .into_iter()
-            .flatten()
-            .chain(early)
-            .min()
+        [
+            role,
+            others,
+            self.guard.next_deadline(),
+            self.failover.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .chain(early)
+        .min()
     }
 
     pub(crate) fn on_flushed(&mut self, replica: &mut Replica, zxid: Zxid, now: InputTime) {
@@ -293,6 +311,7 @@ impl QuorumPeer {
         }
         let ctx = &mut RoleContext::new(&mut self.state, replica, now);
         let result = match &mut self.role {
+            _ if self.failover.is_leader_abandoned() => Err(LeaveReason::LeaderAbandoned),
             MemberRole::AwaitingDisk { .. } => Ok(()),
             MemberRole::Looking(looking) => {
                 looking.on_tick(ctx.replica, now);
@@ -493,6 +512,7 @@ impl QuorumPeer {
             self.election.on_synced(self.state.current_epoch.into());
         }
         self.perform_election_effects(replica, now);
+        self.update_client_service(replica, now);
         if self.leader().is_some() {
             self.guard.on_leader_known(is_active);
             return;
@@ -565,6 +585,7 @@ impl QuorumPeer {
             ServerState::Looking => unreachable!("an election ends with a leader"),
         };
         self.is_synced = false;
+        self.announce_role(replica, now);
         report_state(replica, state);
         self.accept_early_learners(replica, now);
     }
@@ -630,12 +651,8 @@ impl QuorumPeer {
                 self.on_applied(replica, &completed, now);
             }
         }
-        for slot in replica.conns.slots() {
-            replica.close_connection(slot, CloseReason::NotServing);
-        }
         self.state.committed_zxid = self.committed_zxid(replica);
-        replica.close_local_sessions();
-        replica.sessions.clear_submitted(&mut replica.effects);
+        self.interrupt_clients(replica, &reason);
         let appointed = match reason {
             LeaveReason::Reconfigured { leader } => leader,
             _ => None,
@@ -643,9 +660,11 @@ impl QuorumPeer {
         if let LeaveReason::LeaderEpochBehindData { seen, .. } = reason {
             self.on_older_leader(replica, seen, now);
         }
-        let is_older = matches!(
+        let is_leader_useless = matches!(
             reason,
-            LeaveReason::OldEpoch { .. } | LeaveReason::LeaderEpochBehindData { .. }
+            LeaveReason::OldEpoch { .. }
+                | LeaveReason::LeaderEpochBehindData { .. }
+                | LeaveReason::LeaderAbandoned
         );
         (replica.effects).push(Effect::Quorum(QuorumEffect::RoleLeft(reason)));
         let (unapplied, is_reloading) =
@@ -669,7 +688,7 @@ impl QuorumPeer {
                     )
                 }
                 MemberRole::Learning(learner) => {
-                    if learner.is_leader_unreachable(&self.state, now) || is_older {
+                    if learner.is_leader_unreachable(&self.state, now) || is_leader_useless {
                         self.election
                             .exclude_leader(now.monotonic, learner.leader());
                     }
@@ -683,6 +702,7 @@ impl QuorumPeer {
             appointed_leader: appointed,
         };
         self.election.withdraw_vote();
+        self.announce_role(replica, now);
         report_state(replica, ServerState::Looking);
         self.try_begin_election(replica, now);
     }
@@ -765,6 +785,7 @@ impl LookingRole {
     fn on_tick(&mut self, replica: &mut Replica, now: InputTime) {
         if self.read_only_at.is_some_and(|at| at <= now.monotonic) {
             self.read_only_at = None;
+            replica.disconnect_clients(DisconnectCause::NoLeaderInTime);
             self.read_only = Some(ReadOnlyRole::begin(replica));
         }
     }
@@ -781,6 +802,7 @@ fn replace_state(ctx: &mut RoleContext<'_>, mut recovered: RecoveredState) {
         ctx.member.history.tag = Some(tag);
     }
     let previous_config = recovered.previous_config.take();
+    (ctx.replica).disconnect_clients(DisconnectCause::TreeReplaced);
     ctx.replica.replace_state(recovered);
     ctx.member
         .on_recovered(ctx.replica, previous_config, ctx.now);

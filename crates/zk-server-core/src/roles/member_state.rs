@@ -46,10 +46,11 @@ pub struct MemberSettings {
     /// How many recent transactions a server keeps in memory, to synchronize learners that lack
     /// only a few (`commitLogCount`).
     pub recent_txns: usize,
-    /// Whether a sync waits until a quorum has confirmed that this server is still the leader.
-    /// Without this, a leader that has lost its quorum and has not noticed it still answers syncs,
-    /// as Apache's does.
-    pub sync_asks_quorum: bool,
+    /// After this time without a heartbeat, a member misses another one (`failover.timeoutMs`).
+    /// Zero turns heartbeats off.
+    pub failover_timeout: Duration,
+    /// Whether clients stay connected during a short election (`failover.holdClients`).
+    pub holds_clients: bool,
     /// The fewest voters that a reconfig may leave: two, unless `standaloneEnabled` is off.
     pub voters_min: usize,
     /// Whether followers synchronize observers (`observerMasterPort`), and observers connect to

@@ -2,6 +2,8 @@
 //! committed.
 
 mod context;
+mod failover;
+mod failure_detector;
 mod leader;
 mod learner;
 mod member;
@@ -10,7 +12,9 @@ mod read_only;
 mod standalone;
 mod sync;
 
+use crate::InputTime;
 use crate::sequencer::TxnSequencer;
+use crate::session::connections::ClientConnection;
 pub(crate) use context::RoleContext;
 use leader::Leader;
 use learner::ServingPhase;
@@ -41,6 +45,15 @@ impl RequestProcessor<'_> {
             Self::Standalone(sequencer) => Some(sequencer),
             Self::Leader(leader, _) => leader.sequencer_mut(),
             Self::None | Self::ReadOnly(_) | Self::Learner(..) => None,
+        }
+    }
+
+    /// Notes that the client of a global session is alive.
+    pub(crate) fn touch_session(&mut self, conn: &ClientConnection, now: InputTime) {
+        if let Some(sequencer) = self.sequencer() {
+            (sequencer.tracker).touch(conn.session, conn.session_timeout, now.monotonic);
+        } else if let Self::Learner(learner, _) = self {
+            learner.touch_session(conn.session, conn.session_timeout_ms());
         }
     }
 }

@@ -42,8 +42,8 @@ pub(crate) enum WaitReason {
     OwnInput,
     /// It waits for a long transaction, or until the server accepts writes again.
     Txns,
-    /// Its client has exceeded a rate, and may continue at this time.
-    Rate(Duration),
+    /// It may continue at this time, for example because its client has exceeded a rate.
+    Until(Duration),
 }
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ pub(crate) struct Scheduler {
     /// The virtual time at which the last turn of a connection began.
     virtual_time: usize,
     waiting_for_txns: BTreeSet<ConnId>,
-    waiting_for_rate: BTreeSet<(Duration, ConnId)>,
+    waiting_for_time: BTreeSet<(Duration, ConnId)>,
     pub(crate) long_writes: LongWriteThrottle,
     /// Whether the caller has sent [`Input::HoldWrites`].
     pub(crate) holds_writes: bool,
@@ -76,7 +76,7 @@ impl Scheduler {
             ready: BinaryHeap::new(),
             virtual_time: 0,
             waiting_for_txns: BTreeSet::new(),
-            waiting_for_rate: BTreeSet::new(),
+            waiting_for_time: BTreeSet::new(),
             long_writes: LongWriteThrottle::default(),
             holds_writes: false,
             postponed_inputs: VecDeque::new(),
@@ -105,10 +105,10 @@ impl Scheduler {
             steps_done.min(self.txn_steps_end)
         };
         self.txn_steps_end = start + self.turn_steps;
-        while let Some(&(due, conn)) = self.waiting_for_rate.first()
+        while let Some(&(due, conn)) = self.waiting_for_time.first()
             && due <= self.now
         {
-            self.waiting_for_rate.pop_first();
+            self.waiting_for_time.pop_first();
             self.wake_by_id(conns, conn);
         }
         if self.long_writes.remove_finished(self.now) {
@@ -156,7 +156,7 @@ impl Scheduler {
         match reason {
             WaitReason::OwnInput => {}
             WaitReason::Txns => _ = self.waiting_for_txns.insert(conn),
-            WaitReason::Rate(due) => _ = self.waiting_for_rate.insert((due, conn)),
+            WaitReason::Until(due) => _ = self.waiting_for_time.insert((due, conn)),
         }
     }
 
@@ -170,7 +170,7 @@ impl Scheduler {
         if self.ready_count() > 0 || self.is_role_paused {
             return Some(Duration::ZERO);
         }
-        let rate = self.waiting_for_rate.first().map(|&(due, _)| due);
+        let rate = self.waiting_for_time.first().map(|&(due, _)| due);
         let writes = self.long_writes.next_deadline();
         let writes = writes.filter(|_| !self.waiting_for_txns.is_empty());
         let due = rate.into_iter().chain(writes).min();

@@ -274,6 +274,15 @@ impl TxnSequencer {
         true
     }
 
+    /// Makes the transaction that records a resumed session. It changes no znode. Each server that
+    /// applies it closes its earlier connection of the session. Otherwise a server could hold that
+    /// connection during an election, and send its old writes to the next leader.
+    pub(crate) fn record_resume(&mut self, session: SessionId, now: InputTime) {
+        let code = ErrorCode::SESSION_MOVED;
+        let record = (self.prep).prepare_error(session, Xid::RESUME, now.wall_ms, code);
+        self.enqueue_txn(record);
+    }
+
     /// The client has closed the session's connection to `owner`. The session ends after `timeout`,
     /// unless its client resumes it before. The sequencer ignores a late report from a server that
     /// the client has already left.
@@ -284,7 +293,9 @@ impl TxnSequencer {
         timeout: Duration,
         now: InputTime,
     ) {
-        if self.tracker.owner(session) == Some(owner) {
+        // A session has no owner yet if its connection was held during the election.
+        let is_current = self.tracker.owner(session).is_none_or(|it| it == owner);
+        if is_current && self.tracker.is_open(session) {
             (self.disconnect_tracker).track(session, timeout, None, now.monotonic);
         }
     }

@@ -24,8 +24,8 @@ use crate::session::request_kind::RequestKind;
 use crate::session::tracker::SessionOwner;
 use crate::tree::RecoveredState;
 use crate::{
-    CloseReason, ConnId, CoreConfig, Effect, IncomingRequest, Input, InputTime, LocalSessions,
-    PreparedAnswer, SnapshotView,
+    CloseReason, ConnId, CoreConfig, DisconnectCause, Effect, IncomingRequest, Input, InputTime,
+    LocalSessions, PreparedAnswer, SnapshotView,
 };
 
 pub use admin::AdminAccess;
@@ -118,7 +118,22 @@ impl Core {
                 replica.scheduler.wake_txn_waiters(&mut replica.conns);
             }
             Input::Tick => self.run_turn(now),
-            input => self.dispatch_or_postpone(now, input),
+            Input::Heartbeat {
+                from,
+                heartbeat,
+                received_bytes,
+            } => match &mut self.mode {
+                CoreMode::Standalone(_) => panic!("a standalone server has no peers: {from}"),
+                CoreMode::Member(member) => {
+                    member.on_heartbeat(replica, from, heartbeat, received_bytes, now);
+                }
+            },
+            input => {
+                if let (Input::Quorum(input), CoreMode::Member(member)) = (&input, &mut self.mode) {
+                    member.on_input_arrived(input, now);
+                }
+                self.dispatch_or_postpone(now, input);
+            }
         }
     }
 
@@ -134,7 +149,10 @@ impl Core {
                 let who = self.replica.policy.identities_of(peer, subject);
                 self.on_connect(now, conn, who, &request);
             }
-            Input::Requests { .. } | Input::Written(_) | Input::HoldWrites(_) => {
+            Input::Requests { .. }
+            | Input::Written(_)
+            | Input::HoldWrites(_)
+            | Input::Heartbeat { .. } => {
                 unreachable!("these inputs never wait")
             }
             Input::Disconnected { conn, by_client } => {
@@ -154,6 +172,9 @@ impl Core {
             },
             Input::BeginShutdown => {
                 self.replica.is_shutting_down = true;
+                if self.replica.is_holding_connections() {
+                    self.replica.disconnect_clients(DisconnectCause::RoleEnded);
+                }
                 for slot in self.replica.conns.slots() {
                     self.replica.cancel_disconnect_timeout(slot);
                 }
@@ -196,7 +217,9 @@ impl Core {
         if turn == Some(Duration::ZERO) || self.has_long_txn() {
             return Some(Duration::ZERO);
         }
-        self.role_deadline().into_iter().chain(turn).min()
+        let heartbeat = self.member().and_then(QuorumPeer::next_heartbeat_at);
+        let deadlines = [self.role_deadline(), turn, heartbeat];
+        deadlines.into_iter().flatten().min()
     }
 
     fn role_deadline(&self) -> Option<Duration> {
@@ -317,7 +340,9 @@ impl Core {
             RequestedSession::Existing { session, slot } => {
                 if replica.is_local_session(session) {
                     replica.resume_local_session(session, slot, now);
-                } else if let Some(sequencer) = processor.sequencer() {
+                } else if let RequestProcessor::Leader(leader, member) = processor {
+                    leader.on_client_resume(&mut RoleContext::new(member, replica, now), slot);
+                } else if let RequestProcessor::Standalone(sequencer) = processor {
                     let granted = replica.conns.get(slot).session_timeout;
                     let is_open = sequencer.resume_session(
                         replica,
@@ -370,15 +395,11 @@ impl Core {
         } else {
             of.queue.requests.extend(requests);
         }
-        let (session, granted, granted_ms) =
-            (of.session, of.session_timeout, of.session_timeout_ms());
+        let (session, granted) = (of.session, of.session_timeout);
         let (mut processor, replica) = self.request_processor();
-        if replica.touch_local_session(session, granted, now) {
-            // This server alone expires the session.
-        } else if let Some(sequencer) = processor.sequencer() {
-            sequencer.tracker.touch(session, granted, now.monotonic);
-        } else if let RequestProcessor::Learner(learner, _) = processor {
-            learner.touch_session(session, granted_ms);
+        let is_local = replica.touch_local_session(session, granted, now);
+        if !is_local {
+            processor.touch_session(replica.conns.get(slot), now);
         }
         replica.scheduler.wake(&mut replica.conns, slot, 0);
     }
@@ -421,13 +442,10 @@ impl Core {
                 if let Request::Sync { path } | Request::QuorumSync { path } = &request {
                     replica.record_submitted(slot, xid, member.appended_zxid, &request);
                     let session = replica.conns.get(slot).session;
-                    leader.on_client_sync(
-                        &mut RoleContext::new(member, replica, now),
-                        session,
-                        xid,
-                        path.clone(),
-                        request.op(),
-                    );
+                    let path = path.clone();
+                    replica.keep_submitted_request(slot, request);
+                    let ctx = &mut RoleContext::new(member, replica, now);
+                    leader.on_client_sync(ctx, session, xid, path);
                 } else {
                     let sequencer = leader.sequencer_mut().expect("clients are served");
                     let from = register_write(sequencer, replica, slot, xid, &request, now);

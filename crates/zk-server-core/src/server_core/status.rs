@@ -13,8 +13,8 @@ use crate::session::table::OpenSession;
 use crate::session::tracker::SessionTracker;
 use crate::tree::Tree;
 use crate::{
-    ChangeCounts, ClientLoad, ConnId, CoreCounters, DigestSample, LearnerStatus, SessionInfo,
-    WatchSummary,
+    ChangeCounts, ClientLoad, ConnId, CoreCounters, DigestSample, LearnerStatus, QuorumLink,
+    SessionInfo, WatchSummary,
 };
 
 /// Information about the server.
@@ -116,7 +116,7 @@ impl Core {
         Some(&self.sequencer()?.tracker)
     }
 
-    const fn member(&self) -> Option<&QuorumPeer> {
+    pub(super) const fn member(&self) -> Option<&QuorumPeer> {
         match &self.mode {
             CoreMode::Standalone(_) => None,
             CoreMode::Member(member) => Some(member),
@@ -191,6 +191,12 @@ impl Core {
     #[must_use]
     pub fn master(&self) -> Option<ServerId> {
         self.member()?.master()
+    }
+
+    /// This server's link on the quorum port to another server, if one of the two leads.
+    #[must_use]
+    pub fn link_to(&self, server: ServerId) -> Option<QuorumLink> {
+        self.member()?.link_to(server)
     }
 
     /// The learners that are connected to this server, in the order in which they connected.

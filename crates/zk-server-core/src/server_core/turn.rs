@@ -45,6 +45,9 @@ impl Core {
     }
 
     pub(super) fn run_turn(&mut self, now: InputTime) {
+        if let CoreMode::Member(member) = &mut self.mode {
+            member.send_heartbeats_if_due(&mut self.replica, now);
+        }
         let steps_done = self.replica.steps_done();
         (self.replica.scheduler).begin_turn(&mut self.replica.conns, steps_done);
         self.advance_txns(now);
@@ -126,6 +129,9 @@ impl Core {
     /// Does one chunk of a connection's work, unless it has to wait before that.
     fn work_on_connection(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
         let end = self.replica.steps_done() + self.replica.scheduler.chunk_steps();
+        if self.replica.is_holding_connections() {
+            return self.replica.answer_ping_while_holding(slot);
+        }
         if !self.accepts_requests(slot) {
             self.replica.conns.get_mut(slot).queue.requests.clear();
         }

@@ -9,10 +9,11 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use hashbrown::HashMap;
-use zk_proto::{SessionId, SnapshotSession, Xid, Zxid};
+use zk_proto::{Request, SessionId, SnapshotSession, TxnHeader, Xid, Zxid};
 
 use crate::session::extended_write::ExtendedWrite;
 use crate::session::request_kind::RequestKind;
@@ -51,6 +52,16 @@ pub(crate) struct SubmittedRequest {
     pub(crate) kind: RequestKind,
     pub(crate) extended: Option<Box<ExtendedWrite>>,
     pub(crate) audited: Option<Box<AuditedWrite>>,
+    /// The request, for the case that the next leader needs it. A leader keeps no write, because
+    /// the transaction is in its own log.
+    pub(crate) request: Option<Request>,
+}
+
+impl SubmittedRequest {
+    /// Whether the transaction with this xid and zxid answers the request.
+    fn is_answered_by(&self, xid: Xid, zxid: Zxid) -> bool {
+        self.xid == xid && self.after_zxid < zxid && self.kind != RequestKind::Sync
+    }
 }
 
 impl OpenSession {
@@ -87,9 +98,37 @@ impl OpenSession {
     /// xid alone cannot show this, because a client may restart its xids when it reconnects. So the
     /// transaction must also be newer than [`SubmittedRequest::after_zxid`].
     pub(crate) fn take_answered(&mut self, xid: Xid, zxid: Zxid) -> Option<SubmittedRequest> {
-        self.take_first_if(|first| {
-            first.xid == xid && first.after_zxid < zxid && first.kind != RequestKind::Sync
-        })
+        self.take_first_if(|first| first.is_answered_by(xid, zxid))
+    }
+
+    /// The xid and the path of the oldest request, if it is a sync, and if the transaction answers
+    /// the first write after it.
+    pub(crate) fn sync_before(&self, txn: &TxnHeader) -> Option<(Xid, String)> {
+        let first = self.submitted.front()?;
+        let (Request::Sync { path } | Request::QuorumSync { path }) = first.request.as_ref()?
+        else {
+            return None;
+        };
+        let mut requests = self.submitted.iter();
+        let write = requests.find(|request| request.kind != RequestKind::Sync)?;
+        (write.is_answered_by(txn.cxid, txn.zxid)).then(|| (first.xid, path.clone()))
+    }
+
+    /// Stores the request that was submitted last.
+    pub(crate) fn keep_last_request(&mut self, request: Request) {
+        let last = self.submitted.back_mut();
+        last.expect("the caller has submitted it").request = Some(request);
+    }
+
+    /// Whether each unanswered request is stored, and belongs to one connection.
+    pub(crate) fn can_repeat_submitted(&self, conn: ConnId) -> bool {
+        let mut submitted = self.submitted.iter();
+        submitted.all(|submitted| submitted.request.is_some() && submitted.conn == conn)
+    }
+
+    /// Takes the unanswered requests, so that the caller can submit them again.
+    pub(crate) fn take_submitted(&mut self) -> VecDeque<SubmittedRequest> {
+        core::mem::take(&mut self.submitted)
     }
 
     /// Removes and returns the oldest request if it is the sync with this xid.
@@ -243,6 +282,7 @@ mod tests {
         SubmittedRequest {
             extended: None,
             audited: None,
+            request: None,
             xid: Xid(xid),
             conn: CONN,
             after_zxid: Zxid(after),

@@ -92,9 +92,11 @@ pub struct QuorumConfig {
     pub vote_interval_max: Duration,
     /// `leaderServes`: whether a leader serves clients.
     pub leader_serves: bool,
-    /// `sync.asksQuorum`: whether a sync waits until a quorum has confirmed that the leader still
-    /// leads.
-    pub sync_asks_quorum: bool,
+    /// `failover.timeoutMs`: after this time without a heartbeat, a member misses another one. Zero
+    /// turns heartbeats off.
+    pub failover_timeout: Duration,
+    /// `failover.holdClients`: whether clients stay connected during a short election.
+    pub holds_clients: bool,
     /// `localSessionsEnabled`: whether sessions begin as local sessions.
     pub has_local_sessions: bool,
     /// `localSessionsUpgradingEnabled`: whether a local session becomes global when it creates an
@@ -140,7 +142,8 @@ impl Default for QuorumConfig {
             vote_interval_min: Duration::from_millis(200),
             vote_interval_max: Duration::from_secs(60),
             leader_serves: true,
-            sync_asks_quorum: false,
+            failover_timeout: Duration::from_millis(500),
+            holds_clients: true,
             has_local_sessions: false,
             upgrades_local_sessions: false,
             observer_master_port: None,

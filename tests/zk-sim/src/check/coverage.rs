@@ -25,9 +25,6 @@ pub enum CoveragePoint {
     OutputAwaited,
     WatchFired,
     WatchCaughtUp,
-    /// A sync missed a write that was acknowledged before it. Like Apache's, this sync did not wait
-    /// for a quorum.
-    SyncStale,
     SessionResumed,
     SessionExpired,
     /// The leader ended a session soon after its client had closed the connection.
@@ -43,6 +40,14 @@ pub enum CoveragePoint {
     EpochBegun,
     EpochRolledOver,
     LeaderLostQuorum,
+    /// A server left its role early, because a quorum missed the leader's heartbeats.
+    LeaderAbandoned,
+    /// A server answered a write of an earlier epoch, on a connection that it had held.
+    HeldWriteAnswered,
+    /// A server closed held connections, because its next leader lacked the end of its log.
+    HeldClientsDropped,
+    /// A server disconnected its clients because it was cut off, or lagged.
+    ClientsSentElsewhere,
     LeaderFoundFollowerAhead,
     /// A follower had promised a newer epoch to a candidate that never led.
     FollowedWithoutVote,

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use zk_model::{TxnContext, normalize_error, normalize_response};
 use zk_proto::{
     ErrorCode, OpCode, Reader, Record as _, Request, Response, SessionId, Txn, TxnHeader,
-    TxnRecord, Zxid,
+    TxnRecord, Xid, Zxid,
 };
 
 use super::members::MembershipHistory;
@@ -100,6 +100,7 @@ impl InvariantChecker {
             (_, Txn::CloseSession { paths }) => {
                 self.apply_close_session(header, context, paths.as_deref())
             }
+            (_, Txn::Error(ErrorCode::SESSION_MOVED)) if header.cxid == Xid::RESUME => Ok(()),
             (OpCode::DELETE_CONTAINER, Txn::Delete { path }) => {
                 self.model.delete_expired(path, context).map_err(Into::into)
             }
@@ -229,12 +230,19 @@ impl InvariantChecker {
         // refuses it. A follower refuses such a request of its observer with BADARGUMENTS, even if
         // it is a reconfig: see `refusal`.
         let SentWrite {
-            acked_zxid_at_send, ..
+            acked_zxid_at_send,
+            is_abandoned,
+            request,
+            ..
         } = self.sent_writes.get(&(header.session, header.cxid))?;
         let may_be_late = matches!(*txn, Txn::Error(code)
             if code == ErrorCode::BAD_ARGUMENTS || is_session_error(normalize_error(code)));
         if header.cxid.0 == 0 || may_be_late {
             return None;
+        }
+        // A closeSession is valid through any server.
+        if *is_abandoned && *request != Request::CloseSession {
+            return Some(("C5", "the client has resumed its session before".to_owned()));
         }
         if header.zxid <= *acked_zxid_at_send {
             let what =

@@ -7,10 +7,11 @@
 //! | C3 | each write has the result that the model computes | [`ledger`] |
 //! | C4 | each read shows the model's state at its zxid | `replies` |
 //! | C5 | replies and writes keep a session's order, zxids never decrease | `replies`, [`ledger`] |
-//! | C6 | a sync that waits for a quorum shows every write acknowledged before it | `replies` |
+//! | C6 | a sync or a resume shows every write acknowledged before it | `replies`, `servers` |
 //! | C7 | each watch event comes once, before any reply that shows the change | [`watches`] |
 //! | C8 | sessions end at their timeout, ephemerals with their session | [`ledger`], `servers` |
 //! | C9 | after all faults have ended, all servers and clients work again | [`crate::world`] |
+//! | C10 | a failed leader is replaced in time, and no other one | [`crate::failovers`] |
 //! | C12 | clients see only what a quorum has on disk; it is never lost | `servers`, [`ledger`] |
 //! | C13 | servers destroy no data, and stop only if they must | `volume`, [`crate::incidents`] |
 //!
@@ -33,7 +34,7 @@ use std::time::Duration;
 
 use zk_model::TreeModel;
 use zk_proto::{Request, SessionId, Xid, Zxid};
-use zk_server_core::LocalSessions;
+use zk_server_core::{DisconnectCause, LocalSessions};
 
 use crate::net::ConnNumber;
 use crate::plan::WorldPlan;
@@ -63,6 +64,8 @@ pub(crate) struct SentWrite {
     pub(crate) acked_zxid_at_send: Zxid,
     /// Its zxid and result, once it is a transaction.
     pub(crate) outcome: Option<(Zxid, ReplyResult)>,
+    /// Whether the client has resumed its session since then. The write must not succeed any more.
+    pub(crate) is_abandoned: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -110,8 +113,11 @@ pub(crate) struct InvariantChecker {
     pub(crate) is_ledger_closed: bool,
     /// Whether the first server runs standalone, so that its own disk commits transactions.
     pub(crate) is_first_server_standalone: bool,
+    /// How often servers have left their roles, and why they have disconnected clients.
+    pub(crate) roles_left: u64,
+    pub(crate) client_disconnects: Vec<(ServerIndex, DisconnectCause)>,
     tick: Duration,
-    sync_asks_quorum: bool,
+    may_have_apache_leader: bool,
     has_local_sessions: bool,
     txn_bytes_max: Option<usize>,
     extended_types: bool,
@@ -145,8 +151,10 @@ impl InvariantChecker {
             has_arbitrary_files: false,
             is_ledger_closed: false,
             is_first_server_standalone: plan.is_standalone(),
+            roles_left: 0,
+            client_disconnects: Vec::new(),
             tick: plan.tick,
-            sync_asks_quorum: plan.sync_asks_quorum,
+            may_have_apache_leader: plan.may_have_apache_leader,
             has_local_sessions: plan.local_sessions != LocalSessions::Off,
             txn_bytes_max: plan.txn_bytes_max,
             extended_types: plan.extended_types,

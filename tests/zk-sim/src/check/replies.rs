@@ -35,6 +35,7 @@ impl InvariantChecker {
                 request: request.clone(),
                 acked_zxid_at_send: self.newest_acked_zxid,
                 outcome: None,
+                is_abandoned: false,
             };
             let before = self.sent_writes.insert((session, xid), asked);
             assert!(before.is_none(), "a client uses each xid once");
@@ -75,10 +76,24 @@ impl InvariantChecker {
     /// Notes that a client has resumed its session. `has_moved` is set if it changed servers.
     pub(crate) fn on_session_resumed(&mut self, session: SessionId, has_moved: bool) {
         self.record_coverage(CoveragePoint::SessionResumed);
+        if self.is_resumed_by_leader(session) {
+            let all_xids = (session, Xid(i32::MIN))..=(session, Xid(i32::MAX));
+            for (_, write) in self.sent_writes.range_mut(all_xids) {
+                write.is_abandoned = true;
+            }
+        }
         if has_moved {
             self.moved_sessions.insert(session);
             self.moved_local_sessions.remove(&session);
         }
+    }
+
+    /// Whether a resume of the session always needs a commit. A local session needs none, and may
+    /// have become global since its handshake.
+    pub(super) fn is_resumed_by_leader(&self, session: SessionId) -> bool {
+        self.was_session_created(session)
+            && !self.has_local_sessions
+            && !self.is_first_server_standalone
     }
 
     /// Checks a reply. The client itself checks the order of the replies in its session.
@@ -116,8 +131,7 @@ impl InvariantChecker {
     }
 
     fn on_stale_sync(&mut self, now: SimTime, answered: &AnsweredRequest<'_>) {
-        self.record_coverage(CoveragePoint::SyncStale);
-        if self.sync_asks_quorum || matches!(answered.request, Request::QuorumSync { .. }) {
+        if !self.may_have_apache_leader || matches!(answered.request, Request::QuorumSync { .. }) {
             let what = format!(
                 "{answered:?}: the sync misses {}, which was acknowledged before",
                 answered.acked_zxid_at_send

@@ -8,7 +8,7 @@ use zk_proto::quorum::{FromLeader, FromLearner};
 use zk_proto::{OpCode, SessionId, Zxid};
 use zk_server_core::quorum::Membership;
 use zk_server_core::tree::RecoveredState;
-use zk_server_core::{Core, Effect, Input, InputTime, QuorumInput};
+use zk_server_core::{ConnId, Core, DisconnectCause, Effect, Input, InputTime, QuorumInput};
 
 use super::{CoveragePoint, InvariantChecker};
 use crate::plan::server_id_of;
@@ -42,6 +42,8 @@ pub(super) struct ObservedServer {
     /// While it leads: the time that it has spent on long transactions, up to its last input.
     long_txn_time: Duration,
     last_input_at: Duration,
+    /// For each handshake that resumes a session: the newest acknowledged write when it arrived.
+    resumes: BTreeMap<ConnId, Zxid>,
 }
 
 /// A sign of life of a session, as a leader received it.
@@ -350,6 +352,12 @@ impl InvariantChecker {
         {
             self.record_coverage(CoveragePoint::Diff);
         }
+        if let Input::Connect { conn, request, .. } = input
+            && self.is_resumed_by_leader(request.session_id)
+        {
+            let acked_zxid = self.newest_acked_zxid;
+            self.observed_server(no).resumes.insert(*conn, acked_zxid);
+        }
         let observed = self.observed_server(no);
         let last_input = std::mem::replace(&mut observed.last_input_at, local.monotonic);
         if !is_leading(core) {
@@ -453,12 +461,41 @@ impl InvariantChecker {
             }
         }
         self.observed_server(no).applied_zxid = last;
+        self.check_resumes(now, no, last, effects);
         if core.counters().digest_mismatches > 0 {
             let what = format!(
                 "the tree of server {} differs from its leader's at {last}",
                 no + 1
             );
             self.fail_check(now, "C1", what);
+        }
+    }
+
+    /// Checks that a server resumes sessions only under a leader that was not replaced before.
+    fn check_resumes(&mut self, now: SimTime, no: ServerIndex, last: Zxid, effects: &[Effect]) {
+        for effect in effects {
+            if let Effect::Accept { conn, response } = effect
+                && let Some(acked_zxid) = self.observed_server(no).resumes.remove(conn)
+                && response.session_id != SessionId(0)
+                && last < acked_zxid
+            {
+                let what =
+                    format!("resumes a session at {last}, after {acked_zxid} was acknowledged");
+                self.fail_server_check(now, no, "C6", &what);
+            }
+        }
+    }
+
+    pub(crate) fn on_clients_disconnected(&mut self, no: ServerIndex, cause: DisconnectCause) {
+        self.client_disconnects.push((no, cause));
+        match cause {
+            DisconnectCause::TreeReplaced => {
+                self.record_coverage(CoveragePoint::HeldClientsDropped)
+            }
+            DisconnectCause::CutOff | DisconnectCause::Lagging => {
+                self.record_coverage(CoveragePoint::ClientsSentElsewhere);
+            }
+            _ => {}
         }
     }
 

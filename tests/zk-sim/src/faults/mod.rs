@@ -333,7 +333,7 @@ impl World {
         self.schedule_fault_end(SHUTDOWN_TIMEOUT, FaultEnd::ForceExit(no, incarnation));
     }
 
-    fn suspend_server(&mut self, server: usize, duration: Duration) {
+    pub(crate) fn suspend_server(&mut self, server: usize, duration: Duration) {
         let until = self.ctx.now + duration;
         let (server, ctx) = self.server_and_context(server);
         if server.process.is_some() && server.events_while_suspended.is_none() {
@@ -344,7 +344,7 @@ impl World {
         }
     }
 
-    fn isolate_server(&mut self, server: usize, with_clients: bool, duration: Duration) {
+    pub(crate) fn isolate_server(&mut self, server: usize, with_clients: bool, duration: Duration) {
         let count = self.servers.len();
         let is_selected = move |from: MachineIndex, to: MachineIndex| {
             let is_between = from == server || to == server;
@@ -394,6 +394,16 @@ impl World {
         change: impl Fn(&mut RouteState),
     ) {
         let pairs = self.draw_routes(server);
+        self.degrade_routes(|from, to| pairs.contains(&(from, to)), duration, change);
+    }
+
+    pub(crate) fn degrade_routes(
+        &mut self,
+        is_selected: impl Fn(MachineIndex, MachineIndex) -> bool,
+        duration: Duration,
+        change: impl Fn(&mut RouteState),
+    ) {
+        let pairs = routes_where(self.machine_count(), is_selected);
         for &(from, to) in &pairs {
             change(self.ctx.net.route_mut(from, to));
         }
@@ -423,7 +433,7 @@ impl World {
         server.reschedule_wakeups(ctx);
     }
 
-    fn block_routes(
+    pub(crate) fn block_routes(
         &mut self,
         is_blocked: impl Fn(MachineIndex, MachineIndex) -> bool,
         duration: Duration,
@@ -508,7 +518,9 @@ impl World {
                     let route = self.ctx.net.route_mut(from, to);
                     route.delay = Duration::ZERO;
                     route.bytes_per_ms = 0;
+                    route.drops_long_segments = false;
                 }
+                self.ctx.retry_stalled_arrivals();
             }
             FaultEnd::StopDiskErrors(server) => {
                 let disk = &self.server_mut(server).disk;

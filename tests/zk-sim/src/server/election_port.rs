@@ -3,7 +3,8 @@
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{
-    Address, Host, InitialMessage, InitialMessageFormat, NOTIFICATION_BYTES_MAX, Notification,
+    Address, ElectionMessage, Host, InitialMessage, InitialMessageFormat, NOTIFICATION_BYTES_MAX,
+    Notification,
 };
 use zk_proto::{ServerId, split_frame};
 use zk_server_core::election::links::{AcceptDecision, DialDecision, LinkEffect, LinkId};
@@ -50,20 +51,9 @@ impl SimServer {
                     link,
                     message,
                 } => {
-                    ctx.trace_server(self.index, || {
-                        let Notification {
-                            state,
-                            leader,
-                            zxid,
-                            round,
-                            peer_epoch,
-                            ..
-                        } = &message;
-                        format!(
-                            "  votes to {peer}: {state:?} {leader} {zxid} epoch {peer_epoch} \
-                             round {round}"
-                        )
-                    });
+                    if let ElectionMessage::Vote(vote) = &message {
+                        ctx.trace_server(self.index, || describe_vote(peer, vote));
+                    }
                     let mut frame = BytesMut::new();
                     message.encode_frame(&mut frame);
                     process.queue_bytes(conn_of_link(link), &frame);
@@ -176,16 +166,29 @@ impl SimServer {
             let Some(frame) = frame.expect("servers send well-formed frames") else {
                 return;
             };
-            self.on_vote(ctx, conn, peer, &frame);
+            self.on_frame(ctx, conn, peer, &frame);
         }
     }
 
-    fn on_vote(&mut self, ctx: &mut SimContext, conn: ConnNumber, from: ServerId, frame: &Bytes) {
-        let notification = Notification::decode(frame).expect("servers send well-formed votes");
+    fn on_frame(&mut self, ctx: &mut SimContext, conn: ConnNumber, from: ServerId, frame: &Bytes) {
         let process = self.process.as_ref().expect("it is up");
-        if process.links.is_current(from, LinkId(conn.into())) {
-            self.handle_input(ctx, Input::Quorum(QuorumInput::Vote { from, notification }));
+        if !process.links.is_current(from, LinkId(conn.into())) {
+            return;
         }
+        let input = match ElectionMessage::decode(frame).expect("servers send valid frames") {
+            ElectionMessage::Vote(notification) => {
+                Input::Quorum(QuorumInput::Vote { from, notification })
+            }
+            ElectionMessage::Heartbeat(heartbeat) => {
+                let end = process.end_of(process.core.link_to(from));
+                Input::Heartbeat {
+                    from,
+                    heartbeat,
+                    received_bytes: end.map(|(conn, side)| ctx.net.received_bytes(conn, side)),
+                }
+            }
+        };
+        self.handle_input(ctx, input);
     }
 
     /// Reads the first message of a peer that has connected. Returns whether the peer has
@@ -220,6 +223,12 @@ impl SimServer {
         self.finish_input_handling(ctx);
         is_kept
     }
+}
+
+fn describe_vote(to: ServerId, vote: &Notification) -> String {
+    let (state, leader, zxid) = (vote.state, vote.leader, vote.zxid);
+    let (epoch, round) = (vote.peer_epoch, vote.round);
+    format!("  votes to {to}: {state:?} {leader} {zxid} epoch {epoch} round {round}")
 }
 
 fn conn_of_link(link: LinkId) -> ConnNumber {

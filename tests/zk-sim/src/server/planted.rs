@@ -108,6 +108,37 @@ impl SimProcess {
                     tag.stage = tag.stage.min(HistoryStage::Unreplicated);
                 }
             }
+            (PlantedBug::HeartbeatsIgnored, Input::Heartbeat { .. }) => return None,
+            // Without an echo, the leader takes its followers for servers without heartbeats.
+            (
+                PlantedBug::ReplacedLeaderKeepsClients,
+                Input::Heartbeat {
+                    heartbeat, from, ..
+                },
+            ) if heartbeat.leader != Some(*from)
+                && self.core.state() != Some(ServerState::Following) =>
+            {
+                heartbeat.echo = None;
+            }
+            (
+                PlantedBug::PreVoteSkipped,
+                Input::Heartbeat {
+                    from, heartbeat, ..
+                },
+            ) => {
+                heartbeat.is_cut_off |= heartbeat.leader != Some(*from);
+            }
+            (PlantedBug::StuckLinkOverlooked, Input::Heartbeat { received_bytes, .. }) => {
+                *received_bytes = None;
+            }
+            (
+                PlantedBug::HeldWriteRepeated,
+                Input::Quorum(QuorumInput::FromLearner { packets, .. }),
+            ) if self.has_just_begun_epoch() => {
+                let is_request = |packet: &&FromLearner| matches!(packet, FromLearner::Request { xid, .. } if xid.0 > 0);
+                let repeated = packets.iter().find(is_request).cloned();
+                packets.extend(repeated);
+            }
             (PlantedBug::DeafToVotes, Input::Quorum(QuorumInput::VoterDisconnected(_))) => {
                 self.ignores_votes = true;
             }
@@ -145,6 +176,25 @@ impl SimProcess {
                 });
                 effects.extend(repeated.collect::<Vec<_>>());
             }
+            PlantedBug::SyncWithoutQuorum if self.core.pending_sync_count() > 0 => {
+                self.answer_own_pings(now, effects);
+            }
+            PlantedBug::UncommittedWhileHolding if !self.core.is_serving() => {
+                for effect in effects {
+                    if let Effect::Reply { header, .. } = effect
+                        && header.xid == Xid::PING
+                    {
+                        header.zxid = self.core.last_zxid();
+                    }
+                }
+            }
+            PlantedBug::HeldEventsDropped => {
+                let epoch = self.core.accepted_epoch().unwrap_or_default();
+                effects.retain(|effect| {
+                    !matches!(effect, Effect::Notify { notification, .. }
+                        if notification.zxid > Zxid::ZERO && notification.zxid.epoch() < epoch)
+                });
+            }
             PlantedBug::RepliesSwapped => swap_replies(effects),
             PlantedBug::ZxidOfLater => {
                 for effect in effects {
@@ -155,6 +205,28 @@ impl SimProcess {
             }
             _ => {}
         }
+    }
+
+    /// Whether this server leads an epoch that is not the first and has few transactions.
+    fn has_just_begun_epoch(&self) -> bool {
+        let zxid = self.core.reported_zxid();
+        zxid.epoch() > 1 && zxid.counter() < 3
+    }
+
+    /// Answers the leader's pings in the name of its learners.
+    fn answer_own_pings(&mut self, now: InputTime, effects: &mut Vec<Effect>) {
+        for learner in self.core.learners() {
+            let ping = FromLearner::Ping {
+                zxid: self.core.reported_zxid(),
+                touched: Vec::new(),
+            };
+            if learner.is_synced {
+                let (link, packets) = (learner.link, vec![ping]);
+                let input = QuorumInput::FromLearner { link, packets };
+                self.core.handle(now, Input::Quorum(input));
+            }
+        }
+        effects.extend(self.core.drain_effects());
     }
 
     /// Reports the transactions of a synchronizing learner as flushed before they are written. They

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use zk_proto::quorum::{EnsembleConfig, Notification, ServerState};
+use zk_proto::quorum::{ElectionMessage, EnsembleConfig, ServerState};
 use zk_proto::{
     ConnectRequest, ErrorCode, Reader, Record as _, ReplyHeader, Request, RequestHeader, Response,
     ServerId, TxnHeader, Xid, Zxid, split_frame, write_frame,
@@ -36,7 +36,7 @@ const FLUSHED_MARK_SYNC_DELAY: std::time::Duration = std::time::Duration::from_s
 #[derive(Debug)]
 pub(crate) struct SimProcess {
     pub(crate) core: Core,
-    pub(super) links: ElectionLinks<Notification>,
+    pub(super) links: ElectionLinks<ElectionMessage>,
     pub(crate) disk: SimStorage,
     pub(crate) members: KnownMemberships,
     role: ServerState,
@@ -110,7 +110,7 @@ pub(super) enum ReceptionStage {
 impl SimProcess {
     pub(super) fn new(
         core: Core,
-        links: ElectionLinks<Notification>,
+        links: ElectionLinks<ElectionMessage>,
         disk: SimStorage,
         members: KnownMemberships,
     ) -> Self {
@@ -129,6 +129,12 @@ impl SimProcess {
             ignores_votes: false,
             deferred_effects: Vec::new(),
         }
+    }
+
+    /// The connection of a link, and this server's side of it.
+    pub(super) fn end_of(&self, link: Option<QuorumLink>) -> Option<(ConnNumber, ConnSide)> {
+        let conn = conn_of_link(link?);
+        Some((conn, self.connections.get(&conn)?.side()))
     }
 
     pub(super) fn queue_bytes(&mut self, conn: ConnNumber, bytes: &[u8]) {
@@ -222,6 +228,13 @@ impl SimServer {
                     format!("  replies to {} {xid:?} {zxid} {err} {shown}", conn.0)
                 });
                 let last_zxid = process.core.last_zxid();
+                if header.zxid.epoch() < process.core.accepted_epoch().unwrap_or_default()
+                    && matches!(response, Response::Stat(_) | Response::Multi(_))
+                    && header.zxid < last_zxid
+                {
+                    ctx.checker
+                        .record_coverage(CoveragePoint::HeldWriteAnswered);
+                }
                 if header.zxid < last_zxid && response == Response::Empty {
                     let request = (conn_of_client(conn), header.xid);
                     ctx.checker.paused_until.insert(request, last_zxid);
@@ -293,7 +306,23 @@ impl SimServer {
         let no = self.index;
         let process = self.process.as_mut().expect("it is up");
         match effect {
-            QuorumEffect::Vote { to, notification } => process.links.send(to, notification),
+            QuorumEffect::Vote { to, notification } => {
+                process.links.send(to, ElectionMessage::Vote(notification));
+            }
+            QuorumEffect::Heartbeat {
+                to,
+                mut heartbeat,
+                link,
+            } => {
+                if let Some((conn, side)) = process.end_of(link) {
+                    heartbeat.sent_bytes = ctx.net.sent_bytes(conn, side);
+                }
+                (process.links).send_heartbeat(to, ElectionMessage::Heartbeat(heartbeat));
+            }
+            QuorumEffect::ClientsDisconnected { count, cause } => {
+                ctx.trace_server(no, || format!("  disconnects {count} clients: {cause:?}"));
+                ctx.checker.on_clients_disconnected(no, cause);
+            }
             QuorumEffect::Dial { to, port, attempt } => {
                 ctx.trace_server(no, || format!("  dials {to} at {port:?}"));
                 let place = usize::try_from(to.0 - 1).expect("an id of the ensemble");
@@ -394,7 +423,9 @@ impl SimServer {
             }
             QuorumEffect::RoleLeft(reason) => {
                 ctx.trace_server(no, || format!("  leaves its role: {reason}"));
+                ctx.checker.roles_left += 1;
                 let state = match reason {
+                    LeaveReason::LeaderAbandoned => CoveragePoint::LeaderAbandoned,
                     LeaveReason::QuorumLost => CoveragePoint::LeaderLostQuorum,
                     LeaveReason::FollowerAhead { .. } => CoveragePoint::LeaderFoundFollowerAhead,
                     LeaveReason::SupportLost => CoveragePoint::LeaderLostSupport,
@@ -798,6 +829,12 @@ pub(super) fn describe_input(input: &Input) -> String {
         Input::Flushed { zxid } => format!("flushed {zxid}"),
         Input::SnapshotWritten { zxid, .. } => format!("snapshot written {zxid}"),
         Input::Written(_) | Input::HoldWrites(_) => format!("{input:?}"),
+        Input::Heartbeat {
+            from, heartbeat, ..
+        } => {
+            let (leader, is_cut_off) = (heartbeat.leader.map(|id| id.0), heartbeat.is_cut_off);
+            format!("heartbeat of {from}: leader {leader:?}, cut off: {is_cut_off}")
+        }
         Input::Tick => "tick".into(),
         Input::BeginShutdown => "retire".into(),
         Input::Quorum(QuorumInput::Reloaded(recovered)) => {

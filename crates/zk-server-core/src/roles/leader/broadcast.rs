@@ -5,7 +5,7 @@
 //! on disk, the leader commits it.
 
 use alloc::collections::{BTreeMap, VecDeque};
-use alloc::string::{String, ToString as _};
+use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -17,10 +17,9 @@ use zk_proto::{
     ErrorCode, OpCode, Reader, Reconfig, Record as _, Request, ServerId, SessionId, Xid, Zxid,
 };
 
+use super::confirmation::WaitingSync;
 use super::reconfig::next_config;
-use super::{
-    Leader, LeaderStage, LearnerHandler, LearnerStage, has_quorum_answered_ping, send_packets,
-};
+use super::{Leader, LeaderStage, LearnerHandler, LearnerStage, send_packets};
 use crate::auth::Identities;
 use crate::membership::MembershipEvent;
 use crate::quorum::Membership;
@@ -42,31 +41,11 @@ pub(super) struct BroadcastState {
     /// The newest proposal that each follower has acknowledged. The follower has all earlier ones
     /// on disk too.
     acked: BTreeMap<ServerId, Zxid>,
-    committed: Zxid,
+    pub(super) committed: Zxid,
     /// The membership of a reconfig that is proposed but not committed, with its zxid.
     reconfig: Option<(Zxid, EnsembleConfig)>,
     /// The syncs that are not answered yet, in the order in which they arrived.
-    syncs: VecDeque<WaitingSync>,
-}
-
-/// A client's sync. The leader answers it when every earlier proposal is committed. For a
-/// quorumSync, or if `sync_asks_quorum` is set, a quorum must also have answered a ping that the
-/// leader sent after the sync arrived.
-#[derive(Debug)]
-struct WaitingSync {
-    after_zxid: Zxid,
-    ping_round: Option<u64>,
-    origin: SyncOrigin,
-}
-
-#[derive(Debug)]
-enum SyncOrigin {
-    Learner(QuorumLink),
-    Client {
-        session: SessionId,
-        xid: Xid,
-        path: String,
-    },
+    pub(super) syncs: VecDeque<WaitingSync>,
 }
 
 impl BroadcastState {
@@ -130,17 +109,10 @@ impl BroadcastState {
 }
 
 impl Leader {
-    /// The number of syncs that are not answered yet.
-    pub(crate) fn pending_sync_count(&self) -> usize {
-        match &self.stage {
-            LeaderStage::Broadcast(broadcast) => broadcast.syncs.len(),
-            _ => 0,
-        }
-    }
-
     /// Sends new transactions to this server's disk and to all followers. All followers share one
     /// buffer.
     pub(crate) fn propose(&mut self, ctx: &mut RoleContext<'_>) {
+        self.send_pings_for_syncs(ctx);
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             return;
         };
@@ -337,63 +309,6 @@ impl Leader {
         Ok(config)
     }
 
-    /// Handles a sync of a client that is connected to this server.
-    pub(crate) fn on_client_sync(
-        &mut self,
-        ctx: &mut RoleContext<'_>,
-        session: SessionId,
-        xid: Xid,
-        path: String,
-        op: OpCode,
-    ) {
-        let from = SyncOrigin::Client { session, xid, path };
-        self.begin_client_sync(ctx, op, from);
-    }
-
-    fn begin_client_sync(&mut self, ctx: &mut RoleContext<'_>, op: OpCode, origin: SyncOrigin) {
-        let asks_quorum = op == OpCode::QUORUM_SYNC || ctx.member.settings.sync_asks_quorum;
-        if asks_quorum {
-            self.send_pings(ctx);
-        }
-        let ping_round = asks_quorum.then_some(self.ping_round);
-        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
-            unreachable!("clients are served only in Broadcast");
-        };
-        let after_zxid = broadcast.sequencer.last_zxid();
-        broadcast.syncs.push_back(WaitingSync {
-            after_zxid,
-            ping_round,
-            origin,
-        });
-        self.answer_syncs(ctx);
-    }
-
-    /// Answers the syncs for which all conditions are met, in order.
-    fn answer_syncs(&mut self, ctx: &mut RoleContext<'_>) {
-        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
-            return;
-        };
-        let epoch = self.epoch;
-        let learners = &self.learners;
-        let is_confirmed = |round: Option<u64>| {
-            round.is_none_or(|round| has_quorum_answered_ping(ctx.member, learners, epoch, round))
-        };
-        let committed = broadcast.committed;
-        let is_due =
-            |sync: &mut WaitingSync| sync.after_zxid <= committed && is_confirmed(sync.ping_round);
-        while let Some(sync) = broadcast.syncs.pop_front_if(is_due) {
-            match sync.origin {
-                SyncOrigin::Client { session, xid, path } => {
-                    ctx.replica.answer_sync(session, xid, path)
-                }
-                SyncOrigin::Learner(link) if learners.contains_key(&link) => {
-                    send_packets(ctx.replica, link, FromLeader::Sync.to_bytes());
-                }
-                SyncOrigin::Learner(_) => {}
-            }
-        }
-    }
-
     /// Sends a ping to every learner that has received NEWLEADER.
     pub(super) fn send_pings(&mut self, ctx: &mut RoleContext<'_>) {
         self.ping_round += 1;
@@ -482,16 +397,13 @@ impl Leader {
                 timeout_ms,
             } => {
                 let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-                let owner = SessionOwner::Learner(link);
-                let valid = sequencer.resume_session(ctx.replica, session, owner, timeout, ctx.now);
-                let packet = FromLeader::Revalidated { session, valid };
-                send_packets(ctx.replica, link, packet.to_bytes());
+                self.on_learner_resume(ctx, link, session, timeout);
             }
             FromLearner::Request {
-                op: op @ (OpCode::SYNC | OpCode::QUORUM_SYNC),
+                op: OpCode::SYNC | OpCode::QUORUM_SYNC,
                 ..
             } => {
-                self.begin_client_sync(ctx, op, SyncOrigin::Learner(link));
+                self.on_learner_sync(ctx, link);
             }
             FromLearner::Request {
                 session,
@@ -602,7 +514,7 @@ impl Leader {
             // all later writes would wait. The next leader commits it with its history.
             let counts = |id| match broadcast.reconfig {
                 Some(_) => self.is_followed_by(id),
-                None => self.has_reached_stage(id, LearnerStage::NewLeaderAcked),
+                None => self.has_synced_learner(id),
             };
             let is_synced = |id| id == ctx.member.id || counts(id);
             if !ctx

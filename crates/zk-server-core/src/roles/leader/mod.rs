@@ -24,6 +24,7 @@
 //! no quorum has. A learner that connects later goes through the same stages alone.
 
 mod broadcast;
+mod confirmation;
 mod future_voters;
 mod history_id;
 mod id_conflicts;
@@ -139,6 +140,21 @@ impl Leader {
     /// The learners that have sent their ids.
     pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> + '_ {
         (self.learners.iter()).filter_map(|(&link, learner)| learner.status(link))
+    }
+
+    /// The server at the other end of a link, once it has sent its id.
+    pub(super) fn server_on(&self, link: QuorumLink) -> Option<ServerId> {
+        self.learners.get(&link)?.server
+    }
+
+    pub(super) fn link_to(&self, server: ServerId) -> Option<QuorumLink> {
+        let mut learners = self.learners.iter();
+        learners.find_map(|(&link, learner)| (learner.server == Some(server)).then_some(link))
+    }
+
+    /// Whether a server has this leader's history, and counts in quorums.
+    pub(super) fn has_synced_learner(&self, server: ServerId) -> bool {
+        self.has_reached_stage(server, LearnerStage::NewLeaderAcked)
     }
 
     /// When the next tick is due. `is_shutting_down` means that the server is about to stop. It
@@ -714,9 +730,7 @@ impl Leader {
     /// learner with this history to serve clients.
     fn try_begin_broadcast(&mut self, ctx: &mut RoleContext<'_>) -> RoleResult {
         if matches!(self.stage, LeaderStage::Synchronizing) {
-            let has_history = |id| {
-                id == ctx.member.id || self.has_reached_stage(id, LearnerStage::NewLeaderAcked)
-            };
+            let has_history = |id| id == ctx.member.id || self.has_synced_learner(id);
             if !ctx
                 .member
                 .membership
@@ -745,8 +759,10 @@ impl Leader {
                 learner.deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
                 send_packets(ctx.replica, link, FromLeader::UpToDate.to_bytes());
             }
-            // Only active learners answer the pings for which `offer_epoch` lets a learner wait.
-            if (self.learners.values()).any(|learner| learner.awaited_ping_round.is_some()) {
+            // Only active learners answer the pings for which learners and syncs wait.
+            let mut learners = self.learners.values();
+            let is_learner_waiting = learners.any(|learner| learner.awaited_ping_round.is_some());
+            if is_learner_waiting || self.pending_sync_count() > 0 {
                 self.send_pings(ctx);
             }
         }

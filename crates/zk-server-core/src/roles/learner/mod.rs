@@ -255,7 +255,7 @@ impl Learner {
     }
 
     /// The link to the master, once it is connected.
-    const fn link(&self) -> Option<QuorumLink> {
+    pub(super) const fn link(&self) -> Option<QuorumLink> {
         match &self.phase {
             LearnerPhase::Connecting(connecting) => connecting.link(),
             LearnerPhase::Syncing(syncing) => Some(syncing.link()),

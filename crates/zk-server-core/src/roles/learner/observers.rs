@@ -357,9 +357,10 @@ impl ServingPhase {
         let Some(observers) = &self.observers else {
             return;
         };
-        let owner = Some(&SessionOwner::Learner(link));
-        let is_late =
-            |session, timeout_ms| timeout_ms < 0 && observers.session_owners.get(&session) != owner;
+        let is_elsewhere = |owner: &SessionOwner| *owner != SessionOwner::Learner(link);
+        let is_late = |session, timeout_ms| {
+            timeout_ms < 0 && (observers.session_owners.get(&session)).is_some_and(is_elsewhere)
+        };
         let touched = touched.into_iter();
         (self.touched_sessions).extend(touched.filter(|&(session, ms)| !is_late(session, ms)));
     }

@@ -397,10 +397,12 @@ impl ServingPhase {
             content,
             who: conn.identities.ids().to_vec(),
         };
-        if let Request::Sync { path } | Request::QuorumSync { path } = request {
+        if let Request::Sync { path } | Request::QuorumSync { path } = &request {
+            let path = path.clone();
             let sync = PendingSync::Client { session, xid, path };
             self.syncs.push_back(sync);
         }
+        replica.keep_submitted_request(slot, request);
         self.uplink.send(replica, &packet);
     }
 }

@@ -100,50 +100,47 @@ fn acknowledged_writes_survive_the_loss_of_the_leader() {
 
 #[test]
 fn a_write_that_follows_a_sync_is_answered_after_the_sync() {
-    for asks_quorum in [false, true] {
-        let mut ensemble =
-            CoreEnsemble::with_settings(3, 0, |settings| settings.sync_asks_quorum = asks_quorum);
-        let (leader, follower) = (ensemble.leader(), ensemble.followers()[0]);
-        for server in [leader, follower] {
-            let mut other = ensemble.connect(leader);
-            let mut client = ensemble.connect(server);
-            ensemble.faults.slow_disks = true;
-            let path = format!("/before-{server}");
-            ensemble.send_and_deliver(&mut other, create_request(&path));
-            let synced = ensemble.send(&mut client, sync_request());
-            let path = format!("/behind-{server}");
-            let written = ensemble.send_and_deliver(&mut client, create_request(&path));
-            // Both writes are committed at once.
-            ensemble.faults.slow_disks = false;
-            ensemble.flush_and_deliver(ensemble.ids());
-            let read = ensemble.send_and_deliver(&mut client, get_data_request(&path, false));
-            for xid in [synced, written, read] {
-                let reply = ensemble.find_reply(&client, xid);
-                assert!(
-                    reply.is_some(),
-                    "{server}, asks a quorum: {asks_quorum}, {xid:?}"
-                );
-            }
+    let mut ensemble = CoreEnsemble::with_leader(3, 0);
+    let (leader, follower) = (ensemble.leader(), ensemble.followers()[0]);
+    for server in [leader, follower] {
+        let mut other = ensemble.connect(leader);
+        let mut client = ensemble.connect(server);
+        ensemble.faults.slow_disks = true;
+        let path = format!("/before-{server}");
+        ensemble.send_and_deliver(&mut other, create_request(&path));
+        let synced = ensemble.send(&mut client, sync_request());
+        let path = format!("/behind-{server}");
+        let written = ensemble.send_and_deliver(&mut client, create_request(&path));
+        // Both writes are committed at once.
+        ensemble.faults.slow_disks = false;
+        ensemble.flush_and_deliver(ensemble.ids());
+        let read = ensemble.send_and_deliver(&mut client, get_data_request(&path, false));
+        for xid in [synced, written, read] {
+            let reply = ensemble.find_reply(&client, xid);
+            assert!(reply.is_some(), "{server}, {xid:?}");
         }
     }
 }
 
 #[test]
-fn a_quorum_sync_waits_for_a_quorum_and_is_no_transaction() {
+fn a_sync_waits_for_a_quorum_and_is_no_transaction() {
     let mut ensemble = CoreEnsemble::with_leader(3, 1);
-    let sync = || Request::QuorumSync { path: "/".into() };
-    for id in ensemble.ids() {
-        let mut client = ensemble.connect(id);
-        assert_eq!(
-            ensemble.call(&mut client, sync()),
-            Ok(Response::Path("/".into()))
-        );
+    let path = || String::from("/");
+    for sync in [
+        Request::Sync { path: path() },
+        Request::QuorumSync { path: path() },
+    ] {
+        for id in ensemble.ids() {
+            let mut client = ensemble.connect(id);
+            let reply = ensemble.call(&mut client, sync.clone());
+            assert_eq!(reply, Ok(Response::Path(path())));
+        }
+        let mut client = ensemble.connect(ensemble.leader());
+        let xid = ensemble.send(&mut client, sync);
+        assert!(ensemble.find_reply(&client, xid).is_none());
+        ensemble.run_until_idle();
+        assert!(ensemble.find_reply(&client, xid).is_some());
     }
-    let mut client = ensemble.connect(ensemble.leader());
-    let xid = ensemble.send(&mut client, sync());
-    assert!(ensemble.find_reply(&client, xid).is_none());
-    ensemble.run_until_idle();
-    assert!(ensemble.find_reply(&client, xid).is_some());
 }
 
 #[test]
@@ -160,25 +157,6 @@ fn a_follower_sends_no_extension_to_a_leader_that_lacks_them() {
             ensemble.call(&mut client, request),
             Err(ErrorCode::UNIMPLEMENTED)
         );
-    }
-}
-
-#[test]
-fn a_leader_that_is_cut_off_answers_a_sync_unless_it_needs_a_quorum() {
-    for asks_quorum in [false, true] {
-        let mut ensemble =
-            CoreEnsemble::with_settings(3, 1, |settings| settings.sync_asks_quorum = asks_quorum);
-        for id in ensemble.ids() {
-            let mut client = ensemble.connect_and_create(id, &format!("/{id}"));
-            assert!(ensemble.call(&mut client, sync_request()).is_ok(), "{id}");
-            ensemble.call_ok(&mut client, get_data_request("/1", false));
-        }
-        let mut client = ensemble.connect(ensemble.leader());
-        // No packet is delivered from here on. The leader does not know yet that it is cut off.
-        let xid = ensemble.send(&mut client, sync_request());
-        assert_eq!(ensemble.find_reply(&client, xid).is_none(), asks_quorum);
-        ensemble.run_until_idle();
-        assert!(ensemble.find_reply(&client, xid).is_some());
     }
 }
 

@@ -145,7 +145,8 @@ fn an_abandoned_handshake_starts_no_disconnect_timeout() {
 #[test]
 fn sessions_keep_their_session_timeout_when_a_server_is_lost() {
     for loses_leader in [false, true] {
-        let mut ensemble = CoreEnsemble::with_leader(3, 1);
+        let mut ensemble =
+            CoreEnsemble::with_settings(3, 1, |settings| settings.holds_clients = false);
         let (leader, follower) = (ensemble.leader(), ensemble.followers()[0]);
         let mut owners = BTreeMap::new();
         for id in ensemble.ids() {

@@ -99,6 +99,9 @@ impl CoreEnsemble {
 
     /// Flushes the disk of a server. Returns whether there was anything to flush.
     pub(super) fn flush(&mut self, id: ServerId) -> bool {
+        if self.faults.hanging_log == Some(id) {
+            return false;
+        }
         let disk = self.disk_mut(id);
         let Some(&(zxid, _)) = disk.unflushed.last() else {
             return false;

@@ -34,6 +34,9 @@ impl CoreEnsemble {
             {
                 server.cancelled_disconnect_timeouts.extend([conn]);
             }
+            Effect::Notify { conn, notification } => {
+                server.events.push((conn, notification.event.path.clone()));
+            }
             Effect::AwaitWritten(conn) => self.handle_input(id, Input::Written(conn)),
             Effect::Close { conn, .. } => {
                 server.closed_conns.insert(conn);
@@ -52,6 +55,13 @@ impl CoreEnsemble {
     fn perform_quorum_effect(&mut self, id: ServerId, effect: QuorumEffect) {
         match effect {
             QuorumEffect::Vote { to, notification } => self.send_vote(id, to, notification),
+            QuorumEffect::Heartbeat { to, heartbeat, .. } => {
+                (self.votes).push_back((id, to, ElectionMessage::Heartbeat(heartbeat)));
+            }
+            QuorumEffect::ClientsDisconnected { cause, .. } => {
+                let server = self.servers.get_mut(&id).unwrap();
+                server.disconnect_causes.push(cause);
+            }
             QuorumEffect::Dial { to, port, attempt } => self.dial(id, to, port, attempt),
             QuorumEffect::Send { link, packets } => {
                 self.send_on_link(link, id, LinkData::Packets(packets));

@@ -56,7 +56,11 @@ fn a_former_leader_votes_for_nobody_while_it_waits_for_its_disk() {
     let voted_for = |ensemble: &mut CoreEnsemble| {
         let votes = core::mem::take(&mut ensemble.votes).into_iter();
         let own = votes.filter(|(from, ..)| *from == old);
-        own.map(|(.., vote)| vote.leader).collect::<Vec<_>>()
+        let leaders = own.filter_map(|(.., message)| match message {
+            ElectionMessage::Vote(vote) => Some(vote.leader),
+            ElectionMessage::Heartbeat(_) => None,
+        });
+        leaders.collect::<Vec<_>>()
     };
     ensemble.rejoin(old);
     assert_eq!(voted_for(&mut ensemble), [Vote::NONE.leader; 2]);

@@ -13,6 +13,16 @@ pub(super) struct InjectedFaults {
     /// The quorum ports of these servers neither send nor receive packets, although their links
     /// stay open.
     pub(super) silent: BTreeSet<ServerId>,
+    /// The processes of these servers are stopped. Their inputs wait here.
+    pub(super) frozen: BTreeMap<ServerId, Vec<Input>>,
+    /// All data from the first server to the second one is lost. The connections stay open.
+    pub(super) lossy_routes: BTreeSet<(ServerId, ServerId)>,
+    /// No heartbeat arrives, although the quorum ports work.
+    pub(super) drops_heartbeats: bool,
+    /// Heartbeats report more bytes for the links of this server than have arrived.
+    pub(super) stuck_sender: Option<ServerId>,
+    /// The log of this server is never flushed.
+    pub(super) hanging_log: Option<ServerId>,
     /// No server can open a link to this one, so no server can learn from it.
     pub(super) unreachable: Option<ServerId>,
     /// Attempts to connect to this server neither succeed nor fail.

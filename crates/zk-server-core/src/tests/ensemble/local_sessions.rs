@@ -288,9 +288,9 @@ fn a_session_that_is_being_upgraded_is_resumed_where_it_is() {
         let mut client = ensemble.connect(id);
         ensemble.send_with_slow_disks(&mut client, create_ephemeral_request(&path));
         let resumed = ensemble.resume(id, &client);
-        assert_eq!(resumed.session, client.session, "{id}");
-        ensemble.faults.slow_disks = false;
-        ensemble.flush_and_deliver(ensemble.ids());
+        ensemble.resume_disks();
+        let accepted = &ensemble.servers[&id].sessions;
+        assert_eq!(accepted.get(&resumed.conn), Some(&client.session), "{id}");
         assert!(ensemble.has_node(id, &path));
     }
 }

@@ -15,7 +15,9 @@ mod broadcast;
 mod disconnects;
 mod election;
 mod epochs;
+mod failover;
 mod future_voters;
+mod held_clients;
 mod histories;
 mod history_ids;
 mod local_sessions;
@@ -38,7 +40,8 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{
-    EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStatus, Notification, ServerState,
+    ElectionMessage, EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStatus,
+    Notification, ServerState,
 };
 use zk_proto::{
     ConnectRequest, CreateMode, ErrorCode, OpCode, Reader, Record as _, ReplyHeader, Request,
@@ -61,8 +64,8 @@ use super::{
 use crate::election::ElectionConfig;
 use crate::membership::KnownMemberships;
 use crate::{
-    ConnId, Core, CoreConfig, HistoryConflict, Input, InputTime, LearnerPort, LeaveReason,
-    MemberSettings, QuorumInput, QuorumLink, QuorumWarning,
+    ConnId, Core, CoreConfig, DisconnectCause, HistoryConflict, Input, InputTime, LearnerPort,
+    LeaveReason, MemberSettings, QuorumInput, QuorumLink, QuorumWarning,
 };
 
 const TICK: Duration = Duration::from_millis(100);
@@ -81,8 +84,8 @@ struct CoreEnsemble {
     now: InputTime,
     /// The learner and the leader of each link.
     links: BTreeMap<QuorumLink, (ServerId, ServerId)>,
-    /// The votes in flight, with their senders and receivers.
-    votes: VecDeque<(ServerId, ServerId, Notification)>,
+    /// The votes and heartbeats in flight, with their senders and receivers.
+    votes: VecDeque<(ServerId, ServerId, ElectionMessage)>,
     /// The data in flight on links, with its receivers.
     in_flight: VecDeque<(QuorumLink, ServerId, LinkData)>,
     /// The snapshots that [`InjectedFaults::holds_snapshots`] has stopped.
@@ -110,7 +113,10 @@ struct CoreServer {
     replies: Vec<(ConnId, ReplyHeader, Response)>,
     /// The session of each connection that the server has accepted.
     sessions: BTreeMap<ConnId, SessionId>,
+    /// The connection and the path of each watch event.
+    events: Vec<(ConnId, String)>,
     closed_conns: BTreeSet<ConnId>,
+    disconnect_causes: Vec<DisconnectCause>,
     /// Connections for which the server has cancelled the disconnect timeout.
     cancelled_disconnect_timeouts: BTreeSet<ConnId>,
 }
@@ -147,7 +153,8 @@ impl CoreEnsemble {
                 sync_limit: 5,
                 leader_serves: true,
                 recent_txns: 500,
-                sync_asks_quorum: false,
+                failover_timeout: Duration::from_millis(500),
+                holds_clients: true,
                 voters_min: 2,
                 has_observer_masters: false,
                 read_only_after: None,
@@ -266,6 +273,19 @@ impl CoreEnsemble {
         }
     }
 
+    /// Stops the process of a server. Its connections stay open.
+    fn freeze(&mut self, id: ServerId) {
+        self.faults.frozen.insert(id, Vec::new());
+    }
+
+    /// Continues a frozen process. Its timers fire before it reads its connections.
+    fn thaw(&mut self, id: ServerId) {
+        let inputs = self.faults.frozen.remove(&id).unwrap();
+        for input in [Input::Tick].into_iter().chain(inputs) {
+            self.handle_input(id, input);
+        }
+    }
+
     /// Cuts the power of all servers, and ends the faults that come with it.
     fn lose_power(&mut self) {
         self.kill_all(self.ids());
@@ -283,6 +303,9 @@ impl CoreEnsemble {
 
     /// Passes an input to a server, if it is running.
     fn handle_input(&mut self, id: ServerId, input: Input) {
+        if let Some(inputs) = self.faults.frozen.get_mut(&id) {
+            return inputs.extend((!matches!(input, Input::Tick)).then_some(input));
+        }
         let now = self.now;
         let server = self.servers.get_mut(&id);
         if let Some(core) = server.and_then(|server| server.core.as_mut()) {
@@ -365,6 +388,7 @@ impl CoreEnsemble {
     fn leader(&self) -> ServerId {
         let leads = |id: &ServerId| {
             let core = self.servers[id].core.as_ref();
+            let core = core.filter(|_| !self.faults.frozen.contains_key(id));
             core.is_some_and(|core| core.state() == Some(ServerState::Leading) && core.is_serving())
         };
         let leaders: Vec<_> = self.ids().into_iter().filter(leads).collect();

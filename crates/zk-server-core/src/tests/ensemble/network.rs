@@ -81,7 +81,8 @@ impl CoreEnsemble {
             assert_eq!(*members, active_config.to_string(), "the active membership");
         }
         if self.can_reach(from, to) {
-            self.votes.push_back((from, to, notification));
+            self.votes
+                .push_back((from, to, ElectionMessage::Vote(notification)));
         }
     }
 
@@ -187,12 +188,9 @@ impl CoreEnsemble {
 
     /// Delivers the next vote or packet. Returns whether there was one.
     pub(super) fn deliver_next(&mut self) -> bool {
-        if let Some((from, to, mut notification)) = self.votes.pop_front() {
-            if self.faults.omits_membership {
-                notification.config = None;
-            }
-            if self.can_reach(from, to) {
-                self.handle_quorum_input(to, QuorumInput::Vote { from, notification });
+        if let Some((from, to, message)) = self.votes.pop_front() {
+            if self.can_reach(from, to) && !self.faults.lossy_routes.contains(&(from, to)) {
+                self.deliver_to_election_port(from, to, message);
             }
             return true;
         }
@@ -204,7 +202,12 @@ impl CoreEnsemble {
         let Some((link, to, data)) = self.in_flight.remove(next) else {
             return false;
         };
+        let is_lost = |&(learner, leader): &(ServerId, ServerId)| {
+            let from = if learner == to { leader } else { learner };
+            self.faults.lossy_routes.contains(&(from, to)) || self.faults.stuck_sender == Some(from)
+        };
         match data {
+            _ if self.links.get(&link).is_some_and(is_lost) => {}
             LinkData::Packets(bytes) => self.deliver(link, to, &bytes),
             LinkData::Snapshot(_) if self.faults.holds_snapshots => {
                 self.held_snapshots.push((link, to, data));
@@ -216,6 +219,27 @@ impl CoreEnsemble {
             }
         }
         true
+    }
+
+    fn deliver_to_election_port(&mut self, from: ServerId, to: ServerId, message: ElectionMessage) {
+        match message {
+            ElectionMessage::Vote(mut notification) => {
+                if self.faults.omits_membership {
+                    notification.config = None;
+                }
+                self.handle_quorum_input(to, QuorumInput::Vote { from, notification });
+            }
+            ElectionMessage::Heartbeat(_) if self.faults.drops_heartbeats => {}
+            ElectionMessage::Heartbeat(mut heartbeat) => {
+                heartbeat.sent_bytes = u64::from(self.faults.stuck_sender == Some(from));
+                let input = Input::Heartbeat {
+                    from,
+                    heartbeat,
+                    received_bytes: self.core(to).link_to(from).map(|_| 0),
+                };
+                self.handle_input(to, input);
+            }
+        }
     }
 
     fn deliver(&mut self, link: QuorumLink, to: ServerId, bytes: &Bytes) {

@@ -334,7 +334,7 @@ fn a_follower_does_not_forward_a_late_request_after_an_outdated_refusal() {
 /// first request arrives last, so the follower gives the session to the observer that the client
 /// has left.
 #[test]
-fn an_observer_refuses_a_client_whose_session_was_given_to_another_observer() {
+fn an_observer_disconnects_a_client_whose_session_was_given_to_another_observer() {
     let mut ensemble = with_observer_masters(4);
     let masters = ensemble.observer_masters();
     let (&left, &follower) = masters.iter().next().unwrap();
@@ -350,9 +350,7 @@ fn an_observer_refuses_a_client_whose_session_was_given_to_another_observer() {
     ensemble.in_flight.extend(late);
     ensemble.run_until_idle();
     ensemble.resume_disks();
-    let reached = &ensemble.servers[&reached];
-    assert!(!reached.sessions.contains_key(&conn));
-    assert!(reached.closed_conns.contains(&conn));
+    assert!(ensemble.servers[&reached].closed_conns.contains(&conn));
 }
 
 #[test]

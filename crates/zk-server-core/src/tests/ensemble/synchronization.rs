@@ -101,7 +101,7 @@ fn a_leader_with_a_slow_disk_synchronizes_learners_without_a_gap() {
 }
 
 #[test]
-fn a_learner_that_waits_for_its_disk_requests_no_ticks() {
+fn a_learner_that_waits_for_its_disk_requests_ticks_only_for_heartbeats() {
     let mut ensemble = CoreEnsemble::with_leader(3, 0);
     let old = ensemble.leader();
     let mut client = ensemble.connect_and_create(old, "/kept");
@@ -120,7 +120,8 @@ fn a_learner_that_waits_for_its_disk_requests_no_ticks() {
     );
     ensemble.now.monotonic += Duration::from_secs(3_600);
     ensemble.handle_input(old, Input::Tick);
-    assert_eq!(ensemble.core(old).next_deadline(), None);
+    let next_heartbeat = ensemble.now.monotonic + ensemble.settings.failover_timeout / 5;
+    assert_eq!(ensemble.core(old).next_deadline(), Some(next_heartbeat));
 }
 
 #[test]

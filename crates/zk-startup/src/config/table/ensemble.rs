@@ -67,10 +67,16 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| Switch(&mut c.quorum.leader_serves),
         "Whether the leader serves clients.",
     ),
-    ensemble_key("sync.asksQuorum", Extension, Bool).field(
-        |c| Switch(&mut c.quorum.sync_asks_quorum),
-        "Whether the leader asks a quorum before it answers a sync. With `false`, a leader that \
-         has just lost its quorum can still answer, as in Apache ZooKeeper.",
+    ensemble_key("failover.timeoutMs", Extension, NON_NEGATIVE).field(
+        |c| Millis(&mut c.quorum.failover_timeout),
+        "Milliseconds without a heartbeat after which the followers replace their leader. Two \
+         members use the longer of their values. 0 turns heartbeats off, so that only `syncLimit` \
+         applies, as it does towards Apache's servers.",
+    ),
+    ensemble_key("failover.holdClients", Extension, Bool).field(
+        |c| Switch(&mut c.quorum.holds_clients),
+        "Whether clients stay connected during an election, for at most a quarter of \
+         `minSessionTimeout`. With `false`, each election disconnects them, as in Apache ZooKeeper.",
     ),
     ensemble_key("localSessionsEnabled", File, Bool).field(
         |c| Switch(&mut c.quorum.has_local_sessions),

@@ -44,7 +44,7 @@ fn each_value_for_a_member_is_in_its_field() {
     let lines = "connectToLearnerMasterLimit=3\nleaderServes=no\nquorumListenOnAllIPs=true\n\
                  cnxTimeout=700\nelectionPortBindRetry=0\ntcpKeepAlive=true\n\
                  fastleader.minNotificationInterval=100\nsnapshotSizeFactor=-1\n\
-                 fastleader.maxNotificationInterval=5000\nsync.asksQuorum=true\n\
+                 fastleader.maxNotificationInterval=5000\nfailover.timeoutMs=0\n\
                  leaderConnectDelayDuringRetryMs=50\nlocalSessionsEnabled=true\n\
                  localSessionsUpgradingEnabled=true\nlimits.bytesPerPeer=1000";
     let config = load_member(&format!("{THREE_SERVERS}\n{lines}"), "1")
@@ -59,7 +59,7 @@ fn each_value_for_a_member_is_in_its_field() {
     assert_eq!(quorum.snapshot_size_factor, None);
     assert_eq!(quorum.connect_delay.as_millis(), 50);
     assert!(!quorum.leader_serves && quorum.listens_on_all && quorum.has_keep_alive);
-    assert!(quorum.sync_asks_quorum);
+    assert!(quorum.failover_timeout.is_zero());
     assert!(quorum.has_local_sessions && quorum.upgrades_local_sessions);
     assert_eq!(config.limits.bytes_per_peer_max.get(), 1000);
 }

@@ -1,0 +1,245 @@
+//! Decides from heartbeats which members this server misses (`docs/adr/0025-fast-failover.md`).
+//!
+//! Each heartbeat echoes the last one that its sender has received. So a new echo proves that the
+//! peer runs, and that both directions work. The detector keeps two times for each peer:
+//!
+//! - The peer has last *answered*: it sent a new echo.
+//! - The peer has last *supported* this server's leader: it named that leader, and its link on the
+//!   quorum port was not stuck.
+//!
+//! The peer is *missing* if one of them is older than its limit. A peer that has never answered is
+//! never missing: it may be Apache's server, or have heartbeats turned off.
+//!
+//! All times here come from a clock that stands still while this process is paused. The detector
+//! knows no roles and no quorums.
+
+use alloc::collections::BTreeMap;
+use core::time::Duration;
+
+use zk_proto::ServerId;
+use zk_proto::quorum::{Heartbeat, HeartbeatEcho};
+
+/// A server sends this many heartbeats to each peer within the timeout.
+const HEARTBEATS_PER_TIMEOUT: u32 = 5;
+/// A peer that answers within this multiple of its limit was only slow. After a longer silence, a
+/// failover was the right reaction.
+const FALSE_ALARM_FACTOR: u32 = 3;
+/// Each false alarm doubles the limit, at most this many times.
+const FALSE_ALARMS_MAX: u32 = 4;
+/// The detector forgets one false alarm after this time without another.
+const FALSE_ALARM_MEMORY: Duration = Duration::from_secs(60);
+
+#[derive(Debug)]
+pub(super) struct FailureDetector {
+    /// The shortest limit. Zero turns the detector off.
+    timeout: Duration,
+    /// Round trips and false alarms do not raise a limit beyond this.
+    limit_max: Duration,
+    /// The time for which this process has run, and the monotonic clock at that time.
+    now: Duration,
+    checked_at: Duration,
+    /// When the next heartbeats are due, on the monotonic clock.
+    next_heartbeat_at: Duration,
+    /// This server's leader, and since when it has this one.
+    leader: Option<ServerId>,
+    leader_since: Duration,
+    /// The members that are known not to be Apache's server.
+    peers: BTreeMap<ServerId, PeerHealth>,
+}
+
+#[derive(Debug, Default)]
+struct PeerHealth {
+    last_heartbeat: Option<Heartbeat>,
+    received_at: Duration,
+    newest_echo: Option<Duration>,
+    answered_at: Option<Duration>,
+    supported_at: Duration,
+    /// The peer is not missing before this time, because its packets arrive on the quorum port.
+    excused_until: Duration,
+    /// The bytes that had arrived on the quorum port at its last heartbeat.
+    received_bytes: Option<u64>,
+    /// The smoothed round trip, as in TCP (RFC 6298).
+    round_trip: Duration,
+    false_alarms: u32,
+    false_alarm_at: Duration,
+    /// Whether no message has arrived on the present link.
+    is_link_new: bool,
+}
+
+impl FailureDetector {
+    pub(super) fn new(timeout: Duration, limit_max: Duration, now: Duration) -> Self {
+        Self {
+            timeout,
+            limit_max,
+            now: Duration::ZERO,
+            checked_at: now,
+            next_heartbeat_at: now,
+            leader: None,
+            leader_since: Duration::ZERO,
+            peers: BTreeMap::new(),
+        }
+    }
+
+    /// Reads the monotonic clock. The caller does that before each other call.
+    ///
+    /// The server wakes up for each heartbeat. A longer gap is a pause of this process, in which it
+    /// could not read the heartbeats of its peers.
+    pub(super) fn advance_clock(&mut self, monotonic: Duration) {
+        let elapsed = monotonic.saturating_sub(self.checked_at);
+        self.now += elapsed.min(self.interval() * 3 / 2);
+        self.checked_at = monotonic;
+    }
+
+    /// The time for which this process has run.
+    pub(super) const fn running_time(&self) -> Duration {
+        self.now
+    }
+
+    /// When the next heartbeats are due, on the monotonic clock.
+    pub(super) fn next_deadline(&self) -> Option<Duration> {
+        (!self.peers.is_empty()).then_some(self.next_heartbeat_at)
+    }
+
+    /// Notes a new role. Every peer gets its whole limit to support the new leader.
+    pub(super) fn set_leader(&mut self, leader: Option<ServerId>) {
+        self.leader = leader;
+        self.leader_since = self.now;
+    }
+
+    pub(super) const fn leader(&self) -> Option<ServerId> {
+        self.leader
+    }
+
+    /// Forgets the peers that are no members any more.
+    pub(super) fn retain_peers(&mut self, is_member: impl Fn(ServerId) -> bool) {
+        self.peers.retain(|&id, _| is_member(id));
+    }
+
+    pub(super) fn on_connected(&mut self, from: ServerId) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.is_link_new = true;
+        }
+    }
+
+    /// Handles the vote of a member. A vote shows whether the member understands heartbeats. The
+    /// first one on a link may follow a restart with other settings, so the peer begins anew.
+    pub(super) fn on_vote(&mut self, from: ServerId, is_ours: bool) {
+        if !is_ours || self.peers.get(&from).is_some_and(|peer| peer.is_link_new) {
+            self.peers.remove(&from);
+        }
+        if is_ours && !self.timeout.is_zero() {
+            self.peers.entry(from).or_default();
+        }
+    }
+
+    /// Handles the heartbeat of a member. `received_bytes` is described at
+    /// [`Input::Heartbeat`](crate::Input::Heartbeat).
+    pub(super) fn on_heartbeat(
+        &mut self,
+        from: ServerId,
+        heartbeat: Heartbeat,
+        received_bytes: Option<u64>,
+    ) {
+        if self.timeout.is_zero() {
+            return;
+        }
+        let (now, limit) = (self.now, self.limit(from));
+        let peer = self.peers.entry(from).or_default();
+        let is_new = |echo: &HeartbeatEcho| Some(echo.sent_at) > peer.newest_echo;
+        // An echo from the future belongs to an earlier run of this server.
+        if let Some(echo) = (heartbeat.echo).filter(|echo| is_new(echo) && echo.sent_at <= now) {
+            peer.on_answer(now, echo, limit);
+        }
+        // Heartbeats are short, so they pass a network that drops long packets.
+        let is_stuck = received_bytes == peer.received_bytes
+            && received_bytes.is_some_and(|received| received < heartbeat.sent_bytes);
+        let is_useless_leader = self.leader == Some(from) && heartbeat.is_cut_off;
+        if heartbeat.leader == self.leader && !is_stuck && !is_useless_leader {
+            peer.supported_at = now;
+        }
+        peer.last_heartbeat = Some(heartbeat);
+        peer.received_at = now;
+        peer.received_bytes = received_bytes;
+        peer.is_link_new = false;
+    }
+
+    /// Handles packets of a peer on the quorum port. If no heartbeats arrive, only the election
+    /// port is broken. The packets then replace the heartbeats for `valid_for`.
+    pub(super) fn on_packets(&mut self, from: ServerId, valid_for: Duration) {
+        let (now, limit) = (self.now, self.limit(from));
+        if let Some(peer) = self.peers.get_mut(&from)
+            && now - peer.received_at > limit
+        {
+            peer.excused_until = now + valid_for;
+        }
+    }
+
+    /// Completes one heartbeat for each peer from `template`, and schedules the next ones.
+    pub(super) fn make_heartbeats(
+        &mut self,
+        template: Heartbeat,
+    ) -> impl Iterator<Item = (ServerId, Heartbeat)> + '_ {
+        self.next_heartbeat_at = self.checked_at + self.interval();
+        self.peers.iter().map(move |(&id, peer)| {
+            let echo = peer.last_heartbeat.map(|last| HeartbeatEcho {
+                sent_at: last.sent_at,
+                age: template.sent_at - peer.received_at,
+            });
+            (id, Heartbeat { echo, ..template })
+        })
+    }
+
+    /// Whether a peer has not answered, or has not supported this server's leader, for too long.
+    pub(super) fn is_missing(&self, id: ServerId) -> bool {
+        let Some(peer) = self.peers.get(&id) else {
+            return false;
+        };
+        let Some(answered_at) = peer.answered_at else {
+            return false;
+        };
+        let since = answered_at.min(peer.supported_at).max(self.leader_since);
+        self.now - since > self.limit(id) && self.now >= peer.excused_until
+    }
+
+    /// The last heartbeat of a peer that still answers.
+    pub(super) fn current_heartbeat(&self, id: ServerId) -> Option<&Heartbeat> {
+        let peer = self.peers.get(&id)?;
+        let does_answer = self.now - peer.answered_at? <= self.limit(id);
+        peer.last_heartbeat.as_ref().filter(|_| does_answer)
+    }
+
+    /// How long a peer may be silent.
+    pub(super) fn limit(&self, id: ServerId) -> Duration {
+        let Some(peer) = self.peers.get(&id) else {
+            return self.timeout;
+        };
+        let theirs = peer.last_heartbeat.map(|heartbeat| heartbeat.timeout);
+        let negotiated = self.timeout.max(theirs.unwrap_or_default());
+        let grown = (negotiated + peer.round_trip * 2) * (1 << peer.false_alarms);
+        grown.min(self.limit_max).max(negotiated)
+    }
+
+    fn interval(&self) -> Duration {
+        self.timeout / HEARTBEATS_PER_TIMEOUT
+    }
+}
+
+impl PeerHealth {
+    fn on_answer(&mut self, now: Duration, echo: HeartbeatEcho, limit: Duration) {
+        let silence = now - self.answered_at.unwrap_or(now);
+        if silence > limit && silence <= limit * FALSE_ALARM_FACTOR {
+            self.false_alarms = (self.false_alarms + 1).min(FALSE_ALARMS_MAX);
+            self.false_alarm_at = now;
+        } else if self.false_alarms > 0 && now - self.false_alarm_at >= FALSE_ALARM_MEMORY {
+            self.false_alarms -= 1;
+            self.false_alarm_at = now;
+        }
+        // The first echo after a pause of the peer measures the pause, and not the network.
+        if silence <= limit {
+            let sample = (now - echo.sent_at).saturating_sub(echo.age).min(limit);
+            self.round_trip = (self.round_trip * 7 + sample) / 8;
+        }
+        self.newest_echo = Some(echo.sent_at);
+        self.answered_at = Some(now);
+    }
+}

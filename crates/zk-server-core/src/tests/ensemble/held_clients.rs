@@ -1,0 +1,203 @@
+//! Clients stay connected during an election. They see only committed data, miss no event, and get
+//! each reply once and in order. Otherwise their connections are closed.
+
+use zk_proto::{AddWatch, AddWatchMode, DisconnectTimeout};
+
+use super::failover::{FAILOVER_TIME, GRACE_PERIOD};
+use super::*;
+
+fn request_with_disconnect_timeout() -> ConnectRequest {
+    ConnectRequest {
+        disconnect: Some(DisconnectTimeout {
+            timeout_ms: 500,
+            epoch: 0,
+        }),
+        ..connect_request(20_000)
+    }
+}
+
+impl CoreEnsemble {
+    /// The xids and the error codes of the replies to a client, in order.
+    fn replies_to(&self, client: &EnsembleClient) -> Vec<(Xid, ErrorCode)> {
+        let replies = self.servers[&client.server].replies.iter();
+        let own = replies.filter(|(conn, ..)| *conn == client.conn);
+        own.map(|(_, header, _)| (header.xid, header.err)).collect()
+    }
+
+    fn events_of(&self, client: &EnsembleClient) -> Vec<&str> {
+        let events = self.servers[&client.server].events.iter();
+        let own = events.filter(|(conn, _)| *conn == client.conn);
+        own.map(|(_, path)| path.as_str()).collect()
+    }
+
+    fn connect_watcher(&mut self, id: ServerId) -> EnsembleClient {
+        let mut client = self.connect(id);
+        let watch = AddWatch {
+            path: "/".into(),
+            mode: AddWatchMode::PersistentRecursive as i32,
+        };
+        self.call_ok(&mut client, Request::AddWatch(watch));
+        client
+    }
+
+    /// Kills the leader, and keeps the others from beginning the next epoch.
+    fn kill_leader_with_slow_disks(&mut self) {
+        self.faults.slow_disks = true;
+        self.kill(self.leader());
+        self.run_until_idle();
+    }
+}
+
+#[test]
+fn writes_that_the_leader_never_received_are_repeated_in_order() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 1);
+    let leader = ensemble.leader();
+    let servers = ensemble.ids_except(leader).into_iter();
+    let mut clients: Vec<_> = servers.map(|id| ensemble.connect(id)).collect();
+    ensemble.freeze(leader);
+    for client in &mut clients {
+        let path = format!("/{}", client.server);
+        ensemble.send(client, create_request(&path));
+        ensemble.send(client, get_data_request(&path, false));
+        ensemble.send(client, sync_request());
+        ensemble.send(client, delete_request(&path));
+        ensemble.send(client, get_data_request(&path, false));
+    }
+    ensemble.run_for(FAILOVER_TIME);
+    let mut expected: Vec<_> = (1..=4).map(|xid| (Xid(xid), ErrorCode::OK)).collect();
+    expected.push((Xid(5), ErrorCode::NO_NODE));
+    for client in &clients {
+        assert_eq!(ensemble.replies_to(client), expected);
+        assert!(!ensemble.is_closed(client));
+    }
+}
+
+#[test]
+fn a_logged_write_is_answered_once_and_only_after_the_next_leader_has_committed_it() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let [one, other] = ensemble.follower_array();
+    let mut watchers = [one, other].map(|id| ensemble.connect_watcher(id));
+    let mut writer = ensemble.connect(one);
+    ensemble.send_with_slow_disks(&mut writer, create_request("/a"));
+    ensemble.send_and_deliver(&mut writer, sync_request());
+    ensemble.send_and_deliver(&mut writer, create_request("/b"));
+    ensemble.kill_leader_with_slow_disks();
+    ensemble.flush_and_deliver([one]);
+    assert!(ensemble.has_node(one, "/b"), "the tree has the whole log");
+
+    ensemble.send(&mut watchers[0], Request::Ping);
+    let read = ensemble.send(&mut watchers[0], get_data_request("/a", false));
+    assert!(ensemble.find_reply(&watchers[0], Xid::PING).is_some());
+    assert_eq!(ensemble.find_reply(&watchers[0], read), None);
+    assert_eq!(ensemble.replies_to(&writer), []);
+    assert!(ensemble.events_of(&watchers[0]).is_empty());
+
+    ensemble.resume_disks();
+    let expected = [1, 2, 3].map(|xid| (Xid(xid), ErrorCode::OK));
+    assert_eq!(ensemble.replies_to(&writer), expected);
+    assert!(ensemble.find_reply(&watchers[0], read).is_some());
+    for watcher in &watchers {
+        assert_eq!(ensemble.events_of(watcher), ["/a", "/b"]);
+    }
+}
+
+#[test]
+fn clients_see_nothing_of_a_transaction_that_the_next_leader_drops() {
+    let mut ensemble = CoreEnsemble::with_default_times(5, 0);
+    let (leader, followers) = (ensemble.leader(), ensemble.followers());
+    let (ahead, others) = (followers[0], &followers[1..]);
+    let mut client = ensemble.connect_watcher(ahead);
+    let routes = others.iter().map(|&id| (leader, id));
+    ensemble.faults.lossy_routes.extend(routes);
+    let xid = ensemble.send_and_deliver(&mut client, create_request("/lost"));
+    ensemble.faults.lossy_routes = others.iter().map(|&id| (ahead, id)).collect();
+    ensemble.kill(leader);
+    ensemble.run_for(GRACE_PERIOD / 3);
+    ensemble.faults.lossy_routes.clear();
+    ensemble.connect_election_links(ahead);
+    ensemble.run_for(GRACE_PERIOD / 3);
+    assert!(ensemble.core(ahead).is_serving() && !ensemble.has_node(ahead, "/lost"));
+    let causes = &ensemble.servers[&ahead].disconnect_causes;
+    assert_eq!(*causes, [DisconnectCause::TreeReplaced]);
+    assert_eq!(ensemble.find_reply(&client, xid), None);
+    assert!(ensemble.events_of(&client).is_empty());
+}
+
+#[test]
+fn an_old_connection_of_a_moved_session_is_not_resumed() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let (leader, [old, new]) = (ensemble.leader(), ensemble.follower_array());
+    let mut abandoned = ensemble.connect(old);
+    ensemble.faults.lossy_routes = [(old, leader), (leader, old)].into();
+    ensemble.send_and_deliver(&mut abandoned, create_request("/late"));
+    let mut moved = ensemble.resume(new, &abandoned);
+    ensemble.call_ok(&mut moved, sync_request());
+    ensemble.kill(leader);
+    ensemble.run_for(GRACE_PERIOD / 2);
+    assert!(ensemble.core(old).is_serving() && ensemble.is_closed(&abandoned));
+    assert!(!ensemble.has_node(new, "/late"));
+    ensemble.create(&mut moved, "/next");
+}
+
+#[test]
+fn without_a_quorum_clients_are_disconnected_after_the_grace_period() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let (leader, [last, other]) = (ensemble.leader(), ensemble.follower_array());
+    let client = ensemble.connect(last);
+    ensemble.kill_all([other, leader]);
+    ensemble.run_for(GRACE_PERIOD - TICK);
+    assert!(!ensemble.is_closed(&client));
+    ensemble.run_for(TICK);
+    assert!(ensemble.is_closed(&client));
+}
+
+#[test]
+fn a_follower_that_returns_to_the_same_epoch_disconnects_its_clients() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let follower = ensemble.followers()[0];
+    let client = ensemble.connect(follower);
+    ensemble.break_link(ensemble.link_of(follower));
+    ensemble.run_for(TICK);
+    assert!(ensemble.core(follower).is_serving() && ensemble.is_closed(&client));
+}
+
+#[test]
+fn the_disconnect_timeout_of_a_held_connection_applies_in_the_next_epoch() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let followers = ensemble.follower_array::<2>();
+    let mut clients =
+        followers.map(|id| ensemble.connect_with_request(id, request_with_disconnect_timeout()));
+    for client in &mut clients {
+        ensemble.call_ok(client, sync_request());
+    }
+    ensemble.kill(ensemble.leader());
+    ensemble.run_for(TICK);
+    for EnsembleClient { server, conn, .. } in clients {
+        let by_client = true;
+        ensemble.handle_input(server, Input::Disconnected { conn, by_client });
+    }
+    ensemble.run_for(Duration::from_secs(1));
+    assert_eq!(ensemble.core(ensemble.leader()).global_session_count(), 0);
+}
+
+#[test]
+fn a_long_hold_cancels_the_disconnect_timeout_of_a_client_that_waits() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let (leader, [last, other]) = (ensemble.leader(), ensemble.follower_array());
+    let mut client = ensemble.connect_with_request(last, request_with_disconnect_timeout());
+    ensemble.kill_all([other, leader]);
+    ensemble.send(&mut client, sync_request());
+    ensemble.run_for(TICK);
+    let cancelled = &ensemble.servers[&last].cancelled_disconnect_timeouts;
+    assert!(cancelled.contains(&client.conn) && !ensemble.is_closed(&client));
+}
+
+#[test]
+fn the_setting_turns_the_hold_off() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    ensemble.settings.holds_clients = false;
+    ensemble.restart_and_settle();
+    let client = ensemble.connect(ensemble.followers()[0]);
+    ensemble.kill(ensemble.leader());
+    assert!(ensemble.is_closed(&client));
+}

@@ -1,0 +1,184 @@
+//! Checks the promises about time in ADR 25, with the settings that we ship (check C10).
+//!
+//! Random worlds check that clients stay correct when they are held. They cannot check times,
+//! because their faults overlap. So these worlds follow a script, with one fault at a time. Their
+//! clocks run at different speeds, and all checks of a world apply to them too.
+
+use std::time::Duration;
+
+use zk_server_core::DisconnectCause;
+
+use crate::check::Violation;
+use crate::client::SimClient;
+use crate::incidents::StepResult;
+use crate::plan::WorldPlan;
+use crate::planted::PlantedBug;
+use crate::world::World;
+
+/// After this time, the other servers serve under a new leader.
+const FAILOVER_TIME_MAX: Duration = Duration::from_millis(800);
+/// After this time, the old leader has no clients. It is half of the shortest session timeout.
+const DISCONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+/// Longer than a false alarm, and shorter than `syncLimit`.
+const FAULT_DURATION: Duration = Duration::from_secs(4);
+/// The servers return to one leader, and their exclusions end.
+const RECOVERY_TIME: Duration = Duration::from_secs(6);
+
+/// A failure of the leader that closes no connection.
+#[derive(Debug, Clone, Copy)]
+enum LeaderFailure {
+    Suspended,
+    Isolated,
+    ReceivesNothing,
+    LosesLongPackets,
+}
+
+/// A fault that must cause no election.
+#[derive(Debug, Clone, Copy)]
+enum HarmlessFault {
+    FollowerSuspended,
+    FollowerMissesLeader,
+    AllSuspended,
+    LongDelays,
+}
+
+/// Runs the script in the world of a seed.
+///
+/// # Errors
+/// The first violation of a check.
+pub fn check_failovers(seed: u64, planted_bug: Option<PlantedBug>) -> Result<(), Violation> {
+    let mut world = World::scripted(draw_plan(seed, planted_bug));
+    world.start_all();
+    for client in &mut world.clients {
+        client.resume_requests(&mut world.ctx);
+    }
+    world.run_for(RECOVERY_TIME)?;
+    for failure in [
+        LeaderFailure::Suspended,
+        LeaderFailure::Isolated,
+        LeaderFailure::ReceivesNothing,
+        LeaderFailure::LosesLongPackets,
+    ] {
+        world.fail_leader(failure)?;
+    }
+    for fault in [
+        HarmlessFault::FollowerSuspended,
+        HarmlessFault::FollowerMissesLeader,
+        HarmlessFault::AllSuspended,
+        HarmlessFault::LongDelays,
+    ] {
+        world.disturb_leader(fault)?;
+    }
+    world.clients.iter_mut().for_each(SimClient::pause_requests);
+    world.check_full_recovery()
+}
+
+fn draw_plan(seed: u64, planted_bug: Option<PlantedBug>) -> WorldPlan {
+    let mut plan = WorldPlan::small(seed, 8);
+    (plan.voters, plan.observers) = match seed % 3 {
+        0 => (3, 0),
+        1 => (5, 0),
+        _ => (3, 1),
+    };
+    plan.tick = Duration::from_secs(2);
+    (plan.init_limit, plan.sync_limit) = (10, 5);
+    plan.leader_serves = true;
+    plan.drift_ppm = 100_000;
+    plan.workload.think_time = Duration::from_millis(100);
+    plan.net.delay_min = Duration::from_micros(100);
+    plan.net.jitter_mean = Duration::from_micros(500);
+    plan.disk.sync_time = Duration::from_millis(1);
+    plan.planted_bug = planted_bug;
+    plan
+}
+
+impl World {
+    fn fail_leader(&mut self, failure: LeaderFailure) -> StepResult {
+        let (old, count) = (self.serving_leader()?, self.servers.len());
+        self.ctx.checker.client_disconnects.clear();
+        match failure {
+            LeaderFailure::Suspended => self.suspend_server(old, FAULT_DURATION),
+            LeaderFailure::Isolated => self.isolate_server(old, false, FAULT_DURATION),
+            LeaderFailure::ReceivesNothing => {
+                self.block_routes(|from, to| from < count && to == old, FAULT_DURATION);
+            }
+            LeaderFailure::LosesLongPackets => self.drop_long_segments_of(old, FAULT_DURATION),
+        }
+        // This fault shows with the next write, and not at once.
+        let time_max = match failure {
+            LeaderFailure::LosesLongPackets => FAILOVER_TIME_MAX * 3 / 2,
+            _ => FAILOVER_TIME_MAX,
+        };
+        self.run_for(time_max)?;
+        let old_id = self.server(old).id;
+        let mut others = self.servers.iter().filter(|server| server.id != old_id);
+        let is_replaced = others.all(|server| {
+            (server.core()).is_some_and(|core| core.is_serving() && core.leader() != Some(old_id))
+        });
+        self.require_in_time(is_replaced, &format!("{failure:?}: a new leader serves"))?;
+        let mut disconnects = self.ctx.checker.client_disconnects.iter();
+        let are_held = disconnects.all(|&(server, cause)| {
+            usize::from(server) == old || cause == DisconnectCause::NotHoldable
+        });
+        self.require_in_time(are_held, &format!("{failure:?}: clients stay connected"))?;
+
+        self.run_for(DISCONNECT_TIME_MAX - FAILOVER_TIME_MAX)?;
+        let has_clients = (self.server(old).core()).is_some_and(|core| core.is_serving());
+        let is_silent = !has_clients || matches!(failure, LeaderFailure::Suspended);
+        self.require_in_time(
+            is_silent,
+            &format!("{failure:?}: the old leader has no clients"),
+        )?;
+        self.run_for(FAULT_DURATION + RECOVERY_TIME)
+    }
+
+    fn disturb_leader(&mut self, fault: HarmlessFault) -> StepResult {
+        let (leader, count) = (self.serving_leader()?, self.servers.len());
+        let follower = (leader + 1) % self.ctx.plan.voters;
+        let epoch_of = |world: &Self| world.server(leader).core()?.accepted_epoch();
+        let epoch = epoch_of(self);
+        match fault {
+            HarmlessFault::FollowerSuspended => self.suspend_server(follower, FAULT_DURATION),
+            HarmlessFault::FollowerMissesLeader => {
+                self.block_routes(|from, to| (from, to) == (leader, follower), FAULT_DURATION);
+            }
+            HarmlessFault::AllSuspended => {
+                (0..count).for_each(|server| self.suspend_server(server, FAULT_DURATION));
+            }
+            HarmlessFault::LongDelays => {
+                let delay = Duration::from_millis(100);
+                let is_between_servers = |from, to| from < count && to < count;
+                self.degrade_routes(is_between_servers, FAULT_DURATION, |route| {
+                    route.delay = delay;
+                });
+            }
+        }
+        let roles_left = self.ctx.checker.roles_left;
+        self.run_for(FAULT_DURATION + RECOVERY_TIME)?;
+        let is_stable = epoch_of(self) == epoch && self.ctx.checker.roles_left == roles_left;
+        self.require_in_time(is_stable, &format!("{fault:?}: no server leaves its role"))
+    }
+
+    /// Lets only heartbeats and other short segments pass from a server to the other servers.
+    fn drop_long_segments_of(&mut self, server: usize, duration: Duration) {
+        let count = self.servers.len();
+        let is_selected = |from, to| from == server && to < count;
+        self.degrade_routes(is_selected, duration, |route| {
+            route.drops_long_segments = true
+        });
+    }
+
+    fn serving_leader(&mut self) -> StepResult<usize> {
+        let leader = self.leader();
+        self.require_in_time(leader.is_some(), "the ensemble has a leader")?;
+        Ok(leader.expect("the check has passed"))
+    }
+
+    fn require_in_time(&mut self, condition: bool, expectation: &str) -> StepResult {
+        if !condition {
+            let what = format!("expected: {expectation}");
+            self.ctx.checker.fail_check(self.ctx.now, "C10", what);
+        }
+        self.run_for(Duration::ZERO)
+    }
+}
