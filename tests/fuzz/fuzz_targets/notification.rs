@@ -4,7 +4,9 @@
 
 use bytes::{Bytes, BytesMut};
 use libfuzzer_sys::fuzz_target;
-use zk_proto::quorum::{NOTIFICATION_BYTES_MAX, NOTIFICATION_VERSION, Notification};
+use zk_proto::quorum::{
+    ElectionMessage, NOTIFICATION_BYTES_MAX, NOTIFICATION_VERSION, Notification,
+};
 use zk_proto::split_frame;
 
 fuzz_target!(|input: &[u8]| {
@@ -16,7 +18,7 @@ fuzz_target!(|input: &[u8]| {
 });
 
 fn check_notification(body: &Bytes) {
-    let Ok(vote) = Notification::decode(body) else {
+    let Ok(ElectionMessage::Vote(vote)) = ElectionMessage::decode(body) else {
         return;
     };
     let mut wire = BytesMut::new();

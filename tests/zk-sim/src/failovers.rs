@@ -104,12 +104,11 @@ impl World {
             }
             LeaderFailure::LosesLongPackets => self.drop_long_segments_of(old, FAULT_DURATION),
         }
-        // This fault shows with the next write, and not at once.
-        let time_max = match failure {
-            LeaderFailure::LosesLongPackets => FAILOVER_TIME_MAX * 3 / 2,
-            _ => FAILOVER_TIME_MAX,
-        };
-        self.run_for(time_max)?;
+        // The loss of long packets shows only with a write.
+        for client in &mut self.clients {
+            client.create_if_idle(&mut self.ctx, &format!("/{failure:?}"));
+        }
+        self.run_for(FAILOVER_TIME_MAX)?;
         let old_id = self.server(old).id;
         let mut others = self.servers.iter().filter(|server| server.id != old_id);
         let is_replaced = others.all(|server| {

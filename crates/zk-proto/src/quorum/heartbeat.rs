@@ -35,13 +35,13 @@ pub enum ElectionMessage {
 pub struct Heartbeat {
     /// The time on the sender's clock. Only the sender can interpret it.
     pub sent_at: Duration,
-    /// The sender's `failover.timeoutMs`. Two members use the longer of their timeouts.
+    /// The timeout that the sender needs. Each member uses the longest one that it receives.
     pub timeout: Duration,
     /// The newest transaction that the sender knows as committed.
     pub committed_zxid: Zxid,
     /// The bytes that the sender has written to its link with the receiver on the quorum port.
     pub sent_bytes: u64,
-    /// Whether the sender misses its leader or, if it leads, a quorum of followers.
+    /// Whether the sender misses its leader, or votes for a new one. A leader misses a quorum.
     pub is_cut_off: bool,
     /// The sender's leader, which can be the sender.
     pub leader: Option<ServerId>,

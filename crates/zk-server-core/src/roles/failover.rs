@@ -22,6 +22,7 @@ use core::time::Duration;
 use zk_proto::quorum::Heartbeat;
 use zk_proto::{ServerId, Zxid};
 
+use super::context::RoleContext;
 use super::failure_detector::FailureDetector;
 use super::member::{MemberRole, QuorumPeer};
 use super::member_state::MemberSettings;
@@ -67,7 +68,7 @@ impl FailoverState {
         let session_timeout_min = replica.config.session_timeout_min;
         let (limit_max, grace_period) = (session_timeout_min / 2, session_timeout_min / 4);
         Self {
-            detector: FailureDetector::new(settings.failover_timeout, limit_max, now.monotonic),
+            detector: FailureDetector::new(settings.heartbeat_timeout(), limit_max, now.monotonic),
             health: RoleHealth::Healthy,
             awaited_commit: None,
             service: ClientService::Unavailable,
@@ -84,7 +85,8 @@ impl FailoverState {
     }
 
     pub(super) fn next_heartbeat_at(&self) -> Option<Duration> {
-        self.detector.next_deadline()
+        let is_needed = self.detector.has_peers() || self.health != RoleHealth::Healthy;
+        is_needed.then_some(self.detector.next_heartbeat_at())
     }
 
     /// When the role needs a tick.
@@ -96,18 +98,20 @@ impl FailoverState {
         }
     }
 
-    /// Whether this learner has lacked a commit of its leader for too long. `progress` is the last
-    /// transaction that is in its tree and on its disk.
+    /// Whether this learner has lacked a commit of its leader for too long, and has not received a
+    /// later one in time. `progress` is the last transaction that is in its tree and on its disk.
     fn check_lag(&mut self, leader: ServerId, progress: Zxid) -> bool {
-        let now = self.detector.running_time();
-        if self.awaited_commit.is_none_or(|(zxid, _)| zxid <= progress) {
-            let heartbeat = self.detector.current_heartbeat(leader);
-            let committed = heartbeat.map(|heartbeat| heartbeat.committed_zxid);
-            // A zxid with counter 0 is no transaction, so it never arrives.
-            let lacking = committed.filter(|&zxid| zxid > progress && zxid.counter() != 0);
-            self.awaited_commit = lacking.map(|zxid| (zxid, now));
+        let (now, limit) = (self.detector.running_time(), self.detector.limit(leader));
+        let is_late = (self.awaited_commit).is_some_and(|(_, since)| now - since > limit);
+        if self.awaited_commit.is_some_and(|(zxid, _)| zxid > progress) {
+            return is_late || self.health == RoleHealth::Degraded(DisconnectCause::Lagging);
         }
-        (self.awaited_commit).is_some_and(|(_, since)| now - since > self.detector.limit(leader))
+        let heartbeat = self.detector.current_heartbeat(leader);
+        let committed = heartbeat.map(|heartbeat| heartbeat.committed_zxid);
+        // A zxid with counter 0 is no transaction, so it never arrives.
+        let lacking = committed.filter(|&zxid| zxid > progress && zxid.counter() != 0);
+        self.awaited_commit = lacking.map(|zxid| (zxid, now));
+        is_late && lacking.is_some()
     }
 }
 
@@ -133,18 +137,12 @@ impl QuorumPeer {
         let detector = &mut self.failover.detector;
         detector.advance_clock(now.monotonic);
         if let Some(sender) = sender_of_packets {
-            // The leader sends two pings in each tick.
-            detector.on_packets(sender, self.state.settings.tick);
+            detector.on_packets(sender);
         }
-        match *input {
-            QuorumInput::VoterConnected(peer) => detector.on_connected(peer),
-            QuorumInput::Vote {
-                from,
-                ref notification,
-            } if self.state.membership.is_member(from) => {
-                detector.on_vote(from, notification.history.is_some());
-            }
-            _ => {}
+        if let QuorumInput::Vote { from, notification } = input
+            && self.state.membership.is_member(*from)
+        {
+            detector.on_vote(*from, notification.history.is_some());
         }
     }
 
@@ -156,7 +154,7 @@ impl QuorumPeer {
         received_bytes: Option<u64>,
         now: InputTime,
     ) {
-        if self.state.membership.is_member(from) {
+        if self.exchanges_heartbeats_with(from) {
             let detector = &mut self.failover.detector;
             detector.advance_clock(now.monotonic);
             detector.on_heartbeat(from, heartbeat, received_bytes);
@@ -169,6 +167,40 @@ impl QuorumPeer {
             self.failover.detector.advance_clock(now.monotonic);
             self.update_health(replica, now);
             self.send_heartbeats(replica);
+            self.ping_overdue_learners(replica, now);
+        }
+    }
+
+    /// Pings show both sides that the quorum port works, if only the election port is broken.
+    fn ping_overdue_learners(&mut self, replica: &mut Replica, now: InputTime) {
+        let detector = &self.failover.detector;
+        if let MemberRole::Leading(leader) = &mut self.role
+            && leader
+                .learners()
+                .any(|learner| detector.is_overdue(learner.server))
+        {
+            leader.send_pings(&mut RoleContext::new(&mut self.state, replica, now));
+        }
+    }
+
+    /// A server that a reconfig has removed, or not added yet, can have clients too.
+    fn exchanges_heartbeats_with(&self, server: ServerId) -> bool {
+        self.state.membership.is_member(server) || self.link_to(server).is_some()
+    }
+
+    /// The timeout that this server announces. Apache's learner keeps its clients for `syncLimit`
+    /// after it has lost its leader. An earlier successor could expire their sessions meanwhile.
+    fn announced_timeout(&self) -> Duration {
+        let has_apache_learner = match &self.role {
+            MemberRole::Leading(leader) => leader.has_apache_learner(),
+            MemberRole::Learning(learner) => learner.has_apache_observer(),
+            MemberRole::AwaitingDisk { .. } | MemberRole::Looking(_) => false,
+        };
+        let settings = &self.state.settings;
+        if has_apache_learner {
+            settings.heartbeat_timeout().max(settings.sync_timeout())
+        } else {
+            settings.heartbeat_timeout()
         }
     }
 
@@ -197,19 +229,23 @@ impl QuorumPeer {
     }
 
     fn send_heartbeats(&mut self, replica: &mut Replica) {
+        let is_looking = matches!(self.role, MemberRole::Looking(_));
+        let can_vote = is_looking && !self.state.history.is_incomplete;
         let template = Heartbeat {
             sent_at: self.failover.detector.running_time(),
-            timeout: self.state.settings.failover_timeout,
+            timeout: self.announced_timeout(),
             committed_zxid: self.committed_zxid(replica),
             sent_bytes: 0,
-            is_cut_off: self.failover.health.is_cut_off(),
+            is_cut_off: self.failover.health.is_cut_off() || can_vote,
             leader: self.leader(),
             echo: None,
         };
-        let detector = &mut self.failover.detector;
-        detector.retain_peers(|id| self.state.membership.is_member(id));
-        let heartbeats: Vec<_> = detector.make_heartbeats(template).collect();
+        let heartbeats: Vec<_> = self.failover.detector.make_heartbeats(template).collect();
         for (to, heartbeat) in heartbeats {
+            if !self.exchanges_heartbeats_with(to) {
+                self.failover.detector.remove_peer(to);
+                continue;
+            }
             let link = self.link_to(to);
             push_effect(
                 replica,
@@ -250,7 +286,7 @@ impl QuorumPeer {
             return RoleHealth::Healthy;
         }
         let heartbeat = self.failover.detector.current_heartbeat(leader);
-        if heartbeat.is_some_and(|heartbeat| heartbeat.is_cut_off) {
+        if heartbeat.is_some_and(|own| own.leader == Some(leader) && own.is_cut_off) {
             return RoleHealth::Degraded(DisconnectCause::CutOff);
         }
         let progress = replica.tree.last_zxid().min(self.state.flushed_zxid);
@@ -282,7 +318,9 @@ impl QuorumPeer {
         let has_given_up = |id| {
             let heartbeat = self.failover.detector.current_heartbeat(id);
             id == self.state.id
-                || heartbeat.is_some_and(|peer| peer.is_cut_off || peer.leader != Some(leader))
+                || heartbeat.is_some_and(|peer| {
+                    peer.is_cut_off || peer.leader.is_some_and(|other| other != leader)
+                })
         };
         let quorums = self.state.membership.quorums();
         quorums.is_joint_quorum_by(|id| id != leader && has_given_up(id))

@@ -8,7 +8,7 @@
 //!   quorum port was not stuck.
 //!
 //! The peer is *missing* if one of them is older than its limit. A peer that has never answered is
-//! never missing: it may be Apache's server, or have heartbeats turned off.
+//! never missing: it may be Apache's server.
 //!
 //! All times here come from a clock that stands still while this process is paused. The detector
 //! knows no roles and no quorums.
@@ -31,7 +31,9 @@ const FALSE_ALARM_MEMORY: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct FailureDetector {
-    /// The shortest limit. Zero turns the detector off.
+    /// This server's own timeout, which sets the interval of its heartbeats.
+    own_timeout: Duration,
+    /// The longest timeout that this server or a peer has announced. It is the shortest limit.
     timeout: Duration,
     /// Round trips and false alarms do not raise a limit beyond this.
     limit_max: Duration,
@@ -54,21 +56,20 @@ struct PeerHealth {
     newest_echo: Option<Duration>,
     answered_at: Option<Duration>,
     supported_at: Duration,
-    /// The peer is not missing before this time, because its packets arrive on the quorum port.
-    excused_until: Duration,
+    /// When its packets on the quorum port have last replaced a heartbeat.
+    excused_at: Duration,
     /// The bytes that had arrived on the quorum port at its last heartbeat.
     received_bytes: Option<u64>,
     /// The smoothed round trip, as in TCP (RFC 6298).
     round_trip: Duration,
     false_alarms: u32,
     false_alarm_at: Duration,
-    /// Whether no message has arrived on the present link.
-    is_link_new: bool,
 }
 
 impl FailureDetector {
     pub(super) fn new(timeout: Duration, limit_max: Duration, now: Duration) -> Self {
         Self {
+            own_timeout: timeout,
             timeout,
             limit_max,
             now: Duration::ZERO,
@@ -96,8 +97,12 @@ impl FailureDetector {
     }
 
     /// When the next heartbeats are due, on the monotonic clock.
-    pub(super) fn next_deadline(&self) -> Option<Duration> {
-        (!self.peers.is_empty()).then_some(self.next_heartbeat_at)
+    pub(super) const fn next_heartbeat_at(&self) -> Duration {
+        self.next_heartbeat_at
+    }
+
+    pub(super) fn has_peers(&self) -> bool {
+        !self.peers.is_empty()
     }
 
     /// Notes a new role. Every peer gets its whole limit to support the new leader.
@@ -110,25 +115,16 @@ impl FailureDetector {
         self.leader
     }
 
-    /// Forgets the peers that are no members any more.
-    pub(super) fn retain_peers(&mut self, is_member: impl Fn(ServerId) -> bool) {
-        self.peers.retain(|&id, _| is_member(id));
+    pub(super) fn remove_peer(&mut self, id: ServerId) {
+        self.peers.remove(&id);
     }
 
-    pub(super) fn on_connected(&mut self, from: ServerId) {
-        if let Some(peer) = self.peers.get_mut(&from) {
-            peer.is_link_new = true;
-        }
-    }
-
-    /// Handles the vote of a member. A vote shows whether the member understands heartbeats. The
-    /// first one on a link may follow a restart with other settings, so the peer begins anew.
+    /// Handles the vote of a member, which shows whether the member understands heartbeats.
     pub(super) fn on_vote(&mut self, from: ServerId, is_ours: bool) {
-        if !is_ours || self.peers.get(&from).is_some_and(|peer| peer.is_link_new) {
-            self.peers.remove(&from);
-        }
-        if is_ours && !self.timeout.is_zero() {
+        if is_ours {
             self.peers.entry(from).or_default();
+        } else {
+            self.peers.remove(&from);
         }
     }
 
@@ -140,11 +136,13 @@ impl FailureDetector {
         heartbeat: Heartbeat,
         received_bytes: Option<u64>,
     ) {
-        if self.timeout.is_zero() {
-            return;
-        }
+        self.timeout = self.timeout.max(heartbeat.timeout);
         let (now, limit) = (self.now, self.limit(from));
         let peer = self.peers.entry(from).or_default();
+        // The clock of a peer begins again when it restarts. That is no false alarm.
+        if (peer.last_heartbeat).is_some_and(|last| last.sent_at > heartbeat.sent_at) {
+            *peer = PeerHealth::default();
+        }
         let is_new = |echo: &HeartbeatEcho| Some(echo.sent_at) > peer.newest_echo;
         // An echo from the future belongs to an earlier run of this server.
         if let Some(echo) = (heartbeat.echo).filter(|echo| is_new(echo) && echo.sent_at <= now) {
@@ -160,18 +158,26 @@ impl FailureDetector {
         peer.last_heartbeat = Some(heartbeat);
         peer.received_at = now;
         peer.received_bytes = received_bytes;
-        peer.is_link_new = false;
     }
 
-    /// Handles packets of a peer on the quorum port. If no heartbeats arrive, only the election
-    /// port is broken. The packets then replace the heartbeats for `valid_for`.
-    pub(super) fn on_packets(&mut self, from: ServerId, valid_for: Duration) {
-        let (now, limit) = (self.now, self.limit(from));
-        if let Some(peer) = self.peers.get_mut(&from)
-            && now - peer.received_at > limit
+    /// Handles packets of a peer on the quorum port. If its heartbeats are overdue, only the election
+    /// port is broken, so the packets count instead.
+    pub(super) fn on_packets(&mut self, from: ServerId) {
+        if self.is_overdue(from)
+            && let Some(peer) = self.peers.get_mut(&from)
         {
-            peer.excused_until = now + valid_for;
+            peer.excused_at = self.now;
         }
+    }
+
+    /// Whether two heartbeats of a peer have not arrived.
+    pub(super) fn is_overdue(&self, id: ServerId) -> bool {
+        let late = self.timeout / HEARTBEATS_PER_TIMEOUT * 2;
+        let peer = self
+            .peers
+            .get(&id)
+            .filter(|peer| peer.answered_at.is_some());
+        peer.is_some_and(|peer| self.now - peer.received_at > late)
     }
 
     /// Completes one heartbeat for each peer from `template`, and schedules the next ones.
@@ -180,6 +186,8 @@ impl FailureDetector {
         template: Heartbeat,
     ) -> impl Iterator<Item = (ServerId, Heartbeat)> + '_ {
         self.next_heartbeat_at = self.checked_at + self.interval();
+        let heartbeats = self.peers.values().filter_map(|peer| peer.last_heartbeat);
+        self.timeout = heartbeats.fold(template.timeout, |longest, it| longest.max(it.timeout));
         self.peers.iter().map(move |(&id, peer)| {
             let echo = peer.last_heartbeat.map(|last| HeartbeatEcho {
                 sent_at: last.sent_at,
@@ -197,8 +205,8 @@ impl FailureDetector {
         let Some(answered_at) = peer.answered_at else {
             return false;
         };
-        let since = answered_at.min(peer.supported_at).max(self.leader_since);
-        self.now - since > self.limit(id) && self.now >= peer.excused_until
+        let confirmed_at = answered_at.min(peer.supported_at).max(peer.excused_at);
+        self.now - confirmed_at.max(self.leader_since) > self.limit(id)
     }
 
     /// The last heartbeat of a peer that still answers.
@@ -213,14 +221,12 @@ impl FailureDetector {
         let Some(peer) = self.peers.get(&id) else {
             return self.timeout;
         };
-        let theirs = peer.last_heartbeat.map(|heartbeat| heartbeat.timeout);
-        let negotiated = self.timeout.max(theirs.unwrap_or_default());
-        let grown = (negotiated + peer.round_trip * 2) * (1 << peer.false_alarms);
-        grown.min(self.limit_max).max(negotiated)
+        let grown = (self.timeout + peer.round_trip * 2) * (1 << peer.false_alarms);
+        grown.min(self.limit_max).max(self.timeout)
     }
 
     fn interval(&self) -> Duration {
-        self.timeout / HEARTBEATS_PER_TIMEOUT
+        self.own_timeout / HEARTBEATS_PER_TIMEOUT
     }
 }
 

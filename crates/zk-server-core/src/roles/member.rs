@@ -758,6 +758,7 @@ impl QuorumPeer {
             read_only_at: read_only_after.map(|wait| now.monotonic + wait),
             read_only: None,
         });
+        self.announce_role(replica, now);
         if let Some(leader) = appointed_leader.filter(|_| !is_incomplete) {
             self.election
                 .appoint_leader(&self.state.membership, leader, last);

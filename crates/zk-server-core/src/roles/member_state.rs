@@ -23,6 +23,9 @@ use crate::{Effect, EpochUpdate, InputTime, LeaveReason, QuorumEffect, QuorumWar
 /// How long a write to a slow disk may take.
 const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
+/// A shorter timeout would keep the servers busy with heartbeats.
+const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_millis(50);
+
 /// Whether the server stays in its role. An error is the reason to leave it.
 pub(crate) type RoleResult = Result<(), LeaveReason>;
 
@@ -47,7 +50,7 @@ pub struct MemberSettings {
     /// only a few (`commitLogCount`).
     pub recent_txns: usize,
     /// After this time without a heartbeat, a member misses another one (`failover.timeoutMs`).
-    /// Zero turns heartbeats off.
+    /// With zero, only `sync_limit` applies.
     pub failover_timeout: Duration,
     /// Whether clients stay connected during a short election (`failover.holdClients`).
     pub holds_clients: bool,
@@ -88,6 +91,14 @@ impl MemberSettings {
 
     pub(crate) fn sync_timeout(&self) -> Duration {
         self.tick * self.sync_limit
+    }
+
+    /// The time without a heartbeat after which this server misses another one.
+    pub(crate) fn heartbeat_timeout(&self) -> Duration {
+        match self.failover_timeout {
+            Duration::ZERO => self.sync_timeout(),
+            timeout => timeout.max(HEARTBEAT_TIMEOUT_MIN),
+        }
     }
 
     /// How long a peer may take to answer before synchronization begins. In this time it writes to

@@ -92,8 +92,8 @@ pub struct QuorumConfig {
     pub vote_interval_max: Duration,
     /// `leaderServes`: whether a leader serves clients.
     pub leader_serves: bool,
-    /// `failover.timeoutMs`: after this time without a heartbeat, a member misses another one. Zero
-    /// turns heartbeats off.
+    /// `failover.timeoutMs`: after this time without a heartbeat, a member misses another one. With
+    /// zero, only `syncLimit` applies.
     pub failover_timeout: Duration,
     /// `failover.holdClients`: whether clients stay connected during a short election.
     pub holds_clients: bool,

@@ -310,7 +310,7 @@ impl Leader {
     }
 
     /// Sends a ping to every learner that has received NEWLEADER.
-    pub(super) fn send_pings(&mut self, ctx: &mut RoleContext<'_>) {
+    pub(in crate::roles) fn send_pings(&mut self, ctx: &mut RoleContext<'_>) {
         self.ping_round += 1;
         let zxid = (self.sequencer()).map_or(self.epoch_zxid(), TxnSequencer::last_zxid);
         let ping = ctx.member.encode_ping(zxid);

@@ -152,6 +152,10 @@ impl Leader {
         learners.find_map(|(&link, learner)| (learner.server == Some(server)).then_some(link))
     }
 
+    pub(super) fn has_apache_learner(&self) -> bool {
+        self.learners.values().any(LearnerHandler::is_apache)
+    }
+
     /// Whether a server has this leader's history, and counts in quorums.
     pub(super) fn has_synced_learner(&self, server: ServerId) -> bool {
         self.has_reached_stage(server, LearnerStage::NewLeaderAcked)

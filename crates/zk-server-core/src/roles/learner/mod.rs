@@ -39,6 +39,7 @@ use crate::replica::{AppliedTxn, Replica};
 use crate::util::encode_buffer::EncodeBuffer;
 use crate::{Input, InputTime, LearnerStatus, LeaveReason, QuorumEffect, QuorumInput, QuorumLink};
 use connecting::{ConnectPhase, EpochOffer, MasterDialler};
+use observers::ObserverMaster;
 pub(super) use serving::{ServingPhase, UNSOLICITED_PING_ZXID};
 use syncing::{SyncPhase, SyncProgress};
 
@@ -173,6 +174,13 @@ impl Learner {
         self.serving_phase()
             .into_iter()
             .flat_map(ServingPhase::observers)
+    }
+
+    pub(super) fn has_apache_observer(&self) -> bool {
+        let observers = self
+            .serving_phase()
+            .and_then(|serving| serving.observers.as_ref());
+        observers.is_some_and(ObserverMaster::has_apache_observer)
     }
 
     /// The number of proposals that are not committed.

@@ -67,6 +67,10 @@ impl ObserverMaster {
         (self.links.iter()).filter_map(|(&link, observer)| observer.status(link))
     }
 
+    pub(super) fn has_apache_observer(&self) -> bool {
+        self.links.values().any(Observer::is_apache)
+    }
+
     /// Adds a committed transaction to the next INFORM packets.
     pub(super) fn on_committed(&mut self, txn: &UnappliedTxn) {
         if matches!(txn.txn, Txn::CloseSession { .. }) {

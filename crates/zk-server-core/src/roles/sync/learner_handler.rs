@@ -108,6 +108,11 @@ impl LearnerHandler {
         }
     }
 
+    /// Whether it has sent its id without a report about its data.
+    pub(in crate::roles) const fn is_apache(&self) -> bool {
+        self.server.is_some() && self.history.is_none()
+    }
+
     /// Whether proposals and commits are sent to it.
     pub(in crate::roles) fn receives_broadcast(&self) -> bool {
         self.stage >= LearnerStage::ReadingLog

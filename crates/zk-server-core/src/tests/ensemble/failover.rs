@@ -171,7 +171,6 @@ fn the_limit_doubles_after_a_false_alarm_and_returns_later() {
 #[test]
 fn a_broken_election_port_alone_ends_no_service() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    ensemble.kill(ensemble.followers()[0]);
     let servers = [ensemble.leader(), ensemble.followers()[0]];
     let request = || connect_request(20_000);
     let clients = servers.map(|id| ensemble.connect_with_request(id, request()));
@@ -206,9 +205,9 @@ fn slow_disks_on_all_servers_cause_no_election_and_no_disconnect() {
 }
 
 #[test]
-fn members_use_the_longer_timeout_and_none_if_one_has_turned_it_off() {
+fn all_members_use_the_longest_timeout_and_none_if_one_has_turned_it_off() {
     for (timeout, is_replaced) in [(Duration::from_secs(3), true), (Duration::ZERO, false)] {
-        let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+        let mut ensemble = CoreEnsemble::with_default_times(5, 0);
         let (leader, follower) = (ensemble.leader(), ensemble.followers()[0]);
         ensemble.settings.failover_timeout = timeout;
         ensemble.restart(follower);
@@ -219,4 +218,54 @@ fn members_use_the_longer_timeout_and_none_if_one_has_turned_it_off() {
         ensemble.run_for(Duration::from_secs(2));
         assert_eq!(!ensemble.roles_left.is_empty(), is_replaced);
     }
+}
+
+#[test]
+fn a_learner_without_heartbeats_keeps_the_others_from_leaving_early() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let (leader, apache) = (ensemble.leader(), ServerId(9));
+    let link = ensemble.new_link(apache, leader);
+    let port = LearnerPort::Quorum;
+    ensemble.handle_quorum_input(leader, QuorumInput::Accepted { link, port });
+    let packets = vec![FromLearner::ObserverInfo {
+        accepted: Zxid::ZERO,
+        info: Some(learner_info(apache)),
+    }];
+    ensemble.handle_quorum_input(leader, QuorumInput::FromLearner { link, packets });
+    ensemble.run_for(FAILOVER_TIMEOUT);
+    ensemble.freeze(leader);
+    ensemble.run_for(Duration::from_secs(8));
+    ensemble.assert_no_election();
+}
+
+#[test]
+fn a_voter_that_waits_for_its_disk_does_not_count_against_the_leader() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let (leader, [stuck, other]) = (ensemble.leader(), ensemble.follower_array());
+    ensemble.faults.hanging_log = Some(stuck);
+    ensemble.connect(leader);
+    ensemble.break_link(ensemble.link_of(stuck));
+    ensemble.roles_left.clear();
+    ensemble.lose_data_between(&[leader], &[other]);
+    ensemble.run_for(GRACE_PERIOD);
+    ensemble.assert_no_election();
+}
+
+#[test]
+fn a_follower_that_stays_behind_accepts_no_clients_between_its_flushes() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let (leader, follower) = (ensemble.leader(), ensemble.followers()[0]);
+    let mut client = ensemble.connect_with_request(leader, connect_request(20_000));
+    ensemble.faults.hanging_log = Some(follower);
+    ensemble.create(&mut client, "/a");
+    let first = ensemble.core(leader).last_zxid();
+    ensemble.run_for(GRACE_PERIOD * 2);
+    ensemble.create(&mut client, "/b");
+    ensemble.run_for(FAILOVER_TIMEOUT / 2);
+    ensemble.handle_input(follower, Input::Flushed { zxid: first });
+    ensemble.run_for(FAILOVER_TIMEOUT / 2);
+    assert!(!ensemble.core(follower).is_serving());
+    ensemble.faults.hanging_log = None;
+    ensemble.run_for(FAILOVER_TIMEOUT / 2);
+    assert!(ensemble.core(follower).is_serving());
 }

@@ -69,9 +69,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     ensemble_key("failover.timeoutMs", Extension, NON_NEGATIVE).field(
         |c| Millis(&mut c.quorum.failover_timeout),
-        "Milliseconds without a heartbeat after which the followers replace their leader. Two \
-         members use the longer of their values. 0 turns heartbeats off, so that only `syncLimit` \
-         applies, as it does towards Apache's servers.",
+        "Milliseconds without a heartbeat after which the followers replace their leader, at least \
+         50. All members use the longest of their values. With 0, or while Apache's server is a \
+         member, only `syncLimit` applies.",
     ),
     ensemble_key("failover.holdClients", Extension, Bool).field(
         |c| Switch(&mut c.quorum.holds_clients),
