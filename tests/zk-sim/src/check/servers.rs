@@ -454,9 +454,11 @@ impl InvariantChecker {
         } else if is_serving && last != observed.applied_zxid {
             self.check_applied_txns(now, no, last, local);
         } else if was_serving && !is_serving {
-            // The server may have shown more transactions before it left its role.
+            // The server may have shown more transactions before it left its role. Its held clients
+            // may see its last commit in the answer to a ping.
             let seen = self.observed_server(no).applied_zxid;
-            if let Some(shown) = self.newest_visible_zxid(effects, seen) {
+            let committed = Some(core.committed_zxid().min(last)).filter(|&zxid| zxid > seen);
+            if let Some(shown) = self.newest_visible_zxid(effects, seen).max(committed) {
                 self.check_applied_txns(now, no, shown, local);
             }
         }
