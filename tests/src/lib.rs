@@ -34,8 +34,8 @@ pub use attacks::{ATTACKS, Attack, Attacker};
 pub use check::{check_files, check_members, read_synced_tree};
 pub use disk::{FaultyDisk, SyncFault};
 pub use ensemble::{
-    Ensemble, EnsembleSettings, FaultyLinks, MntrStats, PeerType, ServerMode, SrvrStatus,
-    remove_epoch_files,
+    Ensemble, EnsembleSettings, FAILURE_DURATION_MIN, FaultyLinks, MntrStats, PeerType, ServerMode,
+    SrvrStatus, remove_epoch_files,
 };
 pub use golden::{GoldenAcl, GoldenNode, GoldenStat, golden_folder, golden_nodes};
 pub use java::{compile_java, java_command};

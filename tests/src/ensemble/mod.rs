@@ -31,6 +31,10 @@ use crate::wait::{POLL_INTERVAL, wait_until};
 /// How long a member may take to answer. It may be paused or busy.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a failed member stays away. Our servers take a shorter silence for a false alarm, and
+/// then wait longer for the next one (ADR 25).
+pub const FAILURE_DURATION_MIN: Duration = Duration::from_secs(3);
+
 /// Whether a member votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the names are ZooKeeper's")]
@@ -112,7 +116,15 @@ impl EnsembleSettings {
         self.parent_folder = parent_folder.to_owned();
         self.benchmark_java_options = Some(java_options.iter().map(|&it| it.into()).collect());
         self.lines.clear();
-        self.set("initLimit", "10").set("syncLimit", "5")
+        self.with_shipped_times()
+    }
+
+    /// Uses the tick and the limits of `deploy/zoo.cfg`.
+    #[must_use]
+    pub fn with_shipped_times(self) -> Self {
+        self.set("tickTime", "2000")
+            .set("initLimit", "10")
+            .set("syncLimit", "5")
     }
 
     /// Runs this build of our server, through a [launcher](ServerSettings::launcher).
@@ -654,6 +666,20 @@ impl Ensemble {
             )
         };
         sids.iter().map(of).collect()
+    }
+
+    /// The lines in which our servers have logged how many clients they disconnected, and why.
+    #[must_use]
+    pub fn logged_disconnects(&self) -> String {
+        let mut disconnects = String::new();
+        for sid in self.sids() {
+            for line in self.output(sid).lines() {
+                if line.contains("disconnecting clients") {
+                    disconnects += &format!("member {sid}: {line}\n");
+                }
+            }
+        }
+        disconnects
     }
 
     fn take_process(&mut self, sid: u8) -> ServerProcess {
