@@ -102,12 +102,15 @@ impl CuratorProgram {
     }
 
     pub(crate) fn command(&self, address: SocketAddr, words: &[&str]) -> Command {
+        let mut command = self.command_without_arguments();
+        command.arg(address.to_string()).args(words);
+        command
+    }
+
+    pub(crate) fn command_without_arguments(&self) -> Command {
         let classes = self.classes.path().display();
         let mut command = java_command(&format!("{classes}:{APACHE_CLASS_PATH}"));
-        command
-            .arg(self.program)
-            .arg(address.to_string())
-            .args(words);
+        command.arg(self.program);
         command
     }
 }

@@ -9,6 +9,7 @@ mod console;
 mod curator;
 mod differential;
 mod extensions;
+mod failover;
 mod four_letter;
 mod four_letter_members;
 mod harness;
