@@ -38,10 +38,7 @@ impl Deployment {
             java_options.extend(["-Xms64m", "-Xmx256m"]);
         }
         let ensemble = Ensemble::new(&settings.for_benchmark(&options.data_folder, &java_options));
-        Self {
-            ensemble,
-            secure_address: None,
-        }
+        Self::from(ensemble)
     }
 
     /// Starts servers for a measurement of speed.
@@ -131,6 +128,15 @@ impl Deployment {
     pub(crate) fn create_znodes(&self, count: usize) -> Result<()> {
         let arguments = format!("fill --path=/filled --value-bytes=100 --keys={count}");
         self.run_load(&arguments, Duration::from_secs(1)).map(drop)
+    }
+}
+
+impl From<Ensemble> for Deployment {
+    fn from(ensemble: Ensemble) -> Self {
+        Self {
+            ensemble,
+            secure_address: None,
+        }
     }
 }
 

@@ -1,18 +1,22 @@
 //! The benchmarks. `cargo xtask bench` builds and starts this program.
 //!
-//! Without a subcommand, one run measures [`recipes`] and [`servers`], and writes the [`report`].
-//! Its template, `report.md.in`, describes each measurement.
+//! Without a subcommand, one run measures [`recipes`], [`servers`] and [`failover`], and writes the
+//! [`report`]. Its template, `report.md.in`, describes each measurement.
 #![expect(clippy::print_stdout, reason = "a program that prints tables")]
 #![expect(clippy::disallowed_methods, reason = "starts processes, measures time")]
 
 mod chart;
 mod deployment;
+mod etcd;
+mod failover;
 mod hostile;
 mod instructions;
+mod packet_filter;
 mod recipes;
 mod report;
 mod results;
 mod servers;
+mod stability;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,7 +28,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use crate::results::BenchmarkResults;
 
 /// Measures servers and recipes, and writes docs/benchmarks.md and the table of README.md.
-/// This takes up to 17 minutes on an idle machine.
+/// This takes up to 25 minutes on an idle machine.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct BenchOptions {
@@ -59,6 +63,8 @@ enum BenchCommand {
         #[arg(default_values_t = [1_000, 1_000_000])]
         znodes: Vec<usize>,
     },
+    /// Fail if three servers hold an election under stress
+    Stability(stability::StabilityOptions),
     /// Started by `cargo xtask instructions`
     #[command(hide = true)]
     Instructions(instructions::InstructionOptions),
@@ -81,6 +87,7 @@ fn main() -> Result<()> {
         Some(BenchCommand::TreeSizes { znodes }) => {
             servers::print_write_cost_by_tree_size(&options, znodes)
         }
+        Some(BenchCommand::Stability(args)) => stability::check_leader_stays(&options, args),
         Some(BenchCommand::Instructions(options)) => instructions::count_instructions(options),
         Some(BenchCommand::RecipeAgent(agent)) => agent.measure_recipe(),
     }
@@ -91,6 +98,7 @@ fn measure_and_report(options: &BenchOptions) -> Result<()> {
     report::record_environment(options, &mut results)?;
     recipes::measure_all(options, &mut results)?;
     servers::measure_all(options, &mut results);
+    failover::measure_all(options, &mut results);
     report::write_files(options, &results)?;
     let failures = results.failures.join("\n");
     ensure!(failures.is_empty(), "the report has gaps:\n{failures}");

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `{NAME}` | a text of the results |
 //! | `{PRODUCT KEY}` | one value |
-//! | `{servers KEY}`, `{libraries KEY}` | table cells: the values of all products, and the ratios |
+//! | `{servers KEY}`, `{stores KEY}`, `{libraries KEY}` | table cells: all values and ratios |
 
 use std::fs;
 use std::process::Command;
@@ -14,7 +14,7 @@ use procfs::{CpuInfo, Current, Meminfo};
 
 use crate::deployment::{JAVA_OPTIONS_FOR_MEMORY, JAVA_OPTIONS_FOR_SPEED};
 use crate::results::{BenchmarkResults, format_number, to_mib};
-use crate::{BenchOptions, chart, read_output, repository_root, scratch_folder};
+use crate::{BenchOptions, chart, etcd, read_output, repository_root, scratch_folder};
 
 const PAGE_TEMPLATE: &str = include_str!("report.md.in");
 const README_TEMPLATE: &str = "<!-- benchmarks -->
@@ -52,6 +52,8 @@ pub(crate) fn record_environment(
     let script = "import kazoo.version as v; print(v.__version__)";
     let kazoo = read_output(Command::new(zk_tests::python_interpreter()).args(["-c", script]));
     let kazoo = kazoo.context("run `pip install kazoo`, or set ZK_TESTS_PYTHON")?;
+    let filter = read_output(Command::new("nft").args(["list", "tables"]));
+    filter.context("the packet filter needs root and `apt install nftables`")?;
     for (name, text) in [
         ("machine", machine.as_str()),
         ("commit", commit.as_deref().unwrap_or("unknown")),
@@ -60,6 +62,7 @@ pub(crate) fn record_environment(
         ("apache_version", &read_jar_version("zookeeper")?),
         ("curator_version", &read_jar_version("curator-recipes")?),
         ("kazoo_version", &kazoo),
+        ("etcd_version", &etcd::read_version()?),
         ("java_options_for_speed", JAVA_OPTIONS_FOR_SPEED),
         ("java_options_for_memory", JAVA_OPTIONS_FOR_MEMORY),
     ] {
@@ -114,6 +117,7 @@ fn fill_placeholder(placeholder: &str, results: &BenchmarkResults) -> String {
     let (product, key) = placeholder.split_once(' ').unwrap_or_default();
     let (others, product): (&[&str], _) = match product {
         "servers" => (&["Apache"], "zk-server"),
+        "stores" => (&["Apache", "etcd"], "zk-server"),
         "libraries" => (&["Curator", "kazoo"], "zk-recipes"),
         _ => (&[], product),
     };

@@ -1,17 +1,13 @@
 //! Measures `zk-server` and Apache's server, alone and as an ensemble of three.
 
-use std::net::SocketAddr;
 use std::process::Command;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use zk_proto::Request;
-use zk_testkit::raw::{RawClient, set_data};
-use zk_tests::{Ensemble, ServerKind};
+use anyhow::Result;
+use zk_tests::ServerKind;
 
-use crate::deployment::{Deployment, JAVA_OPTIONS_FOR_MEMORY, SESSION_AND_START_TIMEOUT};
-use crate::results::{BenchmarkResults, percentile, to_mib, to_millis};
+use crate::deployment::{Deployment, JAVA_OPTIONS_FOR_MEMORY};
+use crate::results::{BenchmarkResults, to_mib, to_millis};
 use crate::{BenchOptions, read_output};
 
 const READ_LOAD_ARGS: &str = "read --sessions=30 --in-flight=16 --value-bytes=1024 --keep";
@@ -20,12 +16,12 @@ const CPU_JSON_POINTER: &str = "/server/cpu_micros_per_operation";
 
 /// A warm-up compares two windows of this many rounds. A round takes 8 s.
 const WARM_UP_WINDOW_ROUNDS: usize = 3;
-/// The latest ends of Apache's warm-ups, from the start of the run. They keep it below 17 minutes.
+/// The latest ends of Apache's warm-ups, from the start of the run. They limit its length.
 const STANDALONE_WARM_UP_DEADLINE: Duration = Duration::from_secs(9 * 60);
 const TLS_WARM_UP_DEADLINE: Duration = Duration::from_secs(12 * 60);
 const ENSEMBLE_WARM_UP_DEADLINE: Duration = Duration::from_secs(15 * 60);
 
-/// Apache's warm-ups come last, so they can use all the time that is left.
+/// Apache's warm-ups come after the other loads, so they can use all the time that is left.
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) {
     for (product, kind) in [
         ("zk-server", ServerKind::Ours),
@@ -86,7 +82,7 @@ fn measure_ensemble(
     kind: ServerKind,
     results: &mut BenchmarkResults,
 ) -> Result<()> {
-    let mut servers = Deployment::start(options, kind, 3)?;
+    let servers = Deployment::start(options, kind, 3)?;
     warm_up(options, &servers, ENSEMBLE_WARM_UP_DEADLINE, results)?;
     let sessions = options.scale_count(2_000) + 1;
     for load in [
@@ -99,19 +95,6 @@ fn measure_ensemble(
         let result = measure_load(options, &servers, load, results);
         results.record_failure(result);
     }
-    let mut killed = None;
-    let mut gaps = Vec::new();
-    for _ in 0..options.scale_count(3) {
-        if let Some(sid) = killed {
-            servers.ensemble.spawn(sid);
-        }
-        let leader = servers
-            .ensemble
-            .wait_until_all_serve(SESSION_AND_START_TIMEOUT);
-        gaps.push(measure_failover(&mut servers.ensemble, leader)?);
-        killed = Some(leader);
-    }
-    results.record_value("failover_ms", to_millis(percentile(gaps, 50)?));
     Ok(())
 }
 
@@ -183,32 +166,6 @@ fn measure_load(
         results.record_value(&format!("{name}.{key}"), value);
     }
     Ok(())
-}
-
-/// Kills the leader. Returns the time until a new session has written through another server.
-fn measure_failover(ensemble: &mut Ensemble, leader: u8) -> Result<Duration> {
-    let follower = ensemble.other_sids(leader).pop().context("no follower")?;
-    let killed_at = Instant::now();
-    ensemble.kill(leader);
-    while write_once(ensemble.address(follower)).is_err() {
-        ensure!(
-            killed_at.elapsed() < SESSION_AND_START_TIMEOUT,
-            "no leader was elected"
-        );
-        thread::sleep(killed_at.elapsed() / 50);
-    }
-    Ok(killed_at.elapsed())
-}
-
-fn write_once(server: SocketAddr) -> std::io::Result<()> {
-    let mut client = RawClient::open_or_resume(
-        None,
-        server,
-        SESSION_AND_START_TIMEOUT,
-        Duration::from_secs(1),
-    )?;
-    client.call_ok(set_data("/", b""))?;
-    client.send(&[Request::CloseSession])
 }
 
 /// Prints how the cost of a write depends on the size of the tree. The servers take the load in
