@@ -6,10 +6,12 @@
 
 use std::time::Duration;
 
+use zk_proto::Request;
 use zk_server_core::DisconnectCause;
 
 use crate::check::Violation;
 use crate::client::SimClient;
+use crate::client::workload::create_persistent;
 use crate::incidents::StepResult;
 use crate::plan::WorldPlan;
 use crate::planted::PlantedBug;
@@ -49,6 +51,7 @@ enum HarmlessFault {
 pub fn check_failovers(seed: u64, planted_bug: Option<PlantedBug>) -> Result<(), Violation> {
     let mut world = World::scripted(draw_plan(seed, planted_bug));
     world.start_all();
+    world.sync_at_replaced_leader()?;
     for client in &mut world.clients {
         client.resume_requests(&mut world.ctx);
     }
@@ -106,7 +109,7 @@ impl World {
         }
         // The loss of long packets shows only with a write.
         for client in &mut self.clients {
-            client.create_if_idle(&mut self.ctx, &format!("/{failure:?}"));
+            client.send_if_idle(&mut self.ctx, create_persistent(&format!("/{failure:?}")));
         }
         self.run_for(FAILOVER_TIME_MAX)?;
         let old_id = self.server(old).id;
@@ -156,6 +159,25 @@ impl World {
         self.run_for(FAULT_DURATION + RECOVERY_TIME)?;
         let is_stable = epoch_of(self) == epoch && self.ctx.checker.roles_left == roles_left;
         self.require_in_time(is_stable, &format!("{fault:?}: no server leaves its role"))
+    }
+
+    /// The followers' clients write through a new leader. Then the clients of the old leader, which
+    /// has not noticed anything, send a sync. Check C6 judges the replies.
+    fn sync_at_replaced_leader(&mut self) -> StepResult {
+        self.run_for(RECOVERY_TIME)?;
+        let old = self.serving_leader()?;
+        self.isolate_server(old, false, FAULT_DURATION);
+        self.suspend_server(old, DISCONNECT_TIME_MAX);
+        for writer in &mut self.clients {
+            if writer.last_connected_server() != old {
+                writer.send_if_idle(&mut self.ctx, create_persistent("/after-failover"));
+            }
+        }
+        self.run_for(FAILOVER_TIME_MAX)?;
+        for reader in &mut self.clients {
+            reader.send_if_idle(&mut self.ctx, Request::Sync { path: "/".into() });
+        }
+        self.run_for(FAULT_DURATION + RECOVERY_TIME)
     }
 
     /// Lets only heartbeats and other short segments pass from a server to the other servers.

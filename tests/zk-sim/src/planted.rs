@@ -155,17 +155,17 @@ impl PlantedBug {
         self.workload_and_check().is_some()
     }
 
-    /// Whether the bug breaks only a promise about time. Only [`crate::check_failovers`] shows such
-    /// a bug.
+    /// For a bug that needs the script of [`crate::check_failovers`]: the check that must find it.
     #[must_use]
-    pub const fn affects_only_timing(self) -> bool {
-        matches!(
-            self,
+    pub const fn failover_check(self) -> Option<&'static str> {
+        match self {
             Self::HeartbeatsIgnored
-                | Self::PreVoteSkipped
-                | Self::ReplacedLeaderKeepsClients
-                | Self::StuckLinkOverlooked
-        )
+            | Self::PreVoteSkipped
+            | Self::ReplacedLeaderKeepsClients
+            | Self::StuckLinkOverlooked => Some("C10"),
+            Self::SyncWithoutQuorum => Some("C6"),
+            _ => None,
+        }
     }
 
     /// For a bug in the recipes: the workload that shows it, and the check that must find it.

@@ -66,9 +66,9 @@ fn assert_bugs_found(of_recipes: bool) {
 /// The number of worlds until the bug was found, and the violation in the last of them.
 /// A bug in the recipes counts only if the check of the broken promise finds it.
 fn find_planted_bug(bug: PlantedBug) -> Option<(u64, String)> {
-    if bug.affects_only_timing() {
+    if let Some(check) = bug.failover_check() {
         let violation = check_failovers(0, Some(bug)).err()?;
-        return (violation.check == "C10").then_some((1, violation.description));
+        return (violation.check == check).then_some((1, violation.description));
     }
     let (workload, expected_check) = bug.workload_and_check().unzip();
     let options = WorldOptions {

@@ -359,7 +359,8 @@ impl QuorumPeer {
     /// Follows the diagram of the [module](self).
     pub(super) fn update_client_service(&mut self, replica: &mut Replica, now: InputTime) {
         let failover = &mut self.failover;
-        if matches!(failover.service, ClientService::Interrupted { until } if until <= now.monotonic)
+        if let ClientService::Interrupted { until } = failover.service
+            && until <= now.monotonic
         {
             failover.service = ClientService::Unavailable;
             replica.disconnect_clients(match failover.health {

@@ -160,8 +160,8 @@ impl FailureDetector {
         peer.received_bytes = received_bytes;
     }
 
-    /// Handles packets of a peer on the quorum port. If its heartbeats are overdue, only the election
-    /// port is broken, so the packets count instead.
+    /// Handles packets of a peer on the quorum port. If its heartbeats are overdue, only the
+    /// election port is broken, so the packets count instead.
     pub(super) fn on_packets(&mut self, from: ServerId) {
         if self.is_overdue(from)
             && let Some(peer) = self.peers.get_mut(&from)

@@ -136,10 +136,10 @@ impl SimClient {
         self.is_paused = true;
     }
 
-    /// Requests a persistent znode, unless the client is disconnected or waits for a reply.
-    pub(crate) fn create_if_idle(&mut self, ctx: &mut SimContext, path: &str) {
+    /// Sends a request, unless the client is disconnected or waits for a reply.
+    pub(crate) fn send_if_idle(&mut self, ctx: &mut SimContext, request: Request) {
         if self.is_connected_and_idle() && !self.is_closing {
-            self.send(ctx, workload::create_persistent(path));
+            self.send(ctx, request);
         }
     }
 
@@ -176,6 +176,10 @@ impl SimClient {
                 .pending_requests
                 .iter()
                 .all(|sent| sent.request == Request::Ping)
+    }
+
+    pub(crate) const fn last_connected_server(&self) -> usize {
+        self.last_connected_server
     }
 
     pub(crate) fn session(&self) -> Option<SessionId> {

@@ -313,7 +313,7 @@ fn draw_path(mix: &WorkloadPlan, random: &mut Random) -> String {
     }
 }
 
-pub(super) fn create_persistent(path: &str) -> Request {
+pub(crate) fn create_persistent(path: &str) -> Request {
     Request::Create(Create {
         op: OpCode::CREATE,
         path: path.into(),

@@ -10,6 +10,7 @@ use zk_storage::SetAsideKind;
 use crate::check::markers::MarkerZnode;
 use crate::check::{InvariantChecker, Violation};
 use crate::client::SimClient;
+use crate::client::workload::create_persistent;
 use crate::file_damage::DATA_DIR;
 use crate::schedule::{ServerIndex, SimEvent};
 use crate::server::{CrashKind, SimServer};
@@ -129,7 +130,7 @@ impl World {
         self.run_until("a client creates a marker", |world| {
             let exists = world.ctx.checker.model.latest_node(marker.0).is_some();
             for client in world.clients.iter_mut().filter(|_| !exists) {
-                client.create_if_idle(&mut world.ctx, marker.0);
+                client.send_if_idle(&mut world.ctx, create_persistent(marker.0));
             }
             exists
         })?;

@@ -135,8 +135,7 @@ impl SimProcess {
                 PlantedBug::HeldWriteRepeated,
                 Input::Quorum(QuorumInput::FromLearner { packets, .. }),
             ) if self.has_just_begun_epoch() => {
-                let is_request = |packet: &&FromLearner| matches!(packet, FromLearner::Request { xid, .. } if xid.0 > 0);
-                let repeated = packets.iter().find(is_request).cloned();
+                let repeated = packets.iter().find(|packet| is_write(packet)).cloned();
                 packets.extend(repeated);
             }
             (PlantedBug::DeafToVotes, Input::Quorum(QuorumInput::VoterDisconnected(_))) => {
@@ -245,6 +244,11 @@ impl SimProcess {
             effects.extend(self.core.drain_effects());
         }
     }
+}
+
+/// Whether a learner forwards a numbered request of a client.
+fn is_write(packet: &FromLearner) -> bool {
+    matches!(packet, FromLearner::Request { xid, .. } if xid.0 > 0)
 }
 
 /// Whether the disk needs the log to carry out an effect.

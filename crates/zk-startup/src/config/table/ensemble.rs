@@ -76,7 +76,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ensemble_key("failover.holdClients", Extension, Bool).field(
         |c| Switch(&mut c.quorum.holds_clients),
         "Whether clients stay connected during an election, for at most a quarter of \
-         `minSessionTimeout`. With `false`, each election disconnects them, as in Apache ZooKeeper.",
+         `minSessionTimeout`. With `false`, each election disconnects them, as in Apache \
+         ZooKeeper.",
     ),
     ensemble_key("localSessionsEnabled", File, Bool).field(
         |c| Switch(&mut c.quorum.has_local_sessions),
