@@ -1,4 +1,4 @@
-//! What the client does when a server refuses its credentials.
+//! The behaviour of the client when a server refuses its credentials.
 //!
 //! One server can have a wrong password file, and passwords change while clients run. So a refusal
 //! only ends the connection. The client tries the other servers with growing waits, until one

@@ -8,7 +8,7 @@ use ServerBehavior::{Answers, Closes, Silent};
 /// The resolution of the clock in these tests.
 const STEP: Duration = Duration::from_millis(10);
 
-/// What the server of a connection does at one moment.
+/// The behaviour of the server of a connection at one moment.
 #[derive(Debug, Clone, Copy)]
 enum ServerBehavior {
     /// It answers everything that it has received so far.
