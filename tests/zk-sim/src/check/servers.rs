@@ -550,7 +550,9 @@ impl InvariantChecker {
         let entry = place
             .checked_sub(1)
             .and_then(|before| self.ledger.get(before));
+        // A heartbeat can end an interruption while the next transaction is partly applied.
         if let Some(digest) = entry.and_then(|entry| entry.digest)
+            && !core.has_long_txn()
             && digest != core.tree().digest()
         {
             let what = format!(
