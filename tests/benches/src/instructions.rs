@@ -6,7 +6,7 @@
 //! - The servers and the client share one processor. The servers have real-time priority, so their
 //!   threads always run in the same order, and the client continues only when all are idle.
 //! - The data is in memory, so no thread waits for a disk.
-//! - A tick takes so long that no timer expires and no client needs pings.
+//! - Ticks and heartbeats are so rare that no timer expires and no client needs pings.
 //!
 //! The crate `gungraun` measures one process from start to end, and needs an optimized build of its
 //! runner. Here, `vgdb` resets and reads the counters of several processes while they run.
@@ -240,6 +240,7 @@ impl CountedServers {
         let settings = settings
             .for_benchmark(Path::new("/dev/shm"), &[])
             .set("tickTime", &TICK.as_millis().to_string())
+            .set("failover.timeoutMs", &TICK.as_millis().to_string())
             .with_program(server, launcher.collect());
         let mut ensemble = Ensemble::new(&settings);
         // If two members elect the leader, it is always the second one.
