@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::Instant;
 use tracing::warn;
-use zk_client::{ErrorKind, Handle, Retry, RetryPolicy, SessionRef, State};
+use zk_client::{ErrorKind, Handle, Outcome, Retry, RetryPolicy, SessionRef, State};
 
 use crate::core::clock::now;
 use crate::error::{Error, Result};
@@ -30,6 +30,44 @@ impl RetryExt for Handle {
 
     fn until_answered(&self) -> Handle {
         self.with_retry(RetryPolicy::until_answered())
+    }
+}
+
+/// How an attempt of [`repeat`] has ended, unless it has failed.
+#[derive(Debug)]
+pub(crate) enum Attempt<T> {
+    Done(T),
+    /// A znode has changed since the attempt read it.
+    Conflict,
+}
+
+/// Runs `attempt` again after a conflict, and after a temporary error as long as the retry policy
+/// of `zk` allows it.
+///
+/// The client cannot repeat a write whose reply was lost. An attempt can be repeated, because it
+/// reads first, or accepts the result of its own earlier write. If an earlier attempt may have
+/// written, the returned error has an unknown outcome.
+pub(crate) async fn repeat<T, F: Future<Output = Result<Attempt<T>>>>(
+    zk: &Handle,
+    mut attempt: impl FnMut() -> F,
+) -> Result<T> {
+    let mut retry = zk.retry();
+    let mut has_had_conflict = false;
+    let mut outcome = Outcome::NotApplied;
+    loop {
+        match attempt().await {
+            Ok(Attempt::Done(value)) => return Ok(value),
+            // One conflict is normal. The pause limits the load if conflicts go on.
+            Ok(Attempt::Conflict) if has_had_conflict => retry.back_off().await,
+            Ok(Attempt::Conflict) => has_had_conflict = true,
+            Err(Error::Client(error)) => {
+                if outcome == Outcome::NotApplied {
+                    outcome = error.outcome();
+                }
+                retry.pause(error.with_outcome(outcome)).await?;
+            }
+            Err(error) => return Err(error),
+        }
     }
 }
 
