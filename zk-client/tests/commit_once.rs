@@ -33,19 +33,20 @@ async fn child_count(zk: &Handle, path: &str) -> usize {
 #[tokio::test(start_paused = true)]
 async fn a_reply_after_the_time_limit_is_a_success() {
     let limit = Duration::from_secs(1);
-    let (_fake, zk, mut link) = connect_with(|builder| builder.request_timeout(limit)).await;
+    let (_fake, zk, mut connection) = connect_with(|builder| builder.request_timeout(limit)).await;
     let server = async {
-        link.answer_create(0).await;
-        let (txn, _) = link.expect_request(OpCode::MULTI).await;
-        let (abort, _) = link.expect_request(OpCode::SET_DATA).await;
+        connection.answer_create(0).await;
+        let (txn, _) = connection.expect_request(OpCode::MULTI).await;
+        let (abort, _) = connection.expect_request(OpCode::SET_DATA).await;
         tokio::time::sleep(limit * 3).await;
         let results = vec![
             MultiResult::SetData(Stat::default()),
             MultiResult::Create("/jobs/job-0000000000".into()),
         ];
-        link.reply(txn, Ok(Response::Multi(results))).await;
-        link.reply(abort, Err(ErrorCode::BAD_VERSION)).await;
-        link.answer_request(OpCode::GET_DATA, Response::Data(None, Stat::default()))
+        connection.reply(txn, Ok(Response::Multi(results))).await;
+        connection.reply(abort, Err(ErrorCode::BAD_VERSION)).await;
+        connection
+            .answer_request(OpCode::GET_DATA, Response::Data(None, Stat::default()))
             .await;
     };
     assert_eq!(tokio::join!(put_job(&zk), server).0, Ok(None));

@@ -69,7 +69,7 @@ async fn a_server_name_is_resolved_for_every_attempt() {
     let (before, after) = (FakeServer::start(), FakeServer::start());
     let gone = unused_address();
     let names = FakeResolver::new([vec![gone], vec![], vec![before.address()]]);
-    let (client, link) = tokio::join!(
+    let (client, connection) = tokio::join!(
         names.client_builder("zk.test").connect(),
         before.accept(FIRST_SESSION_ID)
     );
@@ -77,8 +77,8 @@ async fn a_server_name_is_resolved_for_every_attempt() {
     assert_eq!(names.looked_up_names(), ["zk.test:2181"; 3]);
     // The server moves, and its name gets another address.
     names.set_answers([vec![after.address()]]);
-    drop((link, before));
-    let (_link, handshake) = after.read_handshake().await;
+    drop((connection, before));
+    let (_connection, handshake) = after.read_handshake().await;
     assert_eq!(handshake.session_id, client.session().id());
     assert_eq!(names.looked_up_names(), ["zk.test:2181"; 4]);
 }
@@ -88,13 +88,13 @@ async fn a_server_name_is_resolved_for_every_attempt() {
 async fn the_last_addresses_are_used_while_the_name_service_fails() {
     let fake = FakeServer::start();
     let names = FakeResolver::new([vec![fake.address()]]);
-    let (client, link) = tokio::join!(
+    let (client, connection) = tokio::join!(
         names.client_builder("zk.test").connect(),
         fake.accept(FIRST_SESSION_ID)
     );
     names.set_answers([]);
-    drop(link);
-    let (_link, handshake) = fake.read_handshake().await;
+    drop(connection);
+    let (_connection, handshake) = fake.read_handshake().await;
     assert_eq!(handshake.session_id, client.unwrap().session().id());
 }
 
@@ -118,7 +118,7 @@ async fn every_client_tries_the_servers_in_random_order() {
         let gone = unused_address();
         let names = FakeResolver::new([vec![gone], vec![gone], vec![fake.address()]]);
         let build = names.client_builder("a,b,c").connect();
-        let (client, _link) = tokio::join!(build, fake.accept(FIRST_SESSION_ID));
+        let (client, _connection) = tokio::join!(build, fake.accept(FIRST_SESSION_ID));
         let mut asked = names.looked_up_names();
         drop(client);
         orders.insert(asked.clone());
@@ -135,19 +135,20 @@ async fn every_client_tries_the_servers_in_random_order() {
 async fn a_client_that_follows_the_members_uses_a_new_server() {
     let (named, joined) = (FakeServer::start(), FakeServer::start());
     let builder = named.client_builder().follow_members(true);
-    let (client, mut link) = tokio::join!(builder.connect(), named.accept(FIRST_SESSION_ID));
+    let (client, mut connection) = tokio::join!(builder.connect(), named.accept(FIRST_SESSION_ID));
     let _client = client.unwrap();
-    let (xid, _) = link.expect_request(OpCode::GET_DATA).await;
+    let (xid, _) = connection.expect_request(OpCode::GET_DATA).await;
     let members = format!(
         "server.1=127.0.0.1:2888:3888:participant;{}\nversion=0",
         joined.address()
     );
     let data = Response::Data(Some(members.into()), Stat::default());
-    link.reply(xid, Ok(data)).await;
-    link.send_event(EventType::NodeDataChanged, "/zookeeper/config")
+    connection.reply(xid, Ok(data)).await;
+    connection
+        .send_event(EventType::NodeDataChanged, "/zookeeper/config")
         .await;
-    link.expect_request(OpCode::GET_DATA).await;
-    drop((link, named));
+    connection.expect_request(OpCode::GET_DATA).await;
+    drop((connection, named));
     joined.accept(FIRST_SESSION_ID).await;
 }
 
@@ -162,7 +163,7 @@ async fn after_silent_addresses_there_is_time_for_the_others() {
         let build = builder
             .session_timeout(Duration::from_millis(900))
             .connect();
-        let (client, _link) = tokio::join!(build, fake.accept(FIRST_SESSION_ID));
+        let (client, _connection) = tokio::join!(build, fake.accept(FIRST_SESSION_ID));
         assert_eq!(
             names.looked_up_names().len(),
             1,
@@ -175,22 +176,24 @@ async fn after_silent_addresses_there_is_time_for_the_others() {
 #[tokio::test(start_paused = true)]
 async fn a_connector_replaces_tcp() {
     let connector = FakeConnector { buffer_bytes: 7 };
-    let (fake, client, mut link) = connect_with(|builder| builder.connector(connector)).await;
+    let (fake, client, mut connection) = connect_with(|builder| builder.connector(connector)).await;
     let data = "x".repeat(10_000);
     // The client writes a long request while it reads a long reply.
     let read = client.get("/a").submit();
     let written = client.set("/a", data.clone()).submit();
-    let (xid, _) = link.expect_request(OpCode::GET_DATA).await;
+    let (xid, _) = connection.expect_request(OpCode::GET_DATA).await;
     let reply = Response::Data(Some(data.clone().into()), Stat::default());
-    link.reply(xid, Ok(reply)).await;
-    let (xid, request) = link.expect_request(OpCode::SET_DATA).await;
+    connection.reply(xid, Ok(reply)).await;
+    let (xid, request) = connection.expect_request(OpCode::SET_DATA).await;
     assert!(matches!(request, Request::SetData { data: Some(sent), .. } if sent == data));
-    link.reply(xid, Ok(Response::Stat(Stat::default()))).await;
+    connection
+        .reply(xid, Ok(Response::Stat(Stat::default())))
+        .await;
     assert_eq!(read.await.unwrap().data, data);
     written.await.unwrap();
     // The client notices the end of the stream and connects again.
-    drop(link);
-    let (_link, handshake) = fake.read_handshake().await;
+    drop(connection);
+    let (_connection, handshake) = fake.read_handshake().await;
     assert_eq!(handshake.session_id, client.session().id());
 }
 
@@ -202,20 +205,21 @@ async fn an_address_that_stayed_silent_is_tried_last() {
     let mut unanswered = Vec::new();
     let mut accept = async || loop {
         tokio::select! {
-            link = a.accept(FIRST_SESSION_ID) => return link,
-            link = b.accept(FIRST_SESSION_ID) => return link,
-            link = silent.read_handshake() => unanswered.push(link),
+            connection = a.accept(FIRST_SESSION_ID) => return connection,
+            connection = b.accept(FIRST_SESSION_ID) => return connection,
+            connection = silent.read_handshake() => unanswered.push(connection),
         }
         assert_eq!(unanswered.len(), 1, "tried the silent address again");
     };
-    let (client, mut link) = tokio::join!(names.client_builder("zk.test").connect(), accept());
+    let (client, mut connection) =
+        tokio::join!(names.client_builder("zk.test").connect(), accept());
     let client = client.unwrap();
     // The order of the addresses is random.
     for _ in 0..20 {
-        let answer = link.expect_exists("/a", FIRST_SESSION_ID);
+        let answer = connection.expect_exists("/a", FIRST_SESSION_ID);
         tokio::join!(client.exists("/a"), answer).0.unwrap();
-        drop(link);
-        link = accept().await;
+        drop(connection);
+        connection = accept().await;
     }
 }
 
@@ -271,10 +275,10 @@ async fn slow_lookups_find_a_server_and_follow_it_when_it_moves() {
         let names = FakeResolver::new([vec![before.address()]]);
         let builder = client_builder(servers).resolver(SlowResolver(names.clone()));
         let connect = builder.connect_timeout(Duration::from_secs(6)).connect();
-        let (client, link) = tokio::join!(connect, before.accept(FIRST_SESSION_ID));
+        let (client, connection) = tokio::join!(connect, before.accept(FIRST_SESSION_ID));
         names.set_answers([vec![after.address()]]);
-        drop((link, before));
-        let (_link, handshake) = after.read_handshake().await;
+        drop((connection, before));
+        let (_connection, handshake) = after.read_handshake().await;
         assert_eq!(handshake.session_id, client.unwrap().session().id());
     }
 }

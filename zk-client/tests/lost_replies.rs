@@ -32,90 +32,91 @@ fn node_name(path: &str) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_create_that_was_applied_is_found_after_its_reply_was_lost() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let create = lock_node_builder(&zk).protected().submit();
-    let (_, created) = link.expect_create(3).await;
-    drop(link);
+    let (_, created) = connection.expect_create(3).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
         let names = ["_c_other-lock-0000000001".to_owned(), node_name(&created)];
-        link.answer_lost_create_lookup("/l", &names).await;
-        link.expect_exists(&created, FIRST_SESSION_ID).await;
-        link
+        connection.answer_lost_create_lookup("/l", &names).await;
+        connection.expect_exists(&created, FIRST_SESSION_ID).await;
+        connection
     };
-    let (found, mut link) = tokio::join!(create, server);
+    let (found, mut connection) = tokio::join!(create, server);
     let found = found.unwrap();
     assert_eq!((found.path(), found.seq()), (created.as_str(), Some(3)));
     assert_eq!(found.stat().czxid.0, 42);
     // The client must not delete the znode.
     let check = zk.sync("/").submit();
-    link.expect_request(OpCode::SYNC).await;
+    connection.expect_request(OpCode::SYNC).await;
     drop(check);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_create_that_was_not_applied_is_repeated_with_the_same_name() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let create = lock_node_builder(&zk).protected().submit();
-    let (_, first) = link.expect_request(OpCode::CREATE2).await;
-    drop(link);
+    let (_, first) = connection.expect_request(OpCode::CREATE2).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        link.answer_lost_create_lookup("/l", &[]).await;
-        let (xid, second) = link.expect_request(OpCode::CREATE2).await;
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        connection.answer_lost_create_lookup("/l", &[]).await;
+        let (xid, second) = connection.expect_request(OpCode::CREATE2).await;
         assert_eq!(first, second);
         let path = sequential_path(&second, 4);
-        link.reply_created(xid, &path, FIRST_SESSION_ID).await;
-        link
+        connection.reply_created(xid, &path, FIRST_SESSION_ID).await;
+        connection
     };
-    let (created, _link) = tokio::join!(create, server);
+    let (created, _connection) = tokio::join!(create, server);
     assert_eq!(created.unwrap().seq(), Some(4));
 }
 
 /// A server can close the connection each time because a request is too long.
 #[tokio::test(start_paused = true)]
-async fn a_create_fails_after_several_lost_links() {
-    let (fake, zk, mut link) = connect().await;
+async fn a_create_fails_after_several_lost_connections() {
+    let (fake, zk, mut connection) = connect().await;
     let create = lock_node_builder(&zk).protected().submit();
     let server = async {
         for _ in 0..8 {
-            link.expect_request(OpCode::CREATE2).await;
-            drop(link);
-            link = fake.accept(FIRST_SESSION_ID).await;
-            link.answer_lost_create_lookup("/l", &[]).await;
+            connection.expect_request(OpCode::CREATE2).await;
+            drop(connection);
+            connection = fake.accept(FIRST_SESSION_ID).await;
+            connection.answer_lost_create_lookup("/l", &[]).await;
         }
-        link
+        connection
     };
-    let (failed, _link) = tokio::join!(timeout(HANG_TIMEOUT, create), server);
+    let (failed, _connection) = tokio::join!(timeout(HANG_TIMEOUT, create), server);
     let error = failed.unwrap().unwrap_err();
     assert_error(&error, &ErrorKind::ConnectionLoss, Outcome::NotApplied);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_protected_znode_of_an_old_session_is_replaced() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let create = lock_node_builder(&zk).protected().submit();
-    let (_, stale) = link.expect_create(3).await;
-    drop(link);
+    let (_, stale) = connection.expect_create(3).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        link.answer_lost_create_lookup("/l", &[node_name(&stale)])
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        connection
+            .answer_lost_create_lookup("/l", &[node_name(&stale)])
             .await;
-        link.expect_exists(&stale, FIRST_SESSION_ID - 1).await;
-        link.expect_delete(&stale).await;
-        link.answer_create(4).await;
-        link
+        connection.expect_exists(&stale, FIRST_SESSION_ID - 1).await;
+        connection.expect_delete(&stale).await;
+        connection.answer_create(4).await;
+        connection
     };
-    let (created, _link) = tokio::join!(create, server);
+    let (created, _connection) = tokio::join!(create, server);
     assert_eq!(created.unwrap().seq(), Some(4));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unprotected_create_reports_that_its_outcome_is_unknown() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let create = zk.create("/a", "").submit();
-    link.expect_request(OpCode::CREATE2).await;
-    drop(link);
+    connection.expect_request(OpCode::CREATE2).await;
+    drop(connection);
     let error = create.await.unwrap_err();
     assert_error(&error, &ErrorKind::ConnectionLoss, Outcome::Unknown);
     assert_eq!(error.path(), Some("/a"));
@@ -125,13 +126,13 @@ async fn an_unprotected_create_reports_that_its_outcome_is_unknown() {
 
 #[tokio::test(start_paused = true)]
 async fn a_conditional_set_is_not_repeated() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let set = zk.set("/counter", "6").version(5).submit();
-    link.expect_request(OpCode::SET_DATA).await;
-    drop(link);
+    connection.expect_request(OpCode::SET_DATA).await;
+    drop(connection);
     let read = zk.get("/counter").submit();
-    let mut link = fake.accept(FIRST_SESSION_ID).await;
-    link.expect_request(OpCode::GET_DATA).await;
+    let mut connection = fake.accept(FIRST_SESSION_ID).await;
+    connection.expect_request(OpCode::GET_DATA).await;
     let error = set.await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::Unknown);
     drop(read);
@@ -139,22 +140,24 @@ async fn a_conditional_set_is_not_repeated() {
 
 #[tokio::test(start_paused = true)]
 async fn a_create_continues_in_the_next_session_with_another_name() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let session = zk.session();
     let free = lock_node_builder(&zk).protected().submit();
     let bound = lock_node_builder(&session).protected().submit();
-    let (_, first) = link.expect_request(OpCode::CREATE2).await;
-    link.expect_request(OpCode::CREATE2).await;
-    drop(link);
+    let (_, first) = connection.expect_request(OpCode::CREATE2).await;
+    connection.expect_request(OpCode::CREATE2).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID + 1).await;
-        let (xid, request) = link.expect_request(OpCode::CREATE2).await;
+        let mut connection = fake.accept(FIRST_SESSION_ID + 1).await;
+        let (xid, request) = connection.expect_request(OpCode::CREATE2).await;
         assert_ne!(first, request);
         let path = sequential_path(&request, 9);
-        link.reply_created(xid, &path, FIRST_SESSION_ID + 1).await;
-        link
+        connection
+            .reply_created(xid, &path, FIRST_SESSION_ID + 1)
+            .await;
+        connection
     };
-    let (free, bound, _link) = tokio::join!(free, bound, server);
+    let (free, bound, _connection) = tokio::join!(free, bound, server);
     assert_eq!(free.unwrap().seq(), Some(9));
     let error = bound.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::SessionEnded(SessionEnd::Expired));
@@ -163,18 +166,18 @@ async fn a_create_continues_in_the_next_session_with_another_name() {
     assert_eq!(zk.session().id(), SessionId(FIRST_SESSION_ID + 1));
 }
 
-/// The client must give up the silent link before it sends more requests on it.
+/// The client must give up the silent connection before it sends more requests on it.
 #[tokio::test(start_paused = true)]
-async fn after_a_pause_of_the_process_a_write_is_sent_on_the_next_link() {
+async fn after_a_pause_of_the_process_a_write_is_sent_on_the_next_connection() {
     let (fake, zk, _silent) = connect().await;
     let create = zk.create("/a", "").submit();
     // The client's task was paused for longer than the read timeout.
     tokio::time::advance(Duration::from_secs(21)).await;
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        let (xid, _) = link.expect_request(OpCode::CREATE2).await;
-        link.reply_created(xid, "/a", 0).await;
-        link
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        let (xid, _) = connection.expect_request(OpCode::CREATE2).await;
+        connection.reply_created(xid, "/a", 0).await;
+        connection
     };
     let created = timeout(HANG_TIMEOUT, async { tokio::join!(create, server).0 });
     assert_eq!(created.await.unwrap().unwrap().path(), "/a");
@@ -184,74 +187,83 @@ async fn after_a_pause_of_the_process_a_write_is_sent_on_the_next_link() {
 
 #[tokio::test(start_paused = true)]
 async fn a_create_dropped_before_its_reply_is_undone() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     drop(lock_node_builder(&zk).protected().submit());
-    let path = link.answer_create(0).await;
-    link.expect_delete(&path).await;
+    let path = connection.answer_create(0).await;
+    connection.expect_delete(&path).await;
 }
 
 /// Two tasks create the same ephemeral znode. One of them succeeds, and the other one gives up.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_create_keeps_the_znode_of_another_create() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let master = || zk.create("/master", "").ephemeral().owned().submit();
     let holder = master();
-    let (xid, _) = link.expect_request(OpCode::CREATE2).await;
-    link.reply_created(xid, "/master", FIRST_SESSION_ID).await;
+    let (xid, _) = connection.expect_request(OpCode::CREATE2).await;
+    connection
+        .reply_created(xid, "/master", FIRST_SESSION_ID)
+        .await;
     let holder = holder.await.unwrap();
     drop(master());
-    link.reject_request(OpCode::CREATE2, ErrorCode::NODE_EXISTS)
+    connection
+        .reject_request(OpCode::CREATE2, ErrorCode::NODE_EXISTS)
         .await;
     let synced = zk.sync("/").submit();
-    link.answer_sync("/").await;
+    connection.answer_sync("/").await;
     synced.await.unwrap();
     drop(holder);
-    link.expect_exists("/master", FIRST_SESSION_ID).await;
-    link.expect_delete("/master").await;
+    connection.expect_exists("/master", FIRST_SESSION_ID).await;
+    connection.expect_delete("/master").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_create_is_undone_even_after_two_lost_links() {
-    let (fake, zk, mut link) = connect().await;
+async fn a_dropped_create_is_undone_even_after_two_lost_connections() {
+    let (fake, zk, mut connection) = connect().await;
     let create = lock_node_builder(&zk).owned().submit();
-    let (_, path) = link.expect_create(0).await;
+    let (_, path) = connection.expect_create(0).await;
     drop(create);
-    drop(link);
-    let mut link = fake.accept(FIRST_SESSION_ID).await;
-    link.answer_sync_and_children("/l", &[node_name(&path)], OpCode::GET_CHILDREN)
+    drop(connection);
+    let mut connection = fake.accept(FIRST_SESSION_ID).await;
+    connection
+        .answer_sync_and_children("/l", &[node_name(&path)], OpCode::GET_CHILDREN)
         .await;
-    link.expect_request(OpCode::DELETE).await;
-    drop(link);
-    let mut link = fake.accept(FIRST_SESSION_ID).await;
-    link.answer_sync_and_children("/l", &[node_name(&path)], OpCode::GET_CHILDREN)
+    connection.expect_request(OpCode::DELETE).await;
+    drop(connection);
+    let mut connection = fake.accept(FIRST_SESSION_ID).await;
+    connection
+        .answer_sync_and_children("/l", &[node_name(&path)], OpCode::GET_CHILDREN)
         .await;
-    link.expect_delete(&path).await;
+    connection.expect_delete(&path).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_create_that_times_out_is_undone() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let create = lock_node_builder(&zk)
         .protected()
         .timeout(Duration::from_millis(50));
     let create = tokio::spawn(create.into_future());
-    let (xid, path) = link.expect_create(0).await;
+    let (xid, path) = connection.expect_create(0).await;
     let error = create.await.unwrap().unwrap_err();
     assert_error(&error, &ErrorKind::Timeout, Outcome::Unknown);
-    link.reply_created(xid, &path, FIRST_SESSION_ID).await;
+    connection.reply_created(xid, &path, FIRST_SESSION_ID).await;
     // The create may already have started to search for its znode when its time limit passed.
     let deleted = async {
         loop {
-            let (xid, request) = link.next_request().await.unwrap();
+            let (xid, request) = connection.next_request().await.unwrap();
             let names = vec![node_name(&path).into()];
             match request.op() {
-                OpCode::DELETE => return link.reply(xid, Ok(Response::Empty)).await,
-                OpCode::GET_CHILDREN => link.reply(xid, Ok(Response::Children(names))).await,
-                OpCode::SYNC => link.reply(xid, Ok(Response::Path("/l".to_owned()))).await,
+                OpCode::DELETE => return connection.reply(xid, Ok(Response::Empty)).await,
+                OpCode::GET_CHILDREN => connection.reply(xid, Ok(Response::Children(names))).await,
+                OpCode::SYNC => {
+                    connection
+                        .reply(xid, Ok(Response::Path("/l".to_owned())))
+                        .await
+                }
                 _ => {
                     assert_eq!(request.op(), OpCode::GET_CHILDREN2, "{request:?}");
                     let reply = Response::ChildrenAndStat(names, Stat::default());
-                    link.reply(xid, Ok(reply)).await;
+                    connection.reply(xid, Ok(reply)).await;
                 }
             }
         }
@@ -261,31 +273,32 @@ async fn a_create_that_times_out_is_undone() {
 
 #[tokio::test(start_paused = true)]
 async fn an_owned_znode_is_deleted_when_dropped_unless_it_is_kept() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     for keep in [true, false] {
         let create = lock_node_builder(&zk).owned().submit();
-        let path = link.answer_create(0).await;
+        let path = connection.answer_create(0).await;
         let node = create.await.unwrap();
         if keep {
             assert_eq!(node.keep().path(), path);
         } else {
             drop(node);
-            link.expect_delete(&path).await;
+            connection.expect_delete(&path).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn releasing_succeeds_after_a_lost_link_and_an_unknown_outcome() {
-    let (fake, zk, mut link) = connect().await;
+async fn releasing_succeeds_after_a_lost_connection_and_an_unknown_outcome() {
+    let (fake, zk, mut connection) = connect().await;
     let create = lock_node_builder(&zk).owned().submit();
-    link.answer_create(0).await;
+    connection.answer_create(0).await;
     let node = create.await.unwrap();
     let release = tokio::spawn(node.release());
-    link.expect_request(OpCode::DELETE).await;
-    drop(link);
-    let mut link = fake.accept(FIRST_SESSION_ID).await;
-    link.reject_request(OpCode::DELETE, ErrorCode::NO_NODE)
+    connection.expect_request(OpCode::DELETE).await;
+    drop(connection);
+    let mut connection = fake.accept(FIRST_SESSION_ID).await;
+    connection
+        .reject_request(OpCode::DELETE, ErrorCode::NO_NODE)
         .await;
     release.await.unwrap().unwrap();
 }
@@ -294,12 +307,12 @@ async fn releasing_succeeds_after_a_lost_link_and_an_unknown_outcome() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_are_sent_in_the_order_of_their_calls() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let first = zk.set("/a", "1").submit();
     let second = zk.get("/a").submit();
     let third = zk.delete("/a").submit();
     for op in [OpCode::SET_DATA, OpCode::GET_DATA, OpCode::DELETE] {
-        link.expect_request(op).await;
+        connection.expect_request(op).await;
     }
     // The order in which the futures are awaited does not matter.
     drop((third, second, first));
@@ -307,14 +320,17 @@ async fn requests_are_sent_in_the_order_of_their_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn a_linearizable_read_follows_a_write_if_the_server_has_no_extensions() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let server = async {
         // The client sends both requests before it receives a reply.
-        let (sync, _) = link.expect_request(OpCode::MULTI).await;
-        let (get, _) = link.expect_request(OpCode::GET_DATA).await;
-        link.reply(sync, Ok(Response::Multi(Vec::new()))).await;
+        let (sync, _) = connection.expect_request(OpCode::MULTI).await;
+        let (get, _) = connection.expect_request(OpCode::GET_DATA).await;
+        connection
+            .reply(sync, Ok(Response::Multi(Vec::new())))
+            .await;
         let data = Some(Bytes::from_static(b"x"));
-        link.reply(get, Ok(Response::Data(data, Stat::default())))
+        connection
+            .reply(get, Ok(Response::Data(data, Stat::default())))
             .await;
     };
     let (node, ()) = tokio::join!(async { zk.get("/a").linearizable().await }, server);
@@ -324,14 +340,17 @@ async fn a_linearizable_read_follows_a_write_if_the_server_has_no_extensions() {
 /// If there is space for only one of them, the read must not be sent first and return old data.
 #[tokio::test(start_paused = true)]
 async fn a_linearizable_read_keeps_its_order_when_requests_must_wait() {
-    let (_fake, zk, mut link) = connect_with(|builder| builder.in_flight(1, 1 << 20)).await;
+    let (_fake, zk, mut connection) = connect_with(|builder| builder.in_flight(1, 1 << 20)).await;
     let before = zk.exists("/").submit();
     let server = async {
-        link.reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
+        connection
+            .reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
             .await;
-        link.answer_request(OpCode::MULTI, Response::Multi(Vec::new()))
+        connection
+            .answer_request(OpCode::MULTI, Response::Multi(Vec::new()))
             .await;
-        link.answer_request(OpCode::GET_DATA, empty_data_response())
+        connection
+            .answer_request(OpCode::GET_DATA, empty_data_response())
             .await;
     };
     let (node, _, ()) = tokio::join!(async { zk.get("/a").linearizable().await }, before, server);
@@ -340,20 +359,22 @@ async fn a_linearizable_read_keeps_its_order_when_requests_must_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reply_has_its_zxid_even_if_the_znode_does_not_exist() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let read = zk.get("/a").submit().optional().with_zxid();
-    link.reject_request(OpCode::GET_DATA, ErrorCode::NO_NODE)
+    connection
+        .reject_request(OpCode::GET_DATA, ErrorCode::NO_NODE)
         .await;
     assert_eq!(read.await.unwrap(), (None, Zxid(101)));
     let set = zk.set("/a", "1").submit().with_zxid();
-    link.answer_request(OpCode::SET_DATA, Response::Stat(Stat::default()))
+    connection
+        .answer_request(OpCode::SET_DATA, Response::Stat(Stat::default()))
         .await;
     assert_eq!(set.await.unwrap().1, Zxid(102));
 }
 
 #[tokio::test(start_paused = true)]
 async fn at_the_request_limit_submit_fails_and_await_waits() {
-    let (_fake, zk, mut link) = connect_with(|builder| builder.in_flight(2, 1 << 20)).await;
+    let (_fake, zk, mut connection) = connect_with(|builder| builder.in_flight(2, 1 << 20)).await;
     let first = zk.get("/1").submit();
     let second = zk.get("/2").submit();
     let refused = zk.get("/3").submit().await.unwrap_err();
@@ -361,9 +382,9 @@ async fn at_the_request_limit_submit_fails_and_await_waits() {
     let server = async {
         let mut answered = Vec::new();
         for _ in 0..3 {
-            let (xid, request) = link.expect_request(OpCode::GET_DATA).await;
+            let (xid, request) = connection.expect_request(OpCode::GET_DATA).await;
             answered.push(request);
-            link.reply(xid, Ok(empty_data_response())).await;
+            connection.reply(xid, Ok(empty_data_response())).await;
         }
         answered
     };
@@ -375,19 +396,20 @@ async fn at_the_request_limit_submit_fails_and_await_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn the_length_of_unanswered_requests_is_limited() {
-    let (_fake, zk, mut link) = connect_with(|builder| builder.in_flight(100, 1000)).await;
+    let (_fake, zk, mut connection) = connect_with(|builder| builder.in_flight(100, 1000)).await;
     let half = zk.set("/a", vec![0; 500]).submit();
     let refused = zk.set("/a", vec![0; 500]).submit().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Overloaded);
     let small = zk.set("/a", vec![0; 100]).submit();
     for _ in 0..2 {
-        link.answer_request(OpCode::SET_DATA, Response::Stat(Stat::default()))
+        connection
+            .answer_request(OpCode::SET_DATA, Response::Stat(Stat::default()))
             .await;
     }
     assert!(half.await.is_ok() && small.await.is_ok());
     // A single request that exceeds the whole limit is sent alone.
     let large = zk.set("/a", vec![0; 10_000]).submit();
-    link.expect_request(OpCode::SET_DATA).await;
+    connection.expect_request(OpCode::SET_DATA).await;
     let refused = zk.get("/a").submit().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Overloaded);
     drop(large);
@@ -396,34 +418,34 @@ async fn the_length_of_unanswered_requests_is_limited() {
 /// A request whose caller has stopped waiting still counts. Otherwise, requests to a server that
 /// does not read would accumulate.
 #[tokio::test(start_paused = true)]
-async fn a_timed_out_request_counts_until_its_reply_or_a_lost_link() {
-    let (fake, zk, mut link) = connect_with(|builder| builder.in_flight(1, 1 << 20)).await;
+async fn a_timed_out_request_counts_until_its_reply_or_a_lost_connection() {
+    let (fake, zk, mut connection) = connect_with(|builder| builder.in_flight(1, 1 << 20)).await;
     let read = async |path| zk.get(path).timeout(Duration::from_millis(200)).await;
-    let (late, (xid, _)) = tokio::join!(read("/1"), link.expect_request(OpCode::GET_DATA));
+    let (late, (xid, _)) = tokio::join!(read("/1"), connection.expect_request(OpCode::GET_DATA));
     assert_eq!(late.unwrap_err().kind(), ErrorKind::Timeout);
     let refused = zk.get("/2").timeout(HANG_TIMEOUT).submit().await;
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::Overloaded);
     let data = || Ok(empty_data_response());
-    link.reply(xid, data()).await;
-    let (late, _) = tokio::join!(read("/2"), link.expect_request(OpCode::GET_DATA));
+    connection.reply(xid, data()).await;
+    let (late, _) = tokio::join!(read("/2"), connection.expect_request(OpCode::GET_DATA));
     assert_eq!(late.unwrap_err().kind(), ErrorKind::Timeout);
-    drop(link);
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        let (xid, _) = link.expect_request(OpCode::GET_DATA).await;
-        link.reply(xid, data()).await;
-        link
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        let (xid, _) = connection.expect_request(OpCode::GET_DATA).await;
+        connection.reply(xid, data()).await;
+        connection
     };
-    let (read, _link) = tokio::join!(zk.get("/3").into_future(), server);
+    let (read, _connection) = tokio::join!(zk.get("/3").into_future(), server);
     assert!(read.is_ok());
 }
 
 /// kazoo#482: waiting requests must not wait forever after the client was closed.
 #[tokio::test(start_paused = true)]
 async fn waiting_requests_fail_when_the_client_is_closed() {
-    let (_fake, zk, mut link) = connect_with(|builder| builder.in_flight(1, 1000)).await;
+    let (_fake, zk, mut connection) = connect_with(|builder| builder.in_flight(1, 1000)).await;
     let first = zk.get("/").submit();
-    link.expect_request(OpCode::GET_DATA).await;
+    connection.expect_request(OpCode::GET_DATA).await;
     let waiting = (0..3).map(|_| zk.get("/").into_future());
     let waiting = futures::future::join_all(waiting);
     let (results, _report) = tokio::join!(timeout(HANG_TIMEOUT, waiting), zk.close(Duration::ZERO));
@@ -435,14 +457,14 @@ async fn waiting_requests_fail_when_the_client_is_closed() {
 
 #[tokio::test(start_paused = true)]
 async fn paths_are_relative_to_the_root_of_the_handle() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let zk = zk.chroot("/app").unwrap().chroot("/part").unwrap();
     assert_eq!(zk.root(), "/app/part");
     let get = zk.get("/").submit();
     let watch = zk.get("/x").watched().submit();
-    let (xid, request) = link.expect_request(OpCode::GET_DATA).await;
+    let (xid, request) = connection.expect_request(OpCode::GET_DATA).await;
     assert!(matches!(&request, Request::GetData { path, .. } if path == "/app/part"));
-    link.reply(xid, Err(ErrorCode::NO_NODE)).await;
+    connection.reply(xid, Err(ErrorCode::NO_NODE)).await;
     let error = get.await.unwrap_err();
     assert_eq!(
         (error.path(), error.kind()),
@@ -450,38 +472,44 @@ async fn paths_are_relative_to_the_root_of_the_handle() {
     );
     let message = r#"getData "/" below "/app/part": no such znode"#;
     assert_eq!(error.to_string(), message);
-    link.answer_request(OpCode::GET_DATA, empty_data_response())
+    connection
+        .answer_request(OpCode::GET_DATA, empty_data_response())
         .await;
-    link.send_event(EventType::NodeDeleted, "/app/part/x").await;
+    connection
+        .send_event(EventType::NodeDeleted, "/app/part/x")
+        .await;
     let (_, deleted) = watch.await.unwrap();
     assert_eq!(deleted.await.unwrap().path(), Some("/x"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn missing_parents_are_created_as_containers() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let zk = zk.chroot("/app").unwrap();
     let create = zk.create("/a/b/c", "").parents(Parents::Container).submit();
     let server = async {
-        link.reject_request(OpCode::CREATE2, ErrorCode::NO_NODE)
+        connection
+            .reject_request(OpCode::CREATE2, ErrorCode::NO_NODE)
             .await;
         for (path, exists) in [("/app", true), ("/app/a", false), ("/app/a/b", false)] {
-            let (xid, request) = link.expect_request(OpCode::EXISTS).await;
+            let (xid, request) = connection.expect_request(OpCode::EXISTS).await;
             assert!(matches!(&request, Request::Exists { path: seen, .. } if seen == path));
             let found = exists.then(|| Response::Stat(Stat::default()));
-            link.reply(xid, found.ok_or(ErrorCode::NO_NODE)).await;
+            connection.reply(xid, found.ok_or(ErrorCode::NO_NODE)).await;
         }
         for (path, result) in [
             ("/app/a", Err(ErrorCode::NODE_EXISTS)),
             ("/app/a/b", Ok(())),
         ] {
-            let (xid, request) = link.expect_request(OpCode::CREATE_CONTAINER).await;
+            let (xid, request) = connection.expect_request(OpCode::CREATE_CONTAINER).await;
             assert_eq!(created_path(&request), path);
             let made = Response::PathAndStat(path.to_owned(), Stat::default());
-            link.reply(xid, result.map(|()| made)).await;
+            connection.reply(xid, result.map(|()| made)).await;
         }
-        let (xid, request) = link.expect_request(OpCode::CREATE2).await;
-        link.reply_created(xid, &created_path(&request), 0).await;
+        let (xid, request) = connection.expect_request(OpCode::CREATE2).await;
+        connection
+            .reply_created(xid, &created_path(&request), 0)
+            .await;
     };
     let (created, ()) = tokio::join!(create, server);
     assert_eq!(created.unwrap().path(), "/a/b/c");
@@ -489,23 +517,24 @@ async fn missing_parents_are_created_as_containers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_server_without_containers_gets_persistent_parents() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let create = zk.create("/a/b", "").parents(Parents::Container).submit();
     let server = async {
-        link.reject_request(OpCode::CREATE2, ErrorCode::NO_NODE)
+        connection
+            .reject_request(OpCode::CREATE2, ErrorCode::NO_NODE)
             .await;
         for op in [OpCode::EXISTS, OpCode::CREATE_CONTAINER, OpCode::EXISTS] {
-            let (xid, request) = link.expect_request(op).await;
+            let (xid, request) = connection.expect_request(op).await;
             let refusal = match request {
                 Request::Exists { .. } => ErrorCode::NO_NODE,
                 _ => ErrorCode::UNIMPLEMENTED,
             };
-            link.reply(xid, Err(refusal)).await;
+            connection.reply(xid, Err(refusal)).await;
         }
         for path in ["/a", "/a/b"] {
-            let (xid, request) = link.expect_request(OpCode::CREATE2).await;
+            let (xid, request) = connection.expect_request(OpCode::CREATE2).await;
             assert_eq!(created_path(&request), path);
-            link.reply_created(xid, path, 0).await;
+            connection.reply_created(xid, path, 0).await;
         }
     };
     let (created, ()) = tokio::join!(create, server);
@@ -515,7 +544,7 @@ async fn a_server_without_containers_gets_persistent_parents() {
 /// Apache's servers before 3.6 have no persistent watches.
 #[tokio::test(start_paused = true)]
 async fn one_shot_watches_replace_persistent_ones_on_old_servers() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let stat = |mzxid, pzxid| Stat {
         mzxid: Zxid(mzxid),
         pzxid: Zxid(pzxid),
@@ -524,27 +553,33 @@ async fn one_shot_watches_replace_persistent_ones_on_old_servers() {
     let children = |stat| Ok(Response::ChildrenAndStat(Vec::new(), stat));
     let watching = zk.watch("/a").submit();
     let server = async {
-        link.reject_request(OpCode::ADD_WATCH, ErrorCode::UNIMPLEMENTED)
+        connection
+            .reject_request(OpCode::ADD_WATCH, ErrorCode::UNIMPLEMENTED)
             .await;
-        link.answer_request(OpCode::EXISTS, Response::Stat(stat(1, 1)))
+        connection
+            .answer_request(OpCode::EXISTS, Response::Stat(stat(1, 1)))
             .await;
-        let (xid, _) = link.expect_request(OpCode::GET_CHILDREN2).await;
-        link.reply(xid, children(stat(1, 1))).await;
-        link.send_event(EventType::NodeDataChanged, "/a").await;
-        let (xid, request) = link.expect_request(OpCode::EXISTS).await;
+        let (xid, _) = connection.expect_request(OpCode::GET_CHILDREN2).await;
+        connection.reply(xid, children(stat(1, 1))).await;
+        connection
+            .send_event(EventType::NodeDataChanged, "/a")
+            .await;
+        let (xid, request) = connection.expect_request(OpCode::EXISTS).await;
         assert!(matches!(request, Request::Exists { watch: true, .. }));
-        link.reply(xid, Ok(Response::Stat(stat(2, 1)))).await;
-        link.send_event(EventType::NodeChildrenChanged, "/a").await;
-        let (xid, _) = link.expect_request(OpCode::GET_CHILDREN2).await;
-        link.reply(xid, children(stat(2, 3))).await;
-        link
+        connection.reply(xid, Ok(Response::Stat(stat(2, 1)))).await;
+        connection
+            .send_event(EventType::NodeChildrenChanged, "/a")
+            .await;
+        let (xid, _) = connection.expect_request(OpCode::GET_CHILDREN2).await;
+        connection.reply(xid, children(stat(2, 3))).await;
+        connection
     };
     let reading = async {
         let mut stream = watching.await.unwrap();
         let events = [stream.next().await, stream.next().await];
         events.map(|event| event.unwrap().unwrap())
     };
-    let ([changed, children], _link) = tokio::join!(reading, server);
+    let ([changed, children], _connection) = tokio::join!(reading, server);
     let is_changed = matches!(&changed, WatchEvent::Changed { path, .. } if path == "/a");
     assert!(is_changed, "{changed:?}");
     let is_children = matches!(&children, WatchEvent::Children { path, .. } if path == "/a");
@@ -554,22 +589,23 @@ async fn one_shot_watches_replace_persistent_ones_on_old_servers() {
 /// CURATOR-240: otherwise, the watch would stay on the server.
 #[tokio::test(start_paused = true)]
 async fn a_dropped_watch_is_removed_from_the_server() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let watched = zk.exists("/once").watched().submit();
-    link.reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
+    connection
+        .reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
         .await;
     let streamed = zk.watch("/stream").submit();
-    link.answer_add_watch().await;
+    connection.answer_add_watch().await;
     drop(watched.await.unwrap());
     drop(streamed.await.unwrap());
     for removed in ["/once", "/stream"] {
-        let (xid, request) = link.expect_request(OpCode::REMOVE_WATCHES).await;
+        let (xid, request) = connection.expect_request(OpCode::REMOVE_WATCHES).await;
         assert!(matches!(&request, Request::RemoveWatches { path, .. } if path == removed));
         // The watch has fired in the meantime, and its error does not matter.
-        link.reply(xid, Err(ErrorCode::NO_WATCHER)).await;
+        connection.reply(xid, Err(ErrorCode::NO_WATCHER)).await;
     }
     let sync = zk.sync("/").submit();
-    link.answer_sync("/").await;
+    connection.answer_sync("/").await;
     sync.await.unwrap();
 }
 
@@ -577,13 +613,14 @@ async fn a_dropped_watch_is_removed_from_the_server() {
 
 #[tokio::test(start_paused = true)]
 async fn every_future_completes_when_the_client_is_closed() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let session = zk.session();
     let watched = zk.exists("/a").watched().submit();
     let streamed = zk.watch("/a").submit();
-    link.reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
+    connection
+        .reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
         .await;
-    link.answer_add_watch().await;
+    connection.answer_add_watch().await;
     let (_, once) = watched.await.unwrap();
     let mut stream = streamed.await.unwrap();
     let unanswered = zk.get("/a").submit();
@@ -591,12 +628,12 @@ async fn every_future_completes_when_the_client_is_closed() {
         let session = session.clone();
         async move { session.ended().await }
     });
-    link.expect_request(OpCode::GET_DATA).await;
+    connection.expect_request(OpCode::GET_DATA).await;
     let close = zk.close(Duration::ZERO);
     let server = async {
-        let (xid, _) = link.expect_request(OpCode::CLOSE_SESSION).await;
+        let (xid, _) = connection.expect_request(OpCode::CLOSE_SESSION).await;
         // The read never gets a reply, so this reply is out of order.
-        drop(link);
+        drop(connection);
         xid
     };
     let (report, _) = tokio::join!(close, server);
@@ -628,12 +665,12 @@ fn every_future_completes_when_the_clients_runtime_is_shut_down() {
     let (here, of_client) = (runtime(), runtime());
     let fake = FakeServer::start();
     let building = of_client.spawn(fake.client_builder().connect());
-    let mut link = here.block_on(fake.accept(FIRST_SESSION_ID));
+    let mut connection = here.block_on(fake.accept(FIRST_SESSION_ID));
     let zk = here.block_on(building).unwrap().unwrap();
     here.block_on(async {
         let session = zk.session();
         let streamed = zk.watch("/a").submit();
-        link.answer_add_watch().await;
+        connection.answer_add_watch().await;
         let mut stream = streamed.await.unwrap();
         of_client.shutdown_background();
         let end = timeout(HANG_TIMEOUT, stream.next()).await.unwrap().unwrap();
@@ -651,16 +688,16 @@ fn every_future_completes_when_the_clients_runtime_is_shut_down() {
 
 #[tokio::test(start_paused = true)]
 async fn dropping_the_last_handle_closes_the_session() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let session = zk.session();
     let copy = zk.clone();
     drop(zk);
     let read = copy.get("/a").submit();
-    link.expect_request(OpCode::GET_DATA).await;
+    connection.expect_request(OpCode::GET_DATA).await;
     drop((read, copy));
     drop(session);
     // No caller waits for the read, so the client does not wait for it either.
-    link.expect_request(OpCode::CLOSE_SESSION).await;
+    connection.expect_request(OpCode::CLOSE_SESSION).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -679,16 +716,16 @@ async fn a_builder_that_reaches_no_server_returns_the_reason() {
 
 #[tokio::test(start_paused = true)]
 async fn the_client_and_its_streams_continue_after_an_expired_session() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let session = zk.session();
     let mut states = zk.states();
     let streamed = zk.watch("/a").submit();
-    link.answer_add_watch().await;
+    connection.answer_add_watch().await;
     let mut stream = streamed.await.unwrap();
     let until = session.valid_until();
-    drop(link);
+    drop(connection);
     // A resumed session with another id is a new session.
-    let mut link = fake.accept(FIRST_SESSION_ID + 1).await;
+    let mut connection = fake.accept(FIRST_SESSION_ID + 1).await;
     let end = timeout(HANG_TIMEOUT, session.ended()).await.unwrap();
     assert_eq!(end, SessionEnd::Expired);
     assert!(session.valid_until() <= until);
@@ -705,7 +742,7 @@ async fn the_client_and_its_streams_continue_after_an_expired_session() {
             ..
         }
     ));
-    link.expect_request(OpCode::SET_WATCHES2).await;
+    connection.expect_request(OpCode::SET_WATCHES2).await;
     let error = session.get("/a").await.unwrap_err();
     let expired = ErrorKind::SessionEnded(SessionEnd::Expired);
     assert_error(&error, &expired, Outcome::NotApplied);
@@ -724,8 +761,9 @@ async fn connect_fails_if_the_servers_keep_rejecting_an_identity() {
     let builder = fake.client_builder().auth("digest", "user:password");
     let server = async {
         for _ in 0..6 {
-            let mut link = fake.accept(FIRST_SESSION_ID).await;
-            link.reject_request(OpCode::AUTH, ErrorCode::AUTH_FAILED)
+            let mut connection = fake.accept(FIRST_SESSION_ID).await;
+            connection
+                .reject_request(OpCode::AUTH, ErrorCode::AUTH_FAILED)
                 .await;
         }
     };
@@ -735,12 +773,13 @@ async fn connect_fails_if_the_servers_keep_rejecting_an_identity() {
 
 #[tokio::test(start_paused = true)]
 async fn ephemerals_outside_the_root_are_not_listed() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let zk = zk.chroot("/app").unwrap();
     let asked = zk.get_ephemerals("/").submit();
-    let (xid, _) = link.expect_request(OpCode::GET_EPHEMERALS).await;
+    let (xid, _) = connection.expect_request(OpCode::GET_EPHEMERALS).await;
     let paths = ["/app/a", "/apple/b", "/app"].map(str::to_owned);
-    link.reply(xid, Ok(Response::Ephemerals(paths.to_vec())))
+    connection
+        .reply(xid, Ok(Response::Ephemerals(paths.to_vec())))
         .await;
     assert_eq!(asked.await.unwrap(), ["/a", "/"]);
 }
@@ -749,7 +788,7 @@ async fn ephemerals_outside_the_root_are_not_listed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_request_gets_a_result_when_the_client_ends() {
     for _ in 0..100 {
-        let (_fake, zk, link) = connect().await;
+        let (_fake, zk, connection) = connect().await;
         let asking = (0..4).map(|_| {
             let zk = zk.clone();
             tokio::spawn(async move { while zk.get("/").submit().await.is_ok() {} })
@@ -758,7 +797,7 @@ async fn every_request_gets_a_result_when_the_client_ends() {
         let closing = zk.clone();
         tokio::spawn(async move { closing.close(Duration::ZERO).await });
         // The server does not confirm the end, so the client stops at once.
-        drop(link);
+        drop(connection);
         let more = (0..50).map(|_| zk.get("/").submit()).collect::<Vec<_>>();
         for request in more {
             timeout(HANG_TIMEOUT, request).await.unwrap().unwrap_err();
@@ -772,15 +811,18 @@ async fn every_request_gets_a_result_when_the_client_ends() {
 /// Apache's servers refuse an unknown operation before they answer earlier requests.
 #[tokio::test(start_paused = true)]
 async fn a_create2_that_is_refused_ahead_of_a_read_keeps_its_place() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let (read, create) = (zk.exists("/a").submit(), zk.create("/a", "").submit());
-    link.expect_request(OpCode::EXISTS).await;
-    link.reject_request(OpCode::CREATE2, ErrorCode::UNIMPLEMENTED)
+    connection.expect_request(OpCode::EXISTS).await;
+    connection
+        .reject_request(OpCode::CREATE2, ErrorCode::UNIMPLEMENTED)
         .await;
-    let mut link = fake.accept(FIRST_SESSION_ID).await;
-    link.reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
+    let mut connection = fake.accept(FIRST_SESSION_ID).await;
+    connection
+        .reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
         .await;
-    link.answer_request(OpCode::CREATE, Response::Path("/a".to_owned()))
+    connection
+        .answer_request(OpCode::CREATE, Response::Path("/a".to_owned()))
         .await;
     assert_eq!(read.await.unwrap(), None);
     assert_eq!(create.await.unwrap().path(), "/a");
@@ -789,20 +831,22 @@ async fn a_create2_that_is_refused_ahead_of_a_read_keeps_its_place() {
 /// The server may have applied the set, so the first create must not be applied after it.
 #[tokio::test(start_paused = true)]
 async fn a_refused_create2_is_sent_again_only_if_no_write_has_followed_it() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let data = zk.create("/data", "").submit();
     let flag = zk.set("/flag", "").submit();
     let later = ["/b", "/c"].map(|path| zk.create(path, "").submit());
-    let (xid, _) = link.expect_request(OpCode::CREATE2).await;
+    let (xid, _) = connection.expect_request(OpCode::CREATE2).await;
     for op in [OpCode::SET_DATA, OpCode::CREATE2, OpCode::CREATE2] {
-        link.expect_request(op).await;
+        connection.expect_request(op).await;
     }
-    link.reply(xid, Err(ErrorCode::UNIMPLEMENTED)).await;
-    let mut link = fake.accept(FIRST_SESSION_ID).await;
+    connection.reply(xid, Err(ErrorCode::UNIMPLEMENTED)).await;
+    let mut connection = fake.accept(FIRST_SESSION_ID).await;
     for (create, path) in later.into_iter().zip(["/b", "/c"]) {
-        let (xid, request) = link.expect_request(OpCode::CREATE).await;
+        let (xid, request) = connection.expect_request(OpCode::CREATE).await;
         assert_eq!(request.path(), Some(path));
-        link.reply(xid, Ok(Response::Path(path.to_owned()))).await;
+        connection
+            .reply(xid, Ok(Response::Path(path.to_owned())))
+            .await;
         create.await.unwrap();
     }
     let error = data.await.unwrap_err();
@@ -812,16 +856,18 @@ async fn a_refused_create2_is_sent_again_only_if_no_write_has_followed_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_create_ttl_that_is_refused_ahead_of_a_read_fails_as_unimplemented() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let read = zk.exists("/a").submit();
     let create = zk.create("/a", "").ttl(HANG_TIMEOUT).submit();
-    link.expect_request(OpCode::EXISTS).await;
-    link.reject_request(OpCode::CREATE_TTL, ErrorCode::UNIMPLEMENTED)
+    connection.expect_request(OpCode::EXISTS).await;
+    connection
+        .reject_request(OpCode::CREATE_TTL, ErrorCode::UNIMPLEMENTED)
         .await;
     let error = create.await.unwrap_err();
     assert_error(&error, &ErrorKind::Unimplemented, Outcome::NotApplied);
-    let mut link = fake.accept(FIRST_SESSION_ID).await;
-    link.reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
+    let mut connection = fake.accept(FIRST_SESSION_ID).await;
+    connection
+        .reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
         .await;
     assert_eq!(read.await.unwrap(), None);
 }

@@ -13,40 +13,41 @@ fn master_node_builder(zk: &Client) -> CreateOwned {
 }
 
 /// Answers the search for an ephemeral znode at a fixed path.
-async fn expect_sync_and_exists(link: &mut FakeConnection, path: &str, owner: i64) {
-    link.answer_sync(path).await;
-    link.expect_exists(path, owner).await;
+async fn expect_sync_and_exists(connection: &mut FakeConnection, path: &str, owner: i64) {
+    connection.answer_sync(path).await;
+    connection.expect_exists(path, owner).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_ephemeral_at_a_fixed_path_is_found_after_its_reply_was_lost() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let create = master_node_builder(&zk).submit();
-    link.expect_request(OpCode::CREATE2).await;
-    drop(link);
+    connection.expect_request(OpCode::CREATE2).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        expect_sync_and_exists(&mut link, "/master", FIRST_SESSION_ID).await;
-        link
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        expect_sync_and_exists(&mut connection, "/master", FIRST_SESSION_ID).await;
+        connection
     };
-    let (node, mut link) = tokio::join!(create, server);
+    let (node, mut connection) = tokio::join!(create, server);
     let node = node.unwrap();
     assert_eq!((node.path(), node.created().seq()), ("/master", None));
     drop(node);
-    link.expect_exists("/master", FIRST_SESSION_ID).await;
-    link.expect_delete("/master").await;
+    connection.expect_exists("/master", FIRST_SESSION_ID).await;
+    connection.expect_delete("/master").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_ephemeral_of_another_session_is_not_claimed() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let create = master_node_builder(&zk).submit();
-    link.expect_request(OpCode::CREATE2).await;
-    drop(link);
+    connection.expect_request(OpCode::CREATE2).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        expect_sync_and_exists(&mut link, "/master", FIRST_SESSION_ID - 1).await;
-        link.reject_request(OpCode::CREATE2, ErrorCode::NODE_EXISTS)
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        expect_sync_and_exists(&mut connection, "/master", FIRST_SESSION_ID - 1).await;
+        connection
+            .reject_request(OpCode::CREATE2, ErrorCode::NODE_EXISTS)
             .await;
     };
     let (node, ()) = tokio::join!(create, server);
@@ -57,17 +58,17 @@ async fn an_ephemeral_of_another_session_is_not_claimed() {
 /// Two tasks of one client create the same znode. Only one of them may own it.
 #[tokio::test(start_paused = true)]
 async fn only_one_of_two_creates_without_replies_owns_the_znode() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let creates = [(); 2].map(|()| master_node_builder(&zk).submit());
     for _ in &creates {
-        link.expect_request(OpCode::CREATE2).await;
+        connection.expect_request(OpCode::CREATE2).await;
     }
-    drop(link);
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
         let mut refused = false;
         while !refused {
-            let (xid, request) = link.next_request().await.unwrap();
+            let (xid, request) = connection.next_request().await.unwrap();
             let reply = match request {
                 Request::Sync { path } => Ok(Response::Path(path)),
                 Request::Exists { .. } => Ok(Response::Stat(stat_owned_by(FIRST_SESSION_ID))),
@@ -77,12 +78,12 @@ async fn only_one_of_two_creates_without_replies_owns_the_znode() {
                 }
                 other => panic!("{other:?}"),
             };
-            link.reply(xid, reply).await;
+            connection.reply(xid, reply).await;
         }
-        link
+        connection
     };
     let [first, second] = creates;
-    let (first, second, _link) = tokio::join!(first, second, server);
+    let (first, second, _connection) = tokio::join!(first, second, server);
     assert_eq!(
         usize::from(first.is_ok()) + usize::from(second.is_ok()),
         1,
@@ -93,17 +94,17 @@ async fn only_one_of_two_creates_without_replies_owns_the_znode() {
 /// A consumer may have taken and deleted the item. Creating it again would add a second item.
 #[tokio::test(start_paused = true)]
 async fn a_persistent_znode_is_not_created_again_if_it_is_missing() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let put = zk.create("/queue/item-", "").sequential().protected();
     let put = put.submit();
-    link.expect_request(OpCode::CREATE2).await;
-    drop(link);
+    connection.expect_request(OpCode::CREATE2).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        link.answer_lost_create_lookup("/queue", &[]).await;
-        link
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        connection.answer_lost_create_lookup("/queue", &[]).await;
+        connection
     };
-    let (put, _link) = tokio::join!(put, server);
+    let (put, _connection) = tokio::join!(put, server);
     let error = put.unwrap_err();
     assert_error(&error, &ErrorKind::ConnectionLoss, Outcome::Unknown);
 }
@@ -111,43 +112,45 @@ async fn a_persistent_znode_is_not_created_again_if_it_is_missing() {
 /// The session with the lost reply has ended, but the persistent znode still exists.
 #[tokio::test(start_paused = true)]
 async fn a_persistent_znode_is_found_in_the_next_session() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let put = zk.create("/queue/item-", "").sequential().protected();
     let put = put.submit();
-    let (_, path) = link.expect_create(5).await;
-    drop(link);
+    let (_, path) = connection.expect_create(5).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID + 1).await;
+        let mut connection = fake.accept(FIRST_SESSION_ID + 1).await;
         let names = [path.trim_start_matches("/queue/").to_owned()];
-        link.answer_lost_create_lookup("/queue", &names).await;
-        link.expect_exists(&path, 0).await;
-        link
+        connection.answer_lost_create_lookup("/queue", &names).await;
+        connection.expect_exists(&path, 0).await;
+        connection
     };
-    let (put, _link) = tokio::join!(put, server);
+    let (put, _connection) = tokio::join!(put, server);
     assert_eq!(put.unwrap().path(), path);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_name_can_be_protected_like_another_library_does() {
-    let (_fake, zk, mut link) = connect().await;
+    let (_fake, zk, mut connection) = connect().await;
     let create = zk.create("/l/__lock__", "").ephemeral().sequential();
     let create = create.protected_as(|uuid| uuid.simple().to_string());
     let create = create.owned().submit();
-    let (xid, path) = link.expect_create(7).await;
+    let (xid, path) = connection.expect_create(7).await;
     let (id, rest) = path.trim_start_matches("/l/").split_at(32);
     assert!(id.bytes().all(|digit| digit.is_ascii_hexdigit()), "{path}");
     assert_eq!(rest, "__lock__0000000007");
-    link.reply_created(xid, &path, FIRST_SESSION_ID).await;
+    connection.reply_created(xid, &path, FIRST_SESSION_ID).await;
     assert_eq!(create.await.unwrap().created().seq(), Some(7));
 }
 
 // --- transactions ---
 
 /// Creates the znode of a writer.
-async fn create_owned_master(zk: &Client, link: &mut FakeConnection) -> OwnedNode {
+async fn create_owned_master(zk: &Client, connection: &mut FakeConnection) -> OwnedNode {
     let write = master_node_builder(zk).submit();
-    let (xid, _) = link.expect_request(OpCode::CREATE2).await;
-    link.reply_created(xid, "/master", FIRST_SESSION_ID).await;
+    let (xid, _) = connection.expect_request(OpCode::CREATE2).await;
+    connection
+        .reply_created(xid, "/master", FIRST_SESSION_ID)
+        .await;
     write.await.unwrap()
 }
 
@@ -164,15 +167,15 @@ fn path_created_in_txn(request: &Request) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_creates_one_owned_znode_and_deletes_another() {
-    let (_fake, zk, mut link) = connect().await;
-    let write = create_owned_master(&zk, &mut link).await;
+    let (_fake, zk, mut connection) = connect().await;
+    let write = create_owned_master(&zk, &mut connection).await;
     let read = zk.create("/l/read-", "").ephemeral().sequential().owned();
     let txn = zk.txn().release(&write).own(read).submit();
-    let (xid, request) = link.expect_request(OpCode::MULTI).await;
+    let (xid, request) = connection.expect_request(OpCode::MULTI).await;
     let path = path_created_in_txn(&request);
     let results = vec![MultiResult::Delete, MultiResult::Create(path.clone())];
-    link.reply(xid, Ok(Response::Multi(results))).await;
-    let (node, ()) = tokio::join!(txn, link.expect_exists(&path, FIRST_SESSION_ID));
+    connection.reply(xid, Ok(Response::Multi(results))).await;
+    let (node, ()) = tokio::join!(txn, connection.expect_exists(&path, FIRST_SESSION_ID));
     let (read, others) = node.unwrap();
     assert_eq!(read.path(), path.as_str());
     assert_eq!(read.created().seq(), Some(3));
@@ -180,26 +183,26 @@ async fn a_transaction_creates_one_owned_znode_and_deletes_another() {
     // The transaction has already deleted the first znode.
     drop(write);
     drop(read);
-    link.expect_delete(&path).await;
+    connection.expect_delete(&path).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_owned_znode_shows_that_a_transaction_was_applied() {
-    let (fake, zk, mut link) = connect().await;
-    let write = create_owned_master(&zk, &mut link).await;
+    let (fake, zk, mut connection) = connect().await;
+    let write = create_owned_master(&zk, &mut connection).await;
     let read = zk.create("/l/read-", "").ephemeral().sequential().owned();
     let txn = zk.txn().release(&write).own(read).submit();
-    let (_, request) = link.expect_request(OpCode::MULTI).await;
+    let (_, request) = connection.expect_request(OpCode::MULTI).await;
     let path = path_created_in_txn(&request);
-    drop(link);
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
         let names = [path.trim_start_matches("/l/").to_owned()];
-        link.answer_lost_create_lookup("/l", &names).await;
-        link.expect_exists(&path, FIRST_SESSION_ID).await;
-        link
+        connection.answer_lost_create_lookup("/l", &names).await;
+        connection.expect_exists(&path, FIRST_SESSION_ID).await;
+        connection
     };
-    let (node, _link) = tokio::join!(txn, server);
+    let (node, _connection) = tokio::join!(txn, server);
     let (read, others) = node.unwrap();
     assert_eq!((read.path(), others), (path.as_str(), None));
 }
@@ -208,38 +211,41 @@ async fn an_owned_znode_shows_that_a_transaction_was_applied() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idempotency_key_shows_that_a_transaction_without_a_reply_was_applied() {
-    let (fake, zk, mut link) = connect().await;
+    let (fake, zk, mut connection) = connect().await;
     let refused = |code| {
         let rest = MultiResult::Error(ErrorCode::RUNTIME_INCONSISTENCY);
         Ok(Response::Multi(vec![MultiResult::Error(code), rest]))
     };
     let server = async {
-        let (xid, request) = link.expect_request(OpCode::CREATE2).await;
-        link.reply_created(xid, &crate::fake::created_path(&request), FIRST_SESSION_ID)
+        let (xid, request) = connection.expect_request(OpCode::CREATE2).await;
+        connection
+            .reply_created(xid, &crate::fake::created_path(&request), FIRST_SESSION_ID)
             .await;
-        let (_, first) = link.expect_request(OpCode::MULTI).await;
-        drop(link);
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        let (xid, again) = link.expect_request(OpCode::MULTI).await;
+        let (_, first) = connection.expect_request(OpCode::MULTI).await;
+        drop(connection);
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        let (xid, again) = connection.expect_request(OpCode::MULTI).await;
         assert_eq!(first, again);
-        link.reply(xid, refused(ErrorCode::BAD_VERSION)).await;
+        connection.reply(xid, refused(ErrorCode::BAD_VERSION)).await;
         // The next transaction uses the version after the first one.
-        let (xid, next) = link.expect_request(OpCode::MULTI).await;
+        let (xid, next) = connection.expect_request(OpCode::MULTI).await;
         assert!(
             matches!(&next, Request::Multi(ops)
                 if matches!(&ops[0], MultiOp::SetData { version: 1, .. })),
             "{next:?}"
         );
         let refusal = [ErrorCode::OK, ErrorCode::NODE_EXISTS].map(MultiResult::Error);
-        link.reply(xid, Ok(Response::Multi(refusal.into()))).await;
-        link
+        connection
+            .reply(xid, Ok(Response::Multi(refusal.into())))
+            .await;
+        connection
     };
     let committing = async {
         let first = zk.txn().create("/a", "").commit_once().await;
         let second = zk.txn().create("/a", "").commit_once().await;
         (first, second)
     };
-    let ((first, second), _link) = tokio::join!(committing, server);
+    let ((first, second), _connection) = tokio::join!(committing, server);
     assert_eq!(first.unwrap(), None);
     let error = second.unwrap_err();
     assert_eq!(error.kind(), &ErrorKind::NodeExists);
@@ -248,14 +254,15 @@ async fn an_idempotency_key_shows_that_a_transaction_without_a_reply_was_applied
 
 #[tokio::test(start_paused = true)]
 async fn a_transaction_of_an_expired_session_is_not_applied() {
-    let (_fake, client, mut link) = connect().await;
+    let (_fake, client, mut connection) = connect().await;
     let session = client.session();
     let own = async |zk: &zk_client::Handle| {
         let create = zk.create("/a", "").ephemeral().protected().owned();
         zk.txn().own(create).await.unwrap_err()
     };
     let (error, ()) = tokio::join!(own(&client), async {
-        link.reject_request(OpCode::MULTI, ErrorCode::SESSION_EXPIRED)
+        connection
+            .reject_request(OpCode::MULTI, ErrorCode::SESSION_EXPIRED)
             .await;
     });
     assert!(

@@ -20,23 +20,25 @@ fn with_short_backoff(builder: ClientBuilder) -> ClientBuilder {
 }
 
 /// Rejects `times` requests for `op`, and returns how long this took.
-async fn throttle_requests(link: &mut FakeConnection, op: OpCode, times: u32) -> Duration {
+async fn throttle_requests(connection: &mut FakeConnection, op: OpCode, times: u32) -> Duration {
     let begun = Instant::now();
     for _ in 0..times {
-        link.reject_request(op, THROTTLED).await;
+        connection.reject_request(op, THROTTLED).await;
     }
     begun.elapsed()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_read_is_repeated_with_growing_waits() {
-    let (_fake, zk, mut link) = connect_with(with_short_backoff).await;
+    let (_fake, zk, mut connection) = connect_with(with_short_backoff).await;
     let server = async {
         // The minimal waits are 5, 10, 20, 40 and 80 ms.
         assert!(
-            throttle_requests(&mut link, OpCode::GET_DATA, 6).await >= Duration::from_millis(155)
+            throttle_requests(&mut connection, OpCode::GET_DATA, 6).await
+                >= Duration::from_millis(155)
         );
-        link.answer_request(OpCode::GET_DATA, empty_data_response())
+        connection
+            .answer_request(OpCode::GET_DATA, empty_data_response())
             .await;
     };
     let retrying = zk.with_retry(RetryPolicy::default());
@@ -44,7 +46,7 @@ async fn a_read_is_repeated_with_growing_waits() {
     read.unwrap();
     let error = tokio::join!(
         zk.get("/a").submit(),
-        throttle_requests(&mut link, OpCode::GET_DATA, 1)
+        throttle_requests(&mut connection, OpCode::GET_DATA, 1)
     )
     .0;
     assert_eq!(error.unwrap_err().kind(), ErrorKind::Throttled);
@@ -52,12 +54,14 @@ async fn a_read_is_repeated_with_growing_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repeated_read_still_sets_its_watch() {
-    let (_fake, zk, mut link) = connect_with(with_short_backoff).await;
+    let (_fake, zk, mut connection) = connect_with(with_short_backoff).await;
     let server = async {
-        throttle_requests(&mut link, OpCode::EXISTS, 2).await;
-        link.reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
+        throttle_requests(&mut connection, OpCode::EXISTS, 2).await;
+        connection
+            .reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
             .await;
-        link.send_event(zk_proto::EventType::NodeCreated, "/a")
+        connection
+            .send_event(zk_proto::EventType::NodeCreated, "/a")
             .await;
     };
     let retrying = zk.with_retry(RetryPolicy::default());
@@ -70,20 +74,20 @@ async fn a_repeated_read_still_sets_its_watch() {
 /// The client must wait between the requests with which it searches for a znode after a lost reply.
 #[tokio::test(start_paused = true)]
 async fn the_search_for_a_created_znode_waits_after_throttling() {
-    let (fake, zk, mut link) = connect_with(with_short_backoff).await;
+    let (fake, zk, mut connection) = connect_with(with_short_backoff).await;
     let create = zk.create("/l/lock-", "").sequential().protected().submit();
-    let (_, path) = link.expect_create(3).await;
-    drop(link);
+    let (_, path) = connection.expect_create(3).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        link.answer_sync("/l").await;
-        let waited = throttle_requests(&mut link, OpCode::GET_CHILDREN2, 6).await;
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        connection.answer_sync("/l").await;
+        let waited = throttle_requests(&mut connection, OpCode::GET_CHILDREN2, 6).await;
         assert!(waited >= Duration::from_millis(155), "{waited:?}");
-        let (xid, _) = link.expect_request(OpCode::GET_CHILDREN2).await;
+        let (xid, _) = connection.expect_request(OpCode::GET_CHILDREN2).await;
         let names = vec![path.trim_start_matches("/l/").into()];
         let children = Response::ChildrenAndStat(names, Stat::default());
-        link.reply(xid, Ok(children)).await;
-        link.expect_exists(&path, 0).await;
+        connection.reply(xid, Ok(children)).await;
+        connection.expect_exists(&path, 0).await;
     };
     let (created, ()) = tokio::join!(create, server);
     assert_eq!(created.unwrap().path(), path);
@@ -91,26 +95,26 @@ async fn the_search_for_a_created_znode_waits_after_throttling() {
 
 #[tokio::test(start_paused = true)]
 async fn only_idempotent_writes_are_repeated_after_a_lost_reply() {
-    let (fake, zk, mut link) = connect_with(with_short_backoff).await;
+    let (fake, zk, mut connection) = connect_with(with_short_backoff).await;
     let zk = zk.with_retry(RetryPolicy::default());
     let set = zk.set("/a", "1").submit();
     let delete = zk.delete("/b").submit();
     let conditional = zk.set("/a", "1").version(7).submit();
     for op in [OpCode::SET_DATA, OpCode::DELETE, OpCode::SET_DATA] {
-        link.expect_request(op).await;
+        connection.expect_request(op).await;
     }
-    drop(link);
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
         for _ in 0..2 {
-            let (xid, request) = link.next_request().await.unwrap();
+            let (xid, request) = connection.next_request().await.unwrap();
             let reply = match request {
                 // The server has applied the first request.
                 Request::Delete { .. } => Err(ErrorCode::NO_NODE),
                 Request::SetData { version: -1, .. } => Ok(Response::Stat(Stat::default())),
                 other => panic!("{other:?}"),
             };
-            link.reply(xid, reply).await;
+            connection.reply(xid, reply).await;
         }
     };
     let (set, delete, conditional, ()) = tokio::join!(set, delete, conditional, server);
@@ -123,16 +127,17 @@ async fn only_idempotent_writes_are_repeated_after_a_lost_reply() {
 /// The server may have applied the first attempt, although it rejected the second one.
 #[tokio::test(start_paused = true)]
 async fn an_unknown_outcome_stays_unknown() {
-    let (fake, zk, mut link) = connect_with(with_short_backoff).await;
+    let (fake, zk, mut connection) = connect_with(with_short_backoff).await;
     let set = zk
         .with_retry(RetryPolicy::default())
         .set("/a", "1")
         .submit();
-    link.expect_request(OpCode::SET_DATA).await;
-    drop(link);
+    connection.expect_request(OpCode::SET_DATA).await;
+    drop(connection);
     let server = async {
-        let mut link = fake.accept(FIRST_SESSION_ID).await;
-        link.reject_request(OpCode::SET_DATA, ErrorCode::NO_AUTH)
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        connection
+            .reject_request(OpCode::SET_DATA, ErrorCode::NO_AUTH)
             .await;
     };
     let (set, ()) = tokio::join!(set, server);
@@ -142,27 +147,27 @@ async fn an_unknown_outcome_stays_unknown() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rejected_create_is_repeated_and_can_still_be_undone() {
-    let (_fake, zk, mut link) = connect_with(with_short_backoff).await;
+    let (_fake, zk, mut connection) = connect_with(with_short_backoff).await;
     let zk = zk.with_retry(RetryPolicy::default());
     let create = zk.create("/l/lock-", "").ephemeral().sequential().owned();
     let server = async {
-        throttle_requests(&mut link, OpCode::CREATE2, 2).await;
-        link.answer_create(1).await
+        throttle_requests(&mut connection, OpCode::CREATE2, 2).await;
+        connection.answer_create(1).await
     };
     let (node, path) = tokio::join!(create.into_future(), server);
     drop(node.unwrap());
-    link.expect_delete(&path).await;
+    connection.expect_delete(&path).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn repetition_ends_with_the_time_limit_and_with_the_session() {
-    let (_fake, zk, mut link) = connect_with(with_short_backoff).await;
+    let (_fake, zk, mut connection) = connect_with(with_short_backoff).await;
     let refusing = async {
-        while let Some((xid, request)) = link.next_request().await {
+        while let Some((xid, request)) = connection.next_request().await {
             if request.op() == OpCode::CLOSE_SESSION {
-                return link.reply(xid, Ok(Response::Empty)).await;
+                return connection.reply(xid, Ok(Response::Empty)).await;
             }
-            link.reply(xid, Err(THROTTLED)).await;
+            connection.reply(xid, Err(THROTTLED)).await;
         }
     };
     let reading = async {
@@ -189,10 +194,10 @@ async fn repetition_ends_with_the_time_limit_and_with_the_session() {
 
 #[tokio::test(start_paused = true)]
 async fn the_policy_limits_the_lost_connections() {
-    let (_fake, zk, link) = connect_with(with_short_backoff).await;
+    let (_fake, zk, connection) = connect_with(with_short_backoff).await;
     let (set, delete) = (zk.set("/a", "").submit(), zk.delete("/a").submit());
     let long_set = zk.set("/a", [0; 4096]).submit();
-    drop(link);
+    drop(connection);
     let long_set = long_set.await.unwrap_err();
     let (set, delete) = (set.await.unwrap_err(), delete.await.unwrap_err());
     for (policy, error, expected) in [
@@ -212,7 +217,7 @@ async fn the_policy_limits_the_lost_connections() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_time_limit_of_a_handle_applies() {
-    let (_fake, zk, mut link) = connect_with(with_short_backoff).await;
+    let (_fake, zk, mut connection) = connect_with(with_short_backoff).await;
     let (limit, policy) = (Duration::from_secs(1), RetryPolicy::default());
     let unlimited = zk
         .with_timeout(limit)
@@ -227,7 +232,8 @@ async fn the_last_time_limit_of_a_handle_applies() {
             ErrorKind::Timeout
         );
     }
-    link.answer_request(OpCode::GET_DATA, empty_data_response())
+    connection
+        .answer_request(OpCode::GET_DATA, empty_data_response())
         .await;
     read.await.unwrap();
 }
@@ -235,7 +241,7 @@ async fn the_last_time_limit_of_a_handle_applies() {
 #[tokio::test(start_paused = true)]
 async fn the_longest_duration_means_no_limit() {
     let max = Duration::MAX;
-    let (fake, zk, mut link) = connect_with(|builder| {
+    let (fake, zk, mut connection) = connect_with(|builder| {
         builder
             .backoff(max, max)
             .connect_timeout(max)
@@ -245,8 +251,8 @@ async fn the_longest_duration_means_no_limit() {
     .await;
     let zk = zk.with_retry(RetryPolicy::default().deadline(max).backoff(max, max));
     let read = zk.get("/a").timeout(max).submit();
-    throttle_requests(&mut link, OpCode::GET_DATA, 1).await;
-    drop((fake, link));
+    throttle_requests(&mut connection, OpCode::GET_DATA, 1).await;
+    drop((fake, connection));
     tokio::time::timeout(Duration::from_secs(3600), read)
         .await
         .unwrap_err();

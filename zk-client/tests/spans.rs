@@ -48,21 +48,23 @@ async fn requests_create_spans_and_failures_log_warnings() {
         }
         fake.accept(FIRST_SESSION_ID).await
     };
-    let (zk, mut link) = tokio::join!(fake.client_builder().connect(), accept_late);
+    let (zk, mut connection) = tokio::join!(fake.client_builder().connect(), accept_late);
     let zk = zk.unwrap();
     let unreachable = "WARN zk_client: cannot connect to any server; trying again reason=";
     let log = text.read();
     assert_eq!(log.matches(unreachable).count(), 1, "{log}");
     let session = zk.session();
     let get = zk.get("/a").submit();
-    link.answer_request(OpCode::GET_DATA, empty_data_response())
+    connection
+        .answer_request(OpCode::GET_DATA, empty_data_response())
         .await;
     get.await.unwrap();
     let delete = zk.delete("/b").submit();
-    link.reject_request(OpCode::DELETE, ErrorCode::NOT_EMPTY)
+    connection
+        .reject_request(OpCode::DELETE, ErrorCode::NOT_EMPTY)
         .await;
     delete.await.unwrap_err();
-    drop(link);
+    drop(connection);
     let _next = fake.accept(FIRST_SESSION_ID + 1).await;
     session.ended().await;
     let text = text.read();

@@ -282,8 +282,8 @@ impl Driver {
                     self.session.close(now, DRAIN_TIMEOUT_ON_DROP);
                 }
                 WakeReason::Commands(_) => {
-                    // After a pause of the process, the link may have to be given up first.
-                    // Requests then wait for the next link.
+                    // After a pause of the process, the connection may have to be given up first.
+                    // Requests then wait for the next connection.
                     self.tick(now);
                     for command in commands.drain(..) {
                         self.on_command(now, command);

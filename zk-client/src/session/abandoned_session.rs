@@ -25,7 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use zk_proto::{ConnectResponse, ErrorCode, Reader, Record, ReplyHeader, Request, SessionId, Xid};
 
-use super::link::take_xid;
+use super::connection::take_xid;
 use super::request::write_request;
 use super::{ConnectionPhase, Session};
 use crate::state::SessionEnd;

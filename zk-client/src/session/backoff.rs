@@ -5,7 +5,8 @@ use std::time::Duration;
 /// There is no wait until every server has been tried. Then the wait doubles with each round.
 #[derive(Debug)]
 pub(super) struct ReconnectBackoff {
-    /// Number of lost links and failed attempts to connect since a link was last stable.
+    /// Number of lost connections and failed attempts to connect since a connection was last
+    /// stable.
     failures: u32,
     last_wait: Duration,
     random_state: u64,

@@ -1,5 +1,6 @@
-//! Deletions that must not be forgotten. The client tries each one on every link until the znode is
-//! gone, a server rejects the deletion for good, or the session that owns the znode has ended.
+//! Deletions that must not be forgotten. The client tries each one on every connection until the
+//! znode is gone, a server rejects the deletion for good, or the session that owns the znode has
+//! ended.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use zk_proto::path::{join, parent_of};
 use zk_proto::{ErrorCode, OpCode, Request, Response, SessionId, Stat, Zxid};
 
-use super::link::{PendingRequest, RequestOrigin};
+use super::connection::{PendingRequest, RequestOrigin};
 use super::{ANY_VERSION, ConnectionPhase, CreateAttempt, Reply, Session};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::state::SessionEnd;
@@ -399,7 +400,7 @@ impl<T> Session<T> {
         }
     }
 
-    /// Makes all deletions start again on the next link.
+    /// Makes all deletions start again on the next connection.
     pub(super) fn interrupt_cleanups(&mut self) {
         self.cleanups.running_count = 0;
         self.cleanups.delayed_retries.clear();

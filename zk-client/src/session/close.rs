@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use zk_proto::{OpCode, Request};
 
-use super::link::{PendingRequest, RequestOrigin, take_xid};
+use super::connection::{PendingRequest, RequestOrigin, take_xid};
 use super::request::write_request;
 use super::{ConnectionPhase, Session, SessionAction};
 use crate::error::{Error, ErrorKind, Outcome};
@@ -40,12 +40,12 @@ impl<T> Session<T> {
     }
 
     /// Returns the bytes that close the session, for a caller that cannot continue. They begin with
-    /// the unwritten output, which may be the rest of a frame. Returns `None` if there is no link,
-    /// or if the client is detaching.
+    /// the unwritten output, which may be the rest of a frame. Returns `None` if there is no
+    /// connection, or if the client is detaching.
     pub(crate) fn take_closing_output(&mut self) -> Option<BytesMut> {
         let closing = self.closing.as_ref();
-        let is_linked = matches!(self.phase, ConnectionPhase::Established(_));
-        if !is_linked || closing.is_some_and(|closing| closing.detach) {
+        let is_connected = matches!(self.phase, ConnectionPhase::Established(_));
+        if !is_connected || closing.is_some_and(|closing| closing.detach) {
             return None;
         }
         if closing.is_none_or(|closing| !closing.is_close_sent) {
@@ -76,9 +76,9 @@ impl<T> Session<T> {
         }
         let late = closing.deadline <= now;
         let (detach, is_close_sent) = (closing.detach, closing.is_close_sent);
-        let linked = matches!(self.phase, ConnectionPhase::Established(_));
+        let connected = matches!(self.phase, ConnectionPhase::Established(_));
         if is_close_sent {
-            if late || !linked {
+            if late || !connected {
                 self.stop_client(SessionEnd::Closed, false);
             }
         } else if !late && self.is_draining(detach) {
@@ -91,7 +91,7 @@ impl<T> Session<T> {
             self.stop_client(SessionEnd::Closed, false);
         } else if detach {
             self.stop_client(SessionEnd::Detached, false);
-        } else if linked {
+        } else if connected {
             if let Some(closing) = &mut self.closing {
                 closing.is_close_sent = true;
                 closing.deadline = closing
@@ -126,7 +126,7 @@ impl<T> Session<T> {
             .count()
     }
 
-    /// Ends the session and drops its link. The client then opens another session.
+    /// Ends the session and drops its connection. The client then opens another session.
     pub(super) fn end_session(&mut self, now: Duration, end: SessionEnd) {
         match self.phase {
             ConnectionPhase::Handshake { .. } | ConnectionPhase::Established(_) => {
@@ -193,8 +193,8 @@ impl<T> Session<T> {
             SessionEnd::AuthFailed => ErrorKind::AuthFailed,
             _ => ErrorKind::Closed,
         };
-        if let ConnectionPhase::Established(link) = phase {
-            for mut entry in link.into_requests() {
+        if let ConnectionPhase::Established(connection) = phase {
+            for mut entry in connection.into_requests() {
                 let outcome = entry.outcome_without_reply();
                 self.fail_request(&mut entry, kind.clone(), outcome);
             }

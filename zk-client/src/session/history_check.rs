@@ -192,8 +192,8 @@ impl<T> Session<T> {
     /// Ends the session and starts again without the state that came from the lost history.
     fn on_history_lost(&mut self, now: Duration, newest: Zxid) {
         let seen = std::mem::replace(&mut self.seen_history.last_zxid, newest);
-        // The server restores one-shot watches relative to this transaction. With zero, it sends an
-        // event for each watch whose znode exists, so that the watcher reads the znode again.
+        // The server registers one-shot watches relative to this transaction. With zero, it sends
+        // an event for each watch whose znode exists, so that the watcher reads the znode again.
         self.seen_history.notified_zxid = Zxid::ZERO;
         self.seen_history.is_loss_unreported = true;
         self.abandoned_session = None;

@@ -35,8 +35,8 @@ impl<T> Identities<T> {
     }
 
     /// Stores an identity and returns its id. If the same identity is already stored, this reuses
-    /// it, so that later links prove it only once. An identity whose caller still waits for the
-    /// result is not reused, because it can have only one waiter.
+    /// it, so that later connections prove it only once. An identity whose caller still waits for
+    /// the result is not reused, because it can have only one waiter.
     pub(super) fn add(&mut self, scheme: String, auth: Bytes, waiter: Option<T>) -> u64 {
         let request = Request::Auth(Auth {
             kind: 0,

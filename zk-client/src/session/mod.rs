@@ -4,7 +4,7 @@
 //! same actions.
 //!
 //! This module knows the protocol of the client port. It decides when to connect, in which order to
-//! send requests, which watches to restore, which znodes to delete, and when a session has ended.
+//! send requests, which watches to resend, which znodes to delete, and when a session has ended.
 //! It does not know sockets, clocks, host names, or how callers wait for results.
 //!
 //! ```text
@@ -21,9 +21,10 @@
 //! `ClosingAbandonedSession` follows `Handshake` and closes a session that the client has given up:
 //! see `abandoned_session.rs`.
 //!
-//! A *link* is a connection on which the server has accepted the session. A session can use many
-//! links, one after the other. On each link, the client first sends its identities, then restores
-//! its watches, and then sends the requests in the order in which they were submitted.
+//! A connection is *established* when the server has accepted the session on it. A session can use
+//! many connections, one after the other. On each connection, the client first sends its
+//! identities, then resends its watches, and then sends the requests in the order in which they
+//! were submitted.
 //!
 //! If a session ends, the client opens another one. The *generation* of a session is its number
 //! within the client, starting with 1. Requests and watchers that belong to one session are
@@ -33,10 +34,10 @@ mod abandoned_session;
 mod backoff;
 mod cleanup;
 mod close;
+mod connection;
 mod create_attempt;
 mod history_check;
 mod identities;
-mod link;
 mod refusal;
 mod request;
 #[cfg(test)]
@@ -66,10 +67,10 @@ use backoff::ReconnectBackoff;
 use cleanup::CleanupQueue;
 pub(crate) use cleanup::CleanupTarget;
 use close::CloseProgress;
+use connection::{EstablishedConnection, PendingRequest, RequestOrigin};
 pub(crate) use create_attempt::CreateAttempt;
 use history_check::{HandshakeRefusals, HistoryCheck};
 use identities::Identities;
-use link::{PendingRequest, RequestOrigin, SessionLink};
 use request::is_repeatable;
 #[cfg(feature = "sasl")]
 pub(crate) use request::write_request;
@@ -104,7 +105,7 @@ pub(crate) struct SessionConfig {
     pub(crate) backoff_max: Duration,
     /// The seed of the random part of each wait.
     pub(crate) seed: u64,
-    /// The identities to prove on every link.
+    /// The identities to prove on every connection.
     pub(crate) auths: Vec<(String, Bytes)>,
     /// The session to resume, instead of opening a new one. If the servers no longer have this
     /// session, the client stops.
@@ -229,7 +230,7 @@ pub(crate) struct Session<T> {
     /// Why the previous session has ended.
     last_session_end: SessionEnd,
     seen_history: SeenHistory,
-    /// Requests that wait for the next link.
+    /// Requests that wait for the next connection.
     unsent_requests: VecDeque<PendingRequest<T>>,
     /// Which watchers there are, and which watches the server keeps for them.
     watches: WatcherTable,
@@ -246,7 +247,7 @@ pub(crate) struct Session<T> {
     /// How often the holder of a lease has left a silent server since the leader last answered
     /// promptly.
     lease_failovers: u32,
-    /// How many attempts to connect have reached their time limit since the last link began.
+    /// How many attempts to connect have reached their time limit since the last connection began.
     timed_out_attempts: u32,
     /// Set when the caller has closed or detached the client.
     closing: Option<CloseProgress>,
@@ -306,7 +307,7 @@ enum ConnectionPhase<T> {
     Handshake { sent: Duration, deadline: Duration },
     CheckingHistory(HistoryCheck),
     ClosingAbandonedSession { xid: Xid, deadline: Duration },
-    Established(SessionLink<T>),
+    Established(EstablishedConnection<T>),
     Stopped,
 }
 
@@ -409,16 +410,19 @@ impl<T> Session<T> {
         time_limit
     }
 
-    /// Whether there is a link on which the server has accepted all identities.
+    /// Whether there is a connection on which the server has accepted all identities.
     pub(crate) fn is_ready(&self) -> bool {
-        matches!(&self.phase, ConnectionPhase::Established(link) if link.is_authenticated())
+        match &self.phase {
+            ConnectionPhase::Established(connection) => connection.is_authenticated(),
+            _ => false,
+        }
     }
 
     /// The total cost of requests whose time limit has passed but which have no reply yet. They
     /// occupy the connection until the server replies or the connection is lost.
     pub(crate) fn timed_out_request_cost(&self) -> usize {
         match &self.phase {
-            ConnectionPhase::Established(link) => link.timed_out_cost,
+            ConnectionPhase::Established(connection) => connection.timed_out_cost,
             _ => 0,
         }
     }
@@ -428,8 +432,8 @@ impl<T> Session<T> {
         matches!(self.phase, ConnectionPhase::Stopped)
     }
 
-    /// Submits a request. The client sends it at once if it has a link, and otherwise on the next
-    /// link.
+    /// Submits a request. The client sends it at once if it has a connection, and otherwise on the
+    /// next connection.
     pub(crate) fn submit(&mut self, now: Duration, submission: SubmittedRequest<T>) {
         let SubmittedRequest {
             token,
@@ -474,8 +478,8 @@ impl<T> Session<T> {
         self.send_or_queue(now, entry);
     }
 
-    /// Adds an identity and proves it on this link and on all later ones. The token gets its result
-    /// when a server has accepted or rejected the identity.
+    /// Adds an identity and proves it on this connection and on all later ones. The token gets its
+    /// result when a server has accepted or rejected the identity.
     pub(crate) fn add_auth(&mut self, now: Duration, scheme: String, auth: Bytes, token: T) {
         if self.closing.is_some() || self.is_stopped() {
             let error = Error::not_applied(OpCode::AUTH, None, ErrorKind::Closed);
@@ -597,7 +601,7 @@ impl<T> Session<T> {
     }
 
     /// Processes the server's reply to the handshake. If the session was accepted, this creates the
-    /// link and sends everything that waits for it.
+    /// connection and sends everything that waits for it.
     fn on_handshake(&mut self, now: Duration, sent: Duration, deadline: Duration, frame: &Bytes) {
         let Ok(response) = ConnectResponse::decode(&mut Reader::new(frame)) else {
             return self.on_protocol_violation(now);
@@ -681,11 +685,12 @@ impl<T> Session<T> {
         }
         self.refusals.reset();
         self.timed_out_attempts = 0;
-        self.phase = ConnectionPhase::Established(SessionLink::new(now, response.has_extensions));
+        self.phase =
+            ConnectionPhase::Established(EstablishedConnection::new(now, response.has_extensions));
         self.set_state(State::Connected { read_only });
         self.send_auths(now);
         self.record_acceptance();
-        self.restore_watches(now, cause);
+        self.resend_watches(now, cause);
         self.send_queued_requests(now);
         self.start_cleanups(now);
     }
@@ -710,7 +715,7 @@ fn to_protocol_ms(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// Whether the client may repeat unanswered requests on the next link.
+/// Whether the client may repeat unanswered requests on the next connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ResendPolicy {
     Allowed,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use zk_proto::{ErrorCode, Xid};
 
-use super::link::SEND_TRIES_MAX;
+use super::connection::SEND_TRIES_MAX;
 use super::unsupported_ops::UnsupportedOpAction;
 use super::{ConnectionPhase, Session, SessionAction};
 use crate::error::ErrorKind;
@@ -21,7 +21,7 @@ use crate::state::SessionEnd;
 const FIRST_REFUSALS_PER_SERVER_MAX: u32 = 2;
 
 impl<T> Session<T> {
-    /// Replaces the identities of a scheme, from the next link on.
+    /// Replaces the identities of a scheme, from the next connection on.
     pub(crate) fn replace_identity(&mut self, scheme: String, auth: Bytes) {
         self.identities.replace(scheme, auth);
     }
@@ -51,8 +51,8 @@ impl<T> Session<T> {
     /// applied the request, so the client sends it to the next server.
     pub(super) fn on_authentication_required(&mut self, now: Duration, xid: Xid) {
         let code = ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH;
-        if let ConnectionPhase::Established(link) = &mut self.phase
-            && let Some((_, entry)) = link.find_by_xid(xid)
+        if let ConnectionPhase::Established(connection) = &mut self.phase
+            && let Some((_, entry)) = connection.find_by_xid(xid)
             && entry.has_caller()
         {
             entry.tries += 1;

@@ -15,8 +15,8 @@
 
 use std::time::Duration;
 
+use super::connection::PendingRequest;
 use super::history_check::HistoryCheck;
-use super::link::PendingRequest;
 use super::{ConnectionPhase, ResendPolicy, Session, SessionAction};
 use crate::error::{ErrorKind, Outcome};
 use crate::state::{SessionEnd, State};
@@ -34,13 +34,13 @@ const SHORT_ATTEMPTS: u32 = 3;
 /// between. Then all servers seem to be slow, and a client that kept moving would get no reply.
 const LEASE_FAILOVERS_MAX: u32 = 2;
 
-/// The client gives up a link after receiving nothing for this long.
+/// The client gives up a connection after receiving nothing for this long.
 fn read_timeout(timeout: Duration) -> Duration {
     timeout * 2 / 3
 }
 
-/// The holder of a lease gives up a link if a server owes a reply and is silent for this long. Its
-/// validity would end with the [`read_timeout`], before it could reach another server.
+/// The holder of a lease gives up a connection if a server owes a reply and is silent for this
+/// long. Its validity would end with the [`read_timeout`], before it could reach another server.
 fn lease_reply_timeout(timeout: Duration) -> Duration {
     timeout / 4
 }
@@ -91,12 +91,12 @@ impl<T> Session<T> {
             | ConnectionPhase::Handshake { deadline, .. }
             | ConnectionPhase::ClosingAbandonedSession { deadline, .. }
             | ConnectionPhase::CheckingHistory(HistoryCheck { deadline, .. }) => *deadline,
-            ConnectionPhase::Established(link) => {
-                let timeout = self.link_timeout();
-                let ping = link.last_sent + ping_interval(timeout);
+            ConnectionPhase::Established(connection) => {
+                let timeout = self.failover_timeout();
+                let ping = connection.last_sent + ping_interval(timeout);
                 let renewal = self.next_renewal_at().unwrap_or(ping);
                 ping.min(renewal)
-                    .min(link.last_received + read_timeout(timeout))
+                    .min(connection.last_received + read_timeout(timeout))
             }
         };
         let deadlines = [
@@ -140,16 +140,16 @@ impl<T> Session<T> {
                 self.actions.push_back(SessionAction::Disconnect);
                 self.end_history_check(now);
             }
-            ConnectionPhase::Established(link) => {
-                let timeout = self.link_timeout();
-                if link.last_received + read_timeout(timeout) <= now {
+            ConnectionPhase::Established(connection) => {
+                let timeout = self.failover_timeout();
+                if connection.last_received + read_timeout(timeout) <= now {
                     self.drop_connection(now);
                 } else if self.lease_failover_at().is_some_and(|at| at <= now) {
                     self.lease_failovers += 1;
                     self.drop_connection(now);
                 } else if self.next_renewal_at().is_some_and(|renewal| renewal <= now) {
                     self.send_validity_renewal(now);
-                } else if link.last_sent + ping_interval(timeout) <= now {
+                } else if connection.last_sent + ping_interval(timeout) <= now {
                     self.send_ping(now);
                 }
             }
@@ -184,26 +184,28 @@ impl<T> Session<T> {
     /// When the client must contact the leader again to extend the validity of the session. `None`
     /// without a lease.
     fn next_renewal_at(&self) -> Option<Duration> {
-        let (ConnectionPhase::Established(link), Some(open)) = (&self.phase, &self.open_session)
+        let (ConnectionPhase::Established(connection), Some(open)) =
+            (&self.phase, &self.open_session)
         else {
             return None;
         };
-        (open.leases > 0).then(|| link.last_renewal_sent + renewal_interval(open.timeout))
+        (open.leases > 0).then(|| connection.last_renewal_sent + renewal_interval(open.timeout))
     }
 
-    /// When the holder of a lease leaves a silent server for another one. A new link or a write can
-    /// leave less validity than regular renewals do. The client then leaves earlier, unless the
-    /// leader is known to be slow.
+    /// When the holder of a lease leaves a silent server for another one. A new connection or a
+    /// write can leave less validity than regular renewals do. The client then leaves earlier,
+    /// unless the leader is known to be slow.
     fn lease_failover_at(&self) -> Option<Duration> {
-        let (ConnectionPhase::Established(link), Some(open)) = (&self.phase, &self.open_session)
+        let (ConnectionPhase::Established(connection), Some(open)) =
+            (&self.phase, &self.open_session)
         else {
             return None;
         };
         if open.leases == 0 || self.lease_failovers >= LEASE_FAILOVERS_MAX {
             return None;
         }
-        let silent_since = link.silent_since()?;
-        let wait_min = lease_reply_timeout_min(open.timeout).max(link.leader_round_trip * 2);
+        let silent_since = connection.silent_since()?;
+        let wait_min = lease_reply_timeout_min(open.timeout).max(connection.leader_round_trip * 2);
         let validity = open.validity.valid_until().saturating_sub(silent_since);
         let wait = validity.saturating_sub(failover_reserve(open.timeout));
         Some(silent_since + wait.max(wait_min).min(lease_reply_timeout(open.timeout)))
@@ -230,16 +232,17 @@ impl<T> Session<T> {
             .map_or(self.config.timeout, |open| open.timeout)
     }
 
-    /// The time within which the client must notice a lost link and resume the session on another
-    /// server. This is the disconnect timeout if there is one, and otherwise the session timeout.
-    fn link_timeout(&self) -> Duration {
+    /// The time within which the client must notice a lost connection and resume the session on
+    /// another server. This is the disconnect timeout if there is one, and otherwise the session
+    /// timeout.
+    fn failover_timeout(&self) -> Duration {
         let open = self.open_session.as_ref();
         let disconnect = open.and_then(|open| open.validity.disconnect_timeout());
         disconnect.map_or(self.timeout(), |timeout| timeout.min(self.timeout()))
     }
 
-    /// When the client regards its session as expired. While there is a link, its read timeout ends
-    /// earlier.
+    /// When the client regards its session as expired. While there is a connection, its read
+    /// timeout ends earlier.
     fn local_expiry_at(&self) -> Option<Duration> {
         let open = self.open_session.as_ref()?;
         Some(open.last_answered_sent_at + local_expiry_timeout(open.timeout))
@@ -270,7 +273,7 @@ impl<T> Session<T> {
     ///
     /// While a lease is valid, an attempt takes at most a third of the remaining validity.
     pub(super) fn connect_timeout(&self, now: Duration) -> Duration {
-        let timeout = self.link_timeout();
+        let timeout = self.failover_timeout();
         let mut first = read_timeout(timeout) / self.assumed_server_count();
         if self.open_session.is_some() {
             first = first.min(resume_timeout(timeout));
@@ -285,23 +288,23 @@ impl<T> Session<T> {
         limit.max(CONNECT_TIMEOUT_MIN)
     }
 
-    /// Counts a lost link or a failed attempt, and returns the wait before the next attempt.
+    /// Counts a lost connection or a failed attempt, and returns the wait before the next attempt.
     ///
-    /// Earlier failures are forgotten only if the link has lasted longer than the wait before it. A
-    /// single answer is not enough. A server may answer at first and then always close the
+    /// Earlier failures are forgotten only if the connection has lasted longer than the wait before
+    /// it. A single answer is not enough. A server may answer at first and then always close the
     /// connection because of one request or the watches. The client would otherwise reconnect to it
     /// without any wait.
     pub(super) fn next_reconnect_wait(&mut self, now: Duration) -> Duration {
         let (min, mut max) = (self.config.backoff_min, self.config.backoff_max);
-        if let ConnectionPhase::Established(link) = &self.phase
-            && link.stable_duration() >= self.backoff.last_wait().max(min)
+        if let ConnectionPhase::Established(connection) = &self.phase
+            && connection.stable_duration() >= self.backoff.last_wait().max(min)
         {
             self.backoff.reset();
         }
         // Do not wait so long that a lease or a session ends which the client could still keep.
         if self.open_session.is_some() {
             let left = self.lease_time_left(now).unwrap_or(Duration::MAX);
-            max = max.min((left.min(self.link_timeout()) / 8).max(min));
+            max = max.min((left.min(self.failover_timeout()) / 8).max(min));
         }
         self.backoff.count_failure(self.address_count(), min, max)
     }
@@ -325,10 +328,13 @@ impl<T> Session<T> {
             }
         }
         let mut late = Vec::new();
-        if let ConnectionPhase::Established(link) = &mut self.phase {
-            let entries = link.requests_mut().filter(|entry| due(entry.deadline));
+        if let ConnectionPhase::Established(connection) = &mut self.phase {
+            let entries = connection
+                .requests_mut()
+                .filter(|entry| due(entry.deadline));
             late.extend(entries.map(PendingRequest::detach_caller));
-            link.timed_out_cost += late.iter().map(|entry| entry.cost as usize).sum::<usize>();
+            connection.timed_out_cost +=
+                late.iter().map(|entry| entry.cost as usize).sum::<usize>();
         }
         for mut entry in late {
             let outcome = entry.outcome_without_reply();

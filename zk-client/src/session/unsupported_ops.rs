@@ -22,12 +22,13 @@ use std::time::Duration;
 
 use zk_proto::{CreateMode, MultiOp, OpCode, Request, Response, Stat, Xid, Zxid};
 
-use super::link::{PendingRequest, SessionLink};
+use super::connection::{EstablishedConnection, PendingRequest};
 use super::request::is_repeatable;
 use super::{ANY_VERSION, ConnectionPhase, Session};
 use crate::error::ErrorKind;
 
-/// How the client treats a request that the server has certainly not applied, when the link ends.
+/// How the client treats a request that the server has certainly not applied, when the connection
+/// ends.
 #[derive(Debug)]
 pub(super) enum UnsupportedOpAction {
     Resend,
@@ -35,15 +36,15 @@ pub(super) enum UnsupportedOpAction {
 }
 
 impl<T> Session<T> {
-    /// Handles the reply UNIMPLEMENTED. Returns `true` if the session has dropped the link, which
-    /// fails or repeats the request. Otherwise the caller processes the reply like any other.
+    /// Handles the reply UNIMPLEMENTED. Returns `true` if the session has dropped the connection,
+    /// which fails or repeats the request. Otherwise the caller processes the reply like any other.
     pub(super) fn on_unimplemented(&mut self, now: Duration, xid: Xid) -> bool {
-        let (ConnectionPhase::Established(link), Some(open)) =
+        let (ConnectionPhase::Established(connection), Some(open)) =
             (&mut self.phase, &mut self.open_session)
         else {
             return false;
         };
-        let Some((place, entry)) = link.find_by_xid(xid) else {
+        let Some((place, entry)) = connection.find_by_xid(xid) else {
             return false;
         };
         let (op, has_fallback) = (entry.request.op(), has_fallback(&entry.request));
@@ -51,14 +52,14 @@ impl<T> Session<T> {
             open.unsupported_ops.insert(op);
         }
         if has_fallback && op == OpCode::CREATE2 {
-            mark_create2_refused(link);
+            mark_create2_refused(connection);
         } else if place > 0 {
             entry.if_unsupported = Some(UnsupportedOpAction::Fail(ErrorKind::Unimplemented));
         } else {
             return false;
         }
-        // The link is useless. Either this reply has overtaken earlier replies, or a create must
-        // be repeated ahead of requests that the client has already sent.
+        // The connection is useless. Either this reply has overtaken earlier replies, or a create
+        // must be repeated ahead of requests that the client has already sent.
         self.drop_connection(now);
         true
     }
@@ -66,8 +67,10 @@ impl<T> Session<T> {
     /// Replaces a create2 with a create if the server lacks create2. Returns `false` if the server
     /// lacks the operation and there is no replacement, so the request must fail.
     pub(super) fn downgrade_unsupported_op(&self, entry: &mut PendingRequest<T>) -> bool {
-        let has_extensions =
-            matches!(&self.phase, ConnectionPhase::Established(link) if link.has_extensions);
+        let has_extensions = match &self.phase {
+            ConnectionPhase::Established(connection) => connection.has_extensions,
+            _ => false,
+        };
         if !has_extensions && entry.request.is_extension() {
             let path = entry.request.path().unwrap_or_default().to_owned();
             entry.request = match entry.request {
@@ -124,9 +127,9 @@ impl<T> Session<T> {
 }
 
 /// Marks each create2 in flight as refused, because the server can apply none of them.
-fn mark_create2_refused<T>(link: &mut SessionLink<T>) {
+fn mark_create2_refused<T>(connection: &mut EstablishedConnection<T>) {
     let mut has_later_write = false;
-    for entry in link.requests_mut().rev() {
+    for entry in connection.requests_mut().rev() {
         if entry.request.op() != OpCode::CREATE2 {
             has_later_write |= !is_repeatable(&entry.request);
         } else if has_later_write || !entry.has_caller() {

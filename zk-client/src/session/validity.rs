@@ -32,7 +32,7 @@ fn round_trip_sample_interval(timeout: Duration) -> Duration {
 /// Which server has answered a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReplySource {
-    /// The server of the link, which may not have contacted the leader.
+    /// The server of the connection, which may not have contacted the leader.
     Server,
     Leader,
 }
@@ -47,8 +47,8 @@ pub(super) struct RoundTrip {
 /// The time until which the servers keep a session, as far as the client knows.
 #[derive(Debug)]
 pub(super) struct SessionValidity {
-    /// Answered requests on this link, in order. The first one is the newest of which the leader
-    /// certainly knows.
+    /// Answered requests on this connection, in order. The first one is the newest of which the
+    /// leader certainly knows.
     round_trips: VecDeque<RoundTrip>,
     /// The leader does not expire the session before this time.
     valid_until: Duration,

@@ -73,7 +73,7 @@ struct Watcher {
     path: String,
     watch_kind: WatchKind,
     status: WatchStatus,
-    /// The kind of watch on which the request relies, if it was sent on the present link.
+    /// The kind of watch on which the request relies, if it was sent on the present connection.
     merged_kind: Option<WatchKind>,
     /// The generation of the session with which the watcher ends.
     pinned_generation: Option<u64>,
@@ -300,7 +300,7 @@ impl WatcherTable {
         Some(Request::RemoveWatches { path, kind })
     }
 
-    /// The persistent watchers, which have missed all events while there was no link.
+    /// The persistent watchers, which have missed all events while there was no connection.
     pub(super) fn persistent_watchers(&self) -> Vec<WatcherId> {
         self.confirmed_watchers()
             .filter(|(_, watcher)| watcher.watch_kind.is_persistent())
@@ -316,8 +316,8 @@ impl WatcherTable {
             .map(|(id, watcher)| (*id, watcher))
     }
 
-    /// Returns the requests that restore all watches on a new link. Each contains paths of at most
-    /// `bytes_max` bytes, or a single path.
+    /// Returns the requests that resend all watches on a new connection. Each contains paths of at
+    /// most `bytes_max` bytes, or a single path.
     pub(super) fn set_watches_requests(
         &mut self,
         relative_zxid: Zxid,
@@ -345,7 +345,7 @@ impl WatcherTable {
         let mut chunks = Vec::new();
         let mut chunk = empty();
         let mut bytes = 0;
-        for (list, path) in self.watches_to_restore() {
+        for (list, path) in self.watches_to_resend() {
             let path_bytes = path.len() + 4;
             if bytes > 0 && bytes + path_bytes > bytes_max {
                 chunks.push(std::mem::replace(&mut chunk, empty()));
@@ -371,7 +371,7 @@ impl WatcherTable {
     }
 
     /// Every watch that the server must have, without duplicates.
-    fn watches_to_restore(&self) -> BTreeSet<(SetWatchesList, &str)> {
+    fn watches_to_resend(&self) -> BTreeSet<(SetWatchesList, &str)> {
         self.confirmed_watchers()
             .map(|(_, watcher)| {
                 let list = match (watcher.watch_kind, watcher.status) {
@@ -530,7 +530,7 @@ mod tests {
     }
 
     #[test]
-    fn watches_are_restored_in_bounded_chunks() {
+    fn watches_are_resent_in_bounded_chunks() {
         let mut watches = WatcherTable::default();
         for i in 0..1000 {
             add_confirmed_watcher(

@@ -67,7 +67,7 @@ pub(crate) fn client_builder(servers: &str) -> ClientBuilder {
         .connector(FakeConnector { buffer_bytes })
 }
 
-/// Starts a server, and returns it with a client and the client's first link.
+/// Starts a server, and returns it with a client and the client's first connection.
 pub(crate) async fn connect() -> (FakeServer, Client, FakeConnection) {
     connect_with(|builder| builder).await
 }
@@ -76,11 +76,11 @@ pub(crate) async fn connect_with(
     configure: impl FnOnce(ClientBuilder) -> ClientBuilder,
 ) -> (FakeServer, Client, FakeConnection) {
     let fake = FakeServer::start();
-    let (client, link) = tokio::join!(
+    let (client, connection) = tokio::join!(
         configure(fake.client_builder()).connect(),
         fake.accept(FIRST_SESSION_ID)
     );
-    (fake, client.unwrap(), link)
+    (fake, client.unwrap(), connection)
 }
 
 pub(crate) struct FakeServer {
@@ -111,21 +111,24 @@ impl FakeServer {
     pub(crate) async fn read_handshake(&self) -> (FakeConnection, ConnectRequest) {
         let mut accept_queue = self.accept_queue.lock().await;
         let stream = with_hang_timeout(accept_queue.recv()).await.unwrap();
-        let mut link = FakeConnection {
+        let mut connection = FakeConnection {
             stream,
             input: BytesMut::new(),
             zxid: 100,
         };
-        let frame = link.read_frame().await.expect("a handshake comes first");
+        let frame = connection
+            .read_frame()
+            .await
+            .expect("a handshake comes first");
         let request = ConnectRequest::decode(&mut Reader::new(&frame)).unwrap();
-        (link, request)
+        (connection, request)
     }
 
     /// Accepts a connection and opens or resumes a session.
     pub(crate) async fn accept(&self, session: i64) -> FakeConnection {
-        let (mut link, _) = self.read_handshake().await;
-        link.grant_session(session).await;
-        link
+        let (mut connection, _) = self.read_handshake().await;
+        connection.grant_session(session).await;
+        connection
     }
 }
 

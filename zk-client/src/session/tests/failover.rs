@@ -26,7 +26,7 @@ struct LeaseHolder {
 }
 
 impl LeaseHolder {
-    /// Returns a holder whose link has worked for the time `age`.
+    /// Returns a holder whose connection has worked for the time `age`.
     fn new(timeout: Duration, server_count: usize, age: Duration) -> Self {
         let harness = SessionHarness::new(SessionConfig {
             timeout,
@@ -93,7 +93,7 @@ impl LeaseHolder {
     }
 }
 
-/// Whether a lease on an old link survives the failure at every moment between two renewals.
+/// Whether a lease on an old connection survives the failure at every moment between two renewals.
 fn survives(timeout_s: u64, server: impl Fn(Duration, u32) -> ServerBehavior) -> bool {
     let timeout = Duration::from_secs(timeout_s);
     [1, 3].into_iter().all(|server_count| {
@@ -104,7 +104,7 @@ fn survives(timeout_s: u64, server: impl Fn(Duration, u32) -> ServerBehavior) ->
     })
 }
 
-/// The server of the link and those of the next `silent_attempts` never answer.
+/// The server of the connection and those of the next `silent_attempts` never answer.
 fn frozen_server(silent_attempts: u32) -> impl Fn(Duration, u32) -> ServerBehavior {
     move |_, connection| match connection {
         _ if connection <= silent_attempts => Silent,
@@ -157,7 +157,7 @@ fn a_frozen_leader_of_apache_needs_thirty_seconds() {
     assert!(!survives(20, frozen_leader(ms(10_000), ms(11_000))));
 }
 
-/// A new link and a write both leave less validity than regular renewals do.
+/// A new connection and a write both leave less validity than regular renewals do.
 #[test]
 fn a_lease_survives_a_frozen_server_soon_after_a_handshake_or_a_write() {
     let timeout = ms(6000);
@@ -185,12 +185,12 @@ fn a_holder_stays_after_leaving_two_servers_in_vain() {
     let mut harness = SessionHarness::connected();
     harness.session.add_lease(1);
     let stays = [(); 3].map(|()| {
-        let linked = harness.now;
+        let connected = harness.now;
         while !harness.take_actions().iter().any(is_disconnect) {
             harness.tick_to_deadline();
         }
-        let stay = harness.now - linked;
-        harness.open_link(7);
+        let stay = harness.now - connected;
+        harness.open_connection(7);
         stay
     });
     let early = SESSION_TIMEOUT / 6 + SESSION_TIMEOUT / 4;
@@ -216,7 +216,7 @@ fn a_holder_stays_at_a_server_that_is_slow_but_answers() {
 fn the_time_limit_grows_for_a_slow_commit_before_the_session_expires() {
     for (server_count, has_lease) in [(1, true), (3, false), (3, true), (7, false), (7, true)] {
         let mut harness = SessionHarness::with_config(|config| config.server_count = server_count);
-        harness.open_link(7);
+        harness.open_connection(7);
         if has_lease {
             harness.session.add_lease(1);
         }

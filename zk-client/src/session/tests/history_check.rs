@@ -6,7 +6,7 @@ use super::*;
 /// The newest transaction that the client has seen.
 const SEEN_ZXID: i64 = 77;
 
-/// A client that has seen [`SEEN_ZXID`] and then lost its link.
+/// A client that has seen [`SEEN_ZXID`] and then lost its connection.
 fn suspended_session() -> SessionHarness {
     let mut harness = SessionHarness::connected();
     harness.submit(1, get_data_request("/a"));
@@ -76,9 +76,9 @@ fn a_lost_history_leads_to_a_new_session_and_a_gap() {
     assert_eq!(harness.take_watch_items(), [(2, Ok(gap))]);
     // With zxid zero, the server sends an event for every one-shot watch whose znode exists or was
     // deleted.
-    let restored = set_watches_requests(harness.take_requests());
-    assert_eq!(restored[0].relative_zxid, Zxid(0));
-    assert_eq!(restored[0].data, ["/once"]);
+    let resent = set_watches_requests(harness.take_requests());
+    assert_eq!(resent[0].relative_zxid, Zxid(0));
+    assert_eq!(resent[0].data, ["/once"]);
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_check_starts_soon_after_a_long_outage() {
         backoff_max,
         ..config()
     });
-    harness.open_link(7);
+    harness.open_connection(7);
     harness.submit(1, get_data_request("/a"));
     harness.reply(Xid(1), SEEN_ZXID, Ok(&data_response()));
     harness.lose_connection();
@@ -183,7 +183,7 @@ fn a_check_starts_soon_after_a_long_outage() {
 fn a_check_proves_the_identities_of_the_client() {
     let auths = vec![("digest".to_owned(), Bytes::from_static(b"u:p"))];
     let mut harness = SessionHarness::new(SessionConfig { auths, ..config() });
-    harness.open_link(7);
+    harness.open_connection(7);
     harness.take_requests();
     harness.reply(Xid::AUTH, SEEN_ZXID, Ok(&Response::Empty));
     harness.lose_connection();

@@ -69,10 +69,10 @@ impl SessionHarness {
         Self::new(config)
     }
 
-    /// Creates a session with id 7 that has a link.
+    /// Creates a session with id 7 that has a connection.
     fn connected() -> Self {
         let mut harness = Self::new(config());
-        harness.open_link(7);
+        harness.open_connection(7);
         harness.take_actions();
         harness
     }
@@ -109,15 +109,15 @@ impl SessionHarness {
     }
 
     /// Connects, and grants the session `id`.
-    fn open_link(&mut self, id: i64) {
+    fn open_connection(&mut self, id: i64) {
         self.connect();
         self.grant_session(id);
     }
 
-    /// Replaces the link with one that has the session `id`.
+    /// Replaces the connection with one that has the session `id`.
     fn reconnect(&mut self, id: i64) {
         self.lose_connection();
-        self.open_link(id);
+        self.open_connection(id);
     }
 
     fn reject_as_expired(&mut self) {
@@ -416,7 +416,7 @@ fn replies_are_assigned_to_requests_in_order() {
 fn xids_wrap_to_one_and_skip_the_reserved_numbers() {
     let mut harness = SessionHarness::new(config());
     harness.session.next_xid = i32::MAX - 1;
-    harness.open_link(7);
+    harness.open_connection(7);
     for token in 0..4 {
         harness.submit(token, get_data_request("/a"));
     }
@@ -431,7 +431,7 @@ fn xids_wrap_to_one_and_skip_the_reserved_numbers() {
 }
 
 #[test]
-fn requests_without_a_link_are_sent_in_order_on_the_next_one() {
+fn requests_without_a_connection_are_sent_in_order_on_the_next_one() {
     let mut harness = SessionHarness::new(config());
     harness.submit(1, set_data_request("/a"));
     harness.connect();
@@ -447,7 +447,7 @@ fn requests_without_a_link_are_sent_in_order_on_the_next_one() {
 }
 
 #[test]
-fn after_a_lost_link_only_reads_are_repeated() {
+fn after_a_lost_connection_only_reads_are_repeated() {
     let mut harness = SessionHarness::connected();
     harness.submit(1, get_data_request("/a"));
     harness.submit(2, set_data_request("/a"));
@@ -459,7 +459,7 @@ fn after_a_lost_link_only_reads_are_repeated() {
     assert_eq!(done.len(), 1);
     assert_eq!(done[0].0, 2);
     assert_failed(&done[0].1, &ErrorKind::ConnectionLoss, Outcome::Unknown);
-    harness.open_link(7);
+    harness.open_connection(7);
     harness.expect_requests(&[
         get_data_request("/a"),
         get_data_request("/b"),
@@ -468,7 +468,7 @@ fn after_a_lost_link_only_reads_are_repeated() {
 }
 
 #[test]
-fn a_read_fails_after_several_lost_links() {
+fn a_read_fails_after_several_lost_connections() {
     let mut harness = SessionHarness::connected();
     harness.submit(1, get_data_request("/poison"));
     let mut losses = 0;
@@ -480,13 +480,13 @@ fn a_read_fails_after_several_lost_links() {
             break done;
         }
         assert!(losses < 10);
-        harness.open_link(7);
+        harness.open_connection(7);
     };
     assert_failed(&done[0].1, &ErrorKind::ConnectionLoss, Outcome::NotApplied);
 }
 
 #[test]
-fn a_reply_out_of_order_ends_the_link_and_repeats_nothing() {
+fn a_reply_out_of_order_ends_the_connection_and_repeats_nothing() {
     let mut harness = SessionHarness::connected();
     harness.submit(1, get_data_request("/a"));
     harness.submit(2, set_data_request("/a"));
@@ -531,7 +531,7 @@ fn a_request_that_timed_out_is_not_repeated_in_the_next_session() {
     harness.tick(ms(100));
     assert_eq!(harness.take_results().len(), 1);
     harness.reply(sent[0].0, 5, Err(ErrorCode::SESSION_EXPIRED));
-    harness.open_link(8);
+    harness.open_connection(8);
     assert_eq!(harness.take_requests(), []);
 }
 
@@ -550,7 +550,7 @@ fn the_longest_duration_means_no_limit() {
     assert_eq!(harness.take_stop_reason(), SessionEnd::Closed);
 }
 
-// --- links and time ---
+// --- connections and time ---
 
 #[test]
 fn the_handshake_contains_the_newest_transaction_seen() {
@@ -565,7 +565,7 @@ fn the_handshake_contains_the_newest_transaction_seen() {
 }
 
 #[test]
-fn a_silent_link_gets_a_ping_and_is_then_given_up() {
+fn a_silent_connection_gets_a_ping_and_is_then_given_up() {
     let mut harness = SessionHarness::connected();
     assert_eq!(
         harness.session.next_deadline(),
@@ -609,7 +609,7 @@ fn validity_starts_at_the_last_request_that_the_leader_knows() {
     harness.reply(Xid(4), 3, Ok(&Response::Stat(Stat::default())));
     let known = start + ms(1000) + SESSION_TIMEOUT;
     harness.assert_valid_until(known);
-    // A lost link does not change the validity, and neither does an event.
+    // A lost connection does not change the validity, and neither does an event.
     harness.receive_event(4, EventType::NodeCreated, "/a");
     harness.tick(ms(500));
     harness.lose_connection();
@@ -678,7 +678,7 @@ fn a_lease_extends_the_validity_in_time() {
 const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 impl SessionHarness {
-    /// Creates a session with id 7 that has a link and a disconnect timeout.
+    /// Creates a session with id 7 that has a connection and a disconnect timeout.
     fn with_disconnect_timeout() -> Self {
         let mut harness = Self::with_config(|config| config.disconnect_timeout = Some(ms(1_000)));
         let disconnect = |timeout_ms, epoch| Some(DisconnectTimeout { timeout_ms, epoch });
@@ -861,7 +861,7 @@ fn a_server_that_never_confirms_the_end_of_an_old_session_does_not_prevent_the_n
 #[test]
 fn an_event_or_a_temporary_error_does_not_confirm_the_end_of_an_old_session() {
     let mut harness = locally_expired_session();
-    harness.open_link(7);
+    harness.open_connection(7);
     harness.take_actions();
     harness.cancel_disconnect_timeout();
     assert!(harness.take_actions().is_empty());
@@ -882,7 +882,7 @@ fn the_client_proves_its_identities_before_it_closes_an_old_session() {
     let mut harness = locally_expired_session();
     let (scheme, auth) = ("digest".to_owned(), Bytes::from_static(b"user:password"));
     harness.session.add_auth(harness.now, scheme, auth, 1);
-    harness.open_link(7);
+    harness.open_connection(7);
     let sent = harness.take_requests();
     let ops = sent.iter().map(|(_, request)| request.op());
     assert!(ops.eq([OpCode::AUTH, OpCode::CLOSE_SESSION]));
@@ -901,7 +901,7 @@ fn a_new_session_does_not_expire_because_of_earlier_silence() {
         harness.lose_connection();
     }
     harness.now += Duration::from_secs(600);
-    harness.open_link(7);
+    harness.open_connection(7);
     harness.take_actions();
     harness.tick(ms(1));
     assert!(harness.take_actions().is_empty());
@@ -924,7 +924,7 @@ fn a_different_session_id_means_that_the_old_session_has_expired() {
         matches!(action, SessionAction::CompleteRequest { token: 1, result: Err(error) }
             if error.kind() == ErrorKind::SessionEnded(SessionEnd::Expired))
     }));
-    // The watch was not pinned to the session, so the client restores it in the next one.
+    // The watch was not pinned to the session, so the client resends it in the next one.
     assert!(matches!(
         &harness.take_requests()[..],
         [(Xid::SET_WATCHES, Request::SetWatches(_))]
@@ -954,7 +954,7 @@ fn pinned_requests_are_not_sent_in_the_next_session() {
     harness.lose_connection();
     harness.submit_pinned(2, set_data_request("/a"));
     harness.submit(3, set_data_request("/b"));
-    harness.open_link(8);
+    harness.open_connection(8);
     // This request is submitted after the end of its session.
     harness.submit_pinned(4, set_data_request("/a"));
     harness.expect_requests(&[set_data_request("/b")]);
@@ -1026,7 +1026,7 @@ fn after_a_silent_server_there_is_time_to_try_another() {
 }
 
 #[test]
-fn an_identity_added_twice_is_proved_once_on_later_links() {
+fn an_identity_added_twice_is_proved_once_on_later_connections() {
     let mut harness = SessionHarness::connected();
     for token in [1, 2] {
         let (scheme, auth) = ("digest".to_owned(), Bytes::from_static(b"a:b"));
@@ -1043,7 +1043,7 @@ fn an_identity_added_twice_is_proved_once_on_later_links() {
 fn attempts_are_frequent_while_the_session_can_be_resumed() {
     let mut harness =
         SessionHarness::with_config(|config| config.backoff_max = SESSION_TIMEOUT * 10);
-    harness.open_link(7);
+    harness.open_connection(7);
     let connected = harness.now;
     harness.lose_connection();
     while harness.now < connected + SESSION_TIMEOUT / 2 {
@@ -1059,14 +1059,14 @@ fn the_client_waits_if_a_server_accepts_and_disconnects() {
     let mut harness = SessionHarness::new(config());
     let start = harness.now;
     for _ in 0..20 {
-        harness.open_link(7);
+        harness.open_connection(7);
         harness.lose_connection();
     }
     assert!(harness.now - start > ms(5000));
 }
 
 #[test]
-fn the_client_waits_if_links_end_after_a_single_answer() {
+fn the_client_waits_if_connections_end_after_a_single_answer() {
     let mut harness = SessionHarness::connected();
     let start = harness.now;
     for _ in 0..20 {
@@ -1089,7 +1089,7 @@ fn the_client_waits_if_a_server_rejects_the_watches() {
     harness.lose_connection();
     let start = harness.now;
     for _ in 0..20 {
-        harness.open_link(7);
+        harness.open_connection(7);
         // The time until the error must not count as stable.
         harness.tick(ms(200));
         harness.reply(Xid::SET_WATCHES, 1, Err(ErrorCode::SYSTEM_ERROR));
@@ -1111,13 +1111,13 @@ fn an_attempt_without_an_answer_is_given_up() {
 // --- identities ---
 
 #[test]
-fn every_link_starts_with_the_identities() {
+fn every_connection_starts_with_the_identities() {
     let mut harness = SessionHarness::new(config());
     harness.submit(1, get_data_request("/a"));
     let auth = ("digest".to_owned(), Bytes::from_static(b"u:p"));
     harness.session.add_auth(harness.now, auth.0, auth.1, 2);
     for _ in 0..2 {
-        harness.open_link(7);
+        harness.open_connection(7);
         let sent = harness.take_requests();
         assert!(matches!(
             &sent[..],
@@ -1160,7 +1160,7 @@ fn set_watches_requests(sent: Vec<(Xid, Request)>) -> Vec<zk_proto::SetWatches> 
 }
 
 #[test]
-fn the_next_link_restores_each_kind_of_watch() {
+fn the_next_connection_resends_each_kind_of_watch() {
     let mut harness = SessionHarness::connected();
     harness.watch_data(1, "/data", 5);
     harness.watch(
@@ -1187,7 +1187,7 @@ fn the_next_link_restores_each_kind_of_watch() {
 }
 
 #[test]
-fn many_watches_are_restored_in_frames_that_servers_accept() {
+fn many_watches_are_resent_in_frames_that_servers_accept() {
     let mut harness = SessionHarness::connected();
     for id in 0..3000 {
         harness.watch_data(id, &format!("/{id:0>99}"), 5);
@@ -1225,11 +1225,11 @@ fn a_persistent_watch_reports_the_gap_before_later_events() {
 }
 
 #[test]
-fn a_lost_event_is_restored_after_another_one_of_its_transaction() {
+fn a_lost_event_is_delivered_after_another_one_of_its_transaction() {
     let mut harness = SessionHarness::connected();
     harness.watch_data(1, "/a", 5);
     harness.watch_data(2, "/b", 5);
-    // One transaction changes both znodes. The link is lost between the two events.
+    // One transaction changes both znodes. The connection is lost between the two events.
     harness.receive_event(10, EventType::NodeDataChanged, "/a");
     harness.lose_connection();
     let handshake = harness.connect();
@@ -1241,7 +1241,7 @@ fn a_lost_event_is_restored_after_another_one_of_its_transaction() {
 }
 
 #[test]
-fn unconfirmed_watches_are_restored_from_their_old_zxid() {
+fn unconfirmed_watches_are_resent_from_their_old_zxid() {
     let mut harness = SessionHarness::connected();
     for id in 0..2000 {
         harness.watch_data(id, &format!("/{id:0>99}"), 5);
@@ -1253,7 +1253,7 @@ fn unconfirmed_watches_are_restored_from_their_old_zxid() {
     harness.reconnect(7);
     let sent = harness.take_requests();
     assert!(matches!(&sent[0].1, Request::SetWatches(chunk) if chunk.relative_zxid == Zxid(5)));
-    // After all watches were restored, they start from the server's newest transaction.
+    // After all watches were resent, they start from the server's newest transaction.
     harness.reply(Xid::SET_WATCHES, 20, Ok(&Response::Empty));
     harness.reply(Xid::SET_WATCHES, 21, Ok(&Response::Empty));
     harness.reconnect(7);
@@ -1336,7 +1336,7 @@ fn a_read_gets_its_own_watch_if_the_server_rejects_the_persistent_one() {
     harness.expect_requests(&[add_watch_request("/a"), get_data_request("/a")]);
     harness.reply(Xid(1), 5, Err(ErrorCode::THROTTLED_OP));
     harness.reply(Xid(2), 5, Ok(&data_response()));
-    harness.open_link(7);
+    harness.open_connection(7);
     let sent = set_watches_requests(harness.take_requests());
     assert_eq!(sent[0].data, ["/a"]);
     assert_eq!(sent[0].relative_zxid, Zxid(5));
@@ -1424,7 +1424,7 @@ fn take_sent_ops(harness: &mut SessionHarness) -> Vec<(Xid, OpCode, String)> {
 }
 
 #[test]
-fn a_deletion_is_repeated_after_lost_links_until_the_znode_is_gone() {
+fn a_deletion_is_repeated_after_lost_connections_until_the_znode_is_gone() {
     let mut harness = SessionHarness::connected();
     enqueue_cleanup(&mut harness, path_cleanup_target("/a"), Some(1), Some(4));
     assert_eq!(take_sent_ops(&mut harness).len(), 1);
@@ -1536,8 +1536,8 @@ fn undoing_a_create_keeps_the_znode_of_another_create() {
 #[test]
 fn undoing_a_create_without_a_reply_keeps_older_and_newer_znodes() {
     // The czxid of the znode at the path, whether a later create has made it, and the expected
-    // number of deletes. The client had all replies up to transaction 5 when the link was lost.
-    // Transaction 8 is the later create on the next link.
+    // number of deletes. The client had all replies up to transaction 5 when the connection was
+    // lost. Transaction 8 is the later create on the next connection.
     for (czxid, later, deletes) in [(5, false, 0), (6, false, 1), (8, true, 0)] {
         let mut harness = SessionHarness::connected();
         harness.submit(1, get_data_request("/a"));
@@ -1549,7 +1549,7 @@ fn undoing_a_create_without_a_reply_keeps_older_and_newer_znodes() {
         if later {
             submit_create(&mut harness, "/e", false);
         }
-        harness.open_link(7);
+        harness.open_connection(7);
         let mut sent = take_sent_ops(&mut harness);
         if later {
             let (xid, op, _) = sent.remove(0);
@@ -1625,7 +1625,7 @@ fn pinned_deletions_end_with_their_session_and_others_continue() {
         None,
         Some(2),
     );
-    harness.open_link(8);
+    harness.open_connection(8);
     let done = harness.take_results();
     assert_eq!((done.len(), done[0].0), (1, 1));
     assert_eq!(
@@ -1636,7 +1636,7 @@ fn pinned_deletions_end_with_their_session_and_others_continue() {
     assert_eq!((sent.len(), sent[0].2.as_str()), (1, "/persistent"));
 }
 
-/// The link still exists when the session has expired.
+/// The connection still exists when the session has expired.
 #[test]
 fn a_deletion_rejected_by_an_expired_session_continues_in_the_next() {
     let mut harness = SessionHarness::connected();
@@ -1644,7 +1644,7 @@ fn a_deletion_rejected_by_an_expired_session_continues_in_the_next() {
     let sent = take_sent_ops(&mut harness);
     harness.reply(sent[0].0, 5, Err(ErrorCode::SESSION_EXPIRED));
     harness.take_actions();
-    harness.open_link(8);
+    harness.open_connection(8);
     let sent = take_sent_ops(&mut harness);
     assert_eq!((sent.len(), sent[0].2.as_str()), (1, "/persistent"));
 }
@@ -1753,7 +1753,7 @@ fn closing_between_two_sessions_finishes_the_work_in_the_next() {
     harness.reject_as_expired();
     harness.session.close(harness.now, ms(5000));
     assert!(harness.take_results().is_empty());
-    harness.open_link(8);
+    harness.open_connection(8);
     let sent = take_sent_ops(&mut harness);
     harness.reply(sent[0].0, 5, Ok(&Response::Stat(Stat::default())));
     harness.reply(sent[1].0, 6, Ok(&Response::Empty));
@@ -1775,7 +1775,7 @@ fn closing_waits_until_a_resumed_old_session_is_closed() {
     assert!(harness.session.is_stopped());
     // The time limit applies here too.
     let mut harness = locally_expired_session();
-    harness.open_link(7);
+    harness.open_connection(7);
     harness.session.close(harness.now, ms(1000));
     assert!(!harness.session.is_stopped());
     harness.tick(ms(1000));
@@ -1815,7 +1815,7 @@ fn an_expired_error_ends_the_session() {
     // The read was pinned to the session, so it fails. The next session sends the write.
     let expired = ErrorKind::SessionEnded(SessionEnd::Expired);
     assert_eq!(failed.collect::<Vec<_>>(), [(2, expired)]);
-    harness.open_link(8);
+    harness.open_connection(8);
     assert_eq!(harness.take_requests(), [(Xid(3), set_data_request("/a"))]);
 }
 
@@ -1885,7 +1885,7 @@ fn any_input() -> impl Strategy<Value = RandomInput> {
     ]
 }
 
-/// Answers the oldest request on the link. The reply matches the request.
+/// Answers the oldest request on the connection. The reply matches the request.
 fn answer_oldest_request(
     harness: &mut SessionHarness,
     unanswered: &mut VecDeque<(Xid, Request)>,

@@ -18,7 +18,7 @@ fn a_running_client_outlasts_refused_logins_and_waits_between_them() {
         assert!(harness.take_results().is_empty());
     }
     assert!(harness.now > ms(100 * 400), "{:?}", harness.now);
-    harness.open_link(8);
+    harness.open_connection(8);
     harness.expect_requests(&[set_data_request("/a")]);
 }
 
@@ -61,20 +61,20 @@ fn a_refused_identity_is_proved_again_until_the_caller_replaces_it() {
     };
     let auths = vec![auth("token", "old"), auth("digest", "a:b")];
     let mut harness = SessionHarness::with_config(|config| config.auths = auths);
-    harness.open_link(7);
+    harness.open_connection(7);
     harness.reply(Xid::AUTH, 0, Ok(&Response::Empty));
     harness.reply(Xid::AUTH, 0, Ok(&Response::Empty));
     harness.lose_connection();
     for _ in 0..10 {
         harness.take_actions();
-        harness.open_link(7);
+        harness.open_connection(7);
         assert_eq!(proofs(&mut harness), ["old", "a:b"]);
         harness.reply(Xid::AUTH, 0, Err(ErrorCode::AUTH_FAILED));
         assert!(harness.take_actions().iter().any(is_disconnect));
     }
     let (scheme, proof) = auth("token", "new");
     harness.session.replace_identity(scheme, proof);
-    harness.open_link(7);
+    harness.open_connection(7);
     assert_eq!(proofs(&mut harness), ["a:b", "new"]);
 }
 
@@ -86,7 +86,7 @@ fn a_request_that_needs_a_login_goes_to_other_servers_before_it_fails() {
     for number in 1..=3 {
         harness.reply(Xid(number), 0, Err(code));
         assert!(harness.take_results().is_empty());
-        harness.open_link(7);
+        harness.open_connection(7);
         harness.expect_requests(&[set_data_request("/a")]);
     }
     harness.reply(Xid(4), 0, Err(code));

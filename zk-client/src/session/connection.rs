@@ -1,4 +1,4 @@
-//! A link to a server. It numbers and sends requests, and assigns the replies to them.
+//! A connection to a server. It numbers and sends requests, and assigns the replies to them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,9 +25,9 @@ use crate::watch::event::{GapCause, WatchEvent};
 /// itself may be the reason why each connection is lost.
 pub(super) const SEND_TRIES_MAX: u32 = 4;
 
-/// The state of the present link.
+/// The state of the present connection.
 #[derive(Debug)]
-pub(super) struct SessionLink<T> {
+pub(super) struct EstablishedConnection<T> {
     /// Whether the server has granted the extensions.
     pub(super) has_extensions: bool,
     in_flight: VecDeque<InFlightRequest<T>>,
@@ -37,8 +37,8 @@ pub(super) struct SessionLink<T> {
     auths_in_flight: VecDeque<(u64, Duration)>,
     /// Number of setWatches requests that have no reply yet.
     set_watches_in_flight: usize,
-    /// When the server confirmed the last restored watches.
-    watches_restored_at: Duration,
+    /// When the server confirmed the last resent watches.
+    watches_resent_at: Duration,
     /// The total cost of requests whose time limit has passed but which have no reply yet.
     pub(super) timed_out_cost: usize,
     pub(super) last_sent: Duration,
@@ -56,7 +56,7 @@ struct InFlightRequest<T> {
     entry: PendingRequest<T>,
 }
 
-/// A request that was sent or is waiting for a link.
+/// A request that was sent or is waiting for a connection.
 #[derive(Debug)]
 pub(super) struct PendingRequest<T> {
     pub(super) origin: RequestOrigin<T>,
@@ -68,8 +68,8 @@ pub(super) struct PendingRequest<T> {
     pub(super) cost: u32,
     /// Set for a create that the caller may want to undo.
     pub(super) attempt: Option<CreateAttempt>,
-    /// Set if the server of the present link lacks the operation or requires a login, and so has
-    /// not applied the request.
+    /// Set if the server of the present connection lacks the operation or requires a login, and so
+    /// has not applied the request.
     pub(super) if_unsupported: Option<UnsupportedOpAction>,
     /// Whether the request is a create that has replaced a create2.
     pub(super) needs_stat: bool,
@@ -136,7 +136,7 @@ impl<T> PendingRequest<T> {
     }
 }
 
-impl<T> SessionLink<T> {
+impl<T> EstablishedConnection<T> {
     pub(super) fn new(now: Duration, has_extensions: bool) -> Self {
         Self {
             has_extensions,
@@ -144,7 +144,7 @@ impl<T> SessionLink<T> {
             pings_in_flight: VecDeque::new(),
             auths_in_flight: VecDeque::new(),
             set_watches_in_flight: 0,
-            watches_restored_at: now,
+            watches_resent_at: now,
             timed_out_cost: 0,
             last_sent: now,
             last_renewal_sent: now,
@@ -159,7 +159,7 @@ impl<T> SessionLink<T> {
 
     /// How long the server has answered since it confirmed all watches.
     pub(super) fn stable_duration(&self) -> Duration {
-        self.last_received.saturating_sub(self.watches_restored_at)
+        self.last_received.saturating_sub(self.watches_resent_at)
     }
 
     /// Since when the server has sent nothing, although a request waits for its reply.
@@ -198,16 +198,16 @@ pub(super) fn take_xid(next: &mut i32) -> Xid {
 }
 
 impl<T> Session<T> {
-    /// The requests in flight, and those that wait for a link.
+    /// The requests in flight, and those that wait for a connection.
     pub(super) fn unanswered_requests(&self) -> impl Iterator<Item = &PendingRequest<T>> {
-        let linked = match &self.phase {
-            ConnectionPhase::Established(link) => Some(link.requests()),
+        let connected = match &self.phase {
+            ConnectionPhase::Established(connection) => Some(connection.requests()),
             _ => None,
         };
-        linked.into_iter().flatten().chain(&self.unsent_requests)
+        connected.into_iter().flatten().chain(&self.unsent_requests)
     }
 
-    /// Sends a request if there is a link. Otherwise, the request waits for the next one.
+    /// Sends a request if there is a connection. Otherwise, the request waits for the next one.
     pub(super) fn send_or_queue(&mut self, now: Duration, entry: PendingRequest<T>) {
         if matches!(self.phase, ConnectionPhase::Established(_)) {
             self.send(now, entry);
@@ -216,13 +216,13 @@ impl<T> Session<T> {
         }
     }
 
-    /// Sends a request on the link. Drops it if there is no link.
+    /// Sends a request on the connection. Drops it if there is no connection.
     pub(super) fn send(&mut self, now: Duration, mut entry: PendingRequest<T>) {
         if !self.downgrade_unsupported_op(&mut entry) {
             let (zxid, kind) = (self.seen_history.last_zxid, ErrorKind::Unimplemented);
             return self.fail_request_at_zxid(zxid, &mut entry, kind, Outcome::NotApplied);
         }
-        let ConnectionPhase::Established(link) = &mut self.phase else {
+        let ConnectionPhase::Established(connection) = &mut self.phase else {
             return;
         };
         let xid = match entry.origin {
@@ -249,8 +249,8 @@ impl<T> Session<T> {
             let kind = ErrorKind::RequestTooLong { bytes, max };
             return self.fail_request(&mut entry, kind, Outcome::NotApplied);
         }
-        link.last_sent = now;
-        link.in_flight.push_back(InFlightRequest {
+        connection.last_sent = now;
+        connection.in_flight.push_back(InFlightRequest {
             xid,
             sent: now,
             entry,
@@ -270,18 +270,18 @@ impl<T> Session<T> {
             now,
             PendingRequest::internal(RequestOrigin::RenewValidity, Request::Sync { path }),
         );
-        if let ConnectionPhase::Established(link) = &mut self.phase {
-            link.last_renewal_sent = now;
+        if let ConnectionPhase::Established(connection) = &mut self.phase {
+            connection.last_renewal_sent = now;
         }
     }
 
     pub(super) fn send_ping(&mut self, now: Duration) {
-        let ConnectionPhase::Established(link) = &mut self.phase else {
+        let ConnectionPhase::Established(connection) = &mut self.phase else {
             return;
         };
         write_request(&mut self.output, Xid::PING, &Request::Ping);
-        link.last_sent = now;
-        link.pings_in_flight.push_back(now);
+        connection.last_sent = now;
+        connection.pings_in_flight.push_back(now);
     }
 
     pub(super) fn send_auths(&mut self, now: Duration) {
@@ -292,20 +292,20 @@ impl<T> Session<T> {
     }
 
     pub(super) fn send_auth(&mut self, now: Duration, id: u64) {
-        let ConnectionPhase::Established(link) = &mut self.phase else {
+        let ConnectionPhase::Established(connection) = &mut self.phase else {
             return;
         };
         let Some(identity) = self.identities.by_id.get(&id) else {
             return;
         };
         write_request(&mut self.output, Xid::AUTH, &identity.request);
-        link.last_sent = now;
-        link.auths_in_flight.push_back((id, now));
+        connection.last_sent = now;
+        connection.auths_in_flight.push_back((id, now));
     }
 
-    /// Restores the watches on a new link. Persistent watchers have missed events in the meantime,
-    /// so this reports a gap to them.
-    pub(super) fn restore_watches(&mut self, now: Duration, cause: GapCause) {
+    /// Resends the watches on a new connection. Persistent watchers have missed events in the
+    /// meantime, so this reports a gap to them.
+    pub(super) fn resend_watches(&mut self, now: Duration, cause: GapCause) {
         let since = self.seen_history.notified_zxid;
         for watcher in self.watches.persistent_watchers() {
             self.actions.push_back(SessionAction::NotifyWatcher {
@@ -319,8 +319,8 @@ impl<T> Session<T> {
             .watches
             .set_watches_requests(since, SET_WATCHES_BYTES_MAX)
         {
-            if let ConnectionPhase::Established(link) = &mut self.phase {
-                link.set_watches_in_flight += 1;
+            if let ConnectionPhase::Established(connection) = &mut self.phase {
+                connection.set_watches_in_flight += 1;
             }
             let request = Request::SetWatches(chunk);
             self.send(
@@ -343,8 +343,8 @@ impl<T> Session<T> {
         let Ok(header) = ReplyHeader::decode(&mut reader) else {
             return self.on_protocol_violation(now);
         };
-        if let ConnectionPhase::Established(link) = &mut self.phase {
-            link.last_received = now;
+        if let ConnectionPhase::Established(connection) = &mut self.phase {
+            connection.last_received = now;
         }
         self.seen_history.last_zxid = self.seen_history.last_zxid.max(header.zxid);
         match header.xid {
@@ -404,8 +404,8 @@ impl<T> Session<T> {
     }
 
     fn on_ping_reply(&mut self, now: Duration, zxid: Zxid) {
-        if let ConnectionPhase::Established(link) = &mut self.phase
-            && let Some(sent) = link.pings_in_flight.pop_front()
+        if let ConnectionPhase::Established(connection) = &mut self.phase
+            && let Some(sent) = connection.pings_in_flight.pop_front()
         {
             self.record_round_trip(now, sent, ReplySource::Server);
             self.advance_notified_zxid(zxid);
@@ -413,10 +413,10 @@ impl<T> Session<T> {
     }
 
     fn on_auth_reply(&mut self, now: Duration, err: ErrorCode) {
-        let ConnectionPhase::Established(link) = &mut self.phase else {
+        let ConnectionPhase::Established(connection) = &mut self.phase else {
             return;
         };
-        let Some((id, sent)) = link.auths_in_flight.pop_front() else {
+        let Some((id, sent)) = connection.auths_in_flight.pop_front() else {
             return self.on_protocol_violation(now);
         };
         self.record_round_trip(now, sent, ReplySource::Server);
@@ -449,29 +449,29 @@ impl<T> Session<T> {
         if header.err == ErrorCode::UNIMPLEMENTED && self.on_unimplemented(now, header.xid) {
             return;
         }
-        let ConnectionPhase::Established(link) = &mut self.phase else {
+        let ConnectionPhase::Established(connection) = &mut self.phase else {
             return;
         };
-        let Some(flight) = link.in_flight.pop_front() else {
+        let Some(flight) = connection.in_flight.pop_front() else {
             return self.on_protocol_violation(now);
         };
         if flight.xid != header.xid {
-            link.in_flight.push_front(flight);
+            connection.in_flight.push_front(flight);
             return self.on_protocol_violation(now);
         }
         let InFlightRequest {
             sent, mut entry, ..
         } = flight;
         if matches!(entry.origin, RequestOrigin::SetWatches) {
-            link.set_watches_in_flight -= 1;
-            link.watches_restored_at = now;
+            connection.set_watches_in_flight -= 1;
+            connection.watches_resent_at = now;
         }
         if matches!(entry.origin, RequestOrigin::User(None)) {
-            link.timed_out_cost -= entry.cost as usize;
+            connection.timed_out_cost -= entry.cost as usize;
         }
         let by = if header.err.is_ok() && is_answered_by_leader(&entry.request) {
-            link.last_renewal_sent = link.last_renewal_sent.max(sent);
-            link.leader_round_trip = now.saturating_sub(sent);
+            connection.last_renewal_sent = connection.last_renewal_sent.max(sent);
+            connection.leader_round_trip = now.saturating_sub(sent);
             self.allow_failovers_if_prompt(now.saturating_sub(sent));
             ReplySource::Leader
         } else {
@@ -497,7 +497,7 @@ impl<T> Session<T> {
                 let step = *step;
                 self.on_cleanup_reply(now, step, result);
             }
-            // Without its watches, the link is useless.
+            // Without its watches, the connection is useless.
             RequestOrigin::SetWatches if result.is_err() => self.on_protocol_violation(now),
             // The watch may have fired before the request to remove it.
             RequestOrigin::SetWatches | RequestOrigin::Unwatch => {}
@@ -536,7 +536,7 @@ impl<T> Session<T> {
                     };
                     self.push_result(token, Ok(reply));
                 }
-                // The next link sets the watch, and reports any change since this reply.
+                // The next connection sets the watch, and reports any change since this reply.
                 if entry
                     .watcher
                     .is_some_and(|id| self.watches.is_watch_missing(id))
@@ -587,11 +587,11 @@ impl<T> Session<T> {
     }
 
     /// Records that watchers have received all events up to `zxid`, because the server sends events
-    /// before the reply. This does not hold while watches are being restored: some events are still
+    /// before the reply. This does not hold while watches are being resent: some events are still
     /// missing then.
     fn advance_notified_zxid(&mut self, zxid: Zxid) {
-        if let ConnectionPhase::Established(link) = &self.phase
-            && link.set_watches_in_flight == 0
+        if let ConnectionPhase::Established(connection) = &self.phase
+            && connection.set_watches_in_flight == 0
         {
             self.seen_history.notified_zxid = self.seen_history.notified_zxid.max(zxid);
         }
@@ -639,7 +639,7 @@ impl<T> Session<T> {
         }
     }
 
-    /// Handles the loss of the connection. The client sends reads again on the next link, before
+    /// Handles the loss of the connection. The client sends reads again on the next one, before
     /// all waiting requests. Other unanswered requests fail, and their outcome is unknown.
     pub(super) fn reset_connection(&mut self, now: Duration, repeat: ResendPolicy) {
         let until = now.saturating_add(self.next_reconnect_wait(now));
@@ -653,11 +653,11 @@ impl<T> Session<T> {
         }
         self.interrupt_cleanups();
         self.set_state_disconnected();
-        let ConnectionPhase::Established(link) = phase else {
+        let ConnectionPhase::Established(connection) = phase else {
             return;
         };
         let mut again = Vec::new();
-        for mut entry in link.into_requests() {
+        for mut entry in connection.into_requests() {
             if let Some(if_unsupported) = entry.if_unsupported.take() {
                 match if_unsupported {
                     UnsupportedOpAction::Resend => again.push(entry),
