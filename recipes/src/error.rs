@@ -91,7 +91,6 @@ impl Error {
                 _,
             )
             | (_, Some(ErrorKind::SessionEnded(end))) => Some(*end),
-            (_, Some(ErrorKind::AuthFailed)) => Some(SessionEnd::AuthFailed),
             (Self::Stopped, _) | (_, Some(ErrorKind::Closed)) => Some(SessionEnd::Closed),
             _ => None,
         }

@@ -34,7 +34,9 @@ async fn connect_client(servers: String) -> Client {
     let builder = Client::builder()
         .servers(servers)
         .session_timeout(LONG_SESSION_TIMEOUT);
-    let builder = builder.backoff(Duration::from_millis(5), Duration::from_millis(50));
+    let builder = builder
+        .backoff_min(Duration::from_millis(5))
+        .backoff_max(Duration::from_millis(50));
     builder.connect().await.unwrap()
 }
 

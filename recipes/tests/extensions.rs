@@ -16,7 +16,9 @@ async fn connect(server: &TestServer, has_extensions: bool) -> (Client, FaultPro
     let builder = Client::builder()
         .servers(proxy.connect_string())
         .extensions(has_extensions);
-    let builder = builder.backoff(Duration::from_millis(1), Duration::from_millis(10));
+    let builder = builder
+        .backoff_min(Duration::from_millis(1))
+        .backoff_max(Duration::from_millis(10));
     (builder.connect().await.unwrap(), proxy)
 }
 

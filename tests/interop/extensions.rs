@@ -43,7 +43,9 @@ fn recipes_lose_nothing_while_leadership_moves_between_both_kinds_of_servers() {
     let stopped = stop.clone();
     let application = runtime.spawn(async move {
         let builder = Client::builder().session_timeout(Duration::from_secs(120));
-        let builder = builder.backoff(Duration::from_millis(20), Duration::from_millis(200));
+        let builder = builder
+            .backoff_min(Duration::from_millis(20))
+            .backoff_max(Duration::from_millis(200));
         let clients = (0..6).map(|n| {
             // Every other client stays with our servers.
             let servers = Vec::from_iter(servers.iter().step_by(1 + n % 2).cloned());

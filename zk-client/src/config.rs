@@ -15,7 +15,7 @@ use crate::session::token::SessionToken;
 ///
 /// ```
 /// use std::time::Duration;
-/// let text = r#"{"connect": "zk1,zk2/app", "session_timeout": "20s"}"#;
+/// let text = r#"{"servers": "zk1,zk2/app", "session_timeout": "20s"}"#;
 /// let config: zk_client::ClientConfig = serde_json::from_str(text)?;
 /// assert_eq!(config.session_timeout, Duration::from_secs(20));
 /// # Ok::<(), serde_json::Error>(())
@@ -26,7 +26,7 @@ use crate::session::token::SessionToken;
 pub struct ClientConfig {
     /// The servers, and optionally a path that is the root of all others; see [`ConnectString`].
     /// Default: `localhost:2181`.
-    pub connect: String,
+    pub servers: String,
     /// How long the servers keep the session without activity of the client. The servers have their
     /// own limits, and [`SessionRef::timeout`](crate::SessionRef::timeout) returns the timeout that
     /// they granted. Default: 20 s.
@@ -100,7 +100,7 @@ pub struct ClientConfig {
 impl Default for ClientConfig {
     fn default() -> Self {
         Self {
-            connect: "localhost:2181".to_owned(),
+            servers: "localhost:2181".to_owned(),
             session_timeout: Duration::from_secs(20),
             disconnect_timeout: None,
             connect_timeout: Duration::from_secs(15),

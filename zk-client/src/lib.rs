@@ -16,7 +16,7 @@
 //!
 //! | Setting | Default |
 //! |---|---|
-//! | [servers](ClientConfig::connect) | `localhost:2181` |
+//! | [servers](ClientConfig::servers) | `localhost:2181` |
 //! | [session timeout](ClientConfig::session_timeout) | 20 s; the servers may grant another one |
 //! | [time to connect](ClientConfig::connect_timeout) | 15 s |
 //! | [time for a request](ClientConfig::request_timeout) | no limit |

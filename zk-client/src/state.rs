@@ -30,9 +30,6 @@ pub enum State {
     Suspended,
     /// The client was closed or detached.
     Closed,
-    /// The servers refused the credentials, and [`connect`](crate::ClientBuilder::connect) fails.
-    /// A client that has connected once never has this state: it keeps trying.
-    AuthFailed,
 }
 
 /// Why a session has ended.
@@ -61,8 +58,6 @@ pub enum SessionEnd {
     /// restored from a backup. A [`Client`](crate::Client) continues with a new session. Data that
     /// it read before may be wrong.
     HistoryLost,
-    /// The servers refused the credentials of a client that was connecting for the first time.
-    AuthFailed,
 }
 
 impl fmt::Display for SessionEnd {
@@ -73,7 +68,6 @@ impl fmt::Display for SessionEnd {
             Self::Closed => "closed",
             Self::Detached => "detached",
             Self::HistoryLost => "the ensemble has lost data that the client had seen",
-            Self::AuthFailed => "authentication failed",
         })
     }
 }

@@ -108,7 +108,12 @@ async fn a_deleted_or_expired_key_is_replaced() {
 async fn concurrent_transactions_leave_at_most_64_keys() {
     let (server, _proxy, observer) = start().await;
     let builder = Client::builder().servers(server.address().to_string());
-    let zk = builder.in_flight(500, 1 << 20).connect().await.unwrap();
+    let zk = builder
+        .in_flight_max(500)
+        .in_flight_bytes_max(1 << 20)
+        .connect()
+        .await
+        .unwrap();
     try_join_all((0..3_000).map(|_| put_job(&zk)))
         .await
         .unwrap();

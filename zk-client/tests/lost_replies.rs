@@ -340,7 +340,8 @@ async fn a_linearizable_read_follows_a_write_if_the_server_has_no_extensions() {
 /// If there is space for only one of them, the read must not be sent first and return old data.
 #[tokio::test(start_paused = true)]
 async fn a_linearizable_read_keeps_its_order_when_requests_must_wait() {
-    let (_fake, zk, mut connection) = connect_with(|builder| builder.in_flight(1, 1 << 20)).await;
+    let (_fake, zk, mut connection) =
+        connect_with(|builder| builder.in_flight_max(1).in_flight_bytes_max(1 << 20)).await;
     let before = zk.exists("/").submit();
     let server = async {
         connection
@@ -374,7 +375,8 @@ async fn a_reply_has_its_zxid_even_if_the_znode_does_not_exist() {
 
 #[tokio::test(start_paused = true)]
 async fn at_the_request_limit_submit_fails_and_await_waits() {
-    let (_fake, zk, mut connection) = connect_with(|builder| builder.in_flight(2, 1 << 20)).await;
+    let (_fake, zk, mut connection) =
+        connect_with(|builder| builder.in_flight_max(2).in_flight_bytes_max(1 << 20)).await;
     let first = zk.get("/1").submit();
     let second = zk.get("/2").submit();
     let refused = zk.get("/3").submit().await.unwrap_err();
@@ -396,7 +398,8 @@ async fn at_the_request_limit_submit_fails_and_await_waits() {
 
 #[tokio::test(start_paused = true)]
 async fn the_length_of_unanswered_requests_is_limited() {
-    let (_fake, zk, mut connection) = connect_with(|builder| builder.in_flight(100, 1000)).await;
+    let (_fake, zk, mut connection) =
+        connect_with(|builder| builder.in_flight_max(100).in_flight_bytes_max(1000)).await;
     let half = zk.set("/a", vec![0; 500]).submit();
     let refused = zk.set("/a", vec![0; 500]).submit().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Overloaded);
@@ -419,7 +422,8 @@ async fn the_length_of_unanswered_requests_is_limited() {
 /// does not read would accumulate.
 #[tokio::test(start_paused = true)]
 async fn a_timed_out_request_counts_until_its_reply_or_a_lost_connection() {
-    let (fake, zk, mut connection) = connect_with(|builder| builder.in_flight(1, 1 << 20)).await;
+    let (fake, zk, mut connection) =
+        connect_with(|builder| builder.in_flight_max(1).in_flight_bytes_max(1 << 20)).await;
     let read = async |path| zk.get(path).timeout(Duration::from_millis(200)).await;
     let (late, (xid, _)) = tokio::join!(read("/1"), connection.expect_request(OpCode::GET_DATA));
     assert_eq!(late.unwrap_err().kind(), ErrorKind::Timeout);
@@ -443,7 +447,8 @@ async fn a_timed_out_request_counts_until_its_reply_or_a_lost_connection() {
 /// kazoo#482: waiting requests must not wait forever after the client was closed.
 #[tokio::test(start_paused = true)]
 async fn waiting_requests_fail_when_the_client_is_closed() {
-    let (_fake, zk, mut connection) = connect_with(|builder| builder.in_flight(1, 1000)).await;
+    let (_fake, zk, mut connection) =
+        connect_with(|builder| builder.in_flight_max(1).in_flight_bytes_max(1000)).await;
     let first = zk.get("/").submit();
     connection.expect_request(OpCode::GET_DATA).await;
     let waiting = (0..3).map(|_| zk.get("/").into_future());

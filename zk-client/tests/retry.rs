@@ -16,7 +16,9 @@ use crate::fake::{
 const THROTTLED: ErrorCode = ErrorCode::THROTTLED_OP;
 
 fn with_short_backoff(builder: ClientBuilder) -> ClientBuilder {
-    builder.backoff(Duration::from_millis(10), Duration::from_secs(5))
+    builder
+        .backoff_min(Duration::from_millis(10))
+        .backoff_max(Duration::from_secs(5))
 }
 
 /// Rejects `times` requests for `op`, and returns how long this took.
@@ -243,7 +245,8 @@ async fn the_longest_duration_means_no_limit() {
     let max = Duration::MAX;
     let (fake, zk, mut connection) = connect_with(|builder| {
         builder
-            .backoff(max, max)
+            .backoff_min(max)
+            .backoff_max(max)
             .connect_timeout(max)
             .request_timeout(max)
             .disconnect_timeout(max)

@@ -33,7 +33,7 @@ use crate::driver::in_flight_limit::InFlightLimit;
 use crate::driver::members::MembershipUpdate;
 use crate::driver::session_info::SessionInfo;
 use crate::driver::state_stream::StateChange;
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use crate::metrics;
 use crate::net::connect_string::HostPort;
 use crate::net::dial::{Dialer, connect, find_writable_server, lookup_timeout_error, resolve};
@@ -75,7 +75,7 @@ pub(crate) struct DriverChannels {
     pub(crate) state: watch::Receiver<State>,
     pub(crate) state_changes: broadcast::WeakSender<StateChange>,
     /// Receives one message: a session is open, or there will be none.
-    pub(crate) first_session: oneshot::Receiver<std::result::Result<(), SessionEnd>>,
+    pub(crate) first_session: oneshot::Receiver<Result<(), ErrorKind>>,
     /// The error of the last attempt to connect.
     pub(crate) last_connect_error: watch::Receiver<String>,
 }
@@ -187,7 +187,7 @@ struct Driver {
     sessions: watch::Sender<Option<Arc<SessionInfo>>>,
     state: watch::Sender<State>,
     state_changes: broadcast::Sender<StateChange>,
-    first_session: Option<oneshot::Sender<std::result::Result<(), SessionEnd>>>,
+    first_session: Option<oneshot::Sender<Result<(), ErrorKind>>>,
     last_connect_error: watch::Sender<String>,
     close_waiters: Vec<oneshot::Sender<CloseReport>>,
     detach_waiters: Vec<oneshot::Sender<Option<SessionToken>>>,
@@ -204,7 +204,7 @@ impl Drop for Driver {
             session_info.shorten_validity(self.now());
             session_info.set_end_reason(end);
         }
-        if !matches!(*self.state.borrow(), State::Closed | State::AuthFailed) {
+        if *self.state.borrow() != State::Closed {
             self.change_state(State::Closed);
         }
         for event_sender in std::mem::take(&mut self.event_senders).into_values() {
@@ -471,6 +471,9 @@ impl Driver {
                 }
                 SessionAction::StateChanged(to) => self.change_state(to),
                 SessionAction::CredentialsRefused { reason } => self.report_refusal(now, &reason),
+                SessionAction::FirstLoginFailed => {
+                    self.report_first_session(Err(ErrorKind::AuthFailed));
+                }
                 SessionAction::HandshakesRefused { last_zxid } => {
                     tracing::warn!(
                         target: "zk_client",
@@ -490,7 +493,7 @@ impl Driver {
                     );
                 }
                 SessionAction::Stopped { end, report, token } => {
-                    self.report_first_session(Err(end));
+                    self.report_first_session(Err(ErrorKind::SessionEnded(end)));
                     // The caller may have stopped waiting.
                     for result_sender in self.close_waiters.drain(..) {
                         let _ignored = result_sender.send(report);
@@ -575,7 +578,7 @@ impl Driver {
         let _ignored = result_sender.send(result.map_err(|error| error.with_server(server)));
     }
 
-    fn report_first_session(&mut self, answer: std::result::Result<(), SessionEnd>) {
+    fn report_first_session(&mut self, answer: Result<(), ErrorKind>) {
         if let Some(first_session) = self.first_session.take() {
             // The builder may have been dropped.
             let _ignored = first_session.send(answer);

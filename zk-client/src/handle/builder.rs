@@ -18,7 +18,7 @@ use crate::net::transport::Connect;
 use crate::random::RandomSource;
 use crate::session::token::SessionToken;
 
-/// Builds a [`Client`].
+/// Builds a [`Client`]. Each field of [`ClientConfig`] has a method of the same name.
 ///
 /// ```
 /// # use {std::time::Duration, zk_client::*};
@@ -67,7 +67,7 @@ impl ClientBuilder {
     /// The servers, and optionally a path that is the root of all others; see
     /// [`ConnectString`](crate::ConnectString). Default: `localhost:2181`.
     pub fn servers(mut self, servers: impl Into<String>) -> Self {
-        self.config.connect = servers.into();
+        self.config.servers = servers.into();
         self
     }
 
@@ -95,17 +95,27 @@ impl ClientBuilder {
         self
     }
 
-    /// See [`ClientConfig::backoff_min`] and [`ClientConfig::backoff_max`].
-    pub fn backoff(mut self, min: Duration, max: Duration) -> Self {
-        self.config.backoff_min = min;
-        self.config.backoff_max = max;
+    /// See [`ClientConfig::backoff_min`].
+    pub fn backoff_min(mut self, wait: Duration) -> Self {
+        self.config.backoff_min = wait;
         self
     }
 
-    /// See [`ClientConfig::in_flight_max`] and [`ClientConfig::in_flight_bytes_max`].
-    pub fn in_flight(mut self, requests_max: usize, bytes_max: usize) -> Self {
-        self.config.in_flight_max = requests_max;
-        self.config.in_flight_bytes_max = bytes_max;
+    /// See [`ClientConfig::backoff_max`].
+    pub fn backoff_max(mut self, wait: Duration) -> Self {
+        self.config.backoff_max = wait;
+        self
+    }
+
+    /// See [`ClientConfig::in_flight_max`].
+    pub fn in_flight_max(mut self, count: usize) -> Self {
+        self.config.in_flight_max = count;
+        self
+    }
+
+    /// See [`ClientConfig::in_flight_bytes_max`].
+    pub fn in_flight_bytes_max(mut self, bytes: usize) -> Self {
+        self.config.in_flight_bytes_max = bytes;
         self
     }
 
@@ -251,7 +261,7 @@ impl ClientBuilder {
         let refuse = |kind| Error::not_applied(OpCode::CREATE_SESSION, None, kind);
         let config = self.config;
         let servers = config
-            .connect
+            .servers
             .parse()
             .map_err(|error| refuse(ErrorKind::InvalidConnectString(error)))?;
         let timeout_ms_max = u128::from(i32::MAX.unsigned_abs());

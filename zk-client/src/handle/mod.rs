@@ -277,7 +277,6 @@ impl Handle {
                 _ if self.0.pinned_session.is_some() => {
                     return refuse(ErrorKind::SessionEnded(end));
                 }
-                SessionEnd::AuthFailed => return refuse(ErrorKind::AuthFailed),
                 SessionEnd::Closed | SessionEnd::Detached => return refuse(ErrorKind::Closed),
                 SessionEnd::Expired | SessionEnd::ExpiredLocally | SessionEnd::HistoryLost => {}
             }
@@ -422,10 +421,7 @@ impl Client {
         let refuse = |kind| Err(Error::not_applied(OpCode::CREATE_SESSION, None, kind));
         match tokio::time::timeout(connect_timeout, channels.first_session).await {
             Ok(Ok(Ok(()))) => Ok(client),
-            Ok(Ok(Err(end))) => refuse(match end {
-                SessionEnd::AuthFailed => ErrorKind::AuthFailed,
-                end => ErrorKind::SessionEnded(end),
-            }),
+            Ok(Ok(Err(kind))) => refuse(kind),
             Ok(Err(_)) => refuse(ErrorKind::Closed),
             Err(_) => refuse(ErrorKind::Unreachable(
                 channels.last_connect_error.borrow().to_string(),

@@ -189,22 +189,18 @@ impl<T> Session<T> {
             cleanups_left: self.cleanups.len(),
         };
         let phase = std::mem::replace(&mut self.phase, ConnectionPhase::Stopped);
-        let kind = match end {
-            SessionEnd::AuthFailed => ErrorKind::AuthFailed,
-            _ => ErrorKind::Closed,
-        };
         if let ConnectionPhase::Established(connection) = phase {
             for mut entry in connection.into_requests() {
                 let outcome = entry.outcome_without_reply();
-                self.fail_request(&mut entry, kind.clone(), outcome);
+                self.fail_request(&mut entry, ErrorKind::Closed, outcome);
             }
         }
         for mut entry in std::mem::take(&mut self.unsent_requests) {
-            self.fail_request(&mut entry, kind.clone(), Outcome::NotApplied);
+            self.fail_request(&mut entry, ErrorKind::Closed, Outcome::NotApplied);
         }
         for identity in std::mem::take(&mut self.identities.by_id).into_values() {
             if let Some(waiter) = identity.waiter {
-                let error = Error::new(OpCode::AUTH, None, kind.clone(), Outcome::Unknown);
+                let error = Error::new(OpCode::AUTH, None, ErrorKind::Closed, Outcome::Unknown);
                 self.push_result(waiter, Err(error));
             }
         }
@@ -215,10 +211,7 @@ impl<T> Session<T> {
             self.actions.push_back(SessionAction::SessionEnded { end });
         }
         self.last_session_end = end;
-        self.set_state(match end {
-            SessionEnd::AuthFailed => State::AuthFailed,
-            _ => State::Closed,
-        });
+        self.set_state(State::Closed);
         self.actions.push_back(SessionAction::Disconnect);
         let token = open.filter(|_| end == SessionEnd::Detached).map(|open| {
             SessionToken::new(

@@ -42,7 +42,8 @@ impl<T> Session<T> {
         self.first_refusals = self.first_refusals.map(|count| count + 1);
         let refusals_max = self.assumed_server_count() * FIRST_REFUSALS_PER_SERVER_MAX;
         if self.first_refusals >= Some(refusals_max) {
-            self.stop_client(SessionEnd::AuthFailed, false);
+            self.actions.push_back(SessionAction::FirstLoginFailed);
+            self.stop_client(SessionEnd::Closed, false);
         }
         self.advance_closing(now);
     }

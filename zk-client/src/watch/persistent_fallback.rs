@@ -121,7 +121,6 @@ impl NodeWatcher {
 pub(super) fn to_watch_end(error: &Error) -> Option<WatchEnd> {
     Some(WatchEnd(match error.kind() {
         ErrorKind::SessionEnded(end) => *end,
-        ErrorKind::AuthFailed => SessionEnd::AuthFailed,
         ErrorKind::Closed => SessionEnd::Closed,
         _ => return None,
     }))

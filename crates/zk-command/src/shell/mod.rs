@@ -123,7 +123,6 @@ impl Shell {
             None | Some(State::Closed) => "CLOSED",
             Some(State::Connected { read_only: true }) => "CONNECTEDREADONLY",
             Some(State::Connected { read_only: false }) => "CONNECTED",
-            Some(State::AuthFailed) => "AUTH_FAILED",
             Some(_) => "CONNECTING",
         };
         let (server, count) = (&self.options.server, self.history.len());

@@ -103,7 +103,7 @@ impl Ensemble {
     #[must_use]
     pub fn client_config(&self) -> ClientConfig {
         let mut config = self.client_config.clone();
-        config.connect = self.connect_string();
+        config.servers = self.connect_string();
         config
     }
 

@@ -44,7 +44,9 @@ fn a_new_client_stops_after_every_server_has_refused_it_twice() {
             harness.connect();
             refuse_login(&mut harness);
         }
-        assert_eq!(harness.take_stop_reason(), SessionEnd::AuthFailed);
+        let mut actions = harness.take_actions().into_iter();
+        assert!(actions.any(|action| matches!(action, SessionAction::FirstLoginFailed)));
+        assert!(harness.session.is_stopped());
     }
 }
 
