@@ -77,3 +77,21 @@ fn each_path_in_the_architecture_exists() {
         .collect();
     assert_eq!(missing, ["/metrics"], "these are no files");
 }
+
+/// Only rustdoc hides such lines. Readers of the Markdown would have to delete them.
+#[test]
+fn no_rust_example_has_a_hidden_line() {
+    let mut count = 0;
+    for document in document_paths() {
+        let text = fs::read_to_string(&document).unwrap();
+        for rest in text.split("```rust").skip(1) {
+            count += 1;
+            let (code, _) = rest.split_once("```").unwrap();
+            for line in code.lines() {
+                let first_word = line.split_whitespace().next();
+                assert_ne!(first_word, Some("#"), "{}: {line}", document.display());
+            }
+        }
+    }
+    assert!(count > 20, "found only {count} examples");
+}

@@ -17,8 +17,6 @@ mod check;
 mod disk;
 mod ensemble;
 mod golden;
-#[cfg(doctest)]
-mod guide_examples;
 mod java;
 mod kdc;
 mod load;

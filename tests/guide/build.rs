@@ -1,0 +1,107 @@
+//! Makes a module with a test of each Rust example in the guide and the READMEs.
+//!
+//! A doctest would need hidden lines to start a server. Only rustdoc hides those, and people read
+//! these pages as plain Markdown. So the first function of an example decides how the example runs:
+//!
+//! | First function | The test |
+//! |---|---|
+//! | `async fn name(zk: &Client)` | calls it with a client of a test server |
+//! | `async fn main()` | calls it, and replaces [`EXAMPLE_SERVERS`] with a test server |
+//! | `fn main()` | calls it |
+//! | a test | is that function |
+//!
+//! An example in a block of the language `rust,no_run` is only compiled.
+#![expect(clippy::disallowed_methods, reason = "writes the generated tests")]
+
+use std::error::Error;
+use std::path::Path;
+use std::{env, fs};
+
+const ROOT: &str = "../..";
+const GUIDE_FOLDER: &str = "docs/applications";
+const READMES: [&str; 4] = [
+    "README.md",
+    "crates/zk-testkit/README.md",
+    "recipes/README.md",
+    "zk-client/README.md",
+];
+/// The string literals with which whole programs name their servers.
+const EXAMPLE_SERVERS: [&str; 2] = [
+    r#""127.0.0.1:2181""#,
+    r#""127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183""#,
+];
+
+fn main() -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed={ROOT}/{GUIDE_FOLDER}");
+    let mut pages = READMES.map(String::from).to_vec();
+    for entry in fs::read_dir(Path::new(ROOT).join(GUIDE_FOLDER))? {
+        let file_name = entry?.file_name();
+        pages.push(format!("{GUIDE_FOLDER}/{}", file_name.display()));
+    }
+    pages.retain(|page| page.ends_with(".md"));
+    pages.sort();
+
+    let mut modules = String::new();
+    for page in pages {
+        println!("cargo::rerun-if-changed={ROOT}/{page}");
+        let text = fs::read_to_string(Path::new(ROOT).join(&page))?;
+        modules += &generate_modules(&page, &text);
+    }
+    fs::write(
+        Path::new(&env::var("OUT_DIR")?).join("examples.rs"),
+        modules,
+    )?;
+    Ok(())
+}
+
+/// Returns a module for each example of a page, named after the page and the line.
+fn generate_modules(page: &str, text: &str) -> String {
+    let page_name = page.to_lowercase().replace(['/', '-', '.'], "_");
+    let mut modules = String::new();
+    let mut lines = text.lines().zip(1..);
+    while let Some((line, number)) = lines.next() {
+        let Some(attributes) = line.trim().strip_prefix("```rust") else {
+            continue;
+        };
+        let code: String = lines
+            .by_ref()
+            .take_while(|(line, _)| line.trim() != "```")
+            .flat_map(|(line, _)| [line, "\n"])
+            .collect();
+        let body = match attributes {
+            ",no_run" => code,
+            _ => add_test(page, &code),
+        };
+        modules += &format!("mod {page_name}_line_{number} {{\n{body}\n}}\n");
+    }
+    modules
+}
+
+/// Returns the code of an example, followed by the test that runs it.
+fn add_test(page: &str, code: &str) -> String {
+    if code.contains("::test]") {
+        return code.to_owned();
+    }
+    let first_function = code.lines().find_map(|line| {
+        let signature = line.trim_start_matches("async ").strip_prefix("fn ")?;
+        signature.split('(').next()
+    });
+    let Some(function) = first_function else {
+        return format!("compile_error!(\"an example in {page} has no function\");");
+    };
+
+    let mut code = code.to_owned();
+    let call = if code.contains("async fn main()") {
+        code = code.replace("#[tokio::main]", "");
+        code = code.replace("fn main()", "fn main(test_server: &str)");
+        for servers in EXAMPLE_SERVERS {
+            code = code.replace(servers, "test_server");
+        }
+        "async |_, address| main(address).await".to_owned()
+    } else if function == "main" {
+        "async |_, _| main()".to_owned()
+    } else {
+        format!("async |zk, _| {function}(zk).await")
+    };
+    format!("{code}#[test] fn runs() {{ crate::run_example({page:?}, {function:?}, {call}); }}")
+}

@@ -1,0 +1,75 @@
+//! The examples of the guide and the READMEs compile as they are shown, and they work. `build.rs`
+//! generates the tests.
+
+use std::error::Error;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+use zk_client::{Client, ErrorKind};
+
+#[expect(
+    unused,
+    clippy::restriction,
+    reason = "examples omit their application"
+)]
+mod examples {
+    include!(concat!(env!("OUT_DIR"), "/examples.rs"));
+}
+
+/// The time limit for an example, even on a busy machine.
+const EXAMPLE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Runs an example with a client and the address of a server of its own. The example must return
+/// `Ok`. If it runs forever, it must have its [`Effect`].
+fn run_example<E: Into<Box<dyn Error>>>(
+    page: &str,
+    function: &str,
+    example: impl AsyncFnOnce(&Client, &str) -> Result<(), E> + 'static,
+) {
+    let effect = Effect::of_endless_example(page, function);
+    zk_testkit::run_example(async move |zk, server| {
+        let address = server.address().to_string();
+        let running = timeout(EXAMPLE_TIMEOUT, example(&zk, &address));
+        let Some(effect) = effect else {
+            return running.await?.map_err(Into::into);
+        };
+        tokio::select! {
+            result = running => {
+                result?.map_err(Into::into)?;
+                Err("the example has ended, but should run forever".into())
+            }
+            result = effect.wait(&zk) => Ok(result?),
+        }
+    });
+}
+
+/// A znode that shows that an example does its work.
+struct Effect {
+    path: &'static str,
+    /// A part of the znode's data.
+    text: &'static str,
+}
+
+impl Effect {
+    fn of_endless_example(page: &str, function: &str) -> Option<Self> {
+        let (path, text) = match (page.strip_prefix("docs/applications/")?, function) {
+            ("first-program.md", "main") => ("/reports/latest", "fencing token"),
+            ("tasks.md", "import") => ("/import/locks/orders", ""),
+            ("tasks.md", "replicate") => ("/copy/progress/orders", "41"),
+            _ => return None,
+        };
+        Some(Self { path, text })
+    }
+
+    async fn wait(&self, zk: &Client) -> zk_client::Result<()> {
+        loop {
+            match zk.get(self.path).await {
+                Ok(node) if String::from_utf8_lossy(&node.data).contains(self.text) => {
+                    return Ok(());
+                }
+                Err(error) if error.kind() != &ErrorKind::NoNode => return Err(error),
+                _ => sleep(Duration::from_millis(10)).await,
+            }
+        }
+    }
+}
