@@ -23,7 +23,7 @@ pub(crate) struct ResizeJob {
     pub(crate) width: u32,
 }
 
-pub(crate) fn job_queue(zk: &Client) -> Queue<ResizeJob, Json> {
+pub(crate) fn job_queue(zk: &Client) -> Queue<ResizeJob> {
     let options = QueueOptions::default().deliveries_max(ATTEMPTS_MAX);
     Queue::with_codec_and_options(zk, JOBS_PATH, Json, options)
 }

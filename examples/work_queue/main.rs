@@ -44,7 +44,7 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
     timeline.signal(&worker, Signal::KILL, "<-- kill -KILL")?;
 
     let zk = Client::connect(servers).await?;
-    let mut dead = Queue::<ResizeJob, _>::with_codec(&zk, DEAD_LETTER_PATH, Json).deliveries();
+    let mut dead = Queue::<ResizeJob>::with_codec(&zk, DEAD_LETTER_PATH, Json).deliveries();
     let dead = timeline
         .print_during(dead.next())
         .await

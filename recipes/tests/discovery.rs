@@ -585,3 +585,19 @@ async fn an_instance_with_odd_names_and_only_a_tls_port_has_an_srv_record() {
     let records = names.lookup("web", RecordType::Srv).unwrap();
     assert!(matches!(&records[..], [Record::Srv { port: 443, target, .. }] if target == "h-1.web"));
 }
+
+#[tokio::test]
+async fn a_registration_changes_through_values_and_keeps_its_name_and_id() {
+    let (_server, zk) = start_with_client().await;
+    let registry = Registry::<u32>::new(&zk, "/s");
+    let registration = registry.register(instance("1").payload(1)).unwrap();
+    let changed = instance("1").payload(2).enabled(false);
+    or_timeout(registration.set(changed)).await.unwrap();
+    for other in [instance("2"), ServiceInstance::new("db", "1")] {
+        let result = registration.set(other.payload(3)).await;
+        assert!(matches!(result, Err(Error::InvalidArgument { .. })));
+    }
+    let stored = registry.instances("web").await.unwrap().remove(0);
+    assert_eq!(stored.payload, Some(2));
+    assert!(!stored.enabled);
+}

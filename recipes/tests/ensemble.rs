@@ -103,7 +103,7 @@ async fn barriers_keep_their_clients_waiting() -> Result<()> {
 #[tokio::test]
 async fn queues_keep_their_items_and_claims() -> Result<()> {
     let (mut ensemble, a, b) = start_ensemble().await;
-    Queue::<u32, _>::with_codec(&a, "/q", Json)
+    Queue::<u32>::with_codec(&a, "/q", Json)
         .put_all(&[1, 2])
         .await?;
     let claimed = or_timeout(Queue::new(&a, "/q").deliveries().next()).await;
@@ -116,13 +116,9 @@ async fn queues_keep_their_items_and_claims() -> Result<()> {
     }
 
     replace_leader(&mut ensemble).await;
-    let next = or_timeout(
-        Queue::<u32, _>::with_codec(&b, "/q", Json)
-            .deliveries()
-            .next(),
-    )
-    .await
-    .unwrap()?;
+    let next = or_timeout(Queue::<u32>::with_codec(&b, "/q", Json).deliveries().next())
+        .await
+        .unwrap()?;
     assert_eq!(*next.item(), 2);
     or_timeout(try_join(claimed.unwrap()?.ack(), next.ack())).await?;
     for mut items in [

@@ -222,7 +222,7 @@ struct Job {
 #[tokio::test]
 async fn items_that_cannot_be_decoded_move_to_the_dead_items() {
     let (_server, zk) = start_with_client().await;
-    let queue = Queue::<Job, _>::with_codec(&zk, "/q", Json);
+    let queue = Queue::<Job>::with_codec(&zk, "/q", Json);
     for number in 0..2 {
         Queue::new(&zk, "/q").put("not a job").await.unwrap();
         queue.put(&Job { number }).await.unwrap();
@@ -359,7 +359,7 @@ async fn two_dead_items_with_the_same_name_are_both_kept() {
     let (_server, zk) = start_with_client().await;
     for _ in 0..2 {
         Queue::new(&zk, "/q").put("not a number").await.unwrap();
-        let numbers = Queue::<u32, _>::with_codec(&zk, "/q", Json);
+        let numbers = Queue::<u32>::with_codec(&zk, "/q", Json);
         numbers.put(&1).await.unwrap();
         assert_eq!(or_timeout(numbers.items().next()).await, Some(Ok(1)));
         zk.delete("/q").await.unwrap();
@@ -414,7 +414,7 @@ async fn the_fence_of_a_former_consumer_fails_while_another_one_has_the_item() {
 #[tokio::test]
 async fn a_lost_reply_neither_loses_nor_doubles_a_batch() {
     let (server, [client]) = start_with_proxied_clients().await;
-    let queue = Queue::<u32, _>::with_codec(&client.zk, "/q", Json);
+    let queue = Queue::<u32>::with_codec(&client.zk, "/q", Json);
     client.zk.ensure("/q").await.unwrap();
     queue.put_all(&[]).await.unwrap();
     let put = queue.put_all(&[1, 2, 3, 4, 5]);
@@ -458,7 +458,7 @@ async fn a_batch_waits_until_it_fits_and_skips_dead_items() {
     let attempt = run_until_blocked(&zk, queue.put_all(["3", "4"])).await;
     assert!(attempt.is_none());
     let batch = or_timeout(
-        Queue::<u32, _>::with_codec(&zk, "/q", Json)
+        Queue::<u32>::with_codec(&zk, "/q", Json)
             .item_batches(9)
             .next(),
     )
@@ -479,14 +479,14 @@ async fn consumers_with_overlapping_batches_take_each_item_once() {
     for count in [1, 7, 20, 50] {
         let (zk, taken) = (server.client().await.unwrap(), taken.clone());
         consumers.spawn(async move {
-            let mut batches = Queue::<u32, _>::with_codec(&zk, "/q", Json).item_batches(count);
+            let mut batches = Queue::<u32>::with_codec(&zk, "/q", Json).item_batches(count);
             while let Some(batch) = batches.next().await {
                 taken.send(batch.unwrap()).unwrap();
             }
         });
     }
     let (queue, items) = (
-        Queue::<u32, _>::with_codec(&zk, "/q", Json),
+        Queue::<u32>::with_codec(&zk, "/q", Json),
         Vec::from_iter(0..ITEMS),
     );
     for batch in items.chunks(30) {
@@ -823,7 +823,7 @@ async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
     let options = QueueOptions::default().items_max(3);
     let bytes = Queue::with_options(&zk, "/tenants/q", options);
     bytes.put_all(["no number", "1", "2"]).await.unwrap();
-    let numbers = Queue::<u32, _>::with_codec(&zk, "/tenants/q", Json);
+    let numbers = Queue::<u32>::with_codec(&zk, "/tenants/q", Json);
     let first = or_timeout(numbers.deliveries().next())
         .await
         .unwrap()
@@ -891,7 +891,7 @@ async fn an_error_names_the_invalid_argument(zk: Client) {
 
 #[test]
 fn producers_can_be_spawned() {
-    let _spawn = |plain: Queue, ranked: PriorityQueue<Job, Json>, delayed: DelayQueue| {
+    let _spawn = |plain: Queue, ranked: PriorityQueue<Job>, delayed: DelayQueue| {
         tokio::spawn(async move {
             let text = plain.len().await?.to_string();
             plain.put(&text).await?;
@@ -952,7 +952,7 @@ async fn a_consumer_that_has_read_an_old_item_spares_the_new_one() {
         let (server, zk) = start_with_client().await;
         let client = ProxiedClient::connect_without_extensions(&server).await;
         replace_queue(&zk, old).await;
-        let mut items = Queue::<u32, _>::with_codec(&client.zk, "/q", Json).items();
+        let mut items = Queue::<u32>::with_codec(&client.zk, "/q", Json).items();
         while client.count_requests(OpCode::GET_DATA) == 0 {
             assert!(items.next().now_or_never().is_none());
             client.wait_for_replies().await;

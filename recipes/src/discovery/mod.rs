@@ -2,6 +2,7 @@
 
 mod ddns;
 mod provider;
+mod registration;
 mod registry;
 mod strategy;
 #[cfg(feature = "tower")]
@@ -9,7 +10,8 @@ mod tower_discover;
 
 pub use ddns::{Ddns, DdnsOptions, Record, RecordType};
 pub use provider::{Chosen, Provider, ProviderOptions};
-pub use registry::{Registration, Registry};
+pub use registration::Registration;
+pub use registry::Registry;
 pub use serde_json::Value;
 pub use strategy::{
     ByZone, Candidate, LeastLoaded, Random, RoundRobin, Sticky, Strategy, Weighted,

@@ -1,4 +1,16 @@
 //! Registers the instances of services.
+//!
+//! ```text
+//!  <base>/<service>        persistent; can list fixed addresses for DNS
+//!  <base>/<service>/<id>   an instance as JSON; ephemeral if registered, persistent if published
+//! ```
+//!
+//! The znode of a service is no container, because the servers would delete its fixed addresses
+//! after its last instance.
+//!
+//! A write reads the instance first, and commits a transaction that fails if the instance has
+//! changed. The transaction applies exactly once. A repeated write could undo a later write of
+//! another client, or apply a change twice.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -10,16 +22,15 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tracing::warn;
 use zk_client::ops::Txn;
-use zk_client::{Codec, ErrorKind, Handle, Json, Outcome, Parents};
+use zk_client::{Codec, ErrorKind, Handle, Json, Outcome};
 use zk_proto::path::parent_of;
 
-use super::{Provider, ProviderOptions, RoundRobin, Strategy};
+use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
 use crate::core::arguments::{check_name, check_path};
 use crate::core::attempts::RetryExt;
 use crate::core::clock::{to_unix_ms, wall_clock_now};
 use crate::core::removal::delete_if_exists;
 use crate::error::{Result, is_applied};
-use crate::group::PersistentNode;
 use crate::layout::json::patch_object;
 use crate::layout::{ServiceInstance, ServiceType, child_path, is_reserved_name};
 
@@ -55,19 +66,6 @@ impl<P> Clone for Registry<P> {
     }
 }
 
-/// The registration of an instance. The instance stays registered until you drop this value. If
-/// another client registers an instance with the same name and id, the newest client wins.
-///
-/// ```
-/// # use zk_recipes::{discovery::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let registry: Registry = Registry::new(&zk, "/services");
-/// let registration: Registration = registry.register(ServiceInstance::new("web", "host-1"))?;
-/// registration.leave().await?;
-/// # Ok(()) });
-/// ```
-pub type Registration = PersistentNode;
-
 impl<P> Registry<P> {
     /// Returns the services below `base`. This sends no request.
     #[must_use]
@@ -80,7 +78,8 @@ impl<P> Registry<P> {
     }
 
     fn service_path(&self, service: &str) -> Result<String> {
-        check_path(&self.base).and(check_name("service", service))?;
+        check_path(&self.base)?;
+        check_name("service", service)?;
         Ok(child_path(&self.base, service))
     }
 
@@ -89,6 +88,7 @@ impl<P> Registry<P> {
         Ok(child_path(&self.service_path(service)?, id))
     }
 
+    /// Reads the sorted names of the children, which include all earlier writes.
     async fn list(&self, path: &str) -> Result<Vec<String>> {
         let zk = self.zk.retrying();
         zk.sync(path).await?;
@@ -106,6 +106,7 @@ impl<P> Registry<P> {
             Err(error)
                 if error.kind() == ErrorKind::NoAuth && error.outcome() == Outcome::NotApplied =>
             {
+                // This client may write only in the service, so it cannot create a key.
                 is_applied(txn.await)
             }
             result => is_applied(result),
@@ -122,10 +123,9 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     ///
     /// # Panics
     /// Outside of a Tokio runtime.
-    pub fn register(&self, mut instance: ServiceInstance<P>) -> Result<Registration> {
-        instance.service_type = ServiceType::Dynamic;
-        let (path, json) = self.encode_instance(instance)?;
-        Ok(PersistentNode::new(&self.zk, path, json))
+    pub fn register(&self, instance: ServiceInstance<P>) -> Result<Registration<P>> {
+        let path = self.instance_path(&instance.name, &instance.id)?;
+        Registration::start(&self.zk, path, instance)
     }
 
     /// Registers an instance until a client [removes](Self::remove) it, even if its process stops.
@@ -136,9 +136,9 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     /// refuses a request. The outcome is [unknown](Outcome::Unknown) only if the session has ended,
     /// or if a reply is lost and the client may not create znodes in the registry's path or above
     /// it.
-    pub async fn publish(&self, mut instance: ServiceInstance<P>) -> Result<()> {
-        instance.service_type = ServiceType::Static;
-        let (path, json) = self.encode_instance(instance)?;
+    pub async fn publish(&self, instance: ServiceInstance<P>) -> Result<()> {
+        let path = self.instance_path(&instance.name, &instance.id)?;
+        let json = encode_instance(instance, ServiceType::Static)?;
         let zk = self.zk.retrying();
         loop {
             let txn = zk.txn();
@@ -148,17 +148,13 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
                 // A new znode would have version zero, and accept a late `update` with old data.
                 Some(stat) => txn.op(zk.set(&path, &json).version(stat.version)),
             };
-            if self.commit(writes).await? {
+            let is_written = self.commit(writes).await?;
+            if is_written {
                 return Ok(());
             }
-            ensure_container(&zk, parent_of(&path)).await?;
+            // The service may be missing.
+            zk.ensure(parent_of(&path)).await?;
         }
-    }
-
-    fn encode_instance(&self, mut instance: ServiceInstance<P>) -> Result<(String, Bytes)> {
-        instance.registration_time_ms = to_unix_ms(wall_clock_now()).try_into().unwrap_or(i64::MAX);
-        let path = self.instance_path(&instance.name, &instance.id)?;
-        Ok((path, Json.encode(&instance)?))
     }
 
     /// Changes a registered instance, for example its weight or whether it is enabled. Returns
@@ -168,7 +164,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     ///
     /// If another client writes first, this calls `change` again. If the instance's znode is
     /// created again during this call, the changed old data can replace the new data. A
-    /// [`Registration`] then restores its data, but a [published](Self::publish) instance does not.
+    /// [`Registration`] then rewrites its data, but a [published](Self::publish) instance does not.
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the instance cannot be decoded or encoded.
@@ -189,20 +185,24 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
             let Some(node) = zk.get(&*path).optional().await? else {
                 return Ok(false);
             };
+
             let mut instance: ServiceInstance<P> = serde_json::from_slice(&node.data)?;
             let old = serde_json::to_value(&instance)?;
             let registration_time_ms = instance.registration_time_ms;
             change(&mut instance);
             // The owner accepts a change only if it has the time of the owner's registration.
             instance.registration_time_ms = registration_time_ms;
+            // The codec refuses a value that no client could decode.
             Json.encode(&instance)?;
             let new = serde_json::to_value(instance)?;
             if new == old {
                 return Ok(true);
             }
+
             let json = patch_object(&node.data, &old, &new)?;
             let set = zk.txn().op(zk.set(&path, &json).version(node.stat.version));
-            if self.commit(set).await? {
+            let is_written = self.commit(set).await?;
+            if is_written {
                 return Ok(true);
             }
         }
@@ -219,7 +219,7 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
         delete_if_exists(&self.zk, &path).await
     }
 
-    /// Reads the names of all services.
+    /// Reads the names of all services, including those whose last instance has left.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
@@ -234,7 +234,8 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
     pub async fn instances(&self, service: &str) -> Result<Vec<ServiceInstance<P>>> {
-        let (zk, service) = (&self.zk.retrying(), self.service_path(service)?);
+        let zk = &self.zk.retrying();
+        let service = self.service_path(service)?;
         let mut reads = stream::iter(self.list(&service).await?)
             .map(|id| child_path(&service, &id))
             .map(|path| async move { (zk.get(&path).optional().await, path) })
@@ -245,14 +246,16 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
                 Err(error) if error.kind() == ErrorKind::NoAuth => {
                     warn!(path, %error, "ignoring an instance that cannot be read");
                 }
-                node => instances.extend(node?.and_then(|node| read_instance(&path, &node.data))),
+                Err(error) => return Err(error.into()),
+                Ok(Some(node)) => instances.extend(read_instance(&path, &node.data)),
+                Ok(None) => {}
             }
         }
         Ok(instances)
     }
 
-    /// Follows the instances of a service and uses them in turn. [`Provider::ready`] reports an
-    /// invalid name or option.
+    /// Follows the instances of a service and uses them one after the other. [`Provider::ready`]
+    /// reports an invalid name or option.
     ///
     /// # Panics
     /// Outside of a Tokio runtime.
@@ -277,19 +280,14 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     }
 }
 
-/// Creates the znode of a service, which the servers delete after its last instance.
-async fn ensure_container(zk: &Handle, path: &str) -> zk_client::Result<()> {
-    let (create, mut retry) = (zk.create(path, "").container(), zk.retry());
-    while zk.exists(path).await?.is_none()
-        && let Err(error) = create.clone().parents(Parents::Container).await
-    {
-        match error.kind() {
-            ErrorKind::NodeExists => {}
-            ErrorKind::Unimplemented => zk.ensure(path).await?,
-            _ => retry.pause(error).await?,
-        }
-    }
-    Ok(())
+/// Encodes an instance that is registered at this moment.
+pub(super) fn encode_instance<P: Serialize + DeserializeOwned>(
+    mut instance: ServiceInstance<P>,
+    service_type: ServiceType,
+) -> Result<Bytes> {
+    instance.service_type = service_type;
+    instance.registration_time_ms = to_unix_ms(wall_clock_now()).try_into().unwrap_or(i64::MAX);
+    Ok(Json.encode(&instance)?)
 }
 
 /// Decodes the instance in a znode. Returns `None` if this fails.
@@ -304,4 +302,5 @@ pub(super) fn is_in_service(json: &[u8]) -> bool {
     serde_json::from_slice(json).is_ok_and(|instance: ServiceInstance| instance.is_in_service())
 }
 
+/// The number of reads that are in flight at the same time.
 const CONCURRENT_READS_MAX: usize = 128;

@@ -168,6 +168,12 @@ impl<P> ServiceInstance<P> {
         self
     }
 
+    /// Sets whether clients should use the instance.
+    pub fn enabled(mut self, enabled: bool) -> Self {
+        self.enabled = enabled;
+        self
+    }
+
     /// Sets the payload, and with it the type of the payload.
     pub fn payload<Q>(self, payload: Q) -> ServiceInstance<Q> {
         ServiceInstance {

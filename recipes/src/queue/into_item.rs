@@ -18,11 +18,11 @@ pub trait IntoItem<T> {
     ///
     /// # Errors
     /// As [`Codec::encode`].
-    fn encode_with(self, codec: &impl Codec<T>) -> Result<Bytes, CodecError>;
+    fn encode_with(self, codec: &dyn Codec<T>) -> Result<Bytes, CodecError>;
 }
 
 impl<T> IntoItem<T> for &T {
-    fn encode_with(self, codec: &impl Codec<T>) -> Result<Bytes, CodecError> {
+    fn encode_with(self, codec: &dyn Codec<T>) -> Result<Bytes, CodecError> {
         codec.encode(self)
     }
 }
@@ -31,7 +31,7 @@ impl<T> IntoItem<T> for &T {
 macro_rules! impl_into_item {
     ($($data:ty $(where $length:ident)?),*) => {$(
         impl $(<const $length: usize>)? IntoItem<Bytes> for $data {
-            fn encode_with(self, codec: &impl Codec<Bytes>) -> Result<Bytes, CodecError> {
+            fn encode_with(self, codec: &dyn Codec<Bytes>) -> Result<Bytes, CodecError> {
                 codec.encode(&self.into_data())
             }
         }

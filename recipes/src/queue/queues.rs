@@ -1,7 +1,7 @@
 //! The three queues. They differ only in how a producer ranks an item.
 
 use std::any::TypeId;
-use std::marker::PhantomData;
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -22,16 +22,24 @@ use crate::layout::Rank;
 macro_rules! queue {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Debug)]
-        pub struct $name<T = Bytes, C = Raw> {
+        pub struct $name<T = Bytes> {
             shards: Shards,
-            codec: Arc<C>,
-            item: PhantomData<fn() -> T>,
+            codec: Arc<dyn Codec<T> + Send + Sync>,
+            /// Whether the codec is [`Raw`], which can decode every item.
+            is_raw: bool,
         }
 
-        impl<T, C> Clone for $name<T, C> {
+        impl<T> Clone for $name<T> {
             fn clone(&self) -> Self {
                 Self { shards: self.shards.clone(), codec: Arc::clone(&self.codec), ..*self }
+            }
+        }
+
+        impl<T> fmt::Debug for $name<T> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($name))
+                    .field("shards", &self.shards)
+                    .finish_non_exhaustive()
             }
         }
 
@@ -53,24 +61,29 @@ macro_rules! queue {
             }
         }
 
-        impl<T, C: Codec<T>> $name<T, C> {
+        impl<T> $name<T> {
             /// Returns the queue of values at `path`. This sends no request. Consumers move an item
             /// that they cannot decode to the [dead items](QueueOptions::dead).
             #[must_use]
-            pub fn with_codec(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
+            pub fn with_codec<C: Codec<T> + Send + Sync + 'static>(
+                zk: &Handle,
+                path: impl Into<String>,
+                codec: C,
+            ) -> Self {
                 Self::with_codec_and_options(zk, path, codec, QueueOptions::default())
             }
 
             /// Like [`with_codec`](Self::with_codec), with options.
             #[must_use]
-            pub fn with_codec_and_options(
+            pub fn with_codec_and_options<C: Codec<T> + Send + Sync + 'static>(
                 zk: &Handle,
                 path: impl Into<String>,
                 codec: C,
                 options: QueueOptions,
             ) -> Self {
                 let shards = Shards::new(zk, path.into(), options);
-                Self { shards, codec: Arc::new(codec), item: PhantomData }
+                let is_raw = TypeId::of::<C>() == TypeId::of::<Raw>();
+                Self { shards, codec: Arc::new(codec), is_raw }
             }
 
             /// The number of items, including those that are claimed or not due. Above 10,000, it
@@ -96,7 +109,7 @@ macro_rules! queue {
             }
         }
 
-        impl<T: Send + 'static, C: Codec<T> + Send + Sync + 'static> $name<T, C> {
+        impl<T: Send + 'static> $name<T> {
             /// Claims the items one after the other.
             pub fn deliveries(&self) -> Deliveries<T> {
                 let cursor = ShardCursor::new(&self.shards, true);
@@ -122,8 +135,7 @@ macro_rules! queue {
             /// An item that may be dead must be read before it is removed.
             fn removing_cursor(&self) -> ShardCursor {
                 let has_limit = self.shards.own.queue.options.deliveries_max.is_some();
-                let is_raw = TypeId::of::<C>() == TypeId::of::<Raw>();
-                ShardCursor::new(&self.shards, is_raw && !has_limit)
+                ShardCursor::new(&self.shards, self.is_raw && !has_limit)
             }
 
             fn decoder(&self) -> ItemDecoder<T> {
@@ -171,7 +183,7 @@ queue! {
     Queue
 }
 
-impl<T, C: Codec<T>> Queue<T, C> {
+impl<T> Queue<T> {
     /// Adds an item exactly once, even if a reply is lost.
     ///
     /// # Errors
@@ -219,7 +231,7 @@ queue! {
     PriorityQueue
 }
 
-impl<T, C: Codec<T>> PriorityQueue<T, C> {
+impl<T> PriorityQueue<T> {
     /// Adds an item.
     ///
     /// # Errors
@@ -257,7 +269,7 @@ queue! {
     DelayQueue
 }
 
-impl<T, C: Codec<T>> DelayQueue<T, C> {
+impl<T> DelayQueue<T> {
     /// Adds an item that is delivered at `time`, or at once if `time` is in the past.
     ///
     /// # Errors

@@ -60,7 +60,7 @@ async fn main() -> Result<()> {
     };
     let [reader, writer] = [read, write].map(|name| RwLock::new(zk, format!("/{name}")));
     let shares = Partitioner::new(zk, "/shares", ["share-1", "share-2"]);
-    let typed = Queue::<u32, _>::with_codec(zk, "/typed", Json);
+    let typed = Queue::<u32>::with_codec(zk, "/typed", Json);
     let counter = AtomicLong::new(zk, "/counter");
     let ids = IdAllocator::with_options(zk, "/ids", IdOptions::default().block(3));
     let finish = &Barrier::new(zk, "/finish");

@@ -645,10 +645,7 @@ impl Membership for PersistentNode {
 #[async_trait(?Send)]
 impl Membership for (discovery::Registration, Actor) {
     async fn update(&mut self) -> Result<()> {
-        Ok(self
-            .0
-            .set(serde_json::to_vec(&instance(&self.1, 2))?)
-            .await?)
+        Ok(self.0.set(instance(&self.1, 2)).await?)
     }
 
     async fn leave(self: Box<Self>) -> Result<()> {

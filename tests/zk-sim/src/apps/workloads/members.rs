@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use zk_recipes::discovery::{Record, RecordType};
+use zk_recipes::discovery::{Record, RecordType, Registration};
 use zk_recipes::group::{Agent, FleetEvent, FleetOptions};
 use zk_recipes::{Ddns, Fleet, Group, PersistentNode, Registry, Result, ServiceInstance};
 
@@ -158,6 +158,7 @@ fn report_view(task: &AppTask, kind: MemberKind, recipe: &'static str, states: M
 enum AnyMember {
     Node(PersistentNode),
     Agent(Agent),
+    Instance(Registration, Box<ServiceInstance>),
 }
 
 impl AnyMember {
@@ -170,11 +171,8 @@ impl AnyMember {
                 let instance = ServiceInstance::new(SERVICE, id)
                     .address("10.0.1.1")
                     .port(state);
-                Self::Node(
-                    Registry::new(zk, path)
-                        .register(instance)
-                        .expect("a valid instance"),
-                )
+                let registration = Registry::new(zk, path).register(instance.clone());
+                Self::Instance(registration.expect("a valid instance"), Box::new(instance))
             }
         }
     }
@@ -183,6 +181,9 @@ impl AnyMember {
         match self {
             Self::Node(node) => node.set(state.to_string()).await,
             Self::Agent(agent) => agent.set(state.to_string()).await,
+            Self::Instance(registration, instance) => {
+                registration.set(instance.clone().port(state)).await
+            }
         }
     }
 
@@ -190,6 +191,7 @@ impl AnyMember {
         match self {
             Self::Node(node) => node.leave().await,
             Self::Agent(agent) => agent.leave().await,
+            Self::Instance(registration, _) => registration.leave().await,
         }
     }
 
