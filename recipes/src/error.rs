@@ -4,6 +4,7 @@ use zk_client::{CodecError, ErrorKind, Outcome, SessionEnd, WatchEnd};
 
 use crate::core::arguments::invalid_path;
 use crate::fencing_token::FencingToken;
+use crate::resource::Resource;
 
 /// Why a recipe failed.
 ///
@@ -55,7 +56,7 @@ pub enum Error {
     /// The znode does not contain the limit of a [`Semaphore`](crate::Semaphore).
     #[error("{0:?} does not contain the limit of a semaphore")]
     InvalidLimit(String),
-    /// The client has lost the claim, the lock or the leadership.
+    /// The client has lost what its guard held.
     #[error(transparent)]
     Lost(#[from] Lost),
     /// The runtime was shut down.
@@ -70,6 +71,26 @@ impl Error {
         *self == Self::NotConnected || self.kind().is_some_and(ErrorKind::is_transient)
     }
 
+    /// Whether the failed call may have had its effect. After [`Outcome::NotApplied`], you can
+    /// repeat the call without doing anything twice.
+    ///
+    /// A loss has an unknown outcome if it has interrupted work, as in
+    /// [`Term::run`](crate::Term::run). After [`NotConnected`](Self::NotConnected), the caller
+    /// holds nothing, although a [`TimeLease`](crate::TimeLease) may stay reserved for it.
+    #[must_use]
+    pub fn outcome(&self) -> Outcome {
+        match self {
+            Self::Client(error) => error.outcome(),
+            Self::Lost(lost) => lost.outcome,
+            Self::Replaced { .. } | Self::Stopped => Outcome::Unknown,
+            Self::CacheTooLarge { .. }
+            | Self::Codec(_)
+            | Self::InvalidArgument { .. }
+            | Self::InvalidLimit(_)
+            | Self::NotConnected => Outcome::NotApplied,
+        }
+    }
+
     /// Why the request failed, if this is the error of a request.
     #[must_use]
     pub fn kind(&self) -> Option<&ErrorKind> {
@@ -82,24 +103,26 @@ impl Error {
     /// Why the session has ended, if that is the cause of the error.
     #[must_use]
     pub fn session_end(&self) -> Option<SessionEnd> {
-        match (self, self.kind()) {
-            (
-                Self::Lost(Lost {
-                    reason: LossReason::SessionEnded(end),
-                    ..
-                }),
-                _,
-            )
-            | (_, Some(ErrorKind::SessionEnded(end))) => Some(*end),
-            (Self::Stopped, _) | (_, Some(ErrorKind::Closed)) => Some(SessionEnd::Closed),
+        match self {
+            Self::Client(error) => match error.kind() {
+                ErrorKind::SessionEnded(end) => Some(*end),
+                ErrorKind::Closed => Some(SessionEnd::Closed),
+                _ => None,
+            },
+            Self::Lost(lost) => match lost.reason {
+                LossReason::SessionEnded(end) => Some(end),
+                _ => None,
+            },
+            Self::Stopped => Some(SessionEnd::Closed),
             _ => None,
         }
     }
 
-    /// Converts the error of a step that follows a write. The call may have had its effect.
+    /// Converts the error of a request that follows a write. The call may have had its effect.
     pub(crate) fn after_write(error: impl Into<Self>) -> Self {
         match error.into() {
             Self::Client(error) => Self::Client(error.with_outcome(Outcome::Unknown)),
+            Self::Lost(lost) => Self::Lost(lost.with_unknown_outcome()),
             error => error,
         }
     }
@@ -137,18 +160,19 @@ pub(crate) fn is_write_conflict(error: &zk_client::Error) -> bool {
         && error.outcome() == Outcome::NotApplied
 }
 
-/// Turns a write conflict into `false`.
+/// Returns `false` for a write conflict, and passes on other errors.
 pub(crate) fn is_applied<T>(write: zk_client::Result<T>) -> Result<bool> {
     match write {
         Err(error) if is_write_conflict(&error) => Ok(false),
-        write => Ok(write.map(|_| true)?),
+        Err(error) => Err(error.into()),
+        Ok(_) => Ok(true),
     }
 }
 
 /// The result of a recipe.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// The client has lost the lock or the leadership.
+/// The client has lost a lock, a leadership, an item or another [`Resource`].
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -159,17 +183,36 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// assert_eq!(lost.token, guard.token());
 /// # Ok(()) });
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("lost the lock or leadership with token {token}: {reason}")]
+#[derive(Debug, Clone, Eq, thiserror::Error)]
+#[error("lost the {resource} with token {token}: {reason}")]
 #[non_exhaustive]
 pub struct Lost {
+    /// What the client has lost.
+    pub resource: Resource,
     /// Why the client has lost it.
     pub reason: LossReason,
     /// The fencing token of the lost term.
     pub token: FencingToken,
+    /// The outcome of the call that reports the loss.
+    pub(crate) outcome: Outcome,
 }
 
-/// Why a client has lost the lock or the leadership.
+impl Lost {
+    /// Records that the loss has interrupted work, which may be partly done.
+    pub(crate) fn with_unknown_outcome(mut self) -> Self {
+        self.outcome = Outcome::Unknown;
+        self
+    }
+}
+
+/// Two reports of one loss are equal, whichever calls have returned them.
+impl PartialEq for Lost {
+    fn eq(&self, other: &Self) -> bool {
+        self.resource == other.resource && self.reason == other.reason && self.token == other.token
+    }
+}
+
+/// Why a client has lost a [`Resource`].
 ///
 /// ```
 /// # use zk_recipes::*;

@@ -61,6 +61,7 @@ pub mod group;
 mod layout;
 pub mod lock;
 pub mod queue;
+mod resource;
 #[doc(hidden)]
 pub mod simulation;
 #[cfg(test)]
@@ -81,6 +82,7 @@ pub use fencing_token::FencingToken;
 pub use group::{Fleet, Group, PersistentNode, TtlNode};
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};
 pub use queue::{DelayQueue, PriorityQueue, Queue};
+pub use resource::Resource;
 pub use tasks::{Partitioner, TaskPool, TimeLease, TwoPhaseCommit};
 pub use value::{
     AtomicInteger, AtomicLong, AtomicValue, IdAllocator, SharedCount, SharedValue, WorkerIds,

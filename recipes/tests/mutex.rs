@@ -65,7 +65,7 @@ async fn a_contender_has_curators_name_and_its_data() {
     let name = guard.path().strip_prefix("/lock/").unwrap();
     let contender = Contender::parse(name).unwrap();
     assert_eq!(contender.family(), Family::Curator);
-    assert!(name.contains(&format!("-{}", Layout::Curator.marker(LockKind::Lock))));
+    assert!(name.contains(&format!("-{}", Layout::Curator.label(LockKind::Lock))));
     let node = client.zk.get(guard.path()).await.unwrap();
     assert_eq!(node.data, "host-1");
     assert_eq!(node.stat.czxid.0, guard.token().get());

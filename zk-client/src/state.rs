@@ -58,6 +58,9 @@ pub enum SessionEnd {
     /// restored from a backup. A [`Client`](crate::Client) continues with a new session. Data that
     /// it read before may be wrong.
     HistoryLost,
+    /// The client [connects in the background](crate::ClientBuilder::connect_in_background), and
+    /// has not opened its first session yet.
+    NotOpened,
 }
 
 impl fmt::Display for SessionEnd {
@@ -67,6 +70,7 @@ impl fmt::Display for SessionEnd {
             Self::ExpiredLocally => "expired by the client's clock",
             Self::Closed => "closed",
             Self::Detached => "detached",
+            Self::NotOpened => "not opened yet",
             Self::HistoryLost => "the ensemble has lost data that the client had seen",
         })
     }

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
-use zk_client::layout::REVOKE_MARKER;
+use zk_client::layout::REVOKE_REQUEST;
 use zk_proto::path::{join, split};
 use zk_recipes::ConfigStore;
 
@@ -19,7 +19,7 @@ const REVISIONS_MAX: i32 = 1_000;
 
 /// Requests a release from the holder with this znode. The holder decides whether it complies.
 pub(crate) async fn revoke(zk: UserHandle, Json(holder): Json<PathQuery>) -> Result<Json<Value>> {
-    zk.set(holder.path, REVOKE_MARKER).await?;
+    zk.set(holder.path, REVOKE_REQUEST).await?;
     Ok(Json(Value::Null))
 }
 

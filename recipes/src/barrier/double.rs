@@ -26,12 +26,13 @@ use zk_client::{ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
 use crate::core::arguments::{check_path, invalid_argument};
 use crate::core::attempts::{RetryExt, in_session, wait_for_event, with_timeout};
 use crate::core::guard::guard;
-use crate::core::held_nodes::{HeldNodes, delete_owned_node};
+use crate::core::held_nodes::delete_owned_node;
 use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::{LockQueue, list_children, wait_for_removal};
 use crate::core::removal::delete_unless_newer;
 use crate::error::{Error, Result};
 use crate::layout::child_path;
+use crate::resource::Resource;
 
 const READY_NODE: &str = "ready";
 
@@ -78,7 +79,7 @@ impl DoubleBarrier {
         members: usize,
         options: LockOptions,
     ) -> Self {
-        let lock_queue = LockQueue::new(zk, path, options);
+        let lock_queue = LockQueue::new(zk, path, options).for_resource(Resource::Membership);
         Self {
             lock_queue,
             members,
@@ -104,7 +105,7 @@ impl DoubleBarrier {
                 let create = self.lock_queue.prepare_create(&zk, "member");
                 let node = create.protected().owned().await?;
                 let begin = self.wait_for_all_members(&zk, node.stat().czxid);
-                let own = HeldNodes::new(node, zk.lease(), self.lock_queue.options.loss);
+                let own = self.lock_queue.hold(node);
                 if own.term().run(begin).await.unwrap_or(Ok(false))? {
                     return Ok(BarrierGuard(own, self.lock_queue.clone()));
                 }

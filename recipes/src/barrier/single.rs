@@ -8,6 +8,7 @@ use zk_client::{ErrorKind, Handle};
 use crate::core::attempts::{RetryExt, with_timeout};
 use crate::core::lock_queue::wait_for_removal;
 use crate::core::removal::delete_if_exists;
+use crate::core::stale_reads::is_stale_method;
 use crate::error::{Error, Result};
 use crate::layout::child_path;
 
@@ -80,6 +81,8 @@ impl Barrier {
     pub async fn is_set(&self) -> Result<bool> {
         Ok(self.zk.exists(&*self.path).await?.is_some())
     }
+
+    is_stale_method!(zk);
 
     /// Waits until there is no barrier.
     ///

@@ -13,6 +13,7 @@ use zk_client::{Codec, ErrorKind, Handle, Json, Node, Txn};
 use super::{HISTORY_NODE, REVISION_PREFIX, STAGED_NODE, StagedValue};
 use crate::core::arguments::{check_path, check_share};
 use crate::core::attempts::RetryExt;
+use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::{Result, is_applied};
 use crate::layout::child_path;
 
@@ -109,13 +110,16 @@ impl<T> ConfigStore<T> {
     where
         T: DeserializeOwned,
     {
-        self.sync().await?;
+        check_path(&self.path)?;
+        sync_unless_read_only(&self.zk, &self.path).await?;
         match self.zk.get(&*self.path).optional().await? {
             // If the client created this znode only as the parent of the others, it has no data.
             Some(node) if !node.data.is_empty() => Ok(Some(serde_json::from_slice(&node.data)?)),
             _ => Ok(None),
         }
     }
+
+    is_stale_method!(zk);
 
     /// Reads the newest 100 published values, beginning with the oldest.
     ///
@@ -126,7 +130,8 @@ impl<T> ConfigStore<T> {
     where
         T: DeserializeOwned,
     {
-        self.sync().await?;
+        check_path(&self.path)?;
+        sync_unless_read_only(&self.zk, &self.path).await?;
         let mut history = Vec::new();
         for number in self.list_revisions().await?.unwrap_or_default() {
             match self.read_revision(number).await {

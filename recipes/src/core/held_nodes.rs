@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::future::{join, join_all};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, debug_span};
-use zk_client::ops::Create;
 use zk_client::{Lease, OwnedNode, SessionRef, Txn, WatchEvent};
 
 use crate::core::attempts::{RetryExt, wait_for_disconnect, wait_for_event};
@@ -15,6 +14,7 @@ use crate::core::term::{LossPolicy, NodeTerm, Term};
 use crate::error::{LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::layout::Contender;
+use crate::resource::Resource;
 
 /// How long the client waits before it watches a holder's znode. Most locks are released earlier,
 /// and the client then saves two requests.
@@ -51,19 +51,31 @@ impl Drop for EndTermOnDrop {
 }
 
 impl HeldNodes {
-    pub(crate) fn new(node: OwnedNode, lease: Lease, policy: LossPolicy) -> Self {
+    pub(crate) fn new(
+        resource: Resource,
+        node: OwnedNode,
+        lease: Lease,
+        policy: LossPolicy,
+    ) -> Self {
         let token = node.stat().czxid.into();
-        Self::with_token(node, lease, policy, token)
+        Self::with_token(resource, node, lease, policy, token)
     }
 
     pub(crate) fn with_token(
+        resource: Resource,
         node: OwnedNode,
         lease: Lease,
         policy: LossPolicy,
         token: FencingToken,
     ) -> Self {
         let session = node.session().clone();
-        let node_term = NodeTerm::new(node.path().to_owned(), token, policy, session.clone());
+        let node_term = NodeTerm::new(
+            resource,
+            node.path().to_owned(),
+            token,
+            policy,
+            session.clone(),
+        );
         let node_term = Arc::new(node_term);
         let span = debug_span!(
             target: "zk_recipes", "term", zk.path = node.path(), zk.token = %token,
@@ -85,24 +97,15 @@ impl HeldNodes {
     /// Creates and holds a znode whose name later holders use too. Its existence does not prove
     /// that this client is the holder. So fences also check a marker, which is a znode with a
     /// unique name. `own_path` is the path of the recipe.
-    pub(crate) async fn create_with_fence_marker(
-        session: &SessionRef,
-        create: Create,
-        own_path: &str,
-    ) -> zk_client::Result<Self> {
-        Self::with_fence_marker(session, create.owned().into_future(), own_path).await
-    }
-
-    /// Like [`create_with_fence_marker`](Self::create_with_fence_marker), for any source of the
-    /// znode.
     pub(crate) async fn with_fence_marker(
+        resource: Resource,
         session: &SessionRef,
         node: impl Future<Output = zk_client::Result<OwnedNode>>,
         own_path: &str,
     ) -> zk_client::Result<Self> {
         let _lease = session.lease();
         let (marker, node) = join(session.create_marker(own_path), node).await;
-        let hold = |node| Self::new(node, session.lease(), LossPolicy::default());
+        let hold = |node| Self::new(resource, node, session.lease(), LossPolicy::default());
         let mut held_nodes = hold(node?).merge(hold(marker?));
         // The marker must be deleted before the name is free.
         held_nodes.nodes.reverse();

@@ -33,7 +33,8 @@ use crate::core::held_nodes::{HeldNodes, delete_owned_node};
 use crate::core::lock_options::LockOptions;
 use crate::error::{Error, Result};
 use crate::fencing_token::FencingToken;
-use crate::layout::{Contender, ContenderQueue, LockKind, Place, child_path, is_reserved_name};
+use crate::layout::{Contender, ContenderQueue, LockKind, Position, child_path, is_reserved_name};
+use crate::resource::Resource;
 
 /// A client that holds a lock, leads an election, or waits.
 ///
@@ -77,6 +78,7 @@ pub(crate) struct LockQueue {
     pub(crate) zk: Handle,
     pub(crate) directory: String,
     pub(crate) options: LockOptions,
+    resource: Resource,
 }
 
 impl LockQueue {
@@ -85,7 +87,20 @@ impl LockQueue {
             zk: options.apply_acl(zk),
             directory: directory.into(),
             options,
+            resource: Resource::Lock,
         }
+    }
+
+    /// Sets what the clients contend for, if that is not a lock.
+    pub(crate) const fn for_resource(mut self, resource: Resource) -> Self {
+        self.resource = resource;
+        self
+    }
+
+    /// Begins the term of a znode in the directory.
+    pub(crate) fn hold(&self, node: OwnedNode) -> HeldNodes {
+        let lease = node.session().lease();
+        HeldNodes::new(self.resource, node, lease, self.options.loss)
     }
 
     /// Contends until this client holds the lock. If the client loses its place, it contends again.
@@ -161,7 +176,10 @@ impl LockQueue {
     pub(crate) async fn revoke_holders(&self, participants: Vec<Participant>) -> Result<()> {
         let zk = self.zk.until_answered();
         for holder in participants.iter().filter(|client| client.is_holder) {
-            match zk.set(&holder.path, zk_client::layout::REVOKE_MARKER).await {
+            match zk
+                .set(&holder.path, zk_client::layout::REVOKE_REQUEST)
+                .await
+            {
                 Err(error) if error.kind() != ErrorKind::NoNode => return Err(error.into()),
                 _ => {}
             }
@@ -171,7 +189,7 @@ impl LockQueue {
 
     /// Takes a place in the queue.
     pub(crate) async fn enqueue(&self, kind: LockKind) -> Result<LockWaiter<'_>> {
-        self.enqueue_as(self.options.layout.marker(kind)).await
+        self.enqueue_as(self.options.layout.label(kind)).await
     }
 
     /// Takes a place with a name that ends with the marker of a kind.
@@ -213,7 +231,7 @@ impl LockQueue {
         else {
             return Ok(None);
         };
-        let name = format!("{}{seq:010}", self.options.layout.marker(kind));
+        let name = format!("{}{seq:010}", self.options.layout.label(kind));
         let session = held.session();
         let zk = session.until_answered();
         let create = self.prepare_create(&zk, &name).protected().owned();
@@ -222,6 +240,7 @@ impl LockQueue {
         // The znode is newer than those of the waiting clients, whose tokens must be higher.
         let (loss, token) = (self.options.loss, held.term().token());
         Ok(Some(HeldNodes::with_token(
+            self.resource,
             node,
             session.lease(),
             loss,
@@ -377,7 +396,8 @@ impl<'a> LockWaiter<'a> {
     }
 
     pub(crate) fn into_held_nodes(self) -> HeldNodes {
-        HeldNodes::new(self.node, self.lease, self.lock_queue.options.loss)
+        let queue = self.lock_queue;
+        HeldNodes::new(queue.resource, self.node, self.lease, queue.options.loss)
     }
 
     /// Returns the place of this contender. The first place counts only while the session is valid.
@@ -409,12 +429,12 @@ impl<'a> LockWaiter<'a> {
         };
         let queue = sort_contenders(&session, directory, &names).await?;
         self.warn_about_unsafe_order(&queue);
-        Ok(match queue.place(self.node.created().name()) {
+        Ok(match queue.position(self.node.created().name()) {
             // The session has ended, so a list that it requested proves nothing.
             _ if !self.is_owned_by_live_session() => WaiterPosition::NodeDeleted,
-            Place::First => WaiterPosition::First,
-            Place::Behind(before) => WaiterPosition::Behind(child_path(directory, before)),
-            Place::Absent => {
+            Position::First => WaiterPosition::First,
+            Position::Behind(before) => WaiterPosition::Behind(child_path(directory, before)),
+            Position::Absent => {
                 warn!(
                     path = self.node.path(),
                     "another client deleted this client's znode; queueing again"

@@ -14,6 +14,7 @@ pub(crate) mod lock_queue;
 pub(crate) mod node_map;
 pub(crate) mod options;
 pub(crate) mod removal;
+pub(crate) mod stale_reads;
 pub(crate) mod stream;
 pub(crate) mod term;
 mod upgrade;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
-use zk_client::layout::REVOKE_MARKER;
+use zk_client::layout::REVOKE_REQUEST;
 use zk_client::ops::TxnOp;
 use zk_client::{ErrorKind, Outcome, SessionRef, Txn, TxnResult};
 use zk_proto::path::parent_of;
@@ -23,6 +23,7 @@ use crate::core::clock::{now, wall_clock_now};
 use crate::core::lock_metrics;
 use crate::error::{Error, LossReason, Lost, Result};
 use crate::fencing_token::FencingToken;
+use crate::resource::Resource;
 
 /// Determines when a holder without a connection has lost the lock.
 ///
@@ -76,6 +77,7 @@ pub struct Term {
 /// The part of a term that depends on one znode.
 #[derive(Debug)]
 pub(crate) struct NodeTerm {
+    resource: Resource,
     pub(crate) path: String,
     token: FencingToken,
     policy: LossPolicy,
@@ -201,8 +203,13 @@ impl Term {
     /// # Cancel safety
     /// Yes.
     pub async fn ended(&self) -> Lost {
-        let ends = self.node_terms().map(|part| part.wait_for_end().boxed());
-        self.to_lost(select_all(ends).await.0)
+        let ends = self.node_terms().map(|part| {
+            let end = part.wait_for_end();
+            end.map(move |reason| self.loss_of_part(part, reason))
+                .boxed()
+        });
+        let (first_end, ..) = select_all(ends).await;
+        first_end
     }
 
     /// Waits until another client requests a release through `revoke` of a recipe or through
@@ -246,7 +253,7 @@ impl Term {
         });
         tokio::select! {
             biased;
-            end = ended => Err(end),
+            end = ended => Err(end.with_unknown_outcome()),
             output = work => Ok(output),
         }
     }
@@ -321,9 +328,18 @@ impl Term {
         self.loss().unwrap_or(self.to_lost(LossReason::Removed))
     }
 
+    /// Describes a loss for a call that has had no effect.
     pub(crate) fn to_lost(&self, reason: LossReason) -> Lost {
-        let token = self.token();
-        Lost { reason, token }
+        self.loss_of_part(&self.first_part, reason)
+    }
+
+    fn loss_of_part(&self, part: &NodeTerm, reason: LossReason) -> Lost {
+        Lost {
+            resource: part.resource,
+            reason,
+            token: self.token(),
+            outcome: Outcome::NotApplied,
+        }
     }
 
     /// An additional limit of the term. Its owner must call [`end`](Self::end) at that time.
@@ -339,14 +355,20 @@ impl Term {
         self.first_part.end(reason);
     }
 
-    /// Ends all parts whose time is over. Returns the first part that has ended.
+    /// Ends the term if the time of a part is over. Returns the end of the term, if it has one.
     fn end_if_expired(&self) -> Option<Lost> {
-        Some(self.to_lost(self.node_terms().find_map(|part| part.end_if_expired())?))
+        for part in self.node_terms() {
+            if let Some(reason) = part.end_if_expired() {
+                return Some(self.loss_of_part(part, reason));
+            }
+        }
+        None
     }
 }
 
 impl NodeTerm {
     pub(crate) fn new(
+        resource: Resource,
         path: String,
         token: FencingToken,
         policy: LossPolicy,
@@ -356,6 +378,7 @@ impl NodeTerm {
             // The name of the znode is unique, so a check for existence is enough. The data may
             // have been replaced.
             fence: session.check(&path).into(),
+            resource,
             path,
             token,
             policy,
@@ -377,7 +400,13 @@ impl NodeTerm {
         Self {
             fence,
             fixed_deadline: Some(end),
-            ..Self::new(path, token, LossPolicy::LeaseDeadline, session)
+            ..Self::new(
+                Resource::Lease,
+                path,
+                token,
+                LossPolicy::LeaseDeadline,
+                session,
+            )
         }
     }
 
@@ -453,7 +482,7 @@ impl NodeTerm {
     async fn wait_for_revocation(&self) {
         while let Some(session) = self.session() {
             match session.until_answered().get(&*self.path).watched().await {
-                Ok((node, _)) if node.data == REVOKE_MARKER => return,
+                Ok((node, _)) if node.data == REVOKE_REQUEST => return,
                 Ok((_, watch)) => {
                     // The watch can end for several reasons. The next read shows which one.
                     let _event = watch.await;
@@ -478,7 +507,7 @@ impl NodeTerm {
         self.ended.cancel();
         if let Some(reason) = loss {
             lock_metrics::count_loss();
-            info!(path = self.path, token = %self.token, %reason, "lost the lock or leadership");
+            info!(path = self.path, token = %self.token, %reason, "lost the {}", self.resource);
         }
     }
 }

@@ -30,6 +30,7 @@ use crate::core::arguments::{check_name, check_path};
 use crate::core::attempts::RetryExt;
 use crate::core::clock::{to_unix_ms, wall_clock_now};
 use crate::core::removal::delete_if_exists;
+use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::{Result, is_applied};
 use crate::layout::json::patch_object;
 use crate::layout::{ServiceInstance, ServiceType, child_path, is_reserved_name};
@@ -91,7 +92,7 @@ impl<P> Registry<P> {
     /// Reads the sorted names of the children, which include all earlier writes.
     async fn list(&self, path: &str) -> Result<Vec<String>> {
         let zk = self.zk.retrying();
-        zk.sync(path).await?;
+        sync_unless_read_only(&zk, path).await?;
         let children = zk.children(path).optional().await?;
         let mut names = children.map_or_else(Vec::new, |children| children.names);
         names.retain(|name| !is_reserved_name(name));
@@ -253,6 +254,8 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
         }
         Ok(instances)
     }
+
+    is_stale_method!(zk);
 
     /// Follows the instances of a service and uses them one after the other. [`Provider::ready`]
     /// reports an invalid name or option.

@@ -20,10 +20,12 @@ use crate::core::guard::guard;
 use crate::core::lock_metrics::record_lock_times;
 use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::{LockQueue, LockWaiter, Participant};
+use crate::core::stale_reads::is_stale_method;
 use crate::core::term::Term;
 use crate::election::view::LeaderView;
 use crate::error::{Error, LossReason, Result};
 use crate::layout::LockKind;
+use crate::resource::Resource;
 
 /// A candidate in a leader election. Each candidate creates an ephemeral sequential znode in a
 /// directory, and the candidate with the oldest znode leads. The data of the znode is the
@@ -80,7 +82,7 @@ impl LeaderLatch {
         id: impl Into<String>,
         options: LockOptions,
     ) -> Self {
-        Self(LockQueue::new(zk, path, options.data(id)))
+        Self(LockQueue::new(zk, path, options.data(id)).for_resource(Resource::Leadership))
     }
 
     /// Waits until this candidate is the leader.
@@ -166,6 +168,8 @@ impl LeaderLatch {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         self.0.participants().await
     }
+
+    is_stale_method!(0.zk);
 
     /// Returns a view that shows the current leader.
     #[must_use]

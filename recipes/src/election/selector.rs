@@ -8,9 +8,11 @@ use zk_client::Handle;
 use crate::core::lock_metrics::record_lock_times;
 use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::{LockQueue, Participant};
+use crate::core::stale_reads::is_stale_method;
 use crate::core::term::Term;
 use crate::error::Result;
 use crate::layout::LockKind;
+use crate::resource::Resource;
 
 /// Runs some work each time this client becomes the leader.
 ///
@@ -52,7 +54,8 @@ impl LeaderSelector {
         options: LockOptions,
     ) -> Self {
         Self {
-            lock_queue: LockQueue::new(zk, path, options.data(id)),
+            lock_queue: LockQueue::new(zk, path, options.data(id))
+                .for_resource(Resource::Leadership),
             pause: Duration::ZERO,
         }
     }
@@ -99,4 +102,6 @@ impl LeaderSelector {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         self.lock_queue.participants().await
     }
+
+    is_stale_method!(lock_queue.zk);
 }

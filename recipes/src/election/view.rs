@@ -5,6 +5,7 @@ use zk_client::{Handle, OneShot};
 
 use crate::core::attempts::{RetryExt, TaskBackoff, wait_for_event};
 use crate::core::lock_queue::{Participant, sort_contenders};
+use crate::core::stale_reads::is_stale_method;
 use crate::core::stream::named_stream;
 use crate::error::Result;
 use crate::layout::child_path;
@@ -61,6 +62,8 @@ impl LeaderView {
     pub async fn get(&self) -> Result<Option<Participant>> {
         Ok(self.read_leader().await?.0)
     }
+
+    is_stale_method!(zk);
 
     /// Returns the current leader and all changes as a stream.
     pub fn leaders(&self) -> Leaders {

@@ -9,7 +9,7 @@ pub(crate) use instance::is_same_registration;
 pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
 pub(crate) use zk_client::layout::LEASE_HOLDER;
 pub(crate) use zk_client::layout::{
-    Access, Contender, ContenderQueue, ItemKey, Layout, LockKind, Place, QueueFormat, Rank,
+    Access, Contender, ContenderQueue, ItemKey, Layout, LockKind, Position, QueueFormat, Rank,
 };
 
 /// Returns the path of a child. The directory comes from the user, and may end with a slash.

@@ -13,6 +13,7 @@ use crate::core::held_nodes::HeldNodes;
 use crate::core::lock_metrics::record_lock_times;
 use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::{LockQueue, Participant};
+use crate::core::stale_reads::is_stale;
 use crate::error::Result;
 use crate::fencing_token::FencingToken;
 use crate::layout::LockKind;
@@ -125,6 +126,13 @@ impl MultiLock {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         let locks = try_join_all(self.0.iter().map(LockQueue::participants)).await?;
         Ok(locks.concat())
+    }
+
+    /// Whether the result of a read may be outdated. See
+    /// [`Mutex::is_stale`](crate::Mutex::is_stale).
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        self.0.iter().any(|lock_queue| is_stale(&lock_queue.zk))
     }
 
     /// Requests that the holders release the locks. See [`Mutex::revoke`](crate::Mutex::revoke).

@@ -9,6 +9,7 @@ use crate::core::guard::guard;
 use crate::core::lock_metrics::record_lock_times;
 use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::{LockQueue, Participant};
+use crate::core::stale_reads::is_stale_method;
 use crate::error::Result;
 use crate::layout::LockKind;
 
@@ -98,6 +99,8 @@ impl Mutex {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         self.0.participants().await
     }
+
+    is_stale_method!(0.zk);
 
     /// Requests that the holder releases the lock. The holder notices this if it waits for
     /// [`Term::revoked`](crate::Term::revoked), or if it is a revocable `InterProcessMutex` of

@@ -17,8 +17,10 @@ use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::{
     LockQueue, Participant, create_if_held, list_children, sort_contenders,
 };
+use crate::core::stale_reads::is_stale_method;
 use crate::error::{Error, Result};
 use crate::layout::{Layout, LockKind, child_path, is_reserved_name};
+use crate::resource::Resource;
 
 /// Where the number of permits of a [`Semaphore`] is defined.
 ///
@@ -96,7 +98,7 @@ impl Semaphore {
         };
         Self {
             queue: LockQueue::new(zk, queue, options.clone()),
-            leases: LockQueue::new(zk, leases, options),
+            leases: LockQueue::new(zk, leases, options).for_resource(Resource::Permit),
             limit: limit.into(),
             path,
         }
@@ -126,7 +128,7 @@ impl Semaphore {
     pub async fn acquire_many(&self, count: u32) -> Result<Permit> {
         self.check_arguments(count)?;
         let prefix = if count > 1 { MANY_PERMITS_PREFIX } else { "" };
-        let name = [prefix, self.queue.options.layout.marker(LockKind::Lock)].concat();
+        let name = [prefix, self.queue.options.layout.label(LockKind::Lock)].concat();
         let taking = async {
             loop {
                 let candidate = self.queue.enqueue_as(&name).await?;
@@ -196,6 +198,8 @@ impl Semaphore {
         }));
         Ok(participants)
     }
+
+    is_stale_method!(queue.zk);
 
     /// Requests that all holders release their permits. See
     /// [`Mutex::revoke`](crate::Mutex::revoke).
@@ -300,8 +304,7 @@ impl Semaphore {
         let Some(last) = create_if_held(&zk, zk.txn().release(&queue_lock), create()).await? else {
             return Ok(None);
         };
-        let hold =
-            |node| HeldNodes::new(node, queue_lock.session().lease(), self.leases.options.loss);
+        let hold = |node| self.leases.hold(node);
         let permits = others
             .into_iter()
             .map(hold)

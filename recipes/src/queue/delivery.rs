@@ -23,6 +23,7 @@ use crate::core::stream::named_stream;
 use crate::core::term::Term;
 use crate::error::{LossReason, Lost, Result};
 use crate::layout::child_path;
+use crate::resource::Resource;
 
 named_stream! {
     /// The items of a [`Queue`](crate::Queue), each claimed for this consumer. After an error, the
@@ -181,7 +182,8 @@ impl QueueShard {
                 create.owned().into_future().right_future()
             }
         };
-        let nodes = HeldNodes::with_fence_marker(session, node, &self.queue.path).await;
+        let nodes =
+            HeldNodes::with_fence_marker(Resource::Item, session, node, &self.queue.path).await;
         let nodes = nodes.map_err(ClaimError::Claim)?;
         let read = self.read_items(session, name, decode).await;
         let Some((node, identity, items)) = read.map_err(ClaimError::Item)? else {

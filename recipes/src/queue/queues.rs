@@ -15,6 +15,7 @@ use super::{
 };
 use crate::core::arguments::{DURATION_MAX, invalid_argument};
 use crate::core::clock::{to_unix_ms, wall_clock_now};
+use crate::core::stale_reads::is_stale_method;
 use crate::error::Result;
 use crate::layout::Rank;
 
@@ -102,6 +103,8 @@ macro_rules! queue {
             pub async fn is_empty(&self) -> Result<bool> {
                 Ok(self.len().await? == 0)
             }
+
+            is_stale_method!(shards.own.queue.zk);
 
             fn encode(&self, rank: Rank, item: impl IntoItem<T>) -> Result<(Rank, Bytes)> {
                 let item = item.encode_with(&*self.codec)?;

@@ -27,6 +27,7 @@ use crate::core::guard::guard;
 use crate::core::lock_queue::LockQueue;
 use crate::error::{Error, Result};
 use crate::layout::{Layout, LockKind, child_path};
+use crate::resource::Resource;
 
 /// Divides a set of items, such as queues or the partitions of a stream, among all live members.
 /// Each item belongs to one member at a time, and the numbers of items of two members differ by at
@@ -197,7 +198,8 @@ impl PartitionerMember {
         for item in own.into_keys() {
             self.contenders.entry(item.to_owned()).or_insert_with(|| {
                 let directory = child_path(&child_path(&recipe.path, "locks"), item);
-                let queue = LockQueue::new(&recipe.zk, directory, lock.clone());
+                let queue = LockQueue::new(&recipe.zk, directory, lock.clone())
+                    .for_resource(Resource::Item);
                 let contender = contend_for_item(queue, item.to_owned(), Arc::clone(sender));
                 AbortOnDropHandle::new(tokio::spawn(contender))
             });

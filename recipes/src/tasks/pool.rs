@@ -17,7 +17,9 @@
 //! A task stays with its worker as long as the division is even. The division is computed from a
 //! copy that may be outdated. Only the election determines which member works on a task.
 
+use crate::core::stale_reads::is_stale_method;
 use crate::layout::json::set_fields;
+use crate::resource::Resource;
 use serde_json::json;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -267,6 +269,8 @@ impl TaskPool {
         Ok(tasks.into_iter().flatten().collect())
     }
 
+    is_stale_method!(zk);
+
     async fn read_task_status(&self, name: &str) -> Result<Option<TaskStatus>> {
         let Some(task) = self.task(name).await? else {
             return Ok(None);
@@ -339,6 +343,7 @@ impl TaskPool {
     /// Returns the election of a task's worker.
     fn election(&self, directory: String, id: &str) -> LockQueue {
         LockQueue::new(&self.zk, directory, self.options.lock.clone().data(id))
+            .for_resource(Resource::Task)
     }
 }
 

@@ -203,7 +203,11 @@ impl TaskGuard {
     pub async fn save(&self, position: impl IntoData + Send) -> Result<()> {
         let session = self.0.session();
         match self.record(session.retrying().txn(), position).await {
-            Err(_) if session.end().is_some() => Err(self.rejected_write_loss().into()),
+            Err(error) if session.end().is_some() => {
+                let mut lost = self.rejected_write_loss();
+                lost.outcome = error.outcome();
+                Err(lost.into())
+            }
             saved => saved,
         }
     }

@@ -43,6 +43,7 @@ use crate::core::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, Znode
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::layout::json::set_fields;
 use crate::layout::{LockKind, child_path};
+use crate::resource::Resource;
 use crate::simulation::rng;
 
 const VOTE_YES: &[u8] = b"yes";
@@ -466,7 +467,8 @@ impl Member for SiteVoter {
 
     async fn run(self, sender: Arc<GuardSender<Proposal>>) -> Error {
         let directory = child_path(&child_path(&self.commit.path, "sites"), &self.site);
-        let election = LockQueue::new(&self.commit.zk, &directory, LockOptions::default());
+        let election = LockQueue::new(&self.commit.zk, &directory, LockOptions::default())
+            .for_resource(Resource::Site);
         let lead_site = || async {
             let elected = election.acquire(LockKind::Latch).await?;
             let (term, mut voter) = (elected.term(), self.clone());

@@ -9,6 +9,7 @@ use zk_client::{BigEndian, Codec, ErrorKind, Handle, Json, Node};
 
 use crate::core::arguments::invalid_argument;
 use crate::core::attempts::RetryExt;
+use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::Result;
 
 /// A value that many clients change. Each change applies to the newest value, so no change is lost.
@@ -35,6 +36,8 @@ use crate::error::Result;
 /// ```
 #[derive(Debug)]
 pub struct AtomicValue<T, C = Json> {
+    zk: Handle,
+    path: String,
     value_node: ValueNode,
     codec: C,
     value: PhantomData<fn() -> T>,
@@ -58,6 +61,8 @@ pub type AtomicInteger = AtomicValue<i32, BigEndian>;
 impl<T, C: Clone> Clone for AtomicValue<T, C> {
     fn clone(&self) -> Self {
         Self {
+            zk: self.zk.clone(),
+            path: self.path.clone(),
             value_node: self.value_node.clone(),
             codec: self.codec.clone(),
             value: PhantomData,
@@ -77,8 +82,12 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     /// Like [`new`](Self::new), with a codec.
     #[must_use]
     pub fn with_codec(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
+        let zk = zk.retrying();
+        let path = path.into();
         Self {
-            value_node: ValueNode::new(zk.retrying(), path),
+            value_node: ValueNode::new(zk.clone(), &path),
+            zk,
+            path,
             codec,
             value: PhantomData,
         }
@@ -90,8 +99,12 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     /// [`Error::Codec`](crate::Error::Codec) if the data cannot be decoded as `T`.
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn get(&self) -> Result<Option<T>> {
-        self.decode(node_data(self.value_node.read().await?.as_ref()))
+        sync_unless_read_only(&self.zk, &self.path).await?;
+        let node = self.zk.get(&self.path).optional().await?;
+        self.decode(node_data(node.as_ref()))
     }
+
+    is_stale_method!(zk);
 
     /// Replaces the value without checking the old value.
     ///

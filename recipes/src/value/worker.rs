@@ -12,6 +12,7 @@ use crate::core::held_nodes::HeldNodes;
 use crate::core::lock_queue::{list_children, wait_for_children};
 use crate::error::Result;
 use crate::layout::child_path;
+use crate::resource::Resource;
 use crate::simulation::rng;
 
 /// Leases numbers from 0 to 1023 to clients. They are useful for ids that contain a worker number,
@@ -86,7 +87,9 @@ impl WorkerIds {
         while let Some(id) = self.choose_free_id(session).await? {
             let create = session.create(child_path(&self.path, &id.to_string()), "");
             let create = create.ephemeral().parents(Parents::Container);
-            match HeldNodes::create_with_fence_marker(session, create, &self.path).await {
+            let node = create.owned().into_future();
+            match HeldNodes::with_fence_marker(Resource::WorkerId, session, node, &self.path).await
+            {
                 Ok(held) if held.term().is_held() => return Ok(Some(WorkerId(held, id))),
                 Err(error) if error.kind() != ErrorKind::NodeExists => return Err(error.into()),
                 _ => {}

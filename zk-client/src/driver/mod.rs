@@ -71,7 +71,7 @@ const TLS_ALERT_START: [u8; 2] = [0x15, 0x03];
 pub(crate) struct DriverChannels {
     pub(crate) commands: mpsc::UnboundedSender<DriverCommand>,
     pub(crate) in_flight_limit: Arc<InFlightLimit>,
-    pub(crate) sessions: watch::Receiver<Option<Arc<SessionInfo>>>,
+    pub(crate) sessions: watch::Receiver<Arc<SessionInfo>>,
     pub(crate) state: watch::Receiver<State>,
     pub(crate) state_changes: broadcast::WeakSender<StateChange>,
     /// Receives one message: a session is open, or there will be none.
@@ -105,13 +105,13 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         config.in_flight_max,
         config.in_flight_bytes_max,
     ));
-    let (sessions_out, sessions) = watch::channel(None);
+    let clock_origin = Instant::now();
+    let (sessions_out, sessions) = watch::channel(Arc::new(SessionInfo::not_opened(clock_origin)));
     let (state_out, state) = watch::channel(State::Connecting);
     let (state_changes, _) = broadcast::channel(UNREAD_STATE_CHANGES_MAX);
     let (first_out, first_session) = oneshot::channel();
     let (failure_out, last_connect_error) = watch::channel("no attempt was made".to_owned());
     let weak_changes = state_changes.downgrade();
-    let clock_origin = Instant::now();
     let driver = Driver {
         inbox: CommandReceiver(inbox),
         session,
@@ -184,7 +184,7 @@ struct Driver {
     timed_out_cost: usize,
     event_senders: HashMap<WatcherId, EventSender>,
     session_info: Option<Arc<SessionInfo>>,
-    sessions: watch::Sender<Option<Arc<SessionInfo>>>,
+    sessions: watch::Sender<Arc<SessionInfo>>,
     state: watch::Sender<State>,
     state_changes: broadcast::Sender<StateChange>,
     first_session: Option<oneshot::Sender<Result<(), ErrorKind>>>,
@@ -456,7 +456,7 @@ impl Driver {
                         Arc::new(SessionInfo::new(generation, id, timeout, self.clock_origin));
                     self.session_info = Some(Arc::clone(&session_info));
                     self.publish_valid_until();
-                    self.sessions.send_replace(Some(session_info));
+                    self.sessions.send_replace(session_info);
                 }
                 SessionAction::SessionEnded { end } => {
                     if let Some(session_info) = self.session_info.take() {
@@ -613,11 +613,7 @@ impl Driver {
         let _ignored = self.state_changes.send(StateChange {
             from,
             to,
-            generation: self
-                .sessions
-                .borrow()
-                .as_ref()
-                .map_or(0, |session_info| session_info.generation),
+            generation: self.sessions.borrow().generation,
             at: Instant::now(),
             server: server.filter(|_| is_connected),
         });

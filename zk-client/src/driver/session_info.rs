@@ -58,6 +58,14 @@ impl SessionInfo {
         }
     }
 
+    /// Stands for the newest session until the first one is open. It counts as ended, so a client
+    /// behaves before its first session as it does between two sessions.
+    pub(crate) fn not_opened(clock_origin: Instant) -> Self {
+        let info = Self::new(0, SessionId(0), Duration::ZERO, clock_origin);
+        info.set_end_reason(SessionEnd::NotOpened);
+        info
+    }
+
     pub(crate) fn markers(&self) -> MutexGuard<'_, SessionMarkers> {
         self.markers.lock().unwrap_or_else(PoisonError::into_inner)
     }

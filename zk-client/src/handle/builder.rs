@@ -244,6 +244,34 @@ impl ClientBuilder {
     /// # Cancel safety
     /// If you drop the future, the client closes its session.
     pub async fn connect(self) -> Result<Client> {
+        let (client, connected) = Client::start(self.load_settings().await?);
+        connected.await?;
+        Ok(client)
+    }
+
+    /// Returns a client without waiting for a server, so that an application can start during an
+    /// outage. The client logs a warning and keeps trying, whatever
+    /// [`ClientConfig::connect_timeout`] is. Requests and recipes wait for the first session as
+    /// they wait after an expired one. The client also keeps trying if servers refuse its login.
+    ///
+    /// ```
+    /// # use zk_client::*;
+    /// # zk_testkit::run_example(async |_, server| {
+    /// let builder = Client::builder().servers(server.address().to_string());
+    /// let zk = builder.connect_in_background().await?;
+    /// zk.create("/job", "work").await?; // waits for a server
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect), if a setting is invalid or credentials cannot be loaded.
+    pub async fn connect_in_background(self) -> Result<Client> {
+        let (client, _connected) = Client::start(self.load_settings().await?);
+        Ok(client)
+    }
+
+    /// Checks the settings, and reads the files with the credentials.
+    async fn load_settings(self) -> Result<ValidatedConfig> {
         let mut settings = self.into_settings()?;
         let invalid = |text| {
             Error::not_applied(
@@ -254,7 +282,7 @@ impl ClientBuilder {
         };
         let security = ConnectionSecurity::load(&settings.config).await;
         settings.dialer.security = security.map_err(invalid)?;
-        Client::start(settings).await
+        Ok(settings)
     }
 
     fn into_settings(self) -> Result<ValidatedConfig> {

@@ -34,8 +34,8 @@ use crate::state::{CloseReport, SessionEnd, State};
 pub(crate) struct SharedClientState {
     commands: mpsc::UnboundedSender<DriverCommand>,
     pub(crate) in_flight_limit: Arc<InFlightLimit>,
-    /// The newest session. `None` before the first one.
-    sessions: watch::Receiver<Option<Arc<SessionInfo>>>,
+    /// The newest session.
+    sessions: watch::Receiver<Arc<SessionInfo>>,
     /// The first task that waits for the next session holds this lock. The others continue in
     /// order, which `watch` does not guarantee.
     next_session_wait_lock: Mutex<()>,
@@ -243,19 +243,13 @@ impl Handle {
         self.clone_with(|inner| (inner.timeout, inner.retry_policy) = (self.timeout(), None))
     }
 
-    /// The newest session, with the root of this handle. It may have ended.
+    /// The newest session, with the root of this handle. It may have ended. Before the first
+    /// session, its [end](SessionRef::end) is [`SessionEnd::NotOpened`].
     #[must_use]
     pub fn session(&self) -> SessionRef {
         let info = match &self.0.pinned_session {
             Some(pinned_session) => Arc::clone(pinned_session),
-            None => Arc::clone(
-                self.0
-                    .shared
-                    .sessions
-                    .borrow()
-                    .as_ref()
-                    .expect("a client has a session when it is returned"),
-            ),
+            None => Arc::clone(&self.0.shared.sessions.borrow()),
         };
         self.to_session_ref(info)
     }
@@ -278,13 +272,13 @@ impl Handle {
                     return refuse(ErrorKind::SessionEnded(end));
                 }
                 SessionEnd::Closed | SessionEnd::Detached => return refuse(ErrorKind::Closed),
-                SessionEnd::Expired | SessionEnd::ExpiredLocally | SessionEnd::HistoryLost => {}
+                SessionEnd::Expired
+                | SessionEnd::ExpiredLocally
+                | SessionEnd::HistoryLost
+                | SessionEnd::NotOpened => {}
             }
             let generation = session.generation();
-            let newer = |info: &Option<Arc<SessionInfo>>| {
-                info.as_ref()
-                    .is_some_and(|info| info.generation > generation)
-            };
+            let newer = |info: &Arc<SessionInfo>| info.generation > generation;
             let _turn = self.0.shared.next_session_wait_lock.lock().await;
             if sessions.wait_for(newer).await.is_err() {
                 return refuse(ErrorKind::Closed);
@@ -386,7 +380,8 @@ impl Client {
         Self::builder().servers(servers).connect().await
     }
 
-    pub(crate) async fn start(settings: ValidatedConfig) -> Result<Self> {
+    /// Starts the client's task. The returned future waits for the first session.
+    pub(crate) fn start(settings: ValidatedConfig) -> (Self, impl Future<Output = Result<()>>) {
         let connect_timeout = settings.config.connect_timeout;
         let chroot = Some(settings.servers.chroot().to_owned()).filter(|chroot| chroot != "/");
         let timeout = settings.config.request_timeout;
@@ -417,16 +412,19 @@ impl Client {
             timeout,
             retry_policy: None,
         }));
-        let client = Self { handle };
-        let refuse = |kind| Err(Error::not_applied(OpCode::CREATE_SESSION, None, kind));
-        match tokio::time::timeout(connect_timeout, channels.first_session).await {
-            Ok(Ok(Ok(()))) => Ok(client),
-            Ok(Ok(Err(kind))) => refuse(kind),
-            Ok(Err(_)) => refuse(ErrorKind::Closed),
-            Err(_) => refuse(ErrorKind::Unreachable(
-                channels.last_connect_error.borrow().to_string(),
-            )),
-        }
+
+        let connected = async move {
+            let refuse = |kind| Err(Error::not_applied(OpCode::CREATE_SESSION, None, kind));
+            match tokio::time::timeout(connect_timeout, channels.first_session).await {
+                Ok(Ok(Ok(()))) => Ok(()),
+                Ok(Ok(Err(kind))) => refuse(kind),
+                Ok(Err(_)) => refuse(ErrorKind::Closed),
+                Err(_) => refuse(ErrorKind::Unreachable(
+                    channels.last_connect_error.borrow().to_string(),
+                )),
+            }
+        };
+        (Self { handle }, connected)
     }
 
     /// Returns a client whose root is `path`. It shares the session and everything else with this

@@ -11,10 +11,10 @@
 //!  _c_<hex32>-lock-0000000017    go-zookeeper's lock
 //!  x-<session>-0000000017        ZooKeeper's own WriteLock
 //!  n_0000000017                  ZooKeeper's LeaderElectionSupport
-//! └─ protection ─┘└marker┘└─ sequence ─┘
+//! └─ protection ─┘└label─┘└─ sequence ─┘
 //! ```
 //!
-//! The protection is optional, and each protection can precede each marker. This module only
+//! The protection is optional, and each protection can precede each label. This module only
 //! computes results from names. It sends no requests.
 
 use std::cmp::Ordering;
@@ -31,8 +31,8 @@ pub const LEASE_HOLDER: &str = "lease_holder";
 ///
 /// ```
 /// use zk_client::layout::{Layout, LockKind};
-/// assert_eq!(Layout::Curator.marker(LockKind::Lock), "lock-");
-/// assert_eq!(Layout::Kazoo.marker(LockKind::Lock), "__lock__");
+/// assert_eq!(Layout::Curator.label(LockKind::Lock), "lock-");
+/// assert_eq!(Layout::Kazoo.label(LockKind::Lock), "__lock__");
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -49,7 +49,7 @@ pub enum Layout {
 ///
 /// ```
 /// use zk_client::layout::{Layout, LockKind};
-/// assert_eq!(Layout::Curator.marker(LockKind::Read), "__READ__");
+/// assert_eq!(Layout::Curator.label(LockKind::Read), "__READ__");
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockKind {
@@ -67,7 +67,7 @@ pub enum LockKind {
 impl Layout {
     /// The part of the name between the protection and the sequence number.
     #[must_use]
-    pub const fn marker(self, kind: LockKind) -> &'static str {
+    pub const fn label(self, kind: LockKind) -> &'static str {
         match (self, kind) {
             (Self::Curator, LockKind::Lock) => "lock-",
             (Self::Curator, LockKind::Latch) => "latch-",
@@ -180,7 +180,7 @@ impl<'a> Contender<'a> {
     }
 
     /// Compares by sequence number. Two contenders have the same number if a writer became a reader
-    /// and kept its place. The writer then comes first.
+    /// and kept its position. The writer then comes first.
     fn compare_sequence(&self, other: &Self) -> Ordering {
         let key = |contender: &Self| (contender.seq, contender.access, contender.name);
         key(self).cmp(&key(other))
@@ -196,8 +196,8 @@ fn split_sequence(name: &str, length: usize) -> Option<(&str, i32)> {
 }
 
 fn parse_prefix(head: &str) -> Option<(Family, Access)> {
-    let (family, marker) = split_protection_uuid(head);
-    match marker.strip_prefix(MANY_PERMITS_PREFIX).unwrap_or(marker) {
+    let (family, label) = split_protection_uuid(head);
+    match label.strip_prefix(MANY_PERMITS_PREFIX).unwrap_or(label) {
         "lock-" | "latch-" | "__WRIT__" | "__lock__" => Some((family, Access::Exclusive)),
         "__READ__" | "__rlock__" => Some((family, Access::Shared)),
         _ if head == "n_" => Some((Family::LeaderElectionSupport, Access::Exclusive)),
@@ -217,26 +217,26 @@ fn split_protection_uuid(head: &str) -> (Family, &str) {
         let is_uuid = uuid.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
         rest.strip_prefix(separator).filter(|_| is_uuid)
     };
-    if let Some(marker) = after("_c_", 36, "-") {
-        (Family::Curator, marker)
-    } else if let Some(marker) = after("_c_", 32, "-") {
-        (Family::GoZk, marker)
-    } else if let Some(marker) = after("", 32, "") {
-        (Family::Kazoo, marker)
+    if let Some(label) = after("_c_", 36, "-") {
+        (Family::Curator, label)
+    } else if let Some(label) = after("_c_", 32, "-") {
+        (Family::GoZk, label)
+    } else if let Some(label) = after("", 32, "") {
+        (Family::Kazoo, label)
     } else {
         (Family::Curator, head)
     }
 }
 
-/// The place of a contender in the queue.
+/// The position of a contender in the queue.
 ///
 /// ```
-/// use zk_client::layout::{Place, ContenderQueue};
+/// use zk_client::layout::{Position, ContenderQueue};
 /// let queue = ContenderQueue::new(["lock-0000000002", "lock-0000000001"]);
-/// assert_eq!(queue.place("lock-0000000002"), Place::Behind("lock-0000000001"));
+/// assert_eq!(queue.position("lock-0000000002"), Position::Behind("lock-0000000001"));
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place<'a> {
+pub enum Position<'a> {
     /// The contender is not among the children.
     Absent,
     /// The contender holds the lock, because no contender before it excludes it.
@@ -251,7 +251,7 @@ pub enum Place<'a> {
 /// # use zk_client::layout::*;
 /// let queue = ContenderQueue::new(["lock-0000000002", "config", "lock-0000000001"]);
 /// assert_eq!(queue.first(), Some("lock-0000000001"));
-/// assert_eq!(queue.place("lock-0000000002"), Place::Behind("lock-0000000001"));
+/// assert_eq!(queue.position("lock-0000000002"), Position::Behind("lock-0000000001"));
 /// assert_eq!((queue.contenders().len(), queue.foreign()), (2, 1));
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -316,20 +316,20 @@ impl<'a> ContenderQueue<'a> {
         self.contenders.first().map(Contender::name)
     }
 
-    /// Returns the place of `name`. A reader excludes writers, and a writer excludes all others.
+    /// Returns the position of `name`. A reader excludes writers, and a writer excludes all others.
     #[must_use]
-    pub fn place(&self, name: &str) -> Place<'a> {
+    pub fn position(&self, name: &str) -> Position<'a> {
         let is_own = |contender: &Contender<'_>| contender.name == name;
         let Some(at) = self.contenders.iter().position(is_own) else {
-            return Place::Absent;
+            return Position::Absent;
         };
         let (before, from_own) = self.contenders.split_at(at);
         let shares = |own: &Contender<'_>| own.access == Access::Shared;
         let is_reader = from_own.first().is_some_and(shares);
         let excludes = |other: &&Contender<'_>| !(is_reader && shares(other));
         match before.iter().rfind(excludes) {
-            None => Place::First,
-            Some(before) => Place::Behind(before.name),
+            None => Position::First,
+            Some(before) => Position::Behind(before.name),
         }
     }
 
@@ -433,8 +433,8 @@ mod tests {
     fn a_writer_sorts_before_the_reader_with_the_same_number() {
         let (read, write) = ("__READ__0000000003", "__WRIT__0000000003");
         let queue = ContenderQueue::new([read, write]);
-        assert_eq!(queue.place(write), Place::First);
-        assert_eq!(queue.place(read), Place::Behind(write));
+        assert_eq!(queue.position(write), Position::First);
+        assert_eq!(queue.position(read), Position::Behind(write));
     }
 
     #[test]
@@ -448,12 +448,12 @@ mod tests {
             "__WRIT__0000000006",
         ];
         let queue = ContenderQueue::new([r5, w3, r1, w6, w2, r4]);
-        assert_eq!(queue.place(r1), Place::First);
-        assert_eq!(queue.place(w2), Place::Behind(r1));
-        assert_eq!(queue.place(w3), Place::Behind(w2));
-        assert_eq!(queue.place(r4), Place::Behind(w3));
-        assert_eq!(queue.place(r5), Place::Behind(w3));
-        assert_eq!(queue.place(w6), Place::Behind(r5));
+        assert_eq!(queue.position(r1), Position::First);
+        assert_eq!(queue.position(w2), Position::Behind(r1));
+        assert_eq!(queue.position(w3), Position::Behind(w2));
+        assert_eq!(queue.position(r4), Position::Behind(w3));
+        assert_eq!(queue.position(r5), Position::Behind(w3));
+        assert_eq!(queue.position(w6), Position::Behind(r5));
         assert_eq!(queue.readers(), 1);
         assert_eq!(ContenderQueue::new([r4, r5, w6]).readers(), 2);
         assert_eq!(ContenderQueue::new([w3, r4, r5]).readers(), 0);
@@ -465,10 +465,10 @@ mod tests {
         let queue = ContenderQueue::new([third, first, "config", second]);
         assert_eq!(queue.foreign(), 1);
         assert_eq!(queue.first(), Some(first));
-        assert_eq!(queue.place(third), Place::Behind(second));
-        assert_eq!(queue.place(second), Place::Behind(first));
-        assert_eq!(queue.place("lock-0000000006"), Place::Absent);
-        assert_eq!(queue.place("config"), Place::Absent);
+        assert_eq!(queue.position(third), Position::Behind(second));
+        assert_eq!(queue.position(second), Position::Behind(first));
+        assert_eq!(queue.position("lock-0000000006"), Position::Absent);
+        assert_eq!(queue.position("config"), Position::Absent);
     }
 
     #[test]
@@ -484,9 +484,9 @@ mod tests {
             name if name == overflown => Some(103),
             _ => None,
         });
-        assert_eq!(queue.place(&first), Place::First);
-        assert_eq!(queue.place(&second), Place::Behind(&first));
-        assert_eq!(queue.place(overflown), Place::Behind(&second));
+        assert_eq!(queue.position(&first), Position::First);
+        assert_eq!(queue.position(&second), Position::Behind(&first));
+        assert_eq!(queue.position(overflown), Position::Behind(&second));
         assert!(!ContenderQueue::new([&second, &first]).is_certain());
         assert!(!ContenderQueue::new([overflown, "lock--2147483647"]).is_certain());
         assert!(ContenderQueue::new(["lock-2147483646"]).is_certain());
@@ -529,10 +529,10 @@ mod tests {
             let queue = ContenderQueue::new(&names);
             let mut before = None;
             for name in uuids.iter().map(name) {
-                match (queue.place(&name), &before) {
-                    (Place::First, None) => {}
-                    (Place::Behind(seen), Some(before)) => prop_assert_eq!(seen, before),
-                    (place, _) => prop_assert!(false, "{} is {:?}", name, place),
+                match (queue.position(&name), &before) {
+                    (Position::First, None) => {}
+                    (Position::Behind(seen), Some(before)) => prop_assert_eq!(seen, before),
+                    (position, _) => prop_assert!(false, "{} is {:?}", name, position),
                 }
                 before = Some(name);
             }

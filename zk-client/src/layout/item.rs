@@ -56,7 +56,7 @@ pub enum Rank {
     At(u64),
 }
 
-/// The place of an item in its queue. The item with the smallest key is next.
+/// The position of an item in its queue. The item with the smallest key is next.
 ///
 /// ```
 /// use zk_client::layout::{ItemKey, QueueFormat, Rank};
@@ -76,11 +76,11 @@ pub struct ItemKey {
 const KAZOO_DEFAULT_PRIORITY: i32 = 100;
 const KAZOO_PRIORITY_MAX: i32 = 999;
 
-/// Curator's queues write `FORMAT_VERSION` before the items, `ITEM_MARKER` before each item, and
-/// `END_MARKER` after the last item.
+/// Curator's queues write `FORMAT_VERSION` before the items, `ITEM_TAG` before each item, and
+/// `END_TAG` after the last item.
 const FORMAT_VERSION: i32 = 0x0001_0001;
-const ITEM_MARKER: u8 = 1;
-const END_MARKER: u8 = 2;
+const ITEM_TAG: u8 = 1;
+const END_TAG: u8 = 2;
 
 #[doc(hidden)]
 impl QueueFormat {
@@ -157,10 +157,10 @@ impl QueueFormat {
         }
         let mut data = BytesMut::with_capacity(item.len() + 10);
         data.put_i32(FORMAT_VERSION);
-        data.put_u8(ITEM_MARKER);
+        data.put_u8(ITEM_TAG);
         data.put_i32(i32::try_from(item.len()).expect("no znode holds 2 GiB"));
         data.put(item);
-        data.put_u8(END_MARKER);
+        data.put_u8(END_TAG);
         data.freeze()
     }
 
@@ -175,7 +175,7 @@ impl QueueFormat {
             return None;
         }
         let mut items = Vec::new();
-        while data.try_get_u8().ok()? == ITEM_MARKER {
+        while data.try_get_u8().ok()? == ITEM_TAG {
             let length = usize::try_from(data.try_get_i32().ok()?).ok()?;
             if length > data.len() {
                 return None;

@@ -11,14 +11,14 @@ pub use item::QueueFormat;
 
 // Only for the recipes and the console. These items can change in any release.
 #[doc(hidden)]
-pub use contender::{Access, Contender, ContenderQueue, Family, LEASE_HOLDER, LockKind, Place};
+pub use contender::{Access, Contender, ContenderQueue, Family, LEASE_HOLDER, LockKind, Position};
 #[doc(hidden)]
 pub use item::{ItemKey, Rank};
 
 /// The name of the directory for the [markers](crate::Handle::create_marker) of sessions.
 pub const MARKER_DIRECTORY: &str = ".zk-markers";
 
-/// Precedes the marker of a client that waits for several permits of a semaphore.
+/// Precedes the label of a client that waits for several permits of a semaphore.
 pub const MANY_PERMITS_PREFIX: &str = "many-";
 
 /// The child that keeps the servers from deleting a container with a value.
@@ -26,4 +26,4 @@ pub const KEEP_NODE: &str = ".zk-keep";
 
 /// Another client writes this data to the holder's znode to request a release. Curator's `Revoker`
 /// uses the same data.
-pub const REVOKE_MARKER: &[u8] = b"__REVOKE__";
+pub const REVOKE_REQUEST: &[u8] = b"__REVOKE__";

@@ -325,7 +325,7 @@ impl<T> Session<T> {
             open_session: None,
             abandoned_session: None,
             generation: 0,
-            last_session_end: SessionEnd::Expired,
+            last_session_end: SessionEnd::NotOpened,
             seen_history: SeenHistory {
                 last_zxid,
                 notified_zxid: last_zxid,

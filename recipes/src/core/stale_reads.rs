@@ -1,0 +1,54 @@
+//! Reads on a read-only server.
+//!
+//! Such a server has lost its quorum. It answers reads from its last state, and rejects writes and
+//! syncs. A client uses it only if the application prefers old data to no data. So a call that only
+//! reads omits its sync there, and its recipe reports that the result may be stale.
+//!
+//! A call that decides something by a read, such as the wait at a barrier, sends a plain sync. It
+//! waits until the ensemble has a quorum again.
+
+use zk_client::{Handle, State};
+
+use crate::error::Result;
+
+/// Waits until the server has caught up with the leader, or until the server is a read-only one.
+pub(crate) async fn sync_unless_read_only(zk: &Handle, path: &str) -> Result<()> {
+    let sync = async {
+        zk.sync(path).await?;
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        () = wait_for_read_only_server(zk) => Ok(()),
+        synced = sync => synced,
+    }
+}
+
+async fn wait_for_read_only_server(zk: &Handle) {
+    let mut changes = zk.states();
+    while zk.state() != (State::Connected { read_only: true }) {
+        if changes.next().await.is_none() {
+            // The client has stopped, so the sync fails with the reason.
+            return std::future::pending().await;
+        }
+    }
+}
+
+/// Whether the client lacks a connection to a server that is part of a quorum.
+pub(crate) fn is_stale(zk: &Handle) -> bool {
+    zk.state() != (State::Connected { read_only: false }) || zk.session().end().is_some()
+}
+
+/// Declares `is_stale` for a recipe that reads by requests. The argument names its handle's field.
+macro_rules! is_stale_method {
+    ($($field:tt)+) => {
+        /// Whether the result of a read may be outdated, because the client has no connection or
+        /// uses a [read-only server](zk_client::ClientConfig::read_only). This describes the
+        /// present connection, so call it directly after the read.
+        #[must_use]
+        pub fn is_stale(&self) -> bool {
+            crate::core::stale_reads::is_stale(&self.$($field)+)
+        }
+    };
+}
+pub(crate) use is_stale_method;

@@ -1,0 +1,53 @@
+//! The things that a client can hold and lose.
+
+use std::fmt;
+
+/// What a client holds during a [`Term`](crate::Term).
+///
+/// ```
+/// # use zk_recipes::*;
+/// # zk_testkit::run_example(async |zk, _| {
+/// let leader = LeaderLatch::new(&zk, "/election", "host-1").campaign().await?;
+/// zk.delete(leader.path()).await?;
+/// assert_eq!(leader.lost().await.resource, Resource::Leadership);
+/// # Ok(()) });
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Resource {
+    /// A [`Mutex`](crate::Mutex), an [`RwLock`](crate::RwLock), or one lock of a
+    /// [`MultiLock`](crate::MultiLock).
+    Lock,
+    /// The leadership of an election.
+    Leadership,
+    /// A permit of a [`Semaphore`](crate::Semaphore).
+    Permit,
+    /// The membership in a round of a [`DoubleBarrier`](crate::DoubleBarrier).
+    Membership,
+    /// A number of [`WorkerIds`](crate::WorkerIds).
+    WorkerId,
+    /// An item of a queue or of a [`Partitioner`](crate::Partitioner).
+    Item,
+    /// A task of a [`TaskPool`](crate::TaskPool).
+    Task,
+    /// A [`TimeLease`](crate::TimeLease).
+    Lease,
+    /// The right to vote for a site of a [`TwoPhaseCommit`](crate::TwoPhaseCommit).
+    Site,
+}
+
+impl fmt::Display for Resource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Lock => "lock",
+            Self::Leadership => "leadership",
+            Self::Permit => "permit",
+            Self::Membership => "membership",
+            Self::WorkerId => "worker id",
+            Self::Item => "item",
+            Self::Task => "task",
+            Self::Lease => "lease",
+            Self::Site => "site",
+        })
+    }
+}
