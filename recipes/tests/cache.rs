@@ -292,37 +292,6 @@ async fn a_cache_equals_the_tree_with_more_seeds() {
 }
 
 #[tokio::test]
-async fn a_tree_cache_works_without_persistent_watches() {
-    let (server, zk, client) = start_direct_and_proxied().await;
-    zk.ensure("/t/a/old").await.unwrap();
-    let refusal = (client.proxy).inject_error(OpCode::ADD_WATCH, ErrorCode::UNIMPLEMENTED);
-    let mut cache = TreeCache::new(&client.zk, "/t");
-    or_timeout(cache.ready()).await.unwrap();
-    or_timeout(refusal.wait_until_triggered()).await;
-    let mut shows = async |expected: &[(&str, &str)]| loop {
-        let snapshot = cache.current();
-        let nodes = snapshot.iter().map(|node| (node.path(), &node.data()[..]));
-        if nodes.eq(expected.iter().map(|(path, data)| (*path, data.as_bytes()))) {
-            return;
-        }
-        or_timeout(cache.changed()).await.unwrap();
-    };
-    zk.set("/t/a/old", "1").await.unwrap();
-    shows(&[("/t", ""), ("/t/a", ""), ("/t/a/old", "1")]).await;
-    for _ in 0..20 {
-        zk.delete_all("/t").await.unwrap();
-        zk.ensure("/t/b/new").await.unwrap();
-    }
-    client.reconnect().await;
-    zk.set("/t/b/new", "2").await.unwrap();
-    shows(&[("/t", ""), ("/t/b", ""), ("/t/b/new", "2")]).await;
-    or_timeout(cache.ready()).await.unwrap();
-    drop(cache);
-    let left = ["/t", "/t/b", "/t/b/new"];
-    server.expect_only_nodes(&left).await.unwrap();
-}
-
-#[tokio::test]
 async fn a_cache_is_stale_during_an_outage_or_a_wrong_acl_and_recovers() {
     let (_server, zk, client) = start_direct_and_proxied().await;
     zk.ensure("/a/old").await.unwrap();

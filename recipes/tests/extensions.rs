@@ -255,15 +255,6 @@ async fn a_create_that_has_lost_its_reply_leaves_the_claim_of_a_take_alone() {
     let (zk, proxy) = connect(&server, true).await;
     zk.ensure("/claims").await.unwrap();
     zk.ensure("/q/job-0000000000").await.unwrap();
-    let _lost = proxy.drop_request(OpCode::CREATE2);
-    // Nobody polls the create, so it searches for its znode only after the take.
-    let create = zk
-        .create("/claims/job-0000000000", "")
-        .ephemeral()
-        .owned()
-        .submit();
-    let zk = zk.with_retry(zk_client::RetryPolicy::until_answered());
-    zk.sync("/").await.unwrap();
     let take = zk.take("/q", "job-");
     let claim = take
         .claim_in_one_request("/claims")
@@ -271,6 +262,8 @@ async fn a_create_that_has_lost_its_reply_leaves_the_claim_of_a_take_alone() {
         .unwrap()
         .unwrap()
         .remove(0);
+    let _lost = proxy.drop_request(OpCode::MULTI);
+    let create = zk.create(claim.path(), "taken").ephemeral().owned();
     assert_eq!(create.await.unwrap_err().kind(), ErrorKind::NodeExists);
     let stat = zk.exists(claim.path()).await.unwrap().unwrap();
     assert_eq!(stat.czxid, claim.stat().czxid);

@@ -307,8 +307,8 @@ async fn check_owned_znodes(zk: &Client) {
     let write = write.parents(Parents::Container).owned().await.unwrap();
     let read = zk.create("/l/read-", "").ephemeral().sequential().owned();
     let txn = zk.txn().create("/l/log", "downgraded").release(&write);
-    let (read, others) = txn.own(read).await.unwrap();
-    assert_eq!(others.unwrap().len(), 2);
+    let read = txn.own(read).await.unwrap();
+    assert_eq!(zk.get("/l/log").await.unwrap().data, "downgraded");
     assert_eq!(read.stat().ephemeral_owner, zk.session().id().0);
     assert_eq!(zk.exists(write.path()).await.unwrap(), None);
     let path = read.path().to_owned();
@@ -321,7 +321,7 @@ async fn check_commit_once(zk: &Client) {
     for _ in 0..2 {
         let create = zk.create("/item-", "").sequential();
         let results = zk.txn().op(create).commit_once().await.unwrap();
-        assert_eq!(results.unwrap().len(), 1);
+        assert_eq!(results.len(), 1);
     }
     let refused = zk.txn().create("/a", "").delete("/absent").commit_once();
     let error = refused.await.unwrap_err();

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{mpsc, oneshot};
 use tracing::Span;
-use zk_proto::{OpCode, Stat};
+use zk_proto::OpCode;
 
 use crate::config::AnyCredentials;
 use crate::error::{Error, ErrorKind, Result};
 use crate::metrics::RequestTimer;
 use crate::session::token::SessionToken;
-use crate::session::{CleanupTarget, CreateAttempt, Reply, SubmittedRequest, WatcherId};
+use crate::session::{CleanupTarget, Reply, SubmittedRequest, WatcherId};
 use crate::state::CloseReport;
 use crate::watch::event::WatchItem;
 use crate::watch::queue::EventQueue;
@@ -48,12 +48,6 @@ pub(crate) enum DriverCommand {
         target: CleanupTarget,
         generation: Option<u64>,
         result_sender: Option<oneshot::Sender<Result<Reply>>>,
-    },
-    /// See `Session::claim_ephemeral`. The sender is dropped if the task has ended.
-    ClaimEphemeral {
-        attempt: CreateAttempt,
-        stat: Stat,
-        result_sender: oneshot::Sender<bool>,
     },
     Auth {
         scheme: String,
@@ -97,7 +91,6 @@ impl DriverCommand {
                 result_sender: None,
                 ..
             }
-            | Self::ClaimEphemeral { .. }
             | Self::Close { .. }
             | Self::Detach { .. } => return,
         };

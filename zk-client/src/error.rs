@@ -110,6 +110,9 @@ pub enum ErrorKind {
     /// The server does not know the operation, or its configuration disables it.
     #[error("the server does not support this operation")]
     Unimplemented,
+    /// The server lacks an operation of Apache ZooKeeper 3.6, the oldest supported version.
+    #[error("the server is too old for this client; upgrade it to ZooKeeper 3.6 or newer")]
+    ServerTooOld,
     /// The server dropped the request because it is overloaded.
     #[error("the server is overloaded and dropped the request")]
     Throttled,
@@ -197,7 +200,7 @@ impl ErrorKind {
             Self::AuthFailed => ErrorCode::AUTH_FAILED,
             Self::QuotaExceeded => ErrorCode::QUOTA_EXCEEDED,
             Self::NotReadOnly => ErrorCode::NOT_READ_ONLY,
-            Self::Unimplemented => ErrorCode::UNIMPLEMENTED,
+            Self::Unimplemented | Self::ServerTooOld => ErrorCode::UNIMPLEMENTED,
             Self::Server(code) => *code,
             Self::Closed | Self::ConnectionLoss | Self::Unreachable(_) => {
                 ErrorCode::CONNECTION_LOSS
@@ -326,11 +329,6 @@ impl Error {
         self.0.kind.is_transient()
     }
 
-    /// Whether the server lacks a request, so that the caller can use others instead.
-    pub(crate) fn is_unimplemented(&self) -> bool {
-        self.kind() == ErrorKind::Unimplemented && self.outcome() == Outcome::NotApplied
-    }
-
     pub(crate) fn request_bytes(&self) -> usize {
         self.0.request_bytes
     }
@@ -363,6 +361,7 @@ impl Error {
     /// Corrects [`txn_index`](Self::txn_index) for a caller who does not know that `count`
     /// operations were [prepended](crate::Txn::prepend_op) to its transaction.
     #[must_use]
+    #[doc(hidden)]
     pub fn without_first_ops(mut self, count: usize) -> Self {
         self.0.txn_index = self.0.txn_index.and_then(|index| index.checked_sub(count));
         self
@@ -397,6 +396,7 @@ impl Error {
     /// Replaces the [`outcome`](Self::outcome). An operation of several requests needs this if a
     /// request fails after an earlier one was applied.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_outcome(mut self, outcome: Outcome) -> Self {
         self.0.outcome = outcome;
         self

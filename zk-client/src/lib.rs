@@ -1,4 +1,4 @@
-//! An async client for ZooKeeper.
+//! An async client for `zk-server`, and for Apache ZooKeeper 3.6 or newer.
 //!
 //! - A [`Client`] opens a new session when its session expires. A [`SessionRef`] belongs to one
 //!   session, and reports when and why that session ended.
@@ -90,6 +90,7 @@ mod config;
 mod driver;
 mod error;
 mod handle;
+#[doc(hidden)]
 pub mod layout;
 mod metrics;
 mod net;
@@ -131,6 +132,7 @@ pub use zk_sasl::{ClientLogin, KerberosLogin};
 #[cfg(feature = "tls")]
 pub use zk_tls::{StoreFile, TlsConfig};
 
+// The values of ZooKeeper's data model. No other type of `zk-proto` appears in the interface.
 pub use zk_proto::{
     Acl, CreateMode, DecodeError, ErrorCode, Id, OpCode, Path, PathError, Perms, SessionId, Stat,
     Zxid,

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use zk_client::ops::CreateOwned;
 use zk_client::{
     Acl, Client, ErrorCode, ErrorKind, Handle, Id, OpCode, Outcome, Perms, Result, RetryPolicy,
     Stat, TxnResult,
@@ -21,9 +22,16 @@ async fn start() -> (TestServer, FaultProxy, Client) {
     (server, proxy, zk)
 }
 
-async fn put_job(zk: &Handle) -> Result<Option<Vec<TxnResult>>> {
+async fn put_job(zk: &Handle) -> Result<Vec<TxnResult>> {
     let create = zk.create("/jobs/job-", "").sequential();
     zk.txn().op(create).commit_once().await
+}
+
+fn created_job(number: i32) -> TxnResult {
+    TxnResult::Created {
+        path: format!("/jobs/job-{number:010}"),
+        seq: Some(number),
+    }
 }
 
 async fn child_count(zk: &Handle, path: &str) -> usize {
@@ -37,19 +45,26 @@ async fn a_reply_after_the_time_limit_is_a_success() {
     let server = async {
         connection.answer_create(0).await;
         let (txn, _) = connection.expect_request(OpCode::MULTI).await;
-        let (abort, _) = connection.expect_request(OpCode::SET_DATA).await;
+        let (abort, _) = connection.expect_request(OpCode::MULTI).await;
         tokio::time::sleep(limit * 3).await;
-        let results = vec![
-            MultiResult::SetData(Stat::default()),
-            MultiResult::Create("/jobs/job-0000000000".into()),
-        ];
+        let results = vec![MultiResult::SetData(Stat::default()), MultiResult::Delete];
         connection.reply(txn, Ok(Response::Multi(results))).await;
         connection.reply(abort, Err(ErrorCode::BAD_VERSION)).await;
         connection
-            .answer_request(OpCode::GET_DATA, Response::Data(None, Stat::default()))
+            .answer_request(
+                OpCode::GET_DATA,
+                Response::Data(
+                    None,
+                    Stat {
+                        version: 1,
+                        ..Stat::default()
+                    },
+                ),
+            )
             .await;
     };
-    assert_eq!(tokio::join!(put_job(&zk), server).0, Ok(None));
+    let (results, ()) = tokio::join!(zk.txn().delete("/job").commit_once(), server);
+    assert_eq!(results.unwrap(), [TxnResult::Deleted]);
 }
 
 #[tokio::test]
@@ -57,10 +72,10 @@ async fn a_client_that_gives_up_knows_the_outcome() {
     let (_server, proxy, zk) = start().await;
     let zk = zk.with_retry(RetryPolicy::default().connection_losses_max(1));
     let _fault = proxy.drop_reply(OpCode::MULTI);
-    assert_eq!(put_job(&zk).await, Ok(None));
+    assert_eq!(put_job(&zk).await.unwrap(), [created_job(0)]);
     for is_abort_reply_lost in [false, true] {
         let _fault = proxy.drop_request(OpCode::MULTI);
-        let _fault = is_abort_reply_lost.then(|| proxy.drop_reply(OpCode::SET_DATA));
+        let _fault = is_abort_reply_lost.then(|| proxy.drop_reply(OpCode::MULTI));
         let error = put_job(&zk).await.unwrap_err();
         assert_error(&error, &ErrorKind::ConnectionLoss, Outcome::NotApplied);
     }
@@ -81,7 +96,7 @@ async fn a_released_znode_is_not_deleted_again_after_a_lost_reply() {
     let (_server, proxy, zk) = start().await;
     let node = zk.create("/a-", "").sequential().owned().await.unwrap();
     let _fault = proxy.drop_reply(OpCode::MULTI);
-    assert_eq!(zk.txn().release(&node).commit_once().await, Ok(None));
+    zk.txn().release(&node).commit_once().await.unwrap();
     let successor = zk.create(node.path(), "").await.unwrap();
     node.release().await.unwrap();
     zk.get(successor.path()).await.unwrap();
@@ -156,4 +171,99 @@ async fn tenants_need_rights_only_where_they_write() {
     let mut names = zk.children("/jobs").await.unwrap().names;
     names.retain(|name| !name.starts_with(".zk-"));
     assert_eq!(names.len(), 2);
+}
+
+#[tokio::test]
+async fn the_results_are_complete_after_a_lost_reply() {
+    let (_server, proxy, admin) = start().await;
+    for has_extensions in [true, false] {
+        let root = format!("/{has_extensions}");
+        admin.ensure(format!("{root}/jobs")).await.unwrap();
+        let builder = Client::builder().servers(proxy.connect_string());
+        let zk = builder.extensions(has_extensions).connect().await.unwrap();
+        let zk = zk.chroot(&root).unwrap();
+        put_job(&zk).await.unwrap();
+        zk.create("/jobs/job-2000000000", "").await.unwrap();
+
+        let job = zk.create("/jobs/job-", "").sequential();
+        let txn = zk.txn().op(job.clone()).op(job).set("/jobs", "two");
+        let fault = proxy.drop_reply(OpCode::MULTI);
+        let results = txn.check("/jobs", None).commit_once().await.unwrap();
+        fault.wait_until_triggered().await;
+        let set = TxnResult::Set(zk.get("/jobs").await.unwrap().stat);
+        assert_eq!(
+            results,
+            [created_job(2), created_job(3), set, TxnResult::Checked]
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_later_writes_of_another_client_are_never_taken_for_lost_results() {
+    let (server, proxy, zk) = start().await;
+    let other = server.client().await.unwrap();
+    let job = zk.create("/jobs/job-", "").sequential();
+    let mut commit = std::pin::pin!(zk.txn().op(job).set("/jobs", "").commit_once());
+    let fault = proxy.drop_reply(OpCode::MULTI);
+    tokio::select! {
+        biased;
+        _ = fault.wait_until_triggered() => {}
+        results = &mut commit => panic!("{results:?}"),
+    }
+    other.delete("/jobs/job-0000000000").await.unwrap();
+    put_job(&other).await.unwrap();
+    other.set("/jobs", "").await.unwrap();
+    assert_eq!(commit.await.unwrap(), vec![TxnResult::Unavailable; 2]);
+}
+
+// --- owned znodes with a fixed name ---
+
+fn create_master(zk: &Handle) -> CreateOwned {
+    zk.create("/master", "host").ephemeral().owned()
+}
+
+#[tokio::test]
+async fn an_owned_znode_with_a_fixed_name_has_its_stat_also_after_a_lost_reply() {
+    let (_server, proxy, zk) = start().await;
+    let _fault = proxy.drop_reply(OpCode::MULTI);
+    for _ in 0..2 {
+        let node = create_master(&zk).await.unwrap();
+        assert_eq!(*node.stat(), zk.get("/master").await.unwrap().stat);
+        node.release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_create_without_a_reply_never_owns_an_equal_znode_of_its_session() {
+    let (_server, proxy, zk) = start().await;
+    let fault = proxy.drop_request(OpCode::MULTI);
+    // The plain create is sent first. The owned one must create its key.
+    let plain = zk.create("/master", "host").ephemeral().submit();
+    let error = create_master(&zk).await.unwrap_err();
+    fault.wait_until_triggered().await;
+    assert_error(&error, &ErrorKind::NodeExists, Outcome::NotApplied);
+    assert_eq!((error.path(), error.txn_index()), (Some("/master"), None));
+    let stat = zk.get("/master").await.unwrap().stat;
+    assert_eq!(*plain.await.unwrap().stat(), stat);
+}
+
+#[tokio::test]
+async fn only_one_of_two_creates_without_replies_owns_the_znode() {
+    let (_server, proxy, zk) = start().await;
+    let _fault = proxy.drop_reply(OpCode::MULTI);
+    let (first, second) = tokio::join!(create_master(&zk), create_master(&zk));
+    assert_ne!(first.is_ok(), second.is_ok(), "{first:?} {second:?}");
+    zk.get("/master").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_dropped_create_with_a_fixed_name_is_undone_after_a_lost_reply() {
+    let (server, proxy, zk) = start().await;
+    let observer = server.client().await.unwrap();
+    let (_, created) = observer.exists("/master").watched().await.unwrap();
+    let _fault = proxy.drop_reply(OpCode::MULTI);
+    drop(create_master(&zk).submit());
+    created.await.unwrap();
+    observer.wait_until_deleted("/master").await.unwrap();
+    assert_eq!(zk.session().generation(), 1);
 }

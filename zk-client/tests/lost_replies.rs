@@ -190,30 +190,10 @@ async fn a_create_dropped_before_its_reply_is_undone() {
     let (_fake, zk, mut connection) = connect().await;
     drop(lock_node_builder(&zk).protected().submit());
     let path = connection.answer_create(0).await;
+    connection
+        .answer_sync_and_children("/l", &[node_name(&path)], OpCode::GET_CHILDREN)
+        .await;
     connection.expect_delete(&path).await;
-}
-
-/// Two tasks create the same ephemeral znode. One of them succeeds, and the other one gives up.
-#[tokio::test(start_paused = true)]
-async fn a_dropped_create_keeps_the_znode_of_another_create() {
-    let (_fake, zk, mut connection) = connect().await;
-    let master = || zk.create("/master", "").ephemeral().owned().submit();
-    let holder = master();
-    let (xid, _) = connection.expect_request(OpCode::CREATE2).await;
-    connection
-        .reply_created(xid, "/master", FIRST_SESSION_ID)
-        .await;
-    let holder = holder.await.unwrap();
-    drop(master());
-    connection
-        .reject_request(OpCode::CREATE2, ErrorCode::NODE_EXISTS)
-        .await;
-    let synced = zk.sync("/").submit();
-    connection.answer_sync("/").await;
-    synced.await.unwrap();
-    drop(holder);
-    connection.expect_exists("/master", FIRST_SESSION_ID).await;
-    connection.expect_delete("/master").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -521,74 +501,15 @@ async fn missing_parents_are_created_as_containers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_without_containers_gets_persistent_parents() {
+async fn a_server_without_persistent_watches_is_reported_as_too_old() {
     let (_fake, zk, mut connection) = connect().await;
-    let create = zk.create("/a/b", "").parents(Parents::Container).submit();
-    let server = async {
-        connection
-            .reject_request(OpCode::CREATE2, ErrorCode::NO_NODE)
-            .await;
-        for op in [OpCode::EXISTS, OpCode::CREATE_CONTAINER, OpCode::EXISTS] {
-            let (xid, request) = connection.expect_request(op).await;
-            let refusal = match request {
-                Request::Exists { .. } => ErrorCode::NO_NODE,
-                _ => ErrorCode::UNIMPLEMENTED,
-            };
-            connection.reply(xid, Err(refusal)).await;
-        }
-        for path in ["/a", "/a/b"] {
-            let (xid, request) = connection.expect_request(OpCode::CREATE2).await;
-            assert_eq!(created_path(&request), path);
-            connection.reply_created(xid, path, 0).await;
-        }
-    };
-    let (created, ()) = tokio::join!(create, server);
-    assert_eq!(created.unwrap().path(), "/a/b");
-}
-
-/// Apache's servers before 3.6 have no persistent watches.
-#[tokio::test(start_paused = true)]
-async fn one_shot_watches_replace_persistent_ones_on_old_servers() {
-    let (_fake, zk, mut connection) = connect().await;
-    let stat = |mzxid, pzxid| Stat {
-        mzxid: Zxid(mzxid),
-        pzxid: Zxid(pzxid),
-        ..Stat::default()
-    };
-    let children = |stat| Ok(Response::ChildrenAndStat(Vec::new(), stat));
-    let watching = zk.watch("/a").submit();
-    let server = async {
-        connection
-            .reject_request(OpCode::ADD_WATCH, ErrorCode::UNIMPLEMENTED)
-            .await;
-        connection
-            .answer_request(OpCode::EXISTS, Response::Stat(stat(1, 1)))
-            .await;
-        let (xid, _) = connection.expect_request(OpCode::GET_CHILDREN2).await;
-        connection.reply(xid, children(stat(1, 1))).await;
-        connection
-            .send_event(EventType::NodeDataChanged, "/a")
-            .await;
-        let (xid, request) = connection.expect_request(OpCode::EXISTS).await;
-        assert!(matches!(request, Request::Exists { watch: true, .. }));
-        connection.reply(xid, Ok(Response::Stat(stat(2, 1)))).await;
-        connection
-            .send_event(EventType::NodeChildrenChanged, "/a")
-            .await;
-        let (xid, _) = connection.expect_request(OpCode::GET_CHILDREN2).await;
-        connection.reply(xid, children(stat(2, 3))).await;
-        connection
-    };
-    let reading = async {
-        let mut stream = watching.await.unwrap();
-        let events = [stream.next().await, stream.next().await];
-        events.map(|event| event.unwrap().unwrap())
-    };
-    let ([changed, children], _connection) = tokio::join!(reading, server);
-    let is_changed = matches!(&changed, WatchEvent::Changed { path, .. } if path == "/a");
-    assert!(is_changed, "{changed:?}");
-    let is_children = matches!(&children, WatchEvent::Children { path, .. } if path == "/a");
-    assert!(is_children, "{children:?}");
+    let watch = zk.watch("/a").submit();
+    connection
+        .reject_request(OpCode::ADD_WATCH, ErrorCode::UNIMPLEMENTED)
+        .await;
+    let error = watch.await.unwrap_err();
+    assert_error(&error, &ErrorKind::ServerTooOld, Outcome::NotApplied);
+    assert!(error.to_string().contains("3.6 or newer"), "{error}");
 }
 
 /// CURATOR-240: otherwise, the watch would stay on the server.
@@ -815,48 +736,16 @@ async fn every_request_gets_a_result_when_the_client_ends() {
 
 /// Apache's servers refuse an unknown operation before they answer earlier requests.
 #[tokio::test(start_paused = true)]
-async fn a_create2_that_is_refused_ahead_of_a_read_keeps_its_place() {
-    let (fake, zk, mut connection) = connect().await;
-    let (read, create) = (zk.exists("/a").submit(), zk.create("/a", "").submit());
+async fn a_server_that_refuses_a_create2_ahead_of_a_read_is_reported_as_too_old() {
+    let (_fake, zk, mut connection) = connect().await;
+    let _read = zk.exists("/a").submit();
+    let create = zk.create("/a", "").submit();
     connection.expect_request(OpCode::EXISTS).await;
     connection
         .reject_request(OpCode::CREATE2, ErrorCode::UNIMPLEMENTED)
         .await;
-    let mut connection = fake.accept(FIRST_SESSION_ID).await;
-    connection
-        .reject_request(OpCode::EXISTS, ErrorCode::NO_NODE)
-        .await;
-    connection
-        .answer_request(OpCode::CREATE, Response::Path("/a".to_owned()))
-        .await;
-    assert_eq!(read.await.unwrap(), None);
-    assert_eq!(create.await.unwrap().path(), "/a");
-}
-
-/// The server may have applied the set, so the first create must not be applied after it.
-#[tokio::test(start_paused = true)]
-async fn a_refused_create2_is_sent_again_only_if_no_write_has_followed_it() {
-    let (fake, zk, mut connection) = connect().await;
-    let data = zk.create("/data", "").submit();
-    let flag = zk.set("/flag", "").submit();
-    let later = ["/b", "/c"].map(|path| zk.create(path, "").submit());
-    let (xid, _) = connection.expect_request(OpCode::CREATE2).await;
-    for op in [OpCode::SET_DATA, OpCode::CREATE2, OpCode::CREATE2] {
-        connection.expect_request(op).await;
-    }
-    connection.reply(xid, Err(ErrorCode::UNIMPLEMENTED)).await;
-    let mut connection = fake.accept(FIRST_SESSION_ID).await;
-    for (create, path) in later.into_iter().zip(["/b", "/c"]) {
-        let (xid, request) = connection.expect_request(OpCode::CREATE).await;
-        assert_eq!(request.path(), Some(path));
-        connection
-            .reply(xid, Ok(Response::Path(path.to_owned())))
-            .await;
-        create.await.unwrap();
-    }
-    let error = data.await.unwrap_err();
-    assert!(error.is_transient() && error.outcome() == Outcome::NotApplied);
-    assert_eq!(flag.await.unwrap_err().outcome(), Outcome::Unknown);
+    let error = create.await.unwrap_err();
+    assert_error(&error, &ErrorKind::ServerTooOld, Outcome::NotApplied);
 }
 
 #[tokio::test(start_paused = true)]

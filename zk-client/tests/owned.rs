@@ -2,94 +2,10 @@
 //! transactions.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use zk_client::ops::CreateOwned;
-use zk_client::{Client, ErrorCode, ErrorKind, OpCode, Outcome, OwnedNode};
+use zk_client::{Client, ErrorCode, ErrorKind, OpCode, Outcome, OwnedNode, TxnResult};
 use zk_proto::{MultiOp, MultiResult, Request, Response};
 
-use crate::fake::{FIRST_SESSION_ID, FakeConnection, assert_error, connect, stat_owned_by};
-
-fn master_node_builder(zk: &Client) -> CreateOwned {
-    zk.create("/master", "").ephemeral().owned()
-}
-
-/// Answers the search for an ephemeral znode at a fixed path.
-async fn expect_sync_and_exists(connection: &mut FakeConnection, path: &str, owner: i64) {
-    connection.answer_sync(path).await;
-    connection.expect_exists(path, owner).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_ephemeral_at_a_fixed_path_is_found_after_its_reply_was_lost() {
-    let (fake, zk, mut connection) = connect().await;
-    let create = master_node_builder(&zk).submit();
-    connection.expect_request(OpCode::CREATE2).await;
-    drop(connection);
-    let server = async {
-        let mut connection = fake.accept(FIRST_SESSION_ID).await;
-        expect_sync_and_exists(&mut connection, "/master", FIRST_SESSION_ID).await;
-        connection
-    };
-    let (node, mut connection) = tokio::join!(create, server);
-    let node = node.unwrap();
-    assert_eq!((node.path(), node.created().seq()), ("/master", None));
-    drop(node);
-    connection.expect_exists("/master", FIRST_SESSION_ID).await;
-    connection.expect_delete("/master").await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_ephemeral_of_another_session_is_not_claimed() {
-    let (fake, zk, mut connection) = connect().await;
-    let create = master_node_builder(&zk).submit();
-    connection.expect_request(OpCode::CREATE2).await;
-    drop(connection);
-    let server = async {
-        let mut connection = fake.accept(FIRST_SESSION_ID).await;
-        expect_sync_and_exists(&mut connection, "/master", FIRST_SESSION_ID - 1).await;
-        connection
-            .reject_request(OpCode::CREATE2, ErrorCode::NODE_EXISTS)
-            .await;
-    };
-    let (node, ()) = tokio::join!(create, server);
-    let error = node.unwrap_err();
-    assert_error(&error, &ErrorKind::NodeExists, Outcome::NotApplied);
-}
-
-/// Two tasks of one client create the same znode. Only one of them may own it.
-#[tokio::test(start_paused = true)]
-async fn only_one_of_two_creates_without_replies_owns_the_znode() {
-    let (fake, zk, mut connection) = connect().await;
-    let creates = [(); 2].map(|()| master_node_builder(&zk).submit());
-    for _ in &creates {
-        connection.expect_request(OpCode::CREATE2).await;
-    }
-    drop(connection);
-    let server = async {
-        let mut connection = fake.accept(FIRST_SESSION_ID).await;
-        let mut refused = false;
-        while !refused {
-            let (xid, request) = connection.next_request().await.unwrap();
-            let reply = match request {
-                Request::Sync { path } => Ok(Response::Path(path)),
-                Request::Exists { .. } => Ok(Response::Stat(stat_owned_by(FIRST_SESSION_ID))),
-                Request::Create(_) => {
-                    refused = true;
-                    Err(ErrorCode::NODE_EXISTS)
-                }
-                other => panic!("{other:?}"),
-            };
-            connection.reply(xid, reply).await;
-        }
-        connection
-    };
-    let [first, second] = creates;
-    let (first, second, _connection) = tokio::join!(first, second, server);
-    assert_eq!(
-        usize::from(first.is_ok()) + usize::from(second.is_ok()),
-        1,
-        "{first:?} {second:?}"
-    );
-}
+use crate::fake::{FIRST_SESSION_ID, FakeConnection, assert_error, connect};
 
 /// A consumer may have taken and deleted the item. Creating it again would add a second item.
 #[tokio::test(start_paused = true)]
@@ -146,7 +62,7 @@ async fn a_name_can_be_protected_like_another_library_does() {
 
 /// Creates the znode of a writer.
 async fn create_owned_master(zk: &Client, connection: &mut FakeConnection) -> OwnedNode {
-    let write = master_node_builder(zk).submit();
+    let write = zk.create("/master", "").protected().owned().submit();
     let (xid, _) = connection.expect_request(OpCode::CREATE2).await;
     connection
         .reply_created(xid, "/master", FIRST_SESSION_ID)
@@ -176,10 +92,9 @@ async fn a_transaction_creates_one_owned_znode_and_deletes_another() {
     let results = vec![MultiResult::Delete, MultiResult::Create(path.clone())];
     connection.reply(xid, Ok(Response::Multi(results))).await;
     let (node, ()) = tokio::join!(txn, connection.expect_exists(&path, FIRST_SESSION_ID));
-    let (read, others) = node.unwrap();
+    let read = node.unwrap();
     assert_eq!(read.path(), path.as_str());
     assert_eq!(read.created().seq(), Some(3));
-    assert_eq!(others.unwrap().len(), 1);
     // The transaction has already deleted the first znode.
     drop(write);
     drop(read);
@@ -203,8 +118,8 @@ async fn an_owned_znode_shows_that_a_transaction_was_applied() {
         connection
     };
     let (node, _connection) = tokio::join!(txn, server);
-    let (read, others) = node.unwrap();
-    assert_eq!((read.path(), others), (path.as_str(), None));
+    let read = node.unwrap();
+    assert_eq!(read.path(), path);
 }
 
 // --- commit_once ---
@@ -227,6 +142,9 @@ async fn an_idempotency_key_shows_that_a_transaction_without_a_reply_was_applied
         let (xid, again) = connection.expect_request(OpCode::MULTI).await;
         assert_eq!(first, again);
         connection.reply(xid, refused(ErrorCode::BAD_VERSION)).await;
+        connection
+            .answer_request(OpCode::GET_DATA, crate::fake::empty_data_response())
+            .await;
         // The next transaction uses the version after the first one.
         let (xid, next) = connection.expect_request(OpCode::MULTI).await;
         assert!(
@@ -246,7 +164,8 @@ async fn an_idempotency_key_shows_that_a_transaction_without_a_reply_was_applied
         (first, second)
     };
     let ((first, second), _connection) = tokio::join!(committing, server);
-    assert_eq!(first.unwrap(), None);
+    let path = "/a".to_owned();
+    assert_eq!(first.unwrap(), [TxnResult::Created { path, seq: None }]);
     let error = second.unwrap_err();
     assert_eq!(error.kind(), &ErrorKind::NodeExists);
     assert_eq!(error.txn_index(), Some(0));

@@ -259,7 +259,7 @@ pub(crate) async fn create_if_held(
     let mut retry = zk.retry();
     loop {
         match fence.clone().own(create.clone()).await {
-            Ok((node, _)) => return Ok(Some(node)),
+            Ok(node) => return Ok(Some(node)),
             Err(error) => match (error.kind(), error.txn_index()) {
                 (ErrorKind::NoNode, Some(index)) if index < fence.len() => return Ok(None),
                 // Another client has deleted the new znode. The fence decides again.

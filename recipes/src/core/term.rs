@@ -291,7 +291,7 @@ impl Term {
     ///
     /// # Cancel safety
     /// If you drop the future, the transaction may or may not be applied.
-    pub async fn commit(&self, txn: Txn) -> Result<Option<Vec<TxnResult>>> {
+    pub async fn commit(&self, txn: Txn) -> Result<Vec<TxnResult>> {
         let loss = || {
             let mut ends = self.node_terms().filter_map(|part| part.end_if_expired());
             Some(self.to_lost(ends.find(|end| *end != LossReason::Recalled)?))
@@ -305,7 +305,7 @@ impl Term {
             .node_terms()
             .fold(txn, |txn, part| txn.prepend_op(part.fence.clone()));
         match txn.commit_once().await {
-            Ok(results) => Ok(results.map(|mut results| results.split_off(fences))),
+            Ok(mut results) => Ok(results.split_off(fences)),
             Err(error) => {
                 let refused_part = error
                     .txn_index()

@@ -46,7 +46,6 @@ pub(crate) fn membership_request(
         timeout: None,
         watcher: Some(WatcherId::INTERNAL),
         cost: 0,
-        attempt: None,
     };
     let changed = event.map(|event| match event {
         Ok(Ok(_)) => MembershipUpdate::Changed,

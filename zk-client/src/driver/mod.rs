@@ -361,14 +361,6 @@ impl Driver {
                 generation,
                 result_sender.map(reply_sender),
             ),
-            DriverCommand::ClaimEphemeral {
-                attempt,
-                stat,
-                result_sender,
-            } => {
-                // If the create was dropped in the meantime, its claim undoes it.
-                let _ignored = result_sender.send(self.session.claim_ephemeral(&attempt, &stat));
-            }
             DriverCommand::Auth {
                 scheme,
                 auth,

@@ -30,10 +30,8 @@ pub(crate) struct SessionInfo {
 /// The znodes that a session keeps for itself. All paths are absolute.
 #[derive(Debug, Default)]
 pub(crate) struct SessionMarkers {
-    /// The znode below which the session has created its last marker.
-    pub(crate) last_base: Option<String>,
-    /// The number of the directory of that marker.
-    pub(crate) last_directory: u32,
+    /// The parent of the last marker that the container has refused.
+    pub(crate) last_parent: Option<String>,
     /// The path and the version of each idempotency key that no transaction uses.
     pub(crate) idle_keys: Vec<(String, i32)>,
 }

@@ -48,6 +48,8 @@ pub(crate) struct SharedClientState {
     /// The first and the longest wait between two attempts.
     pub(crate) backoff: (Duration, Duration),
     pub(crate) random: RandomSource,
+    /// The runtime of the client's task.
+    pub(crate) runtime: tokio::runtime::Handle,
 }
 
 /// The operations on znodes. [`Client`] and [`SessionRef`] dereference to this type. A function
@@ -403,6 +405,7 @@ impl Client {
             reply_bytes_max,
             backoff,
             random,
+            runtime: tokio::runtime::Handle::current(),
         };
         let handle = Handle(Arc::new(HandleInner {
             shared: Arc::new(shared),

@@ -7,13 +7,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 use zk_proto::{Acl, CreateMode, MultiOp, OpCode, Path, Request, Response, Stat};
 
-use super::{impl_operation, multi_step_create};
+use super::{create_loop, fixed_name, impl_operation};
 use crate::codec::IntoData;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::Handle;
 use crate::ops::owned::OwnedNode;
 use crate::ops::pending::{OutgoingRequest, OverloadPolicy, Pending};
-use crate::session::CreateAttempt;
 
 /// The behavior of a create if parents of the znode are missing.
 ///
@@ -33,7 +32,7 @@ pub enum Parents {
     /// The client creates the parents as persistent znodes.
     Persistent,
     /// The client creates the parents as containers, which the server deletes some time after their
-    /// last child. On servers without containers, they are persistent.
+    /// last child.
     Container,
 }
 
@@ -82,8 +81,7 @@ impl Created {
     }
 
     /// The znode's Stat. Its `czxid` is unique and grows with every transaction, so you can use it
-    /// as a fencing token. If the server has no `create2`, as Apache's before 3.5, `ctime` and
-    /// `mtime` are zero.
+    /// as a fencing token.
     #[must_use]
     pub const fn stat(&self) -> &Stat {
         &self.stat
@@ -125,7 +123,7 @@ pub struct Create {
     ttl: Option<Duration>,
     acl: Option<Vec<Acl>>,
     /// Creates the prefix by which the client finds the znode again.
-    pub(crate) protection_prefix: Option<fn(&Uuid) -> String>,
+    protection_prefix: Option<fn(&Uuid) -> String>,
     pub(crate) parents: Parents,
     pub(crate) timeout: Option<Duration>,
 }
@@ -196,12 +194,12 @@ impl Create {
     /// you drop the future, no znode remains. The client never deletes a znode that another create
     /// has made at the same path.
     ///
-    /// The client must find the znode after a lost reply. A sequential znode is therefore always
-    /// [`protected`](Self::protected). Any other znode must be protected or ephemeral. The client
-    /// recognizes an ephemeral znode at a fixed path by its session, so do not create the same
-    /// znode in another way at the same time.
+    /// The client must learn after a lost reply whether it has made the znode. A sequential znode
+    /// is therefore always [`protected`](Self::protected). Any other znode must be protected or
+    /// ephemeral. The client creates an ephemeral znode with a fixed name through
+    /// [`Txn::commit_once`](crate::Txn::commit_once), so later requests can overtake that create.
     pub fn owned(self) -> CreateOwned {
-        let create = if self.sequential && self.protection_prefix.is_none() {
+        let create = if self.sequential && !self.is_protected() {
             self.protected()
         } else {
             self
@@ -213,23 +211,34 @@ impl Create {
     }
 
     fn start(self, on_overload: OverloadPolicy) -> Pending<Created> {
-        if self.protection_prefix.is_some() || self.parents != Parents::Require {
-            return multi_step_create::start(
-                self,
-                None,
-                false,
-                on_overload,
-                multi_step_create::MultiStepCreate::into_created,
-            );
+        if self.is_protected() || self.parents != Parents::Require {
+            let node = create_loop::start(self, None, on_overload);
+            return node.and_then(|node| Ok(node.keep()));
         }
         match self.prepare(None) {
-            Ok(prepared) => prepared.send(self.handle, on_overload, self.timeout, None),
+            Ok(prepared) => prepared.send(self.handle, on_overload, self.timeout),
             Err(error) => Pending::failed(error),
         }
     }
 
     pub(crate) fn is_ephemeral(&self) -> bool {
         self.mode.is_ephemeral()
+    }
+
+    pub(crate) fn is_sequential(&self) -> bool {
+        self.sequential
+    }
+
+    pub(crate) fn is_protected(&self) -> bool {
+        self.protection_prefix.is_some()
+    }
+
+    /// Returns another UUID for the name, if the name is protected.
+    pub(crate) fn draw_uuid(&self) -> Option<Uuid> {
+        if !self.is_protected() {
+            return None;
+        }
+        Some(self.handle.shared_state().random.uuid())
     }
 
     pub(crate) fn not_applied_error(&self, kind: ErrorKind) -> Error {
@@ -239,17 +248,11 @@ impl Create {
     /// Creates the request. `uuid` makes the name of a protected znode unique.
     pub(crate) fn prepare(&self, uuid: Option<&Uuid>) -> Result<PreparedCreate> {
         let mode = self.create_mode()?;
-        let path = match uuid {
-            None => self.path.clone(),
-            Some(uuid) => {
-                let at = self.path.rfind('/').map_or(0, |slash| slash + 1);
-                let (parent, name) = self.path.split_at(at);
-                let prefix = self
-                    .protection_prefix
-                    .map_or_else(String::new, |prefix| prefix(uuid));
-                format!("{parent}{prefix}{name}")
-            }
-        };
+        let mut path = self.path.clone();
+        if let Some((prefix, uuid)) = self.protection_prefix.zip(uuid) {
+            let name_start = path.rfind('/').map_or(0, |slash| slash + 1);
+            path.insert_str(name_start, &prefix(uuid));
+        }
         // The server checks the path of a sequential znode together with a number, so do the same
         // here.
         let checked = if mode.is_sequential() {
@@ -308,7 +311,7 @@ impl Create {
     }
 
     pub(crate) fn into_multi_op(self) -> Result<MultiOp> {
-        if self.protection_prefix.is_some() || self.parents != Parents::Require {
+        if self.is_protected() || self.parents != Parents::Require {
             let kind = "a transaction has no protected creates and makes no parents";
             return Err(self.not_applied_error(ErrorKind::BadArguments(kind)));
         }
@@ -327,39 +330,22 @@ impl PreparedCreate {
         handle: Handle,
         on_overload: OverloadPolicy,
         timeout: Option<Duration>,
-        attempt: Option<CreateAttempt>,
     ) -> Pending<Created> {
-        let sequential = self.0.mode().is_some_and(CreateMode::is_sequential);
-        let requested_path = sequential.then(|| (handle.clone(), self.0.path.clone()));
-        let mut outgoing = OutgoingRequest::new(Request::Create(self.0), timeout);
-        outgoing.attempt = attempt;
-        match requested_path {
-            None => outgoing.send(handle, on_overload, |handle, response| match response {
-                Response::PathAndStat(path, stat) => Some(Created::new(handle, "", path, stat)),
-                _ => None,
-            }),
-            Some((local, requested_path)) => {
-                let reply = outgoing.send(handle, on_overload, |_, response| match response {
-                    Response::PathAndStat(path, stat) => Some((path, stat)),
-                    _ => None,
-                });
-                reply.and_then(move |(path, stat)| {
-                    Ok(Created::new(&local, &requested_path, path, stat))
-                })
-            }
-        }
+        let requested_path = self.0.path.clone();
+        let outgoing = OutgoingRequest::new(Request::Create(self.0), timeout);
+        let reply = outgoing.send(handle.clone(), on_overload, |_, response| match response {
+            Response::PathAndStat(path, stat) => Some((path, stat)),
+            _ => None,
+        });
+        reply.and_then(move |(path, stat)| Ok(Created::new(&handle, &requested_path, path, stat)))
     }
 
     pub(crate) fn path(&self) -> &str {
         &self.0.path
     }
 
-    pub(crate) fn into_path(self) -> String {
-        self.0.path
-    }
-
-    /// A multi gets a create instead of a create2, as in Apache's client. Older servers cannot
-    /// decode a create2 there, and the session may not know yet that its server is that old.
+    /// A multi gets a create instead of a create2, as in Apache's client. Apache's followers omit
+    /// the Stat of a create2 there.
     pub(crate) fn into_op(mut self) -> MultiOp {
         if self.0.op == OpCode::CREATE2 {
             self.0.op = OpCode::CREATE;
@@ -387,25 +373,20 @@ pub struct CreateOwned {
 
 impl CreateOwned {
     fn start(self, on_overload: OverloadPolicy) -> Pending<OwnedNode> {
-        match self.into_create() {
-            Ok(create) => multi_step_create::start(
-                create,
-                None,
-                true,
-                on_overload,
-                multi_step_create::MultiStepCreate::into_owned,
-            ),
-            Err(error) => Pending::failed(error),
+        let create = self.into_create();
+        if create.is_protected() {
+            create_loop::start(create, None, on_overload)
+        } else if create.is_ephemeral() {
+            fixed_name::start(create)
+        } else {
+            let kind = ErrorKind::BadArguments("an owned znode is protected or ephemeral");
+            Pending::failed(create.not_applied_error(kind))
         }
     }
 
-    pub(crate) fn into_create(mut self) -> Result<Create> {
+    pub(crate) fn into_create(mut self) -> Create {
         self.create.timeout = self.timeout;
-        if self.create.protection_prefix.is_none() && !self.create.is_ephemeral() {
-            let kind = ErrorKind::BadArguments("an owned znode is protected or ephemeral");
-            return Err(self.create.not_applied_error(kind));
-        }
-        Ok(self.create)
+        self.create
     }
 }
 

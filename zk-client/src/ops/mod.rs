@@ -4,9 +4,13 @@
 mod admin;
 mod commit_once;
 mod create;
-mod multi_step_create;
+mod create_loop;
+mod fixed_name;
+mod lost_results;
+mod marker;
 pub(crate) mod owned;
 mod pages;
+mod parents;
 pub(crate) mod pending;
 mod read;
 pub(crate) mod retry;

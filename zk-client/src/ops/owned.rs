@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::oneshot;
-use zk_proto::{OpCode, Stat};
+use zk_proto::{OpCode, Stat, Zxid};
 
 use crate::command::DriverCommand;
 use crate::error::{Error, ErrorKind, Outcome, Result};
@@ -16,7 +16,7 @@ use crate::session::CleanupTarget;
 #[derive(Debug)]
 pub(crate) struct DeleteOnDrop {
     handle: Handle,
-    pub(crate) target: Option<CleanupTarget>,
+    target: Option<CleanupTarget>,
     /// The session that ends an ephemeral znode. `None` for a persistent znode.
     generation: Option<u64>,
     released: NodeDeletedFlag,
@@ -34,13 +34,17 @@ impl NodeDeletedFlag {
 
 impl DeleteOnDrop {
     /// Creates a value that deletes nothing yet.
-    pub(crate) fn disarmed(handle: &Handle, session: &SessionRef, ephemeral: bool) -> Self {
+    pub(crate) fn disarmed(session: &SessionRef, is_ephemeral: bool) -> Self {
         Self {
-            handle: handle.clone(),
+            handle: Handle::clone(session),
             target: None,
-            generation: ephemeral.then(|| session.generation()),
+            generation: is_ephemeral.then(|| session.generation()),
             released: NodeDeletedFlag::default(),
         }
+    }
+
+    pub(crate) fn arm(&mut self, target: CleanupTarget) {
+        self.target = Some(target);
     }
 
     pub(crate) fn disarm(&mut self) {
@@ -94,13 +98,38 @@ impl OwnedNode {
         }
     }
 
+    /// Takes over the ephemeral znode that a transaction of `session` has created at `path`.
+    pub(crate) fn with_fixed_name(
+        session: SessionRef,
+        path: String,
+        data: &[u8],
+        czxid: Zxid,
+        ctime_ms: i64,
+    ) -> Self {
+        let stat = Stat {
+            czxid,
+            mzxid: czxid,
+            pzxid: czxid,
+            ctime: ctime_ms,
+            mtime: ctime_ms,
+            ephemeral_owner: session.id().0,
+            data_length: i32::try_from(data.len()).unwrap_or(i32::MAX),
+            ..Stat::default()
+        };
+        let path = session.prepend_chroot_unchecked(path);
+        let created = Created::new(&session, &path, path.clone(), stat);
+        let mut delete_on_drop = DeleteOnDrop::disarmed(&session, true);
+        delete_on_drop.arm(CleanupTarget::FixedName { path, czxid });
+        Self::new(created, session, delete_on_drop)
+    }
+
     /// The path, including the sequence number.
     #[must_use]
     pub fn path(&self) -> &str {
         self.created.path()
     }
 
-    /// The znode's Stat at its creation. If that reply was lost, the Stat is from a later read.
+    /// The znode's Stat at its creation. If that reply was lost, it can be from a later read.
     #[must_use]
     pub fn stat(&self) -> &Stat {
         self.created.stat()

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use futures::future::OptionFuture;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use zk_proto::path::join;
 use zk_proto::{ChildEntry, OpCode, PageRequest, Request, Response, Stat, Zxid};
@@ -40,9 +39,18 @@ const READS_PER_PAGE: usize = 256;
 pub struct ChildPages {
     handle: Handle,
     request: PageRequest,
-    /// The names that a server without pages has listed, and the Stat of their parent.
-    listed: Option<(VecDeque<String>, Stat, Zxid)>,
+    listed: Option<ListedChildren>,
     is_done: bool,
+}
+
+/// The reply of a server without pages.
+#[derive(Debug)]
+struct ListedChildren {
+    /// The names that no page has contained yet.
+    names: VecDeque<String>,
+    parent_stat: Stat,
+    /// The newest transaction in any reply.
+    zxid: Zxid,
 }
 
 /// One page of [`ChildPages`]. It can be empty although more follow.
@@ -57,6 +65,7 @@ pub struct ChildPage {
     pub zxid: Zxid,
     /// The wrapping sum of [`zk_proto::unchanged_child_digest`] over the children that
     /// [`changed_since`](ChildPages::changed_since) has left out. With it, a cache checks its copy.
+    #[doc(hidden)]
     pub unchanged_digest: u64,
 }
 
@@ -85,6 +94,7 @@ impl ChildPages {
     }
 
     /// Makes [`changed_since`](Self::changed_since) keep the children that have children.
+    #[doc(hidden)]
     pub fn keep_parents(mut self) -> Self {
         self.request.includes_parents = true;
         self
@@ -125,92 +135,115 @@ impl ChildPages {
     pub fn names(mut self) -> Pending<Children> {
         let first = self.request_page();
         Pending::from_future(async move {
-            let (mut page, mut names) = (self.receive_page(first).await?, Vec::new());
+            let mut page = self.receive_page(first).await?;
+            let mut names = Vec::new();
             loop {
                 names.extend(page.children.drain(..).map(|child| child.name));
                 let Some(next) = self.try_next().await? else {
-                    names.sort_unstable();
-                    names.dedup();
-                    return Ok((
-                        Children {
-                            names,
-                            stat: page.stat,
-                        },
-                        page.zxid,
-                    ));
+                    break;
                 };
                 page = next;
             }
+            names.sort_unstable();
+            names.dedup();
+            let stat = page.stat;
+            Ok((Children { names, stat }, page.zxid))
         })
     }
 
     fn request_page(&self) -> Pending<Response> {
-        let (handle, request) = (self.handle.clone(), self.request.clone());
-        let (path, wait) = (request.path.clone(), OverloadPolicy::Wait);
-        let request = |path| Request::Page(Box::new(PageRequest { path, ..request }));
-        send_path_request(handle, OpCode::PAGE, path, None, wait, request, |_, it| {
-            Some(it)
-        })
+        let request = self.request.clone();
+        send_path_request(
+            self.handle.clone(),
+            OpCode::PAGE,
+            request.path.clone(),
+            None,
+            OverloadPolicy::Wait,
+            |path| Request::Page(Box::new(PageRequest { path, ..request })),
+            |_, response| Some(response),
+        )
     }
 
     async fn receive_page(&mut self, reply: Pending<Response>) -> Result<ChildPage> {
         match reply.await_reply().await? {
             (Response::Page(page), zxid) => {
-                (self.is_done, self.request.after) = (page.next.is_none(), page.next);
-                let children = page.children.into_iter().map(Child::from).collect();
-                let (stat, unchanged_digest) = (page.stat, page.unchanged_digest);
+                self.is_done = page.next.is_none();
+                self.request.after = page.next;
                 Ok(ChildPage {
-                    children,
-                    stat,
+                    children: page.children.into_iter().map(Child::from_entry).collect(),
+                    stat: page.stat,
                     zxid,
-                    unchanged_digest,
+                    unchanged_digest: page.unchanged_digest,
                 })
             }
             (Response::ChildrenAndStat(names, stat), zxid) => {
-                self.listed = Some((names.into_iter().map(String::from).collect(), stat, zxid));
+                self.listed = Some(ListedChildren {
+                    names: names.into_iter().map(String::from).collect(),
+                    parent_stat: stat,
+                    zxid,
+                });
                 self.read_listed_children().await
             }
             _ => unreachable!("the session sends a page or a getChildren2"),
         }
     }
 
+    /// Makes the next page from the list of a server without pages.
     async fn read_listed_children(&mut self) -> Result<ChildPage> {
-        let (zk, request) = (&self.handle, &self.request);
-        let (names, stat, zxid) = self.listed.as_mut().expect("the caller has a list");
-        let count_max = if request.has_data {
-            READS_PER_PAGE
+        let request = &self.request;
+        let listed = self.listed.as_mut().expect("the caller has a list");
+        let mut count = listed.names.len().min(request.count_max as usize);
+        let children = if request.has_data {
+            count = count.min(READS_PER_PAGE);
+            listed
+                .read_first(count, &self.handle, &request.path)
+                .await?
         } else {
-            usize::MAX
+            let names = listed.names.iter().take(count).cloned();
+            names.map(|name| Child { name, node: None }).collect()
         };
-        let count = names.len().min(count_max).min(request.count_max as usize);
-        let read = |name: &String| {
-            let get = || zk.get(join(&request.path, name)).optional().with_zxid();
-            (name.clone(), request.has_data.then(get))
-        };
-        let mut children = Vec::new();
-        for (name, read) in Vec::from_iter(names.iter().take(count).map(read)) {
-            let (node, read_at) = match OptionFuture::from(read).await {
-                None => (Some(None), *zxid),
-                Some(Ok((node, zxid))) => (node.map(Some), zxid),
-                Some(Err(error)) if error.kind() == ErrorKind::NoAuth => (Some(None), error.zxid()),
-                Some(Err(error)) => return Err(error),
-            };
-            *zxid = read_at.max(*zxid);
-            children.extend(node.map(|node| Child { name, node }));
-        }
-        names.drain(..count);
-        self.is_done = names.is_empty();
+        // The names stay until here, so that a dropped future loses no page.
+        listed.names.drain(..count);
+        self.is_done = listed.names.is_empty();
         Ok(ChildPage {
             children,
-            stat: *stat,
-            zxid: *zxid,
+            stat: listed.parent_stat,
+            zxid: listed.zxid,
             unchanged_digest: 0,
         })
     }
 }
 
-impl From<ChildEntry> for Child {
-    fn from(ChildEntry { name, node }: ChildEntry) -> Self {
+impl ListedChildren {
+    /// Reads the first children at the same time. Leaves out those that are gone.
+    async fn read_first(&mut self, count: usize, zk: &Handle, parent: &str) -> Result<Vec<Child>> {
+        let mut reads = Vec::new();
+        for name in self.names.iter().take(count) {
+            reads.push((name.clone(), zk.get(join(parent, name)).with_zxid()));
+        }
+        let mut children = Vec::new();
+        for (name, read) in reads {
+            let read_zxid = match read.await {
+                Ok((node, zxid)) => {
+                    let node = Some(node);
+                    children.push(Child { name, node });
+                    zxid
+                }
+                Err(error) if error.kind() == ErrorKind::NoAuth => {
+                    children.push(Child { name, node: None });
+                    error.zxid()
+                }
+                Err(error) if error.kind() == ErrorKind::NoNode => error.zxid(),
+                Err(error) => return Err(error),
+            };
+            self.zxid = self.zxid.max(read_zxid);
+        }
+        Ok(children)
+    }
+}
+
+impl Child {
+    pub(super) fn from_entry(ChildEntry { name, node }: ChildEntry) -> Self {
         let node = node.map(|(data, stat)| Node {
             data: copy_if_small(Some(data)),
             stat,

@@ -16,7 +16,7 @@ use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
 use crate::metrics::RequestTimer;
 use crate::ops::retry::{self, Deadline};
-use crate::session::{CreateAttempt, Reply, SubmittedRequest, WatcherId};
+use crate::session::{Reply, SubmittedRequest, WatcherId};
 
 /// Converts the content of a reply into the result of an operation. The handle translates the
 /// paths.
@@ -45,7 +45,7 @@ enum PendingState<T> {
         convert: ConvertResponseFn<T>,
     },
     /// Several requests, or one that waits before it is sent. The zxid is that of the last reply.
-    MultiStep(SyncWrapper<BoxFuture<'static, Result<(T, Zxid)>>>),
+    Composite(SyncWrapper<BoxFuture<'static, Result<(T, Zxid)>>>),
     /// The result was known without a request.
     Failed(Option<Error>),
 }
@@ -56,12 +56,12 @@ impl<T> Pending<T> {
     }
 
     pub(crate) fn from_future(
-        steps: impl Future<Output = Result<(T, Zxid)>> + Send + 'static,
+        requests: impl Future<Output = Result<(T, Zxid)>> + Send + 'static,
     ) -> Self {
-        Self(PendingState::MultiStep(SyncWrapper::new(steps.boxed())))
+        Self(PendingState::Composite(SyncWrapper::new(requests.boxed())))
     }
 
-    /// Whether this is a single request that has its place in the order of the session.
+    /// Whether this is a single request that has its position in the order of the session.
     pub(crate) fn is_sent(&self) -> bool {
         matches!(self.0, PendingState::Sent { .. })
     }
@@ -82,7 +82,7 @@ impl<T> Pending<T> {
                 let reply = std::task::ready!(receiver.poll_unpin(context));
                 Poll::Ready(convert_reply(handle, *op, reply, *convert))
             }
-            PendingState::MultiStep(steps) => steps.get_mut().poll_unpin(context),
+            PendingState::Composite(requests) => requests.get_mut().poll_unpin(context),
             PendingState::Failed(error) => Poll::Ready(Err(error
                 .take()
                 .expect("a future is not polled after it is ready"))),
@@ -136,7 +136,7 @@ impl<T> fmt::Debug for Pending<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
             PendingState::Sent { .. } => "Pending(sent)",
-            PendingState::MultiStep(_) => "Pending(steps)",
+            PendingState::Composite(_) => "Pending(composite)",
             PendingState::Failed(_) => "Pending(failed)",
         })
     }
@@ -178,8 +178,6 @@ pub(crate) struct OutgoingRequest {
     pub(crate) watcher: Option<WatcherId>,
     /// The channel for these events, if the client's task does not know it yet.
     pub(crate) event_sender: Option<EventSender>,
-    /// Set for a create that may have to be undone.
-    pub(crate) attempt: Option<CreateAttempt>,
 }
 
 impl OutgoingRequest {
@@ -189,11 +187,10 @@ impl OutgoingRequest {
             timeout,
             watcher: None,
             event_sender: None,
-            attempt: None,
         }
     }
 
-    /// Gives the request its place in the order of the session. A retrying handle repeats it.
+    /// Gives the request its position in the order of the session. A retrying handle repeats it.
     pub(crate) fn send<T: Send + 'static>(
         self,
         handle: Handle,
@@ -216,7 +213,8 @@ impl OutgoingRequest {
         let op = self.request.op();
         let in_flight_limit = &handle.shared_state().in_flight_limit;
         let cost = in_flight_limit.cost(&self.request);
-        if in_flight_limit.try_acquire(cost) {
+        let is_within_limit = in_flight_limit.try_acquire(cost);
+        if is_within_limit {
             let receiver = self.enqueue(&handle, cost);
             return Pending(PendingState::Sent {
                 handle,
@@ -226,26 +224,25 @@ impl OutgoingRequest {
             });
         }
         if on_overload == OverloadPolicy::Fail {
-            let path = self
-                .request
-                .path()
-                .map(|path| handle.strip_chroot(path.to_owned()));
-            return Pending::failed(Error::not_applied(op, path, ErrorKind::Overloaded));
+            return Pending::failed(self.unsent_error(&handle, ErrorKind::Overloaded));
         }
         Pending::from_future(async move {
             let deadline = Deadline::after(self.timeout.or(handle.timeout()));
-            let room = handle.shared_state().in_flight_limit.acquire(cost);
-            if deadline.run_with_timeout(room).await.is_none() {
-                let path = self
-                    .request
-                    .path()
-                    .map(|path| handle.strip_chroot(path.to_owned()));
-                return Err(Error::not_applied(op, path, ErrorKind::Timeout));
+            let acquire = handle.shared_state().in_flight_limit.acquire(cost);
+            let acquired = deadline.run_with_timeout(acquire).await;
+            if acquired.is_none() {
+                return Err(self.unsent_error(&handle, ErrorKind::Timeout));
             }
             self.timeout = deadline.remaining();
             let receiver = self.enqueue(&handle, cost);
             convert_reply(&handle, op, receiver.await, convert)
         })
+    }
+
+    fn unsent_error(&self, handle: &Handle, kind: ErrorKind) -> Error {
+        let path = self.request.path().map(str::to_owned);
+        let error = Error::not_applied(self.request.op(), path, kind);
+        error.map_path(|path| handle.strip_chroot(path))
     }
 
     fn enqueue(self, handle: &Handle, cost: u32) -> oneshot::Receiver<Result<Reply>> {
@@ -272,7 +269,6 @@ impl OutgoingRequest {
                 timeout: self.timeout.or(handle.timeout()),
                 watcher: self.watcher,
                 cost,
-                attempt: self.attempt,
             },
             event_sender: self.event_sender,
         });

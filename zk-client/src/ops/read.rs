@@ -305,8 +305,8 @@ define_read_operation! {
 
 define_read_operation! {
     /// Waits until the server has applied all transactions that the leader had committed when it
-    /// received this request. Later reads in the same session reflect at least these. The leader
-    /// does not contact a quorum, so a leader that is being replaced may still answer
+    /// received this request. Later reads in the same session reflect at least these. Apache's
+    /// leader does not contact a quorum, so a leader that is being replaced may still answer
     /// (ZOOKEEPER-1675). If that matters, use a [linearizable](Get::linearizable) read.
     ///
     /// ```
@@ -347,11 +347,9 @@ impl Check {
     }
 
     fn start(self, on_overload: OverloadPolicy) -> Pending<()> {
-        let (txn, timeout) = (self.handle.txn(), self.timeout);
-        let txn = match timeout {
-            None => txn.op(self),
-            Some(timeout) => txn.op(self).timeout(timeout),
-        };
+        let mut txn = self.handle.txn();
+        txn.timeout = self.timeout;
+        let txn = txn.op(self);
         txn.start(on_overload).and_then(|_| Ok(()))
     }
 }
@@ -453,22 +451,24 @@ impl Get {
     /// # Ok(()) });
     /// ```
     pub fn linearizable(self) -> Pending<Node> {
-        let (handle, path, wait) = (self.handle.clone(), self.path.clone(), OverloadPolicy::Wait);
-        let (op, request) = (OpCode::QUORUM_SYNC, |path| Request::QuorumSync { path });
-        let sync = send_path_request(handle, op, path, self.timeout, wait, request, |_, _| {
-            Some(())
-        });
+        let sync = send_path_request(
+            self.handle.clone(),
+            OpCode::QUORUM_SYNC,
+            self.path.clone(),
+            self.timeout,
+            OverloadPolicy::Wait,
+            |path| Request::QuorumSync { path },
+            |_, _| Some(()),
+        );
         // The read must not be sent before the sync.
         let read = if sync.is_sent() {
-            Ok(self.start(wait))
+            self.into_future()
         } else {
-            Err(self)
+            Pending::from_future(async move { self.into_future().await_reply().await })
         };
         Pending::from_future(async move {
             sync.await?;
-            read.unwrap_or_else(|read| read.start(wait))
-                .await_reply()
-                .await
+            read.await_reply().await
         })
     }
 }

@@ -118,8 +118,11 @@ impl Deadline {
 /// # use zk_client::*;
 /// # zk_testkit::run_example(async |zk, _| {
 /// let mut retry = zk.retry();
-/// while let Err(error) = zk.create("/ready", "").await && error.kind() != ErrorKind::NodeExists {
-///     retry.pause(error).await?;
+/// loop {
+///     match zk.create("/ready", "").await {
+///         Err(error) if error.kind() != ErrorKind::NodeExists => retry.pause(error).await?,
+///         _ => break,
+///     }
 /// }
 /// # Ok(()) });
 /// ```
@@ -150,14 +153,26 @@ impl Retry {
         }
     }
 
+    /// Returns a handle that repeats its requests within the remaining time.
+    pub(crate) fn retrying_handle(&self) -> Handle {
+        let handle = self.handle.with_retry(self.handle.retry_policy());
+        match self.deadline.remaining() {
+            Some(remaining) => handle.with_timeout(remaining),
+            None => handle,
+        }
+    }
+
     /// Waits before the next attempt.
     ///
     /// # Errors
     /// Returns `error` if it is not [temporary](Error::is_transient), or if the policy allows no
     /// further attempt.
     pub async fn pause(&mut self, error: Error) -> Result<()> {
-        self.connection_losses += u32::from(error.kind() == ErrorKind::ConnectionLoss);
-        let (pause, policy) = (self.next_pause(), self.handle.retry_policy());
+        if error.kind() == ErrorKind::ConnectionLoss {
+            self.connection_losses += 1;
+        }
+        let pause = self.next_pause();
+        let policy = self.handle.retry_policy();
         let may_retry = error.is_transient()
             && policy.allows_connection_losses(&error, self.connection_losses)
             && self.deadline.remaining().is_none_or(|left| pause < left);
@@ -210,7 +225,8 @@ pub(crate) fn send_with_retry<T: Send + 'static>(
     convert: ConvertResponseFn<T>,
 ) -> Pending<T> {
     let mut retry = Retry::new(&handle, outgoing.timeout);
-    let (request, watcher) = (outgoing.request.clone(), outgoing.watcher);
+    let request = outgoing.request.clone();
+    let watcher = outgoing.watcher;
     let mut reply = outgoing.send_once(handle.clone(), OverloadPolicy::Wait, convert);
     Pending::from_future(async move {
         let mut outcome = Outcome::NotApplied;

@@ -1,25 +1,27 @@
 //! Removes or claims the oldest children of a znode.
+//!
+//! `zk-server` chooses the children itself, so consumers never conflict. With Apache's server, the
+//! client lists the children, reads the oldest ones, and deletes or claims them in one transaction
+//! that checks their versions. If another client was faster, the client begins again.
 
 use std::collections::BTreeSet;
 
 use futures::future::{BoxFuture, FutureExt};
 use zk_proto::path::join;
-use zk_proto::{ChildEntry, ExtendedOp, OpCode, Reader, Stat, Zxid};
+use zk_proto::{ChildEntry, ExtendedOp, OpCode, Reader, Zxid};
 
-use super::owned::{DeleteOnDrop, OwnedNode};
-use super::txn::mismatched_results_error;
-use super::value_node::is_refused;
-use super::{Child, Created, Node};
+use super::owned::OwnedNode;
+use super::txn::{is_extension_refused, mismatched_results_error};
+use super::{Child, Node};
 use crate::error::{ErrorKind, Outcome, Result};
-use crate::handle::{Handle, SessionRef};
-use crate::session::CleanupTarget;
+use crate::handle::Handle;
 
 /// Removes the oldest sequential children of a znode, and returns their names and contents. Each
 /// child goes to exactly one caller, also after a lost reply. The result is empty if there is none.
 ///
-/// With `zk-server`, this is one round trip and never conflicts. A copy of the result stays in a
-/// [marker](Handle::create_marker) until its next use. With Apache's server, each call lists all
-/// children, and tries again if another client is faster.
+/// With `zk-server`, this is one round trip and never conflicts. A copy of the result stays in the
+/// idempotency key until its next use. With Apache's server, each call lists all children, and
+/// tries again if another client is faster.
 ///
 /// ```
 /// # zk_testkit::run_example(async |zk, _| {
@@ -40,7 +42,8 @@ pub struct Take {
     take: zk_proto::Take,
 }
 
-type Taken = Vec<(String, Node)>;
+/// The name and the content of each child.
+type TakenChildren = Vec<(String, Node)>;
 
 impl Take {
     /// Sets the most children to take. The server takes fewer if they are long. Default: 1.
@@ -67,8 +70,10 @@ impl Take {
     ///
     /// # Errors
     /// As [`Txn::commit_once`](crate::Txn::commit_once).
-    pub async fn in_one_request(&self) -> Result<Option<Taken>> {
-        Ok(self.commit(&self.handle).await?.map(|(taken, _)| taken))
+    #[doc(hidden)]
+    pub async fn in_one_request(&self) -> Result<Option<TakenChildren>> {
+        let committed = self.commit(&self.handle).await?;
+        Ok(committed.map(|(children, _)| children))
     }
 
     /// Like [`claim`](Self::claim) and [`in_one_request`](Self::in_one_request), but returns the
@@ -79,16 +84,22 @@ impl Take {
     ///
     /// # Cancel safety
     /// If you drop the future, claims may stay until the session ends.
+    #[doc(hidden)]
     pub async fn claim_in_one_request(self, claims: &str) -> Result<Option<Vec<OwnedNode>>> {
         let session = self.handle.live_session().await?;
-        let Some((taken, zxid)) = self.claim(claims).commit(&session).await? else {
+        let committed = self.claim(claims).commit(&session).await?;
+        let Some((children, zxid)) = committed else {
             return Ok(None);
         };
-        let own = |(name, _): (String, _)| own_claim(&session, join(claims, &name), zxid);
-        Ok(Some(taken.into_iter().map(own).collect()))
+        let data = zk_proto::Take::CLAIM_DATA;
+        let nodes = children.iter().map(|(name, _)| {
+            OwnedNode::with_fixed_name(session.clone(), join(claims, name), &data, zxid, 0)
+        });
+        Ok(Some(nodes.collect()))
     }
 
-    async fn commit(&self, zk: &Handle) -> Result<Option<(Taken, Zxid)>> {
+    /// Sends the extended request. Returns `None` if the server lacks or refuses it.
+    async fn commit(&self, zk: &Handle) -> Result<Option<(TakenChildren, Zxid)>> {
         let absolute = |path: &String| self.handle.prepend_chroot(OpCode::TAKE, path.clone());
         let take = zk_proto::Take {
             path: absolute(&self.take.path)?,
@@ -97,7 +108,7 @@ impl Take {
         };
         let txn = zk.txn().extended(ExtendedOp::Take(take));
         let receipt = match txn.commit_with_receipt().await {
-            Err(error) if is_refused(&error) => return Ok(None),
+            Err(error) if is_extension_refused(&error) => return Ok(None),
             receipt => receipt?,
         };
         decode_receipt(&receipt)
@@ -105,19 +116,20 @@ impl Take {
             .ok_or_else(mismatched_results_error)
     }
 
-    async fn run(self) -> Result<Taken> {
-        if let Some(taken) = self.in_one_request().await? {
-            return Ok(taken);
-        }
+    async fn run(self) -> Result<TakenChildren> {
+        let mut taken = self.in_one_request().await?;
         loop {
-            if let Some(taken) = self.take_listed(self.list_oldest().await?).await? {
-                return Ok(taken);
+            if let Some(children) = taken {
+                return Ok(children);
             }
+            let names = self.list_oldest().await?;
+            taken = self.take_listed(names).await?;
         }
     }
 
     async fn list_oldest(&self) -> Result<Vec<String>> {
-        let (zk, take) = (&self.handle, &self.take);
+        let zk = &self.handle;
+        let take = &self.take;
         zk.sync(&take.path).await?;
         let mut names = zk.children(&take.path).await?.names;
         let claims = match &take.claims {
@@ -125,7 +137,7 @@ impl Take {
             Some(claims) => zk.children(claims).optional().await?,
             None => None,
         };
-        let claimed = BTreeSet::from_iter(claims.into_iter().flat_map(|claims| claims.names));
+        let claimed: BTreeSet<_> = claims.into_iter().flat_map(|claims| claims.names).collect();
         names.retain(|name| take.selects(name) && !claimed.contains(name));
         // After an overflow, the numbers are negative.
         let number = |name: &String| name.get(take.prefix.len()..)?.parse().ok();
@@ -135,17 +147,22 @@ impl Take {
     }
 
     /// Returns `None` if another client was faster.
-    async fn take_listed(&self, names: Vec<String>) -> Result<Option<Taken>> {
-        let (zk, take) = (&self.handle, &self.take);
-        let reads = names
-            .iter()
-            .map(|name| zk.get(join(&take.path, name)).optional());
-        let (mut txn, mut taken) = (zk.txn(), Vec::new());
-        for (read, name) in Vec::from_iter(reads).into_iter().zip(names) {
+    async fn take_listed(&self, names: Vec<String>) -> Result<Option<TakenChildren>> {
+        let zk = &self.handle;
+        let take = &self.take;
+        let mut reads = Vec::new();
+        for name in names {
+            reads.push((zk.get(join(&take.path, &name)).optional(), name));
+        }
+
+        let mut txn = zk.txn();
+        let mut taken = Vec::new();
+        for (read, name) in reads {
             let Some(node) = read.await? else {
                 return Ok(None);
             };
-            let (path, version) = (join(&take.path, &name), node.stat.version);
+            let path = join(&take.path, &name);
+            let version = node.stat.version;
             txn = match take.claims.as_ref().filter(|_| take.claim_acl.is_some()) {
                 Some(claims) => {
                     let claim = zk
@@ -168,41 +185,20 @@ impl Take {
     }
 }
 
-fn decode_receipt(receipt: &bytes::Bytes) -> Option<(Taken, Zxid)> {
+/// A receipt contains the children, and then the zxid of the transaction.
+fn decode_receipt(receipt: &bytes::Bytes) -> Option<(TakenChildren, Zxid)> {
     let mut reader = Reader::new(receipt);
-    let children = ChildEntry::decode_all(&mut reader).ok()?.into_iter();
-    let taken = children
-        .map(Child::from)
-        .map(|it| Some((it.name, it.node?)));
-    Some((taken.collect::<Option<_>>()?, Zxid(reader.i64().ok()?)))
-}
-
-/// Takes over a claim that the transaction `zxid` has created.
-fn own_claim(session: &SessionRef, path: String, zxid: Zxid) -> OwnedNode {
-    let (path, data_bytes) = (
-        session.prepend_chroot_unchecked(path),
-        zk_proto::Take::CLAIM_DATA.len(),
-    );
-    let stat = Stat {
-        czxid: zxid,
-        mzxid: zxid,
-        pzxid: zxid,
-        ephemeral_owner: session.id().0,
-        data_length: i32::try_from(data_bytes).unwrap_or(i32::MAX),
-        ..Stat::default()
-    };
-    let created = Created::new(session, "", path.clone(), stat);
-    let mut delete_on_drop = DeleteOnDrop::disarmed(session, session, true);
-    delete_on_drop.target = Some(CleanupTarget::Ephemeral {
-        path,
-        czxids: zxid..=zxid,
-        data_bytes,
-    });
-    OwnedNode::new(created, session.clone(), delete_on_drop)
+    let mut children = Vec::new();
+    for entry in ChildEntry::decode_all(&mut reader).ok()? {
+        let child = Child::from_entry(entry);
+        children.push((child.name, child.node?));
+    }
+    let zxid = Zxid(reader.i64().ok()?);
+    Some((children, zxid))
 }
 
 impl IntoFuture for Take {
-    type Output = Result<Taken>;
+    type Output = Result<TakenChildren>;
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use sync_wrapper::SyncWrapper;
@@ -11,11 +12,10 @@ use zk_proto::path::join;
 use zk_proto::{ExtendedOp, MultiOp, OpCode, Request, Stat};
 
 use super::create::Parents;
-use super::multi_step_create::is_present;
+use super::parents::is_present;
 use super::pending::OverloadPolicy;
 use super::read::send_path_request;
-use super::txn::{TxnResult, mismatched_results_error};
-use super::value_node::is_refused;
+use super::txn::{Txn, TxnResult, is_extension_refused, mismatched_results_error};
 use crate::codec::IntoData;
 use crate::error::{ErrorKind, Outcome, Result};
 use crate::handle::Handle;
@@ -128,10 +128,13 @@ impl<T> Stream for Walk<T> {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let walk = self.get_mut();
         while let Some((path, depth, reading)) = walk.stack.last_mut() {
-            walk.reads_in_flight += usize::from(reading.is_none());
+            if reading.is_none() {
+                walk.reads_in_flight += 1;
+            }
             let reading = reading.get_or_insert_with(|| (walk.read)(path));
             let read = ready!(reading.get_mut().poll_unpin(context));
-            let (path, depth) = (std::mem::take(path), *depth);
+            let path = std::mem::take(path);
+            let depth = *depth;
             walk.stack.pop();
             walk.reads_in_flight -= 1;
             let (content, mut children) = match read {
@@ -231,27 +234,26 @@ impl Handle {
         path: impl Into<String>,
         data: impl IntoData,
     ) -> Result<Stat> {
-        let (path, data) = (path.into(), data.into_data());
+        let path = path.into();
+        let data = data.into_data();
         let MultiOp::Create(create) = self.create(&path, "").into_multi_op()? else {
             unreachable!("a create stays a create");
         };
-        let mut first = Some(self.txn().extended(ExtendedOp::CreateIfNotExists(create)));
+        let txn = self.txn().extended(ExtendedOp::CreateIfNotExists(create));
+        match set_after_create(txn, &path, &data).await {
+            // Also, the client may have permission to set the znode, but not to create it.
+            Err(error) if is_extension_refused(&error) => {}
+            result => return result,
+        }
+
         loop {
-            let is_first = first.is_some();
-            let txn = match first.take() {
-                Some(txn) => txn,
-                None => match self.set(&path, data.clone()).await {
-                    Err(error) if error.kind() == ErrorKind::NoNode => self.txn().create(&path, ""),
-                    result => return result,
-                },
-            };
-            match txn.set(&path, data.clone()).await.as_deref() {
-                Ok([_, TxnResult::Set(stat)]) => return Ok(*stat),
-                Ok(_) => return Err(mismatched_results_error()),
-                // The client may have permission to set the znode, but not to create it.
-                Err(error) if is_first && is_refused(error) => {}
+            match self.set(&path, data.clone()).await {
+                Err(error) if error.kind() == ErrorKind::NoNode => {}
+                result => return result,
+            }
+            match set_after_create(self.txn().create(&path, ""), &path, &data).await {
                 Err(error) if error.kind() == ErrorKind::NodeExists => {}
-                Err(error) => return Err(error.clone()),
+                result => return result,
             }
         }
     }
@@ -266,12 +268,21 @@ impl Handle {
     /// As [`delete`](Self::delete), but never [`ErrorKind::NoNode`]. [`ErrorKind::NotEmpty`] if
     /// other clients keep adding znodes.
     pub async fn delete_all(&self, path: impl Into<String>) -> Result<()> {
-        let (top, op, wait) = (path.into(), OpCode::REMOVE_RECURSIVE, OverloadPolicy::Wait);
-        let count_max = u32::MAX;
-        let request =
-            |path| Request::Extended(Box::new(ExtendedOp::RemoveRecursive { path, count_max }));
-        let done = |_: &Self, _| Some(());
-        match send_path_request(self.clone(), op, top.clone(), None, wait, request, done).await {
+        let top = path.into();
+        let request = |path| {
+            let count_max = u32::MAX;
+            Request::Extended(Box::new(ExtendedOp::RemoveRecursive { path, count_max }))
+        };
+        let reply = send_path_request(
+            self.clone(),
+            OpCode::REMOVE_RECURSIVE,
+            top.clone(),
+            None,
+            OverloadPolicy::Wait,
+            request,
+            |_, _| Some(()),
+        );
+        match reply.await {
             Err(error)
                 if matches!(error.kind(), ErrorKind::Unimplemented | ErrorKind::NotEmpty) =>
             {
@@ -315,5 +326,14 @@ impl Handle {
                 Some(_) => {}
             }
         }
+    }
+}
+
+/// Adds a set to a transaction with one create, and sends it.
+async fn set_after_create(create: Txn, path: &str, data: &Bytes) -> Result<Stat> {
+    let results = create.set(path, data.clone()).await?;
+    match results.as_slice() {
+        [_, TxnResult::Set(stat)] => Ok(*stat),
+        _ => Err(mismatched_results_error()),
     }
 }

@@ -11,7 +11,7 @@ use zk_proto::{
 use super::create::{Create, CreateOwned, parse_sequence_number};
 use super::read::{Check, Node, copy_if_small};
 use super::write::{Delete, Set};
-use super::{impl_operation, multi_step_create};
+use super::{create_loop, impl_operation};
 use crate::codec::IntoData;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
@@ -93,20 +93,34 @@ pub enum TxnResult {
         path: String,
         /// The sequence number of a sequential znode.
         seq: Option<i32>,
-        /// The Stat, if the server returns it. Servers return it only for containers and znodes
-        /// with a TTL. For other znodes the client sends `create` instead of `create2`: servers
-        /// before 3.5 cannot decode `create2` in a transaction, and followers omit its Stat.
-        stat: Option<Stat>,
     },
-    /// The result of a set.
+    /// The result of a set. After a lost reply, the Stat can show later changes of the children
+    /// and of the ACL.
     Set(Stat),
     /// The result of a delete.
     Deleted,
     /// The result of a check.
     Checked,
+    /// A set or a sequential create was applied, but [`Txn::commit_once`] has lost the reply and
+    /// cannot read the result from the tree. That has one of these reasons:
+    ///
+    /// - A later write has set the znode again, or has deleted it. Sequential znodes with the same
+    ///   prefix are found only together.
+    /// - The client may not read the znode or its parent, or its session has ended.
+    Unavailable,
     /// The reply to an extended operation, if it has one. Only this crate sends them.
     #[doc(hidden)]
     Extended(Bytes),
+}
+
+impl TxnResult {
+    /// The result of a create, from the absolute paths in its request and in its reply.
+    pub(super) fn created(handle: &Handle, requested_path: &str, path: String) -> Self {
+        Self::Created {
+            seq: parse_sequence_number(requested_path, &path),
+            path: handle.strip_chroot(path),
+        }
+    }
 }
 
 /// Several writes. The servers apply all of them in order, or none.
@@ -185,10 +199,9 @@ impl Txn {
     }
 
     /// Also creates a znode that is deleted when its owner is dropped. If the reply is lost, the
-    /// client searches for this znode. If it finds the znode, the transaction was applied, and the
-    /// results of the other operations are `None`. If it does not find the znode, the outcome is
-    /// [unknown](Outcome::Unknown), because another client may have deleted it. The znode must be
-    /// sequential or [protected](Create::protected).
+    /// client searches for this znode. If it finds the znode, the transaction was applied.
+    /// Otherwise the outcome is [unknown](Outcome::Unknown), because another client may have
+    /// deleted the znode. The znode must be sequential or [protected](Create::protected).
     pub fn own(self, create: CreateOwned) -> TxnOwned {
         TxnOwned {
             timeout: self.timeout,
@@ -209,17 +222,33 @@ impl Txn {
         self.ops.is_empty()
     }
 
-    /// For each operation, the absolute path of a znode that can get another child without making
-    /// the operation fail. Returns the error of an invalid operation.
-    pub(crate) fn marker_bases(&self) -> Result<Vec<&str>> {
-        let bases = self.ops.iter().map(|op| match op {
-            MultiOp::Create(create) => parent_of(&create.path),
-            MultiOp::Delete { path, .. } => parent_of(path),
+    /// The operations, with absolute paths.
+    pub(super) fn ops(&self) -> &[MultiOp] {
+        &self.ops
+    }
+
+    /// Returns the error of the first invalid operation.
+    pub(super) fn check_ops(&self) -> Result<()> {
+        self.first_error.clone().map_or(Ok(()), Err)
+    }
+
+    /// Whether the transaction deletes a znode and creates none.
+    pub(super) fn frees_space(&self) -> bool {
+        let is_delete = |op| matches!(op, &MultiOp::Delete { .. });
+        let is_create = |op| matches!(op, &MultiOp::Create(_));
+        self.ops.iter().any(is_delete) && !self.ops.iter().any(is_create)
+    }
+
+    /// For each operation, the absolute path of a znode that can get a marker as its child without
+    /// making the operation fail.
+    pub(super) fn marker_parents(&self) -> Vec<&str> {
+        let parents = self.ops.iter().map(|op| match op {
+            MultiOp::Create(_) | MultiOp::Delete { .. } => parent_of(op.path()),
             op => op.path(),
         });
-        let mut bases = bases.collect::<Vec<_>>();
-        bases.dedup();
-        self.first_error.clone().map_or(Ok(bases), Err)
+        let mut parents: Vec<_> = parents.collect();
+        parents.dedup();
+        parents
     }
 
     /// Adds an extended operation, whose paths are absolute.
@@ -245,6 +274,7 @@ impl Txn {
     }
 
     /// Inserts an operation before all others.
+    #[doc(hidden)]
     pub fn prepend_op(mut self, op: impl Into<TxnOp>) -> Self {
         self.first_error = self.first_error.map(|error| {
             let index = error.txn_index().unwrap_or(0);
@@ -267,8 +297,8 @@ impl Txn {
         if let Some(first_error) = self.first_error {
             return Pending::failed(first_error);
         }
-        let ops_and_paths = self.ops.iter().map(op_and_path).collect::<Vec<_>>();
-        let local = self.handle.clone();
+        let paths: Vec<_> = self.ops.iter().map(|op| op.path().to_owned()).collect();
+        let handle = self.handle.clone();
         let reply = OutgoingRequest::new(Request::Multi(self.ops), self.timeout).send(
             self.handle,
             on_overload,
@@ -279,7 +309,7 @@ impl Txn {
         );
         let released = self.released;
         reply.and_then(move |results| {
-            let results = to_results(&local, &ops_and_paths, results)?;
+            let results = to_results(&handle, &paths, results)?;
             released.iter().for_each(NodeDeletedFlag::set);
             Ok(results)
         })
@@ -295,7 +325,7 @@ impl_operation!(Txn => Vec<TxnResult>);
 /// let write = zk.create("/write-", "").ephemeral().sequential().owned().await?;
 /// // A writer becomes a reader. No other client can write in between.
 /// let read = write.session().create("/read-", "").ephemeral().sequential().owned();
-/// let (read, _results) = zk.txn().release(&write).own(read).await?;
+/// let read = zk.txn().release(&write).own(read).await?;
 /// # Ok(()) });
 /// ```
 #[derive(Debug, Clone)]
@@ -307,31 +337,28 @@ pub struct TxnOwned {
 }
 
 impl TxnOwned {
-    fn start(self, on_overload: OverloadPolicy) -> Pending<(OwnedNode, Option<Vec<TxnResult>>)> {
-        let create = self.create.into_create().and_then(|create| {
-            let kind = ErrorKind::BadArguments(
-                "a znode in a transaction is owned only if it is protected",
-            );
-            match create.protection_prefix {
-                Some(_) => Ok(create),
-                None => Err(create.not_applied_error(kind)),
-            }
-        });
-        match create {
-            Ok(mut create) => {
-                create.timeout = self.timeout.or(create.timeout);
-                let finish = multi_step_create::MultiStepCreate::into_owned_with_results;
-                multi_step_create::start(create, Some(self.txn), true, on_overload, finish)
-            }
-            Err(error) => Pending::failed(error),
+    fn start(self, on_overload: OverloadPolicy) -> Pending<OwnedNode> {
+        let mut create = self.create.into_create();
+        if !create.is_protected() {
+            let reason = "a znode in a transaction is owned only if it is protected";
+            return Pending::failed(create.not_applied_error(ErrorKind::BadArguments(reason)));
         }
+        create.timeout = self.timeout.or(create.timeout);
+        create_loop::start(create, Some(self.txn), on_overload)
     }
 }
 
-impl_operation!(TxnOwned => (OwnedNode, Option<Vec<TxnResult>>));
+impl_operation!(TxnOwned => OwnedNode);
 
-fn op_and_path(op: &MultiOp) -> (OpCode, String) {
-    (op.op_code(), op.path().to_owned())
+/// Whether the server lacks an extended operation, or has refused it or its key. Apache's requests
+/// may still succeed, or they show the exact error.
+pub(super) fn is_extension_refused(error: &Error) -> bool {
+    let is_refused = error.txn_index().is_some()
+        || matches!(
+            error.kind().code(),
+            ErrorCode::UNIMPLEMENTED | ErrorCode::QUOTA_EXCEEDED | ErrorCode::MARSHALLING_ERROR
+        );
+    is_refused && error.outcome() == Outcome::NotApplied
 }
 
 /// The error for a reply whose results do not match the operations.
@@ -344,52 +371,43 @@ pub(crate) fn mismatched_results_error() -> Error {
 /// operation, and "runtime inconsistency" after it.
 fn to_results(
     handle: &Handle,
-    ops_and_paths: &[(OpCode, String)],
+    paths: &[String],
     results: Vec<MultiResult>,
 ) -> Result<Vec<TxnResult>> {
-    let failed = results
-        .iter()
-        .enumerate()
-        .find_map(|(i, result)| match result {
-            MultiResult::Error(ErrorCode::OK | ErrorCode::RUNTIME_INCONSISTENCY) => None,
-            MultiResult::Error(code) => Some((i, *code)),
-            _ => None,
-        });
-    if let Some((index, code)) = failed {
-        let path = ops_and_paths
-            .get(index)
-            .map(|(_, path)| handle.strip_chroot(path.clone()));
-        let error = Error::not_applied(OpCode::MULTI, path, ErrorKind::from_code(code));
-        return Err(error.with_txn_index(index));
+    for (index, result) in results.iter().enumerate() {
+        if let MultiResult::Error(code) = *result
+            && !matches!(code, ErrorCode::OK | ErrorCode::RUNTIME_INCONSISTENCY)
+        {
+            let path = paths.get(index).cloned();
+            let error = Error::not_applied(OpCode::MULTI, path, ErrorKind::from_code(code));
+            let error = error.map_path(|path| handle.strip_chroot(path));
+            return Err(error.with_txn_index(index));
+        }
     }
-    let created = |requested_path: &str, path: String, stat| TxnResult::Created {
-        seq: parse_sequence_number(requested_path, &path),
-        path: handle.strip_chroot(path),
-        stat,
-    };
-    let to_result = |(result, (_, requested_path)): (MultiResult, &(OpCode, String))| {
-        Some(match result {
-            MultiResult::Create(path) => created(requested_path, path, None),
-            MultiResult::Create2(path, stat) => created(requested_path, path, Some(stat)),
-            MultiResult::SetData(stat) => TxnResult::Set(stat),
-            MultiResult::Delete => TxnResult::Deleted,
-            MultiResult::Check => TxnResult::Checked,
-            MultiResult::Extended(_, Ok(response)) => TxnResult::Extended(match *response {
-                Response::Receipt(data) => data,
-                _ => Bytes::new(),
-            }),
-            _ => return None,
-        })
-    };
-    if results.len() != ops_and_paths.len() {
+    if results.len() != paths.len() {
         return Err(mismatched_results_error());
     }
     results
         .into_iter()
-        .zip(ops_and_paths)
-        .map(to_result)
-        .collect::<Option<Vec<_>>>()
-        .ok_or_else(mismatched_results_error)
+        .zip(paths)
+        .map(|(result, path)| to_result(handle, path, result))
+        .collect()
+}
+
+fn to_result(handle: &Handle, requested_path: &str, result: MultiResult) -> Result<TxnResult> {
+    Ok(match result {
+        MultiResult::Create(path) | MultiResult::Create2(path, _) => {
+            TxnResult::created(handle, requested_path, path)
+        }
+        MultiResult::SetData(stat) => TxnResult::Set(stat),
+        MultiResult::Delete => TxnResult::Deleted,
+        MultiResult::Check => TxnResult::Checked,
+        MultiResult::Extended(_, Ok(response)) => match *response {
+            Response::Receipt(receipt) => TxnResult::Extended(receipt),
+            _ => TxnResult::Extended(Bytes::new()),
+        },
+        _ => return Err(mismatched_results_error()),
+    })
 }
 
 /// The result of one read in a [`ReadTxn`].
@@ -465,7 +483,7 @@ impl ReadTxn {
             op => (OpCode::GET_CHILDREN, op.path().to_owned()),
         });
         let ops_and_paths = paths.collect::<Vec<_>>();
-        let local = self.handle.clone();
+        let handle = self.handle.clone();
         let reply = OutgoingRequest::new(Request::MultiRead(self.ops), self.timeout).send(
             self.handle,
             on_overload,
@@ -477,7 +495,7 @@ impl ReadTxn {
         reply.and_then(move |results| {
             let results = results.into_iter().zip(ops_and_paths);
             Ok(results
-                .map(|(result, (op, path))| to_read_result(&local, op, path, result))
+                .map(|(result, (op, path))| to_read_result(&handle, op, path, result))
                 .collect())
         })
     }

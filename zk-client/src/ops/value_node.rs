@@ -20,9 +20,9 @@ use zk_proto::path::{join as child_path, parent_of};
 use zk_proto::{Add, ExtendedOp, OpCode};
 
 use super::Node;
-use super::txn::mismatched_results_error;
+use super::txn::{is_extension_refused, mismatched_results_error};
 use crate::layout::KEEP_NODE;
-use crate::{Error, ErrorKind, Handle, IntoData, Outcome, Result, RetryPolicy};
+use crate::{Error, ErrorKind, Handle, IntoData, Result, RetryPolicy};
 
 /// The longest pause after a conflict, as a multiple of the time that the rejected write took.
 const BACKOFF_FACTOR_MAX: u32 = 64;
@@ -84,18 +84,22 @@ impl ValueNode {
         let txn = self.zk.txn().extended(ExtendedOp::Add(add.clone()));
         let sum = match txn.commit_with_receipt().await {
             // The ordinary requests create the znode, keep a container, or find the right error.
-            Err(error) if is_refused(&error) => {
-                let change = |node: Option<&Node>| {
-                    let sum = add.apply(node.map_or(&[], |node| &node.data));
-                    let kind = ErrorKind::BadArguments("no counter, or its sum would be too high");
-                    let error = || Error::not_applied(OpCode::ADD, Some(self.path.clone()), kind);
-                    sum.map(|sum| (Some(sum.clone()), sum)).ok_or_else(error)
-                };
-                self.update(change).await?
-            }
+            Err(error) if is_extension_refused(&error) => self.add_with_update(&add).await?,
             sum => sum?,
         };
         add.parse(&sum).ok_or_else(mismatched_results_error)
+    }
+
+    async fn add_with_update(&self, add: &Add) -> Result<Bytes> {
+        self.update(|node| {
+            let Some(sum) = add.apply(node.map_or(&[], |node| &node.data)) else {
+                let path = Some(self.path.clone());
+                let kind = ErrorKind::BadArguments("no counter, or its sum would be too high");
+                return Err(Error::not_applied(OpCode::ADD, path, kind));
+            };
+            Ok((Some(sum.clone()), sum))
+        })
+        .await
     }
 
     /// Replaces the value exactly once with the data that `change` returns, if any. If another
@@ -108,7 +112,8 @@ impl ValueNode {
         mut change: impl FnMut(Option<&Node>) -> Result<(Option<Bytes>, T), E>,
     ) -> Result<T, E> {
         let mut node = self.zk.get(&*self.path).optional().await?;
-        let (mut is_synced, mut has_paused) = (false, false);
+        let mut is_synced = false;
+        let mut has_paused = false;
         loop {
             let (data, result) = change(node.as_ref())?;
             let Some(data) = data else {
@@ -116,14 +121,19 @@ impl ValueNode {
                     return Ok(result);
                 }
                 // No write checks the version, and the server may be behind the leader.
-                (node, is_synced) = (self.read().await?, true);
+                node = self.read().await?;
+                is_synced = true;
                 continue;
             };
-            let txn = match &node {
-                Some(old) if !keep_node(&self.zk, &self.path, old).await? => {
+            if let Some(old) = &node {
+                let is_same_znode = keep_node(&self.zk, &self.path, old).await?;
+                if !is_same_znode {
                     node = self.read().await?;
                     continue;
                 }
+            }
+
+            let txn = match &node {
                 Some(node) => {
                     let set = self.zk.set(&*self.path, data);
                     self.zk.txn().op(set.version(node.stat.version))
@@ -152,10 +162,12 @@ impl ValueNode {
             node = next.await?;
             // The first write after a pause usually loses against a client that writes all the
             // time. The second one follows at once, so that no client waits forever.
-            has_paused = !has_paused
-                && self
-                    .pause_after_conflict(sent.elapsed(), node.as_ref())
-                    .await;
+            if has_paused {
+                has_paused = false;
+                continue;
+            }
+            let write_time = sent.elapsed();
+            has_paused = self.pause_after_conflict(write_time, node.as_ref()).await;
             if has_paused {
                 node = self.zk.get(&*self.path).optional().await?;
             }
@@ -211,13 +223,6 @@ impl Handle {
     }
 }
 
-/// Whether the server lacks an extended operation, or has refused it.
-pub(super) fn is_refused(error: &Error) -> bool {
-    let is_answered = error.txn_index().is_some() || error.is_unimplemented();
-    let is_too_long = error.kind().code() == zk_proto::ErrorCode::MARSHALLING_ERROR;
-    (is_answered || is_too_long) && error.outcome() == Outcome::NotApplied
-}
-
 /// Keeps a znode alive before data is stored in it. It may be a container, which its Stat does not
 /// show, if it is new or has had children. Returns `false` if the servers have deleted it first:
 /// another client may have created a value with the same version since.
@@ -233,5 +238,9 @@ async fn keep_node(zk: &Handle, path: &str, node: &Node) -> Result<bool> {
         Err(error) if error.kind() == ErrorKind::NoAuth && !is_parent => {}
         kept => kept?,
     }
-    Ok(!is_new || zk.exists(path).await?.map(|it| it.czxid) == Some(node.stat.czxid))
+    if !is_new {
+        return Ok(true);
+    }
+    let stat = zk.exists(path).await?;
+    Ok(stat.is_some_and(|stat| stat.czxid == node.stat.czxid))
 }

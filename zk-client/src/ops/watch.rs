@@ -11,9 +11,7 @@ use crate::error::{Error, ErrorKind};
 use crate::handle::Handle;
 use crate::ops::pending::{OutgoingRequest, OverloadPolicy, Pending};
 use crate::watch::queue::EventQueue;
-use crate::watch::{
-    EventFilter, WatchRegistration, WatchStream, persistent_fallback, recursive_fallback,
-};
+use crate::watch::{EventFilter, WatchRegistration, WatchStream};
 
 /// Sets a persistent watch and returns its events as a stream. By default, it reports all changes
 /// of the znode and of its list of children. All streams of a client for the same path
@@ -72,8 +70,6 @@ impl Watch {
         let queue = Arc::new(EventQueue::new(handle.shared_state().watch_events_max));
         let registration = WatchRegistration::new(handle.clone(), id);
         let stream = WatchStream::new(Arc::clone(&queue), registration, self.filter);
-        let is_recursive = self.mode == AddWatchMode::PersistentRecursive;
-        let one_shots = (handle.clone(), path.clone(), Arc::clone(&queue));
         let mode = self.mode.to_raw();
         let request = Request::AddWatch(zk_proto::AddWatch { path, mode });
         let mut outgoing = OutgoingRequest::new(request, self.timeout);
@@ -82,22 +78,7 @@ impl Watch {
         let reply = outgoing.send(handle, on_overload, |_, response| {
             matches!(response, Response::Code(_)).then_some(())
         });
-        Pending::from_future(async move {
-            let error = match reply.await_reply().await {
-                Ok(((), zxid)) => return Ok((stream, zxid)),
-                Err(error) => error,
-            };
-            if error.kind() != ErrorKind::Unimplemented {
-                return Err(error);
-            }
-            let (handle, path, queue) = one_shots;
-            let fallback_task = if is_recursive {
-                recursive_fallback::start(&handle, path, queue).await?
-            } else {
-                persistent_fallback::start(&handle, path, queue).await?
-            };
-            Ok((stream.with_fallback_task(fallback_task), error.zxid()))
-        })
+        reply.and_then(|()| Ok(stream))
     }
 }
 
@@ -110,10 +91,6 @@ impl Handle {
     /// a path has a [recursive](Watch::recursive) watch, that watch serves all watchers of the path
     /// until the last one ends. Servers that check ACLs for events then do not report the creation
     /// or deletion of a child that the client may not read.
-    ///
-    /// If the server has no persistent watches, as Apache's before 3.6, the client uses one-shot
-    /// watches instead. The stream then reports changes in quick succession as one, and not in the
-    /// order of their transactions. A recursive watch then costs two watches for each znode.
     pub fn watch(&self, path: impl Into<String>) -> Watch {
         Watch {
             handle: self.clone(),

@@ -3,14 +3,13 @@
 //! ended.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use zk_proto::path::{join, parent_of};
-use zk_proto::{ErrorCode, OpCode, Request, Response, SessionId, Stat, Zxid};
+use zk_proto::{ErrorCode, OpCode, Request, Response, Zxid};
 
 use super::connection::{PendingRequest, RequestOrigin};
-use super::{ANY_VERSION, ConnectionPhase, CreateAttempt, Reply, Session};
+use super::{ANY_VERSION, ConnectionPhase, Reply, Session};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::state::SessionEnd;
 
@@ -25,53 +24,55 @@ const RETRY_WAITS_MAX: u32 = 30;
 /// The znodes to delete. All paths are absolute.
 #[derive(Debug, Clone)]
 pub(crate) enum CleanupTarget {
-    /// The znode at this path.
+    /// The znode at this path, whose name is unique.
     Path(String),
-    /// The znode that this create has made.
-    CreatedBy(CreateAttempt),
-    /// The ephemeral znode of this session at this path, if one of these transactions created it.
-    Ephemeral {
-        path: String,
-        czxids: RangeInclusive<Zxid>,
-        /// The length of its first data.
-        data_bytes: usize,
-    },
-    /// All children of `parent` whose names start with `prefix`. The client sends a sync first, so
-    /// that the server knows all of them.
-    Prefix { parent: String, prefix: String },
+    /// The sequential znodes whose paths start with this unique prefix. The client sends a sync
+    /// first, so that the server knows all of them.
+    Prefix(String),
+    /// The znode at this path, if it still has this czxid. An operator may have deleted it, and
+    /// another client may have taken the name. A delete cannot check a czxid, so a replacement
+    /// between the check and the delete goes unnoticed.
+    FixedName { path: String, czxid: Zxid },
 }
 
 impl CleanupTarget {
-    /// All znodes whose paths start with `path`.
-    pub(crate) fn from_path_prefix(path: &str) -> Self {
-        let (_, prefix) = path.rsplit_once('/').unwrap_or(("", path));
-        Self::Prefix {
-            parent: parent_of(path).to_owned(),
-            prefix: prefix.to_owned(),
+    fn path(&self) -> &str {
+        match self {
+            Self::Path(path) | Self::Prefix(path) | Self::FixedName { path, .. } => path,
         }
     }
 
-    /// Whether this can be the ephemeral znode with this Stat.
-    pub(super) fn matches(&self, stat: &Stat) -> bool {
-        matches!(self, Self::Ephemeral { czxids, data_bytes, .. } if czxids.contains(&stat.czxid)
-            && (stat.version != 0 || usize::try_from(stat.data_length) == Ok(*data_bytes)))
-    }
-
-    /// Whether the czxid of the znode is known.
-    fn has_known_czxid(&self) -> bool {
-        matches!(self, Self::Ephemeral { czxids, .. } if czxids.start() == czxids.end())
-    }
-
-    fn path(&self) -> &str {
-        match self {
-            Self::Path(path) | Self::Ephemeral { path, .. } | Self::Prefix { parent: path, .. } => {
-                path
+    /// The requests with which each try begins.
+    fn first_requests(&self) -> Vec<Request> {
+        match self.clone() {
+            Self::Path(path) => vec![delete_request(path)],
+            Self::Prefix(prefix) => {
+                let path = parent_of(&prefix).to_owned();
+                let sync = Request::Sync { path: path.clone() };
+                vec![sync, Request::GetChildren { path, watch: false }]
             }
-            Self::CreatedBy(attempt) => attempt.path(),
+            Self::FixedName { path, .. } => vec![Request::Exists { path, watch: false }],
+        }
+    }
+
+    /// The deletes that follow from a reply.
+    fn next_requests(&self, response: Response) -> Vec<Request> {
+        match (self, response) {
+            (Self::Prefix(prefix), Response::Children(names)) => names
+                .iter()
+                .map(|name| join(parent_of(prefix), name))
+                .filter(|path| path.starts_with(prefix))
+                .map(delete_request)
+                .collect(),
+            (Self::FixedName { path, czxid }, Response::Stat(stat)) if stat.czxid == *czxid => {
+                vec![delete_request(path.clone())]
+            }
+            _ => Vec::new(),
         }
     }
 }
 
+/// One deletion.
 #[derive(Debug)]
 struct NodeCleanup<T> {
     target: CleanupTarget,
@@ -80,8 +81,8 @@ struct NodeCleanup<T> {
     waiter: Option<T>,
     /// Number of tries. It identifies replies that belong to an earlier try.
     try_number: u32,
-    /// Number of deletes without a reply.
-    deletes_in_flight: usize,
+    /// Number of requests of the present try without a reply.
+    requests_in_flight: usize,
     /// How often an ACL has refused the deletion.
     refusals: u32,
 }
@@ -91,17 +92,9 @@ struct NodeCleanup<T> {
 pub(super) struct CleanupRequestId {
     id: u64,
     try_number: u32,
-    op: CleanupOp,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CleanupOp {
-    Sync,
-    ListChildren,
-    CheckOwner,
-    Delete,
-}
-
+/// The deletions of a client.
 #[derive(Debug)]
 pub(super) struct CleanupQueue<T> {
     by_id: BTreeMap<u64, NodeCleanup<T>>,
@@ -151,11 +144,9 @@ impl<T> Session<T> {
         generation: Option<u64>,
         waiter: Option<T>,
     ) {
-        let over = if self.is_stopped() {
+        let refusal = if self.is_stopped() {
             Some(ErrorKind::Closed)
-        } else if generation
-            .is_some_and(|generation| self.open_session.is_none() || generation != self.generation)
-        {
+        } else if self.has_session_ended(generation) {
             Some(ErrorKind::SessionEnded(self.last_session_end))
         } else {
             None
@@ -165,58 +156,17 @@ impl<T> Session<T> {
             generation,
             waiter,
             try_number: 0,
-            deletes_in_flight: 0,
+            requests_in_flight: 0,
             refusals: 0,
         };
-        if let Some(kind) = over {
+        if let Some(kind) = refusal {
             return self.finish_cleanup(cleanup, Err(kind));
         }
         let id = self.cleanups.next_id;
         self.cleanups.next_id += 1;
-        let attempt = match &cleanup.target {
-            CleanupTarget::CreatedBy(attempt) => Some(attempt.clone()),
-            _ => None,
-        };
         self.cleanups.by_id.insert(id, cleanup);
-        match attempt {
-            Some(attempt) => self.undo_create(id, &attempt),
-            None => self.cleanups.ready_ids.push_back(id),
-        }
+        self.cleanups.ready_ids.push_back(id);
         self.start_cleanups(now);
-    }
-
-    /// Tells a deletion which znode to delete, after the create has ended. With `None`, there is
-    /// nothing to delete, and the deletion is done.
-    pub(super) fn set_cleanup_target(&mut self, id: u64, target: Option<CleanupTarget>) {
-        if let Some(target) = target {
-            if let Some(cleanup) = self.cleanups.by_id.get_mut(&id) {
-                cleanup.target = target;
-                self.cleanups.ready_ids.push_back(id);
-            }
-        } else if let Some(cleanup) = self.cleanups.by_id.remove(&id) {
-            self.finish_cleanup(cleanup, Ok(()));
-        }
-    }
-
-    /// Excludes the znode with this czxid, and all newer ones, from deletions that look for an
-    /// older znode at this path.
-    pub(super) fn exclude_from_cleanups(&mut self, path: &str, czxid: Zxid) {
-        for cleanup in self.cleanups.by_id.values_mut() {
-            if let CleanupTarget::Ephemeral {
-                path: of, czxids, ..
-            } = &mut cleanup.target
-                && of == path
-                && *czxids.end() > czxid
-            {
-                *czxids = *czxids.start()..=Zxid(czxid.0 - 1);
-            }
-        }
-    }
-
-    /// Whether a deletion is looking for the ephemeral znode with this Stat.
-    pub(super) fn has_pending_cleanup(&self, path: &str, stat: &Stat) -> bool {
-        let mut all = self.cleanups.by_id.values();
-        all.any(|cleanup| cleanup.target.path() == path && cleanup.target.matches(stat))
     }
 
     /// Starts waiting deletions, up to the limit.
@@ -231,39 +181,14 @@ impl<T> Session<T> {
                 continue;
             };
             cleanup.try_number += 1;
-            let step = |op| CleanupRequestId {
+            let request_id = CleanupRequestId {
                 id,
                 try_number: cleanup.try_number,
-                op,
             };
-            let requests = match cleanup.target.clone() {
-                CleanupTarget::Path(path) => {
-                    cleanup.deletes_in_flight = 1;
-                    vec![(step(CleanupOp::Delete), delete_request(path))]
-                }
-                // This deletion becomes ready when its create has ended.
-                CleanupTarget::CreatedBy(_) => continue,
-                CleanupTarget::Ephemeral { path, .. } => {
-                    let watch = false;
-                    vec![(step(CleanupOp::CheckOwner), Request::Exists { path, watch })]
-                }
-                CleanupTarget::Prefix { parent: path, .. } => {
-                    let sync = Request::Sync { path: path.clone() };
-                    let watch = false;
-                    let list = Request::GetChildren { path, watch };
-                    vec![
-                        (step(CleanupOp::Sync), sync),
-                        (step(CleanupOp::ListChildren), list),
-                    ]
-                }
-            };
+            let requests = cleanup.target.first_requests();
+            cleanup.requests_in_flight = requests.len();
             self.cleanups.running_count += 1;
-            for (step, request) in requests {
-                self.send(
-                    now,
-                    PendingRequest::internal(RequestOrigin::Cleanup(step), request),
-                );
-            }
+            self.send_cleanup_requests(now, request_id, requests);
         }
     }
 
@@ -271,77 +196,61 @@ impl<T> Session<T> {
     pub(super) fn on_cleanup_reply(
         &mut self,
         now: Duration,
-        step: CleanupRequestId,
-        result: std::result::Result<Response, ErrorCode>,
+        request_id: CleanupRequestId,
+        result: Result<Response, ErrorCode>,
     ) {
-        let open = self.open_session.as_ref();
-        let own_session = open.map_or(SessionId(0), |open| open.id);
-        let is_claimed = |czxid| open.is_some_and(|open| open.claimed_czxids.contains(&czxid));
-        let Some(cleanup) = self.cleanups.by_id.get_mut(&step.id) else {
+        let Some(cleanup) = self.cleanups.by_id.get_mut(&request_id.id) else {
             return;
         };
-        if cleanup.try_number != step.try_number {
+        if cleanup.try_number != request_id.try_number {
             return;
         }
-        let mut deletes = Vec::new();
-        match (step.op, result) {
-            (CleanupOp::Sync, Ok(_)) => return,
-            (CleanupOp::ListChildren, Ok(Response::Children(names))) => {
-                if let CleanupTarget::Prefix { parent, prefix } = &cleanup.target {
-                    let found = names
-                        .iter()
-                        .filter(|name| name.starts_with(prefix.as_str()));
-                    deletes.extend(found.map(|name| join(parent, name)));
-                }
-                cleanup.deletes_in_flight = deletes.len();
-            }
-            (CleanupOp::CheckOwner, Ok(Response::Stat(stat)))
-                if stat.ephemeral_owner == own_session.0
-                    && cleanup.target.matches(&stat)
-                    // Only a deletion of exactly this znode may delete a claimed one.
-                    && (cleanup.target.has_known_czxid() || !is_claimed(stat.czxid)) =>
-            {
-                deletes.push(cleanup.target.path().to_owned());
-                cleanup.deletes_in_flight = 1;
-            }
-            (CleanupOp::Delete, Ok(_) | Err(ErrorCode::NO_NODE)) => cleanup.deletes_in_flight -= 1,
-            (CleanupOp::ListChildren | CleanupOp::CheckOwner, Ok(_) | Err(ErrorCode::NO_NODE)) => {
-                cleanup.deletes_in_flight = 0
-            }
+        let requests = match result {
+            Ok(response) => cleanup.target.next_requests(response),
+            Err(ErrorCode::NO_NODE) => Vec::new(),
+            Err(code) => return self.on_cleanup_refused(now, request_id.id, code),
+        };
+        cleanup.requests_in_flight -= 1;
+        cleanup.requests_in_flight += requests.len();
+        if cleanup.requests_in_flight == 0 {
+            self.remove_cleanup(now, request_id.id, Ok(()));
+        } else {
+            self.send_cleanup_requests(now, request_id, requests);
+        }
+    }
+
+    fn on_cleanup_refused(&mut self, now: Duration, id: u64, code: ErrorCode) {
+        let Some(cleanup) = self.cleanups.by_id.get_mut(&id) else {
+            return;
+        };
+        match ErrorKind::from_code(code) {
             // A deletion that is not bound to the session continues in the next one.
-            (_, Err(ErrorCode::SESSION_EXPIRED)) => {
-                return self.end_session(now, SessionEnd::Expired);
-            }
-            (_, Err(code)) if ErrorKind::from_code(code).is_transient() => {
-                return self.delay_cleanup(now, step.id);
-            }
+            ErrorKind::SessionEnded(end) => self.end_session(now, end),
+            kind if kind.is_transient() => self.delay_cleanup(now, id),
             // An operator may repair the ACL. Until then, the znode can block other clients.
-            (_, Err(ErrorCode::NO_AUTH)) if cleanup.generation.is_some() => {
+            kind @ ErrorKind::NoAuth if cleanup.generation.is_some() => {
                 cleanup.refusals += 1;
-                let (waiter, path) = (cleanup.waiter.take(), cleanup.target.path().to_owned());
+                let path = cleanup.target.path().to_owned();
                 tracing::warn!(target: "zk_client", path, "an ACL forbids a delete; trying again");
-                if let Some(token) = waiter {
-                    let error = Error::new(
-                        OpCode::DELETE,
-                        Some(path),
-                        ErrorKind::NoAuth,
-                        Outcome::Unknown,
-                    );
+                if let Some(token) = cleanup.waiter.take() {
+                    let error = Error::new(OpCode::DELETE, Some(path), kind, Outcome::Unknown);
                     self.push_result(token, Err(error));
                 }
-                return self.delay_cleanup(now, step.id);
+                self.delay_cleanup(now, id);
             }
-            (_, Err(code)) => {
-                return self.remove_cleanup(now, step.id, Err(ErrorKind::from_code(code)));
-            }
+            kind => self.remove_cleanup(now, id, Err(kind)),
         }
-        if cleanup.deletes_in_flight == 0 {
-            return self.remove_cleanup(now, step.id, Ok(()));
-        }
-        let op = CleanupOp::Delete;
-        for path in deletes {
-            let origin = RequestOrigin::Cleanup(CleanupRequestId { op, ..step });
-            self.send(now, PendingRequest::internal(origin, delete_request(path)));
+    }
+
+    fn send_cleanup_requests(
+        &mut self,
+        now: Duration,
+        request_id: CleanupRequestId,
+        requests: Vec<Request>,
+    ) {
+        for request in requests {
+            let origin = RequestOrigin::Cleanup(request_id);
+            self.send(now, PendingRequest::internal(origin, request));
         }
     }
 
@@ -351,18 +260,14 @@ impl<T> Session<T> {
             cleanup.try_number += 1;
             let at = now + RETRY_WAIT * cleanup.refusals.clamp(1, RETRY_WAITS_MAX);
             let retries = &mut self.cleanups.delayed_retries;
-            retries.insert(retries.partition_point(|retry| retry.0 <= at), (at, id));
+            let index = retries.partition_point(|(other_at, _)| *other_at <= at);
+            retries.insert(index, (at, id));
             self.cleanups.running_count -= 1;
         }
         self.start_cleanups(now);
     }
 
-    fn remove_cleanup(
-        &mut self,
-        now: Duration,
-        id: u64,
-        result: std::result::Result<(), ErrorKind>,
-    ) {
+    fn remove_cleanup(&mut self, now: Duration, id: u64, result: Result<(), ErrorKind>) {
         if let Some(cleanup) = self.cleanups.by_id.remove(&id) {
             self.cleanups.running_count -= 1;
             self.finish_cleanup(cleanup, result);
@@ -371,11 +276,7 @@ impl<T> Session<T> {
     }
 
     /// Returns the result to the caller. Without a caller, logs a failure.
-    fn finish_cleanup(
-        &mut self,
-        cleanup: NodeCleanup<T>,
-        result: std::result::Result<(), ErrorKind>,
-    ) {
+    fn finish_cleanup(&mut self, cleanup: NodeCleanup<T>, result: Result<(), ErrorKind>) {
         let path = cleanup.target.path();
         match (cleanup.waiter, result) {
             (Some(token), Ok(())) => {
@@ -389,8 +290,7 @@ impl<T> Session<T> {
             (Some(token), Err(kind)) => {
                 let path = Some(path.to_owned());
                 let error = Error::new(OpCode::DELETE, path, kind, Outcome::Unknown);
-                let result: Result<Reply> = Err(error);
-                self.push_result(token, result);
+                self.push_result(token, Err(error));
             }
             // The servers delete the ephemeral znodes of a session that has ended.
             (None, Ok(()) | Err(ErrorKind::SessionEnded(_) | ErrorKind::Closed)) => {}
@@ -404,10 +304,7 @@ impl<T> Session<T> {
     pub(super) fn interrupt_cleanups(&mut self) {
         self.cleanups.running_count = 0;
         self.cleanups.delayed_retries.clear();
-        let all = self.cleanups.by_id.iter();
-        let ready_ids =
-            all.filter(|(_, cleanup)| !matches!(cleanup.target, CleanupTarget::CreatedBy(_)));
-        self.cleanups.ready_ids = ready_ids.map(|(id, _)| *id).collect();
+        self.cleanups.ready_ids = self.cleanups.by_id.keys().copied().collect();
     }
 
     pub(super) fn retry_cleanups(&mut self, now: Duration) {

@@ -11,11 +11,11 @@ use zk_proto::{
 
 use super::cleanup::CleanupRequestId;
 use super::request::{is_answered_by_leader, write_request};
-use super::unsupported_ops::UnsupportedOpAction;
+use super::unsupported_ops::{UnsupportedOpAction, refusal_kind};
 use super::validity::{ReplySource, RoundTrip};
 use super::{
-    ConnectionPhase, CreateAttempt, Reply, ResendPolicy, SET_WATCHES_BYTES_MAX, Session,
-    SessionAction, is_repeatable,
+    ConnectionPhase, Reply, ResendPolicy, SET_WATCHES_BYTES_MAX, Session, SessionAction,
+    is_repeatable,
 };
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::state::SessionEnd;
@@ -66,13 +66,9 @@ pub(super) struct PendingRequest<T> {
     pub(super) deadline: Option<Duration>,
     pub(super) tries: u32,
     pub(super) cost: u32,
-    /// Set for a create that the caller may want to undo.
-    pub(super) attempt: Option<CreateAttempt>,
     /// Set if the server of the present connection lacks the operation or requires a login, and so
     /// has not applied the request.
     pub(super) if_unsupported: Option<UnsupportedOpAction>,
-    /// Whether the request is a create that has replaced a create2.
-    pub(super) needs_stat: bool,
 }
 
 /// The receiver of the reply to a request.
@@ -98,9 +94,7 @@ impl<T> PendingRequest<T> {
             deadline: None,
             tries: 0,
             cost: 0,
-            attempt: None,
             if_unsupported: None,
-            needs_stat: false,
         }
     }
 
@@ -116,9 +110,7 @@ impl<T> PendingRequest<T> {
             deadline: None,
             tries: self.tries,
             cost: self.cost,
-            attempt: None,
             if_unsupported: None,
-            needs_stat: false,
         }
     }
 
@@ -218,8 +210,9 @@ impl<T> Session<T> {
 
     /// Sends a request on the connection. Drops it if there is no connection.
     pub(super) fn send(&mut self, now: Duration, mut entry: PendingRequest<T>) {
-        if !self.downgrade_unsupported_op(&mut entry) {
-            let (zxid, kind) = (self.seen_history.last_zxid, ErrorKind::Unimplemented);
+        let adapted = self.adapt_to_server(&mut entry.request);
+        if let Err(kind) = adapted {
+            let zxid = self.seen_history.last_zxid;
             return self.fail_request_at_zxid(zxid, &mut entry, kind, Outcome::NotApplied);
         }
         let ConnectionPhase::Established(connection) = &mut self.phase else {
@@ -481,7 +474,7 @@ impl<T> Session<T> {
         self.advance_notified_zxid(header.zxid);
         let result = if header.err.is_ok() {
             match Response::decode(entry.request.op(), &mut reader) {
-                Ok(response) => Ok(self.add_derived_stat(&entry, response, header.zxid)),
+                Ok(response) => Ok(response),
                 Err(error) => {
                     let outcome = entry.outcome_without_reply();
                     self.fail_request(&mut entry, ErrorKind::Protocol(error), outcome);
@@ -520,9 +513,6 @@ impl<T> Session<T> {
         let result = if absent { Ok(Response::Empty) } else { result };
         match result {
             Ok(response) => {
-                if let Response::PathAndStat(path, stat) = &response {
-                    self.on_created(entry.attempt.as_ref(), &entry.request, path, stat.czxid);
-                }
                 if let Some(watcher) = entry.watcher
                     && let Some(unwatch) = self.watches.confirm_watch(watcher, absent)
                 {
@@ -563,19 +553,14 @@ impl<T> Session<T> {
                     | ErrorCode::CONNECTION_LOSS => entry.outcome_without_reply(),
                     _ => Outcome::NotApplied,
                 };
-                self.fail_request_at_zxid(
-                    header.zxid,
-                    &mut entry,
-                    ErrorKind::from_code(code),
-                    outcome,
-                );
+                let kind = refusal_kind(&entry.request, code);
+                self.fail_request_at_zxid(header.zxid, &mut entry, kind, outcome);
                 self.remove_unneeded_watch(now, entry.request.path());
                 if code == ErrorCode::SESSION_EXPIRED {
                     self.end_session(now, SessionEnd::Expired);
                 }
             }
         }
-        self.start_cleanups(now);
     }
 
     fn record_round_trip(&mut self, received: Duration, sent: Duration, by: ReplySource) {
@@ -617,9 +602,6 @@ impl<T> Session<T> {
     ) {
         if let Some(watcher) = entry.watcher {
             self.watches.remove_watcher(watcher);
-        }
-        if let Some(attempt) = entry.attempt.take() {
-            self.on_create_failed(&attempt, outcome);
         }
         if let RequestOrigin::User(token) = &mut entry.origin
             && let Some(token) = token.take()

@@ -35,7 +35,6 @@ mod backoff;
 mod cleanup;
 mod close;
 mod connection;
-mod create_attempt;
 mod history_check;
 mod identities;
 mod refusal;
@@ -48,7 +47,7 @@ mod unsupported_ops;
 mod validity;
 mod watches;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -68,7 +67,6 @@ use cleanup::CleanupQueue;
 pub(crate) use cleanup::CleanupTarget;
 use close::CloseProgress;
 use connection::{EstablishedConnection, PendingRequest, RequestOrigin};
-pub(crate) use create_attempt::CreateAttempt;
 use history_check::{HandshakeRefusals, HistoryCheck};
 use identities::Identities;
 use request::is_repeatable;
@@ -127,12 +125,8 @@ pub(crate) struct SubmittedRequest<T> {
     /// The watcher that receives the events, if this request sets a watch.
     pub(crate) watcher: Option<WatcherId>,
     /// The share of this request in the caller's limit for unanswered requests. See
-    /// [`Session::late`].
+    /// [`Session::timed_out_request_cost`].
     pub(crate) cost: u32,
-    /// Set for a create whose znode must be deleted if the caller stops waiting. The session
-    /// records the outcome of the create in the [`CreateAttempt`], and so knows which znode to
-    /// delete.
-    pub(crate) attempt: Option<CreateAttempt>,
 }
 
 /// A successful reply.
@@ -293,12 +287,6 @@ struct OpenSession {
     leases: usize,
     /// Whether a read-only server opened the session. Other servers do not know such a session.
     is_read_only: bool,
-    /// The operations that a server has refused as unknown.
-    unsupported_ops: BTreeSet<OpCode>,
-    /// The czxids of ephemeral znodes that callers have found and claimed, after the replies to the
-    /// creates were lost. No other create can claim such a znode or have it deleted. See
-    /// `claim_ephemeral`.
-    claimed_czxids: BTreeSet<Zxid>,
 }
 
 /// The phase of the client's connection. See the diagram at the top of this module.
@@ -434,6 +422,12 @@ impl<T> Session<T> {
         matches!(self.phase, ConnectionPhase::Stopped)
     }
 
+    /// Whether work that is pinned to this generation comes too late.
+    fn has_session_ended(&self, pinned_generation: Option<u64>) -> bool {
+        pinned_generation
+            .is_some_and(|pinned| self.open_session.is_none() || pinned != self.generation)
+    }
+
     /// Submits a request. The client sends it at once if it has a connection, and otherwise on the
     /// next connection.
     pub(crate) fn submit(&mut self, now: Duration, submission: SubmittedRequest<T>) {
@@ -444,7 +438,6 @@ impl<T> Session<T> {
             timeout,
             watcher,
             cost,
-            attempt,
         } = submission;
         let mut entry = PendingRequest {
             origin: RequestOrigin::User(Some(token)),
@@ -454,16 +447,12 @@ impl<T> Session<T> {
             deadline: timeout.and_then(|timeout| now.checked_add(timeout)),
             tries: 0,
             cost,
-            attempt,
             if_unsupported: None,
-            needs_stat: false,
         };
         if self.closing.is_some() || self.is_stopped() {
             return self.fail_request(&mut entry, ErrorKind::Closed, Outcome::NotApplied);
         }
-        if pinned_generation.is_some_and(|pinned_generation| {
-            self.open_session.is_none() || pinned_generation != self.generation
-        }) {
+        if self.has_session_ended(pinned_generation) {
             let kind = ErrorKind::SessionEnded(self.last_session_end);
             return self.fail_request(&mut entry, kind, Outcome::NotApplied);
         }
@@ -611,25 +600,19 @@ impl<T> Session<T> {
         if let Some(abandoned_session) = self.abandoned_session.take() {
             return self.on_abandoned_session_resumed(now, deadline, abandoned_session, &response);
         }
-        let resuming =
-            self.open_session.is_some() || (self.generation == 0 && self.config.resume.is_some());
+        let resumed_id = self.resumed_session_id();
         let timeout_ms = u64::try_from(response.timeout_ms).unwrap_or(0);
         // The server does not know the session, or it has expired.
         if timeout_ms == 0 || response.session_id.0 == 0 {
-            if resuming {
+            if resumed_id.is_some() {
                 self.end_session(now, SessionEnd::Expired);
             } else {
                 self.on_protocol_violation(now);
             }
             return;
         }
-        let asked = match (&self.open_session, &self.config.resume) {
-            (Some(open), _) => Some(open.id),
-            (None, Some(token)) if self.generation == 0 => Some(token.id()),
-            (None, _) => None,
-        };
         // Some servers open a new session if the requested one has expired.
-        if asked.is_some_and(|asked| asked != response.session_id) {
+        if resumed_id.is_some_and(|id| id != response.session_id) {
             self.mark_session_ended(SessionEnd::Expired);
             if self.is_stopped() {
                 return;
@@ -667,15 +650,14 @@ impl<T> Session<T> {
                     leader_epoch: 0,
                     leases: 0,
                     is_read_only: read_only,
-                    unsupported_ops: BTreeSet::new(),
-                    claimed_czxids: BTreeSet::new(),
                 });
                 self.actions.push_back(SessionAction::SessionOpened {
                     generation: self.generation,
                     id: response.session_id,
                     timeout,
                 });
-                if std::mem::take(&mut self.seen_history.is_loss_unreported) {
+                if self.seen_history.is_loss_unreported {
+                    self.seen_history.is_loss_unreported = false;
                     GapCause::HistoryLost
                 } else {
                     GapCause::SessionReplaced
@@ -695,6 +677,15 @@ impl<T> Session<T> {
         self.resend_watches(now, cause);
         self.send_queued_requests(now);
         self.start_cleanups(now);
+    }
+
+    /// The session that a handshake resumes. `None` if it opens a new one.
+    fn resumed_session_id(&self) -> Option<SessionId> {
+        match (&self.open_session, &self.config.resume) {
+            (Some(open), _) => Some(open.id),
+            (None, Some(token)) if self.generation == 0 => Some(token.id()),
+            (None, _) => None,
+        }
     }
 
     /// Changes the state and reports the change.

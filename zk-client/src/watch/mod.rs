@@ -1,9 +1,7 @@
 //! The future and the stream that return the events of watches.
 
 pub(crate) mod event;
-pub(crate) mod persistent_fallback;
 pub(crate) mod queue;
-pub(crate) mod recursive_fallback;
 
 use std::fmt;
 use std::pin::Pin;
@@ -12,7 +10,6 @@ use std::task::{Context, Poll};
 
 use futures::Stream;
 use tokio::sync::oneshot;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::command::DriverCommand;
 use crate::handle::Handle;
@@ -108,8 +105,6 @@ pub struct WatchStream {
     registration: WatchRegistration,
     filter: EventFilter,
     has_ended: bool,
-    /// The task that reads the changes if the server has no persistent watches.
-    _fallback_task: Option<AbortOnDropHandle<()>>,
 }
 
 impl WatchStream {
@@ -123,14 +118,6 @@ impl WatchStream {
             registration,
             filter,
             has_ended: false,
-            _fallback_task: None,
-        }
-    }
-
-    pub(crate) fn with_fallback_task(self, fallback_task: AbortOnDropHandle<()>) -> Self {
-        Self {
-            _fallback_task: Some(fallback_task),
-            ..self
         }
     }
 

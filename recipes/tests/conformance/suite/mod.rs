@@ -48,7 +48,6 @@ const RULES: &[(&str, Rule)] = &[
     ("runtime", situations::end_runtime),
     ("tenant", situations::run_as_tenant),
     ("chroot", situations::run_in_chroot),
-    ("3.4", situations::run_without_newer_operations),
     ("path", situations::pass_hostile_paths),
     ("name", situations::pass_hostile_names),
     ("time", situations::pass_hostile_durations),

@@ -40,8 +40,6 @@ pub(super) struct Network(Arc<Mutex<NetworkState>>);
 pub(super) struct NetworkState {
     /// The fault that has yet to occur, and the number of requests before it.
     pub(super) fault: Option<(Fault, usize)>,
-    /// Emulates the operations of Apache ZooKeeper 3.4 for the subject.
-    pub(super) lacks_newer_operations: bool,
     /// Answers the requests of the subject with NoAuth.
     pub(super) denies_access: bool,
     pub(super) znodes: BTreeMap<String, Znode>,
@@ -146,7 +144,7 @@ impl NetworkState {
             self.inject_fault(index)?;
         }
         self.connection(index).deliver(&reply);
-        if refusal == Some(ErrorCode::UNIMPLEMENTED) || self.is_flooded() {
+        if self.is_flooded() {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         Ok(())
@@ -169,11 +167,7 @@ impl NetworkState {
     }
 
     fn refusal_of(&self, request: &Request) -> Option<ErrorCode> {
-        let lacks = |op| self.lacks_newer_operations && OPS_AFTER_3_4.contains(&op);
-        let lacks_part = |part: &_| matches!(part, MultiOp::Create(create) if lacks(create.op));
         match request {
-            _ if lacks(request.op()) => Some(ErrorCode::UNIMPLEMENTED),
-            Request::Multi(ops) if ops.iter().any(lacks_part) => Some(ErrorCode::MARSHALLING_ERROR),
             Request::Create(_)
             | Request::SetData { .. }
             | Request::Multi(_)
@@ -466,18 +460,6 @@ impl Drop for ClientStream {
     }
 }
 
-const OPS_AFTER_3_4: [OpCode; 10] = [
-    OpCode::CREATE2,
-    OpCode::CREATE_CONTAINER,
-    OpCode::CREATE_TTL,
-    OpCode::ADD_WATCH,
-    OpCode::CHECK_WATCHES,
-    OpCode::REMOVE_WATCHES,
-    OpCode::SET_WATCHES2,
-    OpCode::MULTI_READ,
-    OpCode::GET_EPHEMERALS,
-    OpCode::GET_ALL_CHILDREN_NUMBER,
-];
 const REQUESTS_MAX: usize = 5000;
 const FRAME_BYTES_MAX: usize = 1 << 20;
 /// The only limit on the real clock.

@@ -207,13 +207,6 @@ fn move_to_chroot(run: &mut TestRun, chroot: &str, path: &str) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn run_without_newer_operations(cell: &mut TableCell) -> Result<Verdict> {
-    cell.check(async |mut run| {
-        run.network.state().lacks_newer_operations = true;
-        run.run_cycle().await
-    })
-}
-
 /// An invalid path is refused, and every valid path works.
 pub(super) fn pass_hostile_paths(cell: &mut TableCell) -> Result<Verdict> {
     cell.run(async |mut run| {

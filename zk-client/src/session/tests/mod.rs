@@ -6,7 +6,6 @@ mod history_check;
 mod refusal;
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -18,8 +17,8 @@ use zk_proto::{
 };
 
 use super::{
-    CleanupTarget, ConnectionPhase, CreateAttempt, Reply, SET_WATCHES_BYTES_MAX, Session,
-    SessionAction, SessionConfig, SubmittedRequest, WatcherId,
+    CleanupTarget, ConnectionPhase, Reply, SET_WATCHES_BYTES_MAX, Session, SessionAction,
+    SessionConfig, SubmittedRequest, WatcherId,
 };
 use crate::error::{ErrorKind, Outcome};
 use crate::session::token::SessionToken;
@@ -236,7 +235,6 @@ impl SessionHarness {
             timeout: None,
             watcher: None,
             cost: 1,
-            attempt: None,
         };
         change(&mut submission);
         self.session.submit(self.now, submission);
@@ -1412,8 +1410,7 @@ fn path_cleanup_target(path: &str) -> CleanupTarget {
 }
 
 fn prefix_cleanup_target(parent: &str, prefix: &str) -> CleanupTarget {
-    let (parent, prefix) = (parent.to_owned(), prefix.to_owned());
-    CleanupTarget::Prefix { parent, prefix }
+    CleanupTarget::Prefix(format!("{parent}/{prefix}"))
 }
 
 fn take_sent_ops(harness: &mut SessionHarness) -> Vec<(Xid, OpCode, String)> {
@@ -1462,11 +1459,10 @@ fn a_deletion_by_prefix_finds_all_matching_children() {
     assert!(harness.take_results()[0].1.is_ok());
 }
 
-fn ephemeral_cleanup_target(path: &str, czxids: RangeInclusive<i64>) -> CleanupTarget {
-    CleanupTarget::Ephemeral {
+fn fixed_name_cleanup_target(path: &str, czxid: i64) -> CleanupTarget {
+    CleanupTarget::FixedName {
         path: path.to_owned(),
-        czxids: Zxid(*czxids.start())..=Zxid(*czxids.end()),
-        data_bytes: 0,
+        czxid: Zxid(czxid),
     }
 }
 
@@ -1481,129 +1477,29 @@ fn create_request(path: &str) -> Request {
     })
 }
 
-/// Submits a create that can be undone.
-fn submit_create(
-    harness: &mut SessionHarness,
-    path: &str,
-    protected: bool,
-) -> (Xid, CleanupTarget) {
-    let attempt = CreateAttempt::new(path, protected, 0);
-    harness.submit_with(0, create_request(path), |submission| {
-        submission.attempt = Some(attempt.clone());
-    });
-    let xid = harness.take_requests().pop().map_or(Xid(0), |(xid, _)| xid);
-    (xid, CleanupTarget::CreatedBy(attempt))
-}
-
-fn create_response(path: &str, czxid: i64) -> Response {
-    Response::PathAndStat(path.to_owned(), ephemeral_stat(7, czxid))
-}
-
-fn ephemeral_stat(owner: i64, czxid: i64) -> Stat {
-    Stat {
-        ephemeral_owner: owner,
-        czxid: Zxid(czxid),
-        ..Stat::default()
-    }
-}
-
 #[test]
-fn undoing_a_create_keeps_the_znode_of_another_create() {
+fn a_deletion_follows_a_create_that_has_waited_for_the_connection() {
     let mut harness = SessionHarness::connected();
-    let (first, holds) = submit_create(&mut harness, "/e", false);
-    let (second, refused) = submit_create(&mut harness, "/e", false);
-    // A rejected create has made nothing. This must not depend on whether the undo comes before or
-    // after the reply.
-    enqueue_cleanup(&mut harness, refused.clone(), Some(1), Some(1));
-    harness.reply(first, 5, Ok(&create_response("/e", 5)));
-    harness.reply(second, 6, Err(ErrorCode::NODE_EXISTS));
-    enqueue_cleanup(&mut harness, refused, Some(1), Some(1));
-    let done = harness.take_results();
-    let undone = done
-        .iter()
-        .filter(|(token, result)| *token == 1 && result.is_ok());
-    assert_eq!(undone.count(), 2);
-    assert_eq!(take_sent_ops(&mut harness), []);
-    // The znode was deleted, and the session has created another one at the same path.
-    enqueue_cleanup(&mut harness, holds, Some(1), None);
+    harness.lose_connection();
+    harness.submit(1, create_request("/e"));
+    enqueue_cleanup(&mut harness, path_cleanup_target("/e"), Some(1), None);
+    harness.open_connection(7);
     let sent = take_sent_ops(&mut harness);
-    assert_eq!(sent[0].1, OpCode::EXISTS);
-    harness.reply(sent[0].0, 9, Ok(&Response::Stat(ephemeral_stat(7, 9))));
-    assert_eq!(take_sent_ops(&mut harness), []);
-    assert_eq!(harness.session.cleanups.len(), 0);
+    assert_eq!((sent[0].1, sent[1].1), (OpCode::CREATE2, OpCode::DELETE));
 }
 
 #[test]
-fn undoing_a_create_without_a_reply_keeps_older_and_newer_znodes() {
-    // The czxid of the znode at the path, whether a later create has made it, and the expected
-    // number of deletes. The client had all replies up to transaction 5 when the connection was
-    // lost. Transaction 8 is the later create on the next connection.
-    for (czxid, later, deletes) in [(5, false, 0), (6, false, 1), (8, true, 0)] {
-        let mut harness = SessionHarness::connected();
-        harness.submit(1, get_data_request("/a"));
-        let (xid, _) = harness.take_requests().remove(0);
-        harness.reply(xid, 5, Ok(&Response::Data(None, Stat::default())));
-        let (_, lost) = submit_create(&mut harness, "/e", false);
-        harness.lose_connection();
-        enqueue_cleanup(&mut harness, lost, Some(1), None);
-        if later {
-            submit_create(&mut harness, "/e", false);
-        }
-        harness.open_connection(7);
-        let mut sent = take_sent_ops(&mut harness);
-        if later {
-            let (xid, op, _) = sent.remove(0);
-            assert_eq!(op, OpCode::CREATE2);
-            harness.reply(xid, 8, Ok(&create_response("/e", 8)));
-        }
-        assert_eq!((sent.len(), sent[0].1), (1, OpCode::EXISTS));
-        harness.reply(sent[0].0, 9, Ok(&Response::Stat(ephemeral_stat(7, czxid))));
-        assert_eq!(take_sent_ops(&mut harness).len(), deletes, "{czxid}");
-    }
-}
-
-#[test]
-fn the_client_searches_for_a_created_znode_only_without_a_reply() {
-    for is_lost in [false, true] {
-        let mut harness = SessionHarness::connected();
-        let (xid, target) = submit_create(&mut harness, "/l/_c_1-lock-", true);
-        enqueue_cleanup(&mut harness, target, Some(1), Some(4));
-        assert_eq!(take_sent_ops(&mut harness), []);
-        if is_lost {
-            harness.reconnect(7);
-            let sent = take_sent_ops(&mut harness);
-            assert_eq!((sent[0].1, sent[1].1), (OpCode::SYNC, OpCode::GET_CHILDREN));
-            assert_eq!(sent[1].2, "/l");
-            let names = vec!["_c_1-lock-3".into(), "_c_2-lock-4".into()];
-            harness.reply(sent[0].0, 5, Ok(&Response::Path("/l".to_owned())));
-            harness.reply(sent[1].0, 5, Ok(&Response::Children(names)));
-        } else {
-            harness.reply(xid, 5, Ok(&create_response("/l/_c_1-lock-3", 5)));
-        }
-        let sent = take_sent_ops(&mut harness);
-        assert_eq!(sent.len(), 1);
-        assert_eq!(sent[0].1, OpCode::DELETE);
-        assert_eq!(sent[0].2, "/l/_c_1-lock-3");
-    }
-}
-
-#[test]
-fn undoing_a_create_that_was_never_sent_does_nothing() {
+fn a_deletion_keeps_another_znode_with_the_same_name() {
     let mut harness = SessionHarness::connected();
-    let target = CleanupTarget::CreatedBy(CreateAttempt::new("/e", false, 0));
-    enqueue_cleanup(&mut harness, target, Some(1), Some(4));
-    assert!(harness.take_results()[0].1.is_ok());
-    assert_eq!(take_sent_ops(&mut harness), []);
-}
-
-#[test]
-fn a_deletion_keeps_an_ephemeral_znode_of_another_session() {
-    let mut harness = SessionHarness::connected();
-    for (owner, deletes) in [(8, 0), (7, 1)] {
-        let target = ephemeral_cleanup_target("/e", 0..=9);
+    for (czxid, deletes) in [(3, 0), (5, 0), (4, 1)] {
+        let target = fixed_name_cleanup_target("/e", 4);
         enqueue_cleanup(&mut harness, target, Some(1), None);
         let sent = take_sent_ops(&mut harness);
-        let stat = ephemeral_stat(owner, 0);
+        let stat = Stat {
+            ephemeral_owner: 7,
+            czxid: Zxid(czxid),
+            ..Stat::default()
+        };
         harness.reply(sent[0].0, 5, Ok(&Response::Stat(stat)));
         assert_eq!(take_sent_ops(&mut harness).len(), deletes);
     }
@@ -1835,7 +1731,6 @@ enum RandomInput {
         prefix: bool,
     },
     Create {
-        protected: bool,
         undone: bool,
     },
     Unwatch(u64),
@@ -1870,9 +1765,7 @@ fn any_input() -> impl Strategy<Value = RandomInput> {
     prop_oneof![
         6 => submit,
         2 => clean_up,
-        2 => any::<(bool, bool)>().prop_map(
-            |(protected, undone)| RandomInput::Create { protected, undone }
-        ),
+        2 => any::<bool>().prop_map(|undone| RandomInput::Create { undone }),
         1 => (0..50_u64).prop_map(RandomInput::Unwatch),
         6 => Just(RandomInput::Answer(None)),
         2 => refusal.prop_map(|code| RandomInput::Answer(Some(code.0))),
@@ -1944,19 +1837,16 @@ fn apply_input(
             let target = if prefix {
                 prefix_cleanup_target("/l", "_c_1-")
             } else {
-                ephemeral_cleanup_target("/e", 0..=9)
+                fixed_name_cleanup_target("/e", 0)
             };
             let generation = pinned.then_some(harness.session.generation);
             enqueue_cleanup(harness, target, generation, Some(token));
             return true;
         }
-        RandomInput::Create { protected, undone } => {
-            let attempt = CreateAttempt::new("/e", protected, 0);
-            harness.submit_with(token, create_request("/e"), |submission| {
-                submission.attempt = Some(attempt.clone());
-            });
+        RandomInput::Create { undone } => {
+            harness.submit(token, create_request("/e"));
             if undone {
-                enqueue_cleanup(harness, CleanupTarget::CreatedBy(attempt), None, None);
+                enqueue_cleanup(harness, path_cleanup_target("/e"), None, None);
             }
             return true;
         }

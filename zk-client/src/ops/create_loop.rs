@@ -1,0 +1,282 @@
+//! Creates that can need several requests. The client creates missing parents. If the name is
+//! protected, the client also searches for the znode after a lost reply, and deletes the znode if
+//! the caller has stopped waiting.
+//!
+//! ```text
+//!            ┌─────────── create the parents ◄───────────┐
+//!            ▼                                           │ no parent
+//!   create (session S, uuid) ──► reply ──► ok            │
+//!            ▲                     ├─────────────────────┘
+//!            │ none                ▼ lost
+//!            └── sync, search ◄────┘
+//!                  └──► found: of session S ──► ok; of another ──► discard, create
+//!   session ended: pinned handle ──► error; otherwise: next session, another uuid
+//! ```
+//!
+//! A protected name contains a UUID, so only this create can have made a znode with that name.
+//!
+//! If the client finds nothing, either the create was not applied, or another client has deleted
+//! the znode since. The client creates an ephemeral znode again in both cases. For other znodes,
+//! the write could then take effect twice, so the outcome remains unknown.
+
+use uuid::Uuid;
+use zk_proto::path::{join, parent_of};
+use zk_proto::{OpCode, Zxid};
+
+use super::create::{Create, Created, PreparedCreate};
+use super::owned::{DeleteOnDrop, OwnedNode};
+use super::parents::MissingParents;
+use super::pending::{OverloadPolicy, Pending};
+use super::retry::Retry;
+use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
+use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::handle::{Handle, SessionRef};
+use crate::session::CleanupTarget;
+
+/// Sends the first request at once, and the others when the future is polled. With a `txn`, the
+/// create is the last operation of that transaction.
+pub(super) fn start(
+    create: Create,
+    txn: Option<Txn>,
+    on_overload: OverloadPolicy,
+) -> Pending<OwnedNode> {
+    let mut create_loop = CreateLoop::new(create, txn);
+    let first_reply = match create_loop.send(on_overload) {
+        Ok(reply) => reply,
+        Err(error) => return Pending::failed(error),
+    };
+    Pending::from_future(async move {
+        let deadline = create_loop.retry.deadline;
+        let created = create_loop.run_until_created(first_reply);
+        let Some((created, zxid)) = deadline.run_with_timeout(created).await.transpose()? else {
+            let error = create_loop.create.not_applied_error(ErrorKind::Timeout);
+            return Err(error.with_outcome(Outcome::Unknown));
+        };
+        Ok((create_loop.into_owned(created), zxid))
+    })
+}
+
+/// A create in progress.
+struct CreateLoop {
+    create: Create,
+    /// The transaction that contains the create.
+    txn: Option<Txn>,
+    /// The session in which the client creates an ephemeral znode.
+    session: SessionRef,
+    /// Makes the name of a protected znode unique.
+    uuid: Option<Uuid>,
+    /// Whether a reply was lost, so that there may be several znodes with this UUID.
+    has_lost_reply: bool,
+    /// Armed while a protected znode may exist.
+    delete_on_drop: DeleteOnDrop,
+    retry: Retry,
+}
+
+impl CreateLoop {
+    fn new(create: Create, txn: Option<Txn>) -> Self {
+        let session = create.handle.session();
+        Self {
+            uuid: create.draw_uuid(),
+            delete_on_drop: DeleteOnDrop::disarmed(&session, create.is_ephemeral()),
+            retry: Retry::new(&create.handle, create.timeout),
+            create,
+            txn,
+            session,
+            has_lost_reply: false,
+        }
+    }
+
+    /// The handle for requests about the znode. A persistent znode outlives the session, so its
+    /// handle does not depend on it.
+    fn handle(&self) -> &Handle {
+        if self.create.is_ephemeral() {
+            &self.session
+        } else {
+            &self.create.handle
+        }
+    }
+
+    /// Prepares the deletion, then sends the create once. The session sends a deletion after all
+    /// earlier requests, so the deletion sees the znode.
+    fn send(&mut self, on_overload: OverloadPolicy) -> Result<Pending<Created>> {
+        let prepared = self.create.prepare(self.uuid.as_ref())?;
+        if self.uuid.is_some() {
+            let path = prepared.path().to_owned();
+            let target = if self.create.is_sequential() {
+                CleanupTarget::Prefix(path)
+            } else {
+                CleanupTarget::Path(path)
+            };
+            self.delete_on_drop.arm(target);
+        }
+        Ok(match self.txn.clone() {
+            Some(txn) => send_in_txn(txn, prepared, &self.session, on_overload),
+            None => {
+                let timeout = self.retry.deadline.remaining();
+                prepared.send(self.handle().without_retry(), on_overload, timeout)
+            }
+        })
+    }
+
+    async fn run_until_created(&mut self, mut reply: Pending<Created>) -> Result<(Created, Zxid)> {
+        let mut missing_parents = MissingParents::default();
+        loop {
+            let error = match reply.await_reply().await {
+                Ok(created) => return Ok(created),
+                Err(error) => error,
+            };
+            if self.can_continue_in_next_session(&error) {
+                self.switch_to_next_session().await?;
+            } else if error.outcome() == Outcome::Unknown {
+                let found = self.on_lost_reply(error).await?;
+                if let Some(created) = found {
+                    return Ok(created);
+                }
+            } else {
+                self.delete_on_drop.disarm();
+                if self.is_parent_missing(&error) {
+                    missing_parents.create(&self.create, error).await?;
+                } else if self.create.handle.is_retry_enabled() {
+                    self.retry.pause(error).await?;
+                } else {
+                    return Err(error);
+                }
+            }
+            reply = self.send(OverloadPolicy::Wait)?;
+        }
+    }
+
+    /// Returns the znode if the create has made one, or `None` if the client must send the create
+    /// again.
+    async fn on_lost_reply(&mut self, error: Error) -> Result<Option<(Created, Zxid)>> {
+        if self.uuid.is_none() || !error.is_transient() {
+            return Err(error);
+        }
+        self.has_lost_reply = true;
+        match self.find_created_node().await {
+            Ok(Some(created)) => return Ok(Some(created)),
+            Ok(None) => {
+                self.delete_on_drop.disarm();
+                if !self.is_safe_to_recreate() {
+                    return Err(error);
+                }
+                let error = error.with_outcome(Outcome::NotApplied);
+                self.retry.pause(error).await?;
+            }
+            Err(error) if self.can_continue_in_next_session(&error) => {
+                self.switch_to_next_session().await?;
+            }
+            Err(error) => {
+                let path = self.create.path.clone();
+                return Err(error.for_outer_operation(OpCode::CREATE2, path, Outcome::Unknown));
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_parent_missing(&self, error: &Error) -> bool {
+        let index_of_create = self.txn.as_ref().map(Txn::len);
+        error.kind() == ErrorKind::NoNode && error.txn_index() == index_of_create
+    }
+
+    /// Whether the client may create the znode again after another client has deleted it.
+    fn is_safe_to_recreate(&self) -> bool {
+        self.create.is_ephemeral() && self.txn.is_none()
+    }
+
+    fn can_continue_in_next_session(&self, error: &Error) -> bool {
+        matches!(error.kind(), ErrorKind::SessionEnded(_))
+            && self.create.handle.pinned_session().is_none()
+            && self.is_safe_to_recreate()
+    }
+
+    /// Continues with another name, because the servers may not have deleted the old znode yet.
+    async fn switch_to_next_session(&mut self) -> Result<()> {
+        self.session = self.create.handle.live_session().await?;
+        self.uuid = self.create.draw_uuid();
+        self.has_lost_reply = false;
+        self.delete_on_drop = DeleteOnDrop::disarmed(&self.session, self.create.is_ephemeral());
+        Ok(())
+    }
+
+    /// Returns the znode that a create without a reply has made, if there is one.
+    async fn find_created_node(&self) -> Result<Option<(Created, Zxid)>> {
+        let prepared = self.create.prepare(self.uuid.as_ref())?;
+        let requested_path = prepared.path();
+        let policy = self.handle().retry_policy();
+        let zk = self.handle().without_chroot().with_retry(policy);
+
+        // The present server may be behind the one that received the create.
+        zk.sync(parent_of(requested_path)).await?;
+        let candidates = if self.create.is_sequential() {
+            list_paths_with_prefix(&zk, requested_path).await?
+        } else {
+            vec![requested_path.to_owned()]
+        };
+        for path in candidates {
+            let (Some(stat), zxid) = zk.exists(&path).with_zxid().await? else {
+                continue;
+            };
+            if self.create.is_ephemeral() && stat.ephemeral_owner != self.session.id().0 {
+                zk.discard(&path)?;
+                continue;
+            }
+            let created = Created::new(&self.create.handle, requested_path, path, stat);
+            return Ok(Some((created, zxid)));
+        }
+        Ok(None)
+    }
+
+    fn into_owned(mut self, created: Created) -> OwnedNode {
+        // The path is known now, so the deletion needs no search.
+        if self.uuid.is_some() && !self.has_lost_reply {
+            let path = created.path().to_owned();
+            let path = self.create.handle.prepend_chroot_unchecked(path);
+            self.delete_on_drop.arm(CleanupTarget::Path(path));
+        }
+        OwnedNode::new(created, self.session, self.delete_on_drop)
+    }
+}
+
+async fn list_paths_with_prefix(zk: &Handle, prefix: &str) -> Result<Vec<String>> {
+    let parent = parent_of(prefix);
+    let Some(children) = zk.children(parent).optional().await? else {
+        return Ok(Vec::new());
+    };
+    let paths = children.names.iter().map(|name| join(parent, name));
+    Ok(paths.filter(|path| path.starts_with(prefix)).collect())
+}
+
+/// Sends the create as the last operation of a transaction. Servers return no Stat for it, so the
+/// client reads the Stat afterwards.
+fn send_in_txn(
+    txn: Txn,
+    create: PreparedCreate,
+    session: &SessionRef,
+    on_overload: OverloadPolicy,
+) -> Pending<Created> {
+    let requested_path = create.path().to_owned();
+    let txn_handle = txn.handle().pinned_to_session(session).without_retry();
+    let txn = txn.with_handle(txn_handle.clone());
+    let reply = txn.op(TxnOp(Ok(create.into_op()))).start(on_overload);
+    let session = session.clone();
+    Pending::from_future(async move {
+        let (mut results, zxid) = reply.await_reply().await?;
+        let path = match results.pop() {
+            Some(TxnResult::Created { path, .. }) => txn_handle.prepend_chroot_unchecked(path),
+            _ => return Err(mismatched_results_error()),
+        };
+
+        // The transaction was applied, even if this read fails.
+        let zk = session.without_chroot().with_retry(session.retry_policy());
+        let error = match zk.exists(&path).await {
+            Ok(Some(stat)) => {
+                let created = Created::new(&session, &requested_path, path, stat);
+                return Ok((created, zxid));
+            }
+            Ok(None) => Error::not_applied(OpCode::MULTI, None, ErrorKind::NoNode),
+            Err(error) => error,
+        };
+        Err(error.with_outcome(Outcome::Unknown))
+    })
+}

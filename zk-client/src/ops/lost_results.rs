@@ -1,0 +1,134 @@
+//! Reads the results of an applied transaction from the tree, after its reply was lost.
+//!
+//! Most results follow from the operation itself. For the others, the zxid of the transaction is
+//! the proof: a znode that it has created has this zxid as its `czxid`, and a znode that it was the
+//! last to set has it as its `mzxid`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, stream};
+use zk_proto::path::{join, parent_of};
+use zk_proto::{CreateMode, MultiOp, Zxid};
+
+use super::create::parse_sequence_number;
+use super::retry::RetryPolicy;
+use super::txn::{Txn, TxnResult};
+use crate::error::{ErrorKind, Result};
+use crate::handle::Handle;
+
+/// Returns one result for each operation. `zxid` is that of the transaction, if it is known.
+///
+/// This never fails, because the caller must learn that the transaction was applied.
+pub(super) async fn read_lost_results(txn: &Txn, zxid: Option<Zxid>) -> Vec<TxnResult> {
+    let handle = txn.handle();
+    let mut results: Vec<_> = txn
+        .ops()
+        .iter()
+        .map(|op| known_result(handle, op))
+        .collect();
+    let Some(zxid) = zxid else {
+        return results;
+    };
+
+    let mut sequential_creates = BTreeMap::<_, Vec<_>>::new();
+    let mut last_sets = BTreeMap::new();
+    for (op, result) in txn.ops().iter().zip(&mut results) {
+        if is_sequential_create(op) {
+            sequential_creates
+                .entry(op.path())
+                .or_default()
+                .push(result);
+        } else if matches!(op, MultiOp::SetData { .. }) {
+            last_sets.insert(op.path(), result);
+        }
+    }
+
+    // The number of lost connections has a limit, because a long list can be their cause.
+    let policy = RetryPolicy::until_answered().connection_losses_max(CONNECTION_LOSSES_MAX);
+    let zk = handle.without_chroot().with_retry(policy);
+    for (prefix, creates) in sequential_creates {
+        let paths = find_sequential_znodes(&zk, prefix, creates.len(), zxid).await;
+        let paths = log_failed_read(paths).unwrap_or_default();
+        for (result, path) in creates.into_iter().zip(paths) {
+            *result = TxnResult::created(handle, prefix, path);
+        }
+    }
+    for (path, result) in last_sets {
+        let stat = log_failed_read(zk.exists(path).await);
+        if let Some(stat) = stat.filter(|stat| stat.mzxid == zxid) {
+            *result = TxnResult::Set(stat);
+        }
+    }
+    results
+}
+
+/// The result of an applied operation, as far as it is known without a read.
+fn known_result(handle: &Handle, op: &MultiOp) -> TxnResult {
+    match op {
+        MultiOp::Create(create) if !is_sequential_create(op) => {
+            TxnResult::created(handle, &create.path, create.path.clone())
+        }
+        MultiOp::Delete { .. } => TxnResult::Deleted,
+        MultiOp::Check { .. } => TxnResult::Checked,
+        MultiOp::Create(_) | MultiOp::SetData { .. } | MultiOp::Extended(_) => {
+            TxnResult::Unavailable
+        }
+    }
+}
+
+fn is_sequential_create(op: &MultiOp) -> bool {
+    matches!(op, MultiOp::Create(create) if create.mode().is_some_and(CreateMode::is_sequential))
+}
+
+/// Returns the paths of the `count` znodes that transaction `zxid` has created with this prefix, in
+/// the order of their creation. Returns `None` if one is missing, because nothing then shows which
+/// operation has created which of the others.
+async fn find_sequential_znodes(
+    zk: &Handle,
+    prefix: &str,
+    count: usize,
+    zxid: Zxid,
+) -> Result<Option<Vec<String>>> {
+    let parent = parent_of(prefix);
+    let mut candidates = BTreeSet::new();
+    let mut pages = zk.child_pages(parent).count_max(NAMES_PER_PAGE);
+    while let Some(page) = pages.try_next().await? {
+        for child in page.children {
+            let path = join(parent, &child.name);
+            if let Some(number) = parse_sequence_number(prefix, &path) {
+                // After an overflow, the numbers are negative.
+                candidates.insert((number.cast_unsigned(), path));
+            }
+        }
+    }
+
+    // The znodes are among the newest ones, so the search begins there.
+    let reads = stream::iter(candidates.into_iter().rev());
+    let reads = reads.map(|(_, path)| async move { (zk.exists(&path).await, path) });
+    let mut reads = reads.buffered(READS_IN_FLIGHT_MAX);
+    let mut paths = Vec::new();
+    while let Some((stat, path)) = reads.next().await {
+        match stat {
+            Ok(Some(stat)) if stat.czxid == zxid => paths.push(path),
+            Err(error) if error.kind() != ErrorKind::NoAuth => return Err(error),
+            // The znode is gone, or it belongs to another transaction or to another user.
+            Ok(_) | Err(_) => {}
+        }
+        if paths.len() == count {
+            paths.reverse();
+            return Ok(Some(paths));
+        }
+    }
+    Ok(None)
+}
+
+fn log_failed_read<T>(read: Result<Option<T>>) -> Option<T> {
+    read.unwrap_or_else(|error| {
+        tracing::warn!(target: "zk_client", %error, "cannot read a result whose reply was lost");
+        None
+    })
+}
+
+const CONNECTION_LOSSES_MAX: u32 = 4;
+const NAMES_PER_PAGE: u32 = 4096;
+const READS_IN_FLIGHT_MAX: usize = 32;

@@ -1,0 +1,83 @@
+//! Creates the missing parents of a znode.
+
+use zk_proto::{OpCode, Stat};
+
+use super::create::{Create, Parents};
+use crate::error::{Error, ErrorKind, Outcome, Result};
+
+/// Counts how often one create has found its parents missing. The servers can delete a container
+/// again before the znode is created.
+#[derive(Default)]
+pub(super) struct MissingParents {
+    rounds: u32,
+}
+
+impl MissingParents {
+    /// Creates the parents after `create` has failed with `no_node`. Returns that error if the
+    /// create must not make parents, or if the parents keep disappearing.
+    pub(super) async fn create(&mut self, create: &Create, no_node: Error) -> Result<()> {
+        if create.parents == Parents::Require || self.rounds == ROUNDS_MAX {
+            return Err(no_node);
+        }
+        self.rounds += 1;
+        create_ancestors(create).await.map_err(|error| {
+            error.for_outer_operation(OpCode::CREATE2, create.path.clone(), Outcome::NotApplied)
+        })
+    }
+}
+
+/// Creates all missing ancestors, including the handle's root. It first checks which ones exist.
+/// This costs one round trip, but avoids a transaction for each existing ancestor.
+async fn create_ancestors(create: &Create) -> Result<()> {
+    let zk = create.handle.without_chroot();
+    let path = create.handle.prepend_chroot_unchecked(create.path.clone());
+
+    let mut reads = Vec::new();
+    for ancestor in ancestors_of(&path).skip(1) {
+        reads.push((ancestor, zk.exists(ancestor).into_future()));
+    }
+    let mut missing = Vec::new();
+    for (ancestor, read) in reads {
+        if is_present(read.await)? {
+            missing.clear();
+        } else {
+            missing.push(ancestor);
+        }
+    }
+
+    let mut replies = Vec::new();
+    for ancestor in missing {
+        let mut parent = zk.create(ancestor, "");
+        if create.parents == Parents::Container {
+            parent = parent.container();
+        }
+        replies.push(parent.into_future());
+    }
+    for reply in replies {
+        let Err(error) = reply.await else {
+            continue;
+        };
+        // After a race or a lost reply, the next create shows whether the parent exists.
+        let is_race = matches!(error.kind(), ErrorKind::NodeExists | ErrorKind::NoNode);
+        if !is_race && error.outcome() == Outcome::NotApplied {
+            return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// The paths from `/` down to the parent of `path`.
+pub(super) fn ancestors_of(path: &str) -> impl Iterator<Item = &str> {
+    let slashes = path.match_indices('/');
+    slashes.filter_map(|(index, _)| path.get(..index.max(1)))
+}
+
+/// Interprets the reply to `exists`. Only a znode that exists has an ACL that can refuse it.
+pub(super) fn is_present(reply: Result<Option<Stat>>) -> Result<bool> {
+    match reply {
+        Err(error) if error.kind() == ErrorKind::NoAuth => Ok(true),
+        reply => Ok(reply?.is_some()),
+    }
+}
+
+const ROUNDS_MAX: u32 = 8;
