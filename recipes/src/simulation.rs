@@ -9,6 +9,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 thread_local! {
+    static ZNODE_VISITS: Cell<u64> = const { Cell::new(0) };
     pub(crate) static TIME_OF_DAY: Cell<Option<SystemTime>> = const { Cell::new(None) };
     static NEXT_SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
@@ -21,6 +22,17 @@ pub fn with_time_of_day<T>(time: SystemTime, work: impl FnOnce() -> T) -> T {
 /// Runs `work` with random numbers that depend only on `seed`.
 pub fn with_random_seed<T>(seed: u64, work: impl FnOnce() -> T) -> T {
     with_value(&NEXT_SEED, seed, work)
+}
+
+/// How often recipes have handled a cached znode on this thread since the last call. Tests measure
+/// work with this number, because it does not depend on the speed of the machine.
+#[must_use]
+pub fn take_znode_visits() -> u64 {
+    ZNODE_VISITS.take()
+}
+
+pub(crate) fn count_znode_visit() {
+    ZNODE_VISITS.set(ZNODE_VISITS.get() + 1);
 }
 
 /// The generator for every random choice that affects a request.

@@ -1,5 +1,9 @@
 //! Local copies of znodes that follow all changes.
 //!
+//! A cache sets one persistent watch, and then reads its znodes. It reads a znode again after each
+//! event, because events contain no data. After a lost connection, it compares its copy with the
+//! server, because the events of that time are lost.
+//!
 //! A cache contains the state of one server, which may be slightly behind the leader. A
 //! [`Snapshot`] contains each transaction completely or not at all, unless the znodes change all
 //! the time. Caches leave out the bookkeeping znodes whose names begin with `.zk-`.

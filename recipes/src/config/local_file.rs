@@ -1,4 +1,7 @@
 //! A local file that stores the last valid value.
+//!
+//! A write fills a temporary file and renames it, so a crash leaves a whole value. All calls run on
+//! Tokio's blocking threads, because a slow disk must not delay other tasks.
 #![expect(clippy::disallowed_methods, reason = "the file outlives the process")]
 
 use std::fs::{self, File};
@@ -20,12 +23,18 @@ pub(super) async fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 pub(super) async fn write(path: &Path, data: Bytes) -> io::Result<()> {
     let path = path.to_owned();
     run_blocking(move || {
-        // A symbolic link stays a link. Processes that share the file use different temporary
-        // files.
+        // A symlink stays a symlink. Processes that share the file use different temporary files.
         let path = fs::canonicalize(&path).unwrap_or(path);
         let temporary = path.with_extension(format!("{:x}.tmp", rand::random::<u64>()));
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        replace_file(&path, &temporary, &data).inspect_err(|_| drop(fs::remove_file(&temporary)))
+        if let Some(directory) = path.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        let replaced = replace_file(&path, &temporary, &data);
+        if replaced.is_err() {
+            // The caller reports the first error. The temporary file may not even exist.
+            let _removed = fs::remove_file(&temporary);
+        }
+        replaced
     })
     .await
 }
@@ -40,8 +49,11 @@ fn replace_file(path: &Path, temporary: &Path, data: &[u8]) -> io::Result<()> {
     if let Ok(old) = fs::metadata(path) {
         use std::os::unix::fs::{MetadataExt, fchown};
         // Only root may keep another owner. With another group, the file stays private.
-        let set_owner = |owner| fchown(&file, owner, Some(old.gid())).is_ok();
-        if set_owner(Some(old.uid())) || set_owner(None) {
+        let mut ownership = fchown(&file, Some(old.uid()), Some(old.gid()));
+        if ownership.is_err() {
+            ownership = fchown(&file, None, Some(old.gid()));
+        }
+        if ownership.is_ok() {
             file.set_permissions(old.permissions())?;
         }
     }

@@ -1,4 +1,8 @@
 //! A value that a background task keeps up to date, and the waits of its readers.
+//!
+//! The task publishes the value and its status together through a watch channel. Readers get only
+//! the newest state, so they never delay the task. They also check the connection themselves,
+//! because the task learns of a lost connection a moment later.
 
 use std::sync::Arc;
 
@@ -17,13 +21,18 @@ pub(crate) struct CopyState<T> {
     pub(crate) status: CopyStatus,
 }
 
+/// Whether readers can use the value.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum CopyStatus {
     /// The task waits for a server.
     #[default]
     Loading,
     /// The value is up to date as long as this client is connected.
-    Synced { zk: Handle, is_partial: bool },
+    Synced {
+        zk: Handle,
+        /// Whether the value lacks znodes that the client may not read.
+        is_partial: bool,
+    },
     /// The value is stale, but readers should start with it.
     Fallback,
     /// The task will try again.
@@ -32,10 +41,11 @@ pub(crate) enum CopyStatus {
     Ended(Error),
 }
 
-/// Clones share the task, which ends when the last clone is dropped.
+/// A reader of the value. Clones share the task, which ends when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct LocalCopy<T> {
     pub(crate) states: watch::Receiver<CopyState<T>>,
+    /// The last version that [`next_version`](Self::next_version) has returned to this clone.
     seen_version: u64,
     _task: Arc<AbortOnDropHandle<()>>,
 }
@@ -62,6 +72,7 @@ impl<T: Clone + Default + Send + Sync + 'static> LocalCopy<T> {
         self.states.borrow().value.clone()
     }
 
+    /// Whether the value may be outdated or incomplete.
     pub(crate) fn is_stale(&self) -> bool {
         let CopyStatus::Synced { zk, is_partial } = &self.states.borrow().status else {
             return true;
@@ -92,11 +103,8 @@ impl<T: Clone + Default + Send + Sync + 'static> LocalCopy<T> {
 
     /// Waits for a version that this clone has not seen. Fails only after the task has ended.
     pub(crate) async fn next_version(&mut self) -> Result<T> {
-        if let Ok(state) = self
-            .states
-            .wait_for(|state| state.version > self.seen_version)
-            .await
-        {
+        let is_unseen = |state: &CopyState<T>| state.version > self.seen_version;
+        if let Ok(state) = self.states.wait_for(is_unseen).await {
             self.seen_version = state.version;
             return Ok(state.value.clone());
         }
@@ -112,13 +120,13 @@ impl<T: Clone + Default + Send + Sync + 'static> LocalCopy<T> {
             seen_version: 0,
             ..self.clone()
         };
-        futures::stream::unfold(Some(copy), |mut copy| async move {
-            let version = copy.as_mut()?.next_version().await;
-            let copy = copy.filter(|_| version.is_ok());
-            Some((version, copy))
+        futures::stream::try_unfold(copy, |mut copy| async move {
+            let version = copy.next_version().await?;
+            Ok(Some((version, copy)))
         })
     }
 
+    /// Whether the task has returned, or has ended with its runtime.
     fn has_stopped(&self) -> bool {
         self.states.has_changed().is_err()
     }

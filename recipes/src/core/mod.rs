@@ -2,7 +2,9 @@
 
 pub(crate) mod arguments;
 pub(crate) mod attempts;
-mod child_listing;
+pub(crate) mod cache_index;
+mod cache_updater;
+pub(crate) mod child_listing;
 pub(crate) mod clock;
 pub(crate) mod guard;
 pub(crate) mod held_nodes;

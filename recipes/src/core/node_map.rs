@@ -2,7 +2,7 @@
 //! with the original.
 //!
 //! ```text
-//!  Nodes ── chunk ── /a, /a/b, /a/c      at most 128 znodes in a chunk, in order of path:
+//!    map ── chunk ── /a, /a/b, /a/c      at most 128 znodes in a chunk, in order of path:
 //!        ├─ chunk ── /a-b, /b            a parent comes right before all that is below it
 //!        └─ chunk ── /c, /d/e, /f
 //! ```
@@ -15,7 +15,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use zk_client::{Node, Stat, Zxid};
-use zk_proto::path::parent_of;
+
+use crate::layout::child_path;
+use crate::simulation::count_znode_visit;
 
 const CHUNK_NODES_MAX: usize = 128;
 
@@ -98,8 +100,17 @@ pub enum Change {
     },
 }
 
+/// A child in a [`NodeMap`].
+pub(crate) struct CachedChild<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) node: &'a Arc<CachedNode>,
+    /// Whether the map contains znodes below this child.
+    pub(crate) has_children: bool,
+}
+
 type NodeChunk = Arc<Vec<Arc<CachedNode>>>;
 
+/// Znodes in the order of their paths.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeMap {
     /// No chunk is empty.
@@ -113,10 +124,8 @@ impl NodeMap {
     }
 
     pub(crate) fn get(&self, path: &str) -> Option<&Arc<CachedNode>> {
-        let first = self
-            .iter_from(|other| compare_paths(other, path).is_lt())
-            .next();
-        first.filter(|node| node.path() == path)
+        let node = self.node_at(self.find_path(path))?;
+        (node.path() == path).then_some(node)
     }
 
     /// Returns the znode `root`, if it exists, and all znodes below it.
@@ -124,28 +133,38 @@ impl NodeMap {
         &'a self,
         root: &'a str,
     ) -> impl Iterator<Item = &'a Arc<CachedNode>> {
-        self.iter_from(move |other| compare_paths(other, root).is_lt())
-            .take_while(move |node| is_in_subtree(node.path(), root))
+        let start = self.find_path(root);
+        let chunks = self.chunks.iter().skip(start.chunk);
+        let nodes = chunks.flat_map(|chunk| chunk.iter()).skip(start.offset);
+        nodes.take_while(move |node| is_in_subtree(node.path(), root))
     }
 
-    pub(crate) fn children<'a>(
-        &'a self,
-        parent: &'a str,
-    ) -> impl Iterator<Item = &'a Arc<CachedNode>> {
-        let mut next = self
-            .iter_from(|other| compare_paths(other, parent).is_le())
-            .next();
+    /// Returns the children of `parent` in the order of their names.
+    pub(crate) fn children<'a>(&'a self, parent: &'a str) -> impl Iterator<Item = CachedChild<'a>> {
+        let prefix = child_path(parent, "");
+        let mut index = self.find_first(|other| compare_paths(other, parent).is_le());
         std::iter::from_fn(move || {
             loop {
-                let node = next.filter(|node| is_in_subtree(node.path(), parent))?;
+                count_znode_visit();
+                let node = self.node_at(index)?;
                 let path = node.path();
-                let is_passed =
-                    |other: &str| compare_paths(other, path).is_lt() || is_in_subtree(other, path);
-                next = self.iter_from(is_passed).next();
-                // This client may be allowed to read a znode but not its parent. Then only the
-                // descendant is in the map, and it is not a child of `parent`.
-                if parent_of(path) == parent {
-                    return Some(node);
+                let name = path.strip_prefix(&prefix)?;
+
+                index = self.index_after(index);
+                let next = self.node_at(index);
+                let has_children = next.is_some_and(|next| is_in_subtree(next.path(), path));
+                if has_children {
+                    index = self.find_first(|other| {
+                        compare_paths(other, path).is_lt() || is_in_subtree(other, path)
+                    });
+                }
+                // A deeper znode appears here if the map lacks its parent.
+                if !name.contains('/') {
+                    return Some(CachedChild {
+                        name,
+                        node,
+                        has_children,
+                    });
                 }
             }
         })
@@ -153,24 +172,31 @@ impl NodeMap {
 
     /// Inserts a znode. Returns the znode that it replaces.
     pub(crate) fn insert(&mut self, node: Arc<CachedNode>) -> Option<Arc<CachedNode>> {
-        let (mut chunk, mut at) =
-            self.find_position(|other| compare_paths(other, node.path()).is_lt());
+        count_znode_visit();
+        let NodeIndex {
+            mut chunk,
+            mut offset,
+        } = self.find_path(node.path());
         if chunk == self.chunks.len() {
             // The znode goes to the end of the last chunk.
-            match chunk.checked_sub(1) {
-                Some(last) => chunk = last,
+            match self.chunks.last() {
+                Some(last) => {
+                    chunk -= 1;
+                    offset = last.len();
+                }
                 None => self.chunks.push(Arc::default()),
             }
-            at = self.chunks.get(chunk).map_or(0, |chunk| chunk.len());
         }
-        let nodes = Arc::make_mut(self.chunks.get_mut(chunk)?);
-        if let Some(old) = nodes.get_mut(at)
+
+        let nodes = Arc::make_mut(self.chunks.get_mut(chunk).expect("the chunk exists"));
+        if let Some(old) = nodes.get_mut(offset)
             && old.path() == node.path()
         {
             return Some(std::mem::replace(old, node));
         }
-        nodes.insert(at, node);
+        nodes.insert(offset, node);
         self.len += 1;
+
         if nodes.len() > CHUNK_NODES_MAX {
             let right = nodes.split_off(CHUNK_NODES_MAX / 2);
             self.chunks.insert(chunk + 1, Arc::new(right));
@@ -178,11 +204,15 @@ impl NodeMap {
         None
     }
 
+    /// Removes and returns one znode. The znodes below it stay.
     pub(crate) fn remove(&mut self, path: &str) -> Option<Arc<CachedNode>> {
-        let (chunk, at) = self.find_position(|other| compare_paths(other, path).is_lt());
+        count_znode_visit();
+        let NodeIndex { chunk, offset } = self.find_path(path);
         let nodes = self.chunks.get_mut(chunk)?;
-        nodes.get(at).filter(|node| node.path() == path)?;
-        let removed = Arc::make_mut(nodes).remove(at);
+        if nodes.get(offset)?.path() != path {
+            return None;
+        }
+        let removed = Arc::make_mut(nodes).remove(offset);
         if nodes.is_empty() {
             self.chunks.remove(chunk);
         }
@@ -190,83 +220,155 @@ impl NodeMap {
         Some(removed)
     }
 
-    /// Returns the differences between this version and `newer`, in the order of the paths. A znode
-    /// that was deleted and created again appears as a deletion and as a creation.
-    pub(crate) fn differences(&self, newer: &Self) -> Vec<Change> {
-        let (mut old_chunks, mut new_chunks) = (self.chunks.iter(), newer.chunks.iter());
-        let (mut old, mut new): (&[_], &[_]) = (&[], &[]);
-        let mut differences = Vec::new();
-        loop {
-            for (rest, chunks) in [(&mut old, &mut old_chunks), (&mut new, &mut new_chunks)] {
-                if rest.is_empty()
-                    && let Some(chunk) = chunks.next()
-                {
-                    *rest = chunk;
-                }
-            }
-            let order = match (old.first(), new.first()) {
-                (None, None) => return differences,
-                _ if std::ptr::eq(old, new) => {
-                    (old, new) = (&[], &[]);
-                    continue;
-                }
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (Some(old), Some(new)) if Arc::ptr_eq(old, new) => Ordering::Equal,
-                (Some(old), Some(new)) => compare_paths(old.path(), new.path()),
-            };
-            let before = order.is_le().then(|| old.split_off_first()).flatten();
-            let after = order.is_ge().then(|| new.split_off_first()).flatten();
-            push_differences(before, after, &mut differences);
+    /// Compares this version with `newer`.
+    pub(crate) fn differences(&self, newer: &Self) -> Differences {
+        Differences {
+            old: self.clone(),
+            old_index: NodeIndex::default(),
+            new: newer.clone(),
+            new_index: NodeIndex::default(),
         }
     }
 
-    /// Finds the first znode for which `is_before` is false. Returns the index of its chunk and its
-    /// index in the chunk. All znodes for which `is_before` is true must come first.
-    fn find_position(&self, is_before: impl Fn(&str) -> bool) -> (usize, usize) {
+    /// Finds the znode with this path, or the index at which it belongs.
+    fn find_path(&self, path: &str) -> NodeIndex {
+        self.find_first(|other| compare_paths(other, path).is_lt())
+    }
+
+    /// Finds the first znode for which `is_before` is false. All znodes for which `is_before` is
+    /// true must come first.
+    fn find_first(&self, is_before: impl Fn(&str) -> bool) -> NodeIndex {
         let ends_before =
             |chunk: &NodeChunk| chunk.last().is_some_and(|node| is_before(node.path()));
         let chunk = self.chunks.partition_point(ends_before);
-        let at = self.chunks.get(chunk).map_or(0, |chunk| {
-            chunk.partition_point(|node| is_before(node.path()))
-        });
-        (chunk, at)
+        let offset = match self.chunks.get(chunk) {
+            Some(nodes) => nodes.partition_point(|node| is_before(node.path())),
+            None => 0,
+        };
+        NodeIndex { chunk, offset }
     }
 
-    fn iter_from(
-        &self,
-        is_before: impl Fn(&str) -> bool,
-    ) -> impl Iterator<Item = &Arc<CachedNode>> {
-        let (chunk, at) = self.find_position(is_before);
-        let chunks = self.chunks.iter().skip(chunk);
-        chunks.flat_map(|chunk| &**chunk).skip(at)
+    fn node_at(&self, index: NodeIndex) -> Option<&Arc<CachedNode>> {
+        self.chunks.get(index.chunk)?.get(index.offset)
     }
-}
 
-fn push_differences(
-    old: Option<&Arc<CachedNode>>,
-    new: Option<&Arc<CachedNode>>,
-    differences: &mut Vec<Change>,
-) {
-    match (old.cloned(), new.cloned()) {
-        (Some(old), Some(new)) if Arc::ptr_eq(&old, &new) => {}
-        (Some(old), Some(new)) if old.stat().czxid == new.stat().czxid => {
-            // After a backup was restored, another transaction can have the same zxid. So the data
-            // must be compared as well.
-            if old.stat().mzxid != new.stat().mzxid || old.data() != new.data() {
-                differences.push(Change::Changed { old, new });
-            }
-        }
-        (old, new) => {
-            differences.extend(old.map(Change::Deleted));
-            differences.extend(new.map(Change::Created));
+    fn index_after(&self, index: NodeIndex) -> NodeIndex {
+        let next = NodeIndex {
+            offset: index.offset + 1,
+            ..index
+        };
+        match self.node_at(next) {
+            Some(_) => next,
+            None => index.next_chunk(),
         }
     }
 }
 
-/// Compares paths component by component. So a parent comes directly before its descendants.
-fn compare_paths(a: &str, b: &str) -> Ordering {
-    a.split('/').cmp(b.split('/'))
+/// Where a znode is in a [`NodeMap`].
+#[derive(Debug, Clone, Copy, Default)]
+struct NodeIndex {
+    chunk: usize,
+    /// The index in the chunk.
+    offset: usize,
+}
+
+impl NodeIndex {
+    const fn next_chunk(self) -> Self {
+        Self {
+            chunk: self.chunk + 1,
+            offset: 0,
+        }
+    }
+}
+
+/// Compares two versions of a map. Each item has the changes of one path. An item can be empty, so
+/// that the caller can yield during a long series of equal znodes.
+pub(crate) struct Differences {
+    old: NodeMap,
+    old_index: NodeIndex,
+    new: NodeMap,
+    new_index: NodeIndex,
+}
+
+impl Differences {
+    fn skip_shared_chunks(&mut self) {
+        while let Some(old) = self.old.chunks.get(self.old_index.chunk)
+            && let Some(new) = self.new.chunks.get(self.new_index.chunk)
+            && Arc::ptr_eq(old, new)
+        {
+            self.old_index = self.old_index.next_chunk();
+            self.new_index = self.new_index.next_chunk();
+        }
+    }
+}
+
+impl Iterator for Differences {
+    type Item = Vec<Change>;
+
+    fn next(&mut self) -> Option<Vec<Change>> {
+        count_znode_visit();
+        self.skip_shared_chunks();
+        let mut old = self.old.node_at(self.old_index);
+        let mut new = self.new.node_at(self.new_index);
+        match (old, new) {
+            (None, None) => return None,
+            // Of two different paths, the later one waits for another call.
+            (Some(before), Some(after)) => match compare_paths(before.path(), after.path()) {
+                Ordering::Less => new = None,
+                Ordering::Equal => {}
+                Ordering::Greater => old = None,
+            },
+            _ => {}
+        }
+
+        if old.is_some() {
+            self.old_index = self.old.index_after(self.old_index);
+        }
+        if new.is_some() {
+            self.new_index = self.new.index_after(self.new_index);
+        }
+        Some(changes_of_path(old.cloned(), new.cloned()))
+    }
+}
+
+/// Compares two versions of one path. A recreated znode appears as a deletion and a creation.
+fn changes_of_path(old: Option<Arc<CachedNode>>, new: Option<Arc<CachedNode>>) -> Vec<Change> {
+    match (old, new) {
+        (None, None) => Vec::new(),
+        (Some(old), None) => vec![Change::Deleted(old)],
+        (None, Some(new)) => vec![Change::Created(new)],
+        (Some(old), Some(new)) if Arc::ptr_eq(&old, &new) => Vec::new(),
+        (Some(old), Some(new)) if old.stat().czxid != new.stat().czxid => {
+            vec![Change::Deleted(old), Change::Created(new)]
+        }
+        // After a backup was restored, another transaction can have the same zxid. So the data must
+        // be compared as well.
+        (Some(old), Some(new))
+            if old.stat().mzxid != new.stat().mzxid || old.data() != new.data() =>
+        {
+            vec![Change::Changed { old, new }]
+        }
+        (Some(_), Some(_)) => Vec::new(),
+    }
+}
+
+/// Compares paths as if the slash were the smallest byte. So a parent comes directly before its
+/// descendants.
+fn compare_paths(left: &str, right: &str) -> Ordering {
+    let mut left = left.as_bytes();
+    let mut right = right.as_bytes();
+    while let [left_byte, left_rest @ ..] = left
+        && let [right_byte, right_rest @ ..] = right
+        && *left_byte == *right_byte
+    {
+        left = left_rest;
+        right = right_rest;
+    }
+    match (left, right) {
+        ([b'/', ..], [_, ..]) => Ordering::Less,
+        ([_, ..], [b'/', ..]) => Ordering::Greater,
+        _ => left.cmp(right),
+    }
 }
 
 /// Whether `path` is `root` or below it.
@@ -280,6 +382,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use proptest::prelude::*;
+    use zk_proto::path::parent_of;
 
     use super::*;
 
@@ -323,14 +426,15 @@ mod tests {
             at in 0..2_000_usize,
             root in any_path(),
         )| {
-            let (mut nodes, mut model) = (NodeMap::default(), BTreeMap::new());
+            let mut nodes = NodeMap::default();
+            let mut model = BTreeMap::new();
             let mut early = (nodes.clone(), model.clone());
-            for (step, (path, czxid)) in ops.iter().enumerate() {
-                if step == at {
+            for (number, (path, czxid)) in ops.iter().enumerate() {
+                if number == at {
                     early = (nodes.clone(), model.clone());
                 }
                 // Spreads the paths over more than one chunk.
-                let path = format!("{path}/{}", step % 300).replace("//", "/");
+                let path = format!("{path}/{}", number % 300).replace("//", "/");
                 let (removed, expected) = if *czxid == 0 {
                     (nodes.remove(&path), model.remove(&path))
                 } else {
@@ -344,17 +448,18 @@ mod tests {
                 let mut expected = model.values().collect::<Vec<_>>();
                 expected.sort_by(|a, b| compare_paths(a.path(), b.path()));
                 prop_assert!(nodes.subtree("/").eq(expected.iter().copied()));
-                let below = expected.iter().copied().filter(|it| is_in_subtree(it.path(), &root));
-                prop_assert!(nodes.subtree(&root).eq(below));
+                let below = expected.iter().filter(|node| is_in_subtree(node.path(), &root));
+                prop_assert!(nodes.subtree(&root).eq(below.copied()));
                 let is_child = |node: &&Arc<CachedNode>| {
                     node.path() != "/" && parent_of(node.path()) == root
                 };
-                prop_assert!(nodes.children(&root).eq(expected.iter().copied().filter(is_child)));
+                let children = nodes.children(&root).map(|child| child.node);
+                prop_assert!(children.eq(expected.iter().copied().filter(is_child)));
                 prop_assert!(model.iter().all(|(path, node)| nodes.get(path) == Some(node)));
             }
 
             let mut rebuilt = early.1;
-            for difference in early.0.differences(&nodes) {
+            for difference in early.0.differences(&nodes).flatten() {
                 match difference {
                     Change::Deleted(old) => {
                         prop_assert_eq!(rebuilt.remove(old.path()), Some(old));

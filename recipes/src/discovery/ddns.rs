@@ -6,12 +6,15 @@
 //!                                   "port":80,"payload":{"weight":3,"healthy":true}, …}
 //! ```
 //!
+//! A cache follows the tree, and decodes each changed znode into a table of hosts. So a query needs
+//! no request, and the names still resolve while no server is reachable.
+//!
 //! This module contains the records and their order. It does not handle DNS messages, zones or
 //! times to live.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use rand::RngExt;
 use serde_json::Value;
@@ -20,10 +23,11 @@ use zk_client::{Handle, Zxid};
 
 use super::registry::read_instance;
 use super::share_of;
-use crate::cache::{Change, Snapshot, TreeCache};
 use crate::core::arguments::{check_share, invalid_argument};
+use crate::core::cache_index::{CacheIndex, lock_index};
 use crate::core::node_map::CachedNode;
 use crate::core::options::options;
+use crate::core::znode_cache::{CacheScope, Change, ZnodeCache};
 use crate::error::Result;
 use crate::layout::ServiceInstance;
 
@@ -127,8 +131,8 @@ pub enum Record {
 /// connection, the names stay as they are.
 ///
 /// The data of a service's znode can list fixed addresses, such as `10.0.0.7:80 10.0.0.8:80`.
-/// Create that znode before the first instance. A registry would create a container, which the
-/// servers delete after its last instance.
+/// They outlast the instances, because a registry creates a persistent znode. Curator creates a
+/// container instead, so [publish](crate::Registry::publish) the fixed hosts of its services.
 ///
 /// ```
 /// # use zk_recipes::{discovery::*, *};
@@ -145,8 +149,8 @@ pub enum Record {
 /// ```
 #[derive(Debug, Clone)]
 pub struct Ddns {
-    cache: Result<TreeCache>,
-    base: String,
+    /// The cache, or the error about an invalid option.
+    cache: Result<ZnodeCache>,
     options: DdnsOptions,
     names: Arc<Mutex<DnsNames>>,
 }
@@ -172,23 +176,35 @@ impl Ddns {
             Some(0) => Err(invalid_argument("records_max", 0, "at least 1")),
             _ => check_share("unhealthy_share_max", options.unhealthy_share_max),
         };
+        let names = Arc::new(Mutex::new(DnsNames {
+            base: base.clone(),
+            hosts: BTreeMap::new(),
+        }));
+        let cache = match check {
+            Ok(()) => Ok(ZnodeCache::with_index(
+                zk,
+                base,
+                CacheScope::Tree,
+                names.clone(),
+            )),
+            Err(error) => Err(error),
+        };
         Self {
-            cache: check.map(|()| TreeCache::new(zk, &*base)),
-            base,
+            cache,
             options,
-            names: Arc::default(),
+            names,
         }
     }
 
-    /// Waits until the names are complete. Before that, [`lookup`](Self::lookup) returns `None`.
+    /// Waits until the names are complete. Before that, [`lookup`](Self::lookup) can miss hosts.
     ///
     /// # Errors
-    /// An invalid argument or option, or as [`TreeCache::ready`].
+    /// An invalid argument or option, or as [`TreeCache::ready`](crate::TreeCache::ready).
     ///
     /// # Cancel safety
     /// Yes.
     pub async fn ready(&self) -> Result<()> {
-        self.cache.clone()?.ready().await.map(drop)
+        self.cache.clone()?.wait_until_synced().await.map(drop)
     }
 
     /// Waits until a service or an instance is added, removed or changed.
@@ -203,10 +219,10 @@ impl Ddns {
         cache.changed().await
     }
 
-    /// Whether the names may be outdated. See [`TreeCache::is_stale`].
+    /// Whether the names may be outdated. See [`TreeCache::is_stale`](crate::TreeCache::is_stale).
     #[must_use]
     pub fn is_stale(&self) -> bool {
-        self.cache.as_ref().map_or(true, TreeCache::is_stale)
+        self.cache.as_ref().map_or(true, ZnodeCache::is_stale)
     }
 
     /// Returns the records of a name in random order. Hosts with a larger weight come first more
@@ -216,8 +232,9 @@ impl Ddns {
     #[must_use]
     pub fn lookup(&self, name: &str, record_type: RecordType) -> Option<Vec<Record>> {
         let name = name.trim_end_matches('.').to_ascii_lowercase();
-        let names = self.current_names();
+        let names = lock_index(&self.names);
         let (service, mut hosts) = names.find_hosts(&name)?;
+
         exclude_unhealthy_hosts(&mut hosts, self.options.unhealthy_share_max);
         hosts.retain(|host| host.to_record(record_type, service).is_some());
         if record_type != RecordType::Srv {
@@ -227,61 +244,64 @@ impl Ddns {
             hosts.retain(|host| Some(host.priority) == first);
         }
         shuffle_by_weight(&mut hosts);
-        let to_record = |host: &DnsHost| host.to_record(record_type, service);
-        let mut records = Vec::from_iter(hosts.into_iter().filter_map(to_record));
+
         // Several instances may have the same address.
         let mut distinct = BTreeSet::new();
-        records.retain(|record| distinct.insert(record.clone()));
-        records.truncate(self.options.records_max.unwrap_or(usize::MAX));
-        Some(records)
-    }
-
-    /// Returns the names of the newest snapshot.
-    fn current_names(&self) -> MutexGuard<'_, DnsNames> {
-        // After a panic in another thread, the same changes are applied again.
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Ok(snapshot) = self.cache.as_ref().map(TreeCache::current)
-            && !snapshot.is_same_version(&names.snapshot)
+        let mut records = Vec::new();
+        for record in hosts
+            .iter()
+            .filter_map(|host| host.to_record(record_type, service))
         {
-            for change in snapshot.changes_since(&names.snapshot) {
-                names.on_change(&change, &self.base);
+            let is_new = distinct.insert(record.clone());
+            if is_new {
+                records.push(record);
             }
-            names.snapshot = snapshot;
+            if Some(records.len()) == self.options.records_max {
+                break;
+            }
         }
-        names
+        Some(records)
     }
 }
 
-/// All names of a snapshot.
-#[derive(Debug, Default)]
+/// The hosts of all services.
+#[derive(Debug)]
 struct DnsNames {
-    snapshot: Snapshot,
+    /// The parent of the services.
+    base: String,
     /// The hosts in each znode, by the [labels](reverse_labels) of its service and by its path.
     hosts: BTreeMap<(Vec<String>, String), Vec<DnsHost>>,
 }
 
-impl DnsNames {
-    fn on_change(&mut self, change: &Change, base: &str) {
+impl CacheIndex for DnsNames {
+    fn on_change(&mut self, change: &Change) {
         let (Change::Created(node) | Change::Changed { new: node, .. } | Change::Deleted(node)) =
             change
         else {
             return;
         };
-        let below_base = node.path().strip_prefix(base).unwrap_or("");
-        let parts = Vec::from_iter(below_base.split('/').filter(|part| !part.is_empty()));
-        let key = |service| (reverse_labels(service), node.path().to_owned());
-        match (change, &*parts) {
-            (Change::Deleted(_), [service, ..]) => self.hosts.remove(&key(service)),
-            (_, [service]) => self
-                .hosts
-                .insert(key(service), DnsHost::parse_fixed_addresses(node)),
-            (_, [service, _]) => self
-                .hosts
-                .insert(key(service), Vec::from_iter(DnsHost::parse_instance(node))),
-            _ => None,
+        let below_base = node.path().strip_prefix(&self.base).unwrap_or("");
+        let mut names = below_base.split('/').filter(|name| !name.is_empty());
+        let Some(service) = names.next() else {
+            return;
         };
-    }
 
+        let key = (reverse_labels(service), node.path().to_owned());
+        if let Change::Deleted(_) = change {
+            self.hosts.remove(&key);
+            return;
+        }
+        let depth_below_service = names.count();
+        let hosts = match depth_below_service {
+            0 => DnsHost::parse_fixed_addresses(node),
+            1 => DnsHost::parse_instance(node).into_iter().collect(),
+            _ => return,
+        };
+        self.hosts.insert(key, hosts);
+    }
+}
+
+impl DnsNames {
     /// Finds the service to which a name belongs, and the hosts that have this name.
     fn find_hosts<'a>(&'a self, mut name: &'a str) -> Option<(&'a str, Vec<&'a DnsHost>)> {
         loop {
@@ -298,15 +318,19 @@ impl DnsNames {
         }
     }
 
+    /// Returns the hosts of a service, or `None` if the name does not exist.
+    ///
     /// If a name does not exist, resolvers conclude that no longer name exists either. So every
     /// parent of a service exists, without hosts.
     fn service_hosts(&self, name: &str) -> Option<Vec<&DnsHost>> {
         let labels = reverse_labels(name);
         let nodes = self.hosts.range((labels.clone(), String::new())..);
-        let ((first, _), _) = nodes.clone().next()?;
+        let ((first_service, _path), _hosts) = nodes.clone().next()?;
+        if !first_service.starts_with(&labels) {
+            return None;
+        }
         let nodes = nodes.take_while(|((service, _), _)| *service == labels);
-        let hosts = nodes.flat_map(|(_, hosts)| hosts).collect();
-        first.starts_with(&labels).then_some(hosts)
+        Some(nodes.flat_map(|(_, hosts)| hosts).collect())
     }
 }
 
@@ -338,8 +362,16 @@ impl DnsHost {
     fn parse_fixed_addresses(node: &CachedNode) -> Vec<Self> {
         let text = String::from_utf8_lossy(node.data());
         let parts = text.split([' ', ',', '\n']).filter(|part| !part.is_empty());
-        let hosts = parts.filter_map(|part| match part.parse::<SocketAddr>() {
-            Ok(address) => Some(Self {
+        let mut hosts = Vec::new();
+        for part in parts {
+            let Ok(address) = part.parse::<SocketAddr>() else {
+                warn!(
+                    path = node.path(),
+                    "ignoring {part:?}, which is not an IP address with a port"
+                );
+                continue;
+            };
+            hosts.push(Self {
                 label: to_dns_label(part),
                 address: address.ip().to_string(),
                 port: Some(address.port()),
@@ -347,17 +379,9 @@ impl DnsHost {
                 priority: 0,
                 is_healthy: true,
                 modified_zxid: node.stat().mzxid,
-            }),
-            Err(_) => {
-                let path = node.path();
-                warn!(
-                    path,
-                    "ignoring {part:?}, which is not an IP address with a port"
-                );
-                None
-            }
-        });
-        hosts.collect()
+            });
+        }
+        hosts
     }
 
     /// Parses a registered instance. Returns `None` if it is not in service or has no address.

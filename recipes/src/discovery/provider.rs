@@ -1,10 +1,17 @@
 //! Chooses among the instances of a service.
+//!
+//! A cache follows the children of the service, and decodes each changed instance into a table. The
+//! table keeps a sorted list of the usable instances. So a choice needs no request, and costs only
+//! as much as its strategy.
+//!
+//! A crashed instance stays registered until its session expires. So the table also counts the
+//! failures that users report, and leaves out a failing instance for a while.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -15,10 +22,11 @@ use zk_client::Handle;
 use super::registry::{is_in_service, read_instance};
 use super::strategy::find_candidate;
 use super::{Candidate, Strategy, share_of};
-use crate::cache::{Change, ChildrenCache, Snapshot};
 use crate::core::arguments::{DURATION_MAX, check_share};
+use crate::core::cache_index::{CacheIndex, lock_index};
 use crate::core::clock::now;
 use crate::core::options::options;
+use crate::core::znode_cache::{CacheScope, Change, ZnodeCache};
 use crate::error::Result;
 use crate::layout::ServiceInstance;
 
@@ -71,7 +79,8 @@ options! {
 /// # Ok(()) });
 /// ```
 pub struct Provider<P = Value> {
-    pub(super) cache: Result<ChildrenCache>,
+    /// The cache, or the error about an invalid argument.
+    pub(super) cache: Result<ZnodeCache>,
     strategy: Arc<dyn Strategy<P>>,
     table: Arc<Mutex<InstanceTable<P>>>,
 }
@@ -82,32 +91,43 @@ impl<P: DeserializeOwned> Provider<P> {
         path: Result<String>,
         strategy: Arc<dyn Strategy<P>>,
         options: ProviderOptions,
-    ) -> Self {
-        let path = check_share("failed_share_max", options.failed_share_max).and(path);
+    ) -> Self
+    where
+        P: Send + Sync + 'static,
+    {
+        let table = Arc::new(Mutex::new(InstanceTable {
+            options,
+            instances: BTreeMap::new(),
+            candidates: Vec::new(),
+            failures: BTreeMap::new(),
+            excluded: BTreeSet::new(),
+            review_at: None,
+        }));
+        let cache = match check_share("failed_share_max", options.failed_share_max).and(path) {
+            Ok(path) => Ok(ZnodeCache::with_index(
+                zk,
+                path,
+                CacheScope::Children,
+                table.clone(),
+            )),
+            Err(error) => Err(error),
+        };
         Self {
-            cache: path.map(|path| ChildrenCache::new(zk, path)),
+            cache,
             strategy,
-            table: Arc::new(Mutex::new(InstanceTable {
-                options,
-                snapshot: Snapshot::default(),
-                instances: BTreeMap::new(),
-                candidates: Vec::new(),
-                failures: BTreeMap::new(),
-                excluded: BTreeSet::new(),
-                review_at: None,
-            })),
+            table,
         }
     }
 
     /// Waits until the provider has read the instances.
     ///
     /// # Errors
-    /// An invalid argument or option, or as [`ChildrenCache::ready`].
+    /// An invalid argument or option, or as [`ChildrenCache::ready`](crate::ChildrenCache::ready).
     ///
     /// # Cancel safety
     /// Yes.
     pub async fn ready(&self) -> Result<()> {
-        self.cache.clone()?.ready().await.map(drop)
+        self.cache.clone()?.wait_until_synced().await.map(drop)
     }
 
     /// Waits until an instance is added, removed or changed.
@@ -122,44 +142,34 @@ impl<P: DeserializeOwned> Provider<P> {
         cache.changed().await
     }
 
-    /// Whether the instances may be outdated. See [`ChildrenCache::is_stale`].
+    /// Whether the instances may be outdated. See
+    /// [`ChildrenCache::is_stale`](crate::ChildrenCache::is_stale).
     #[must_use]
     pub fn is_stale(&self) -> bool {
-        self.cache.as_ref().map_or(true, ChildrenCache::is_stale)
+        self.cache.as_ref().map_or(true, ZnodeCache::is_stale)
     }
 
     /// All instances, ordered by id.
     #[must_use]
     pub fn current(&self) -> Vec<Arc<ServiceInstance<P>>> {
-        let table = self.current_table();
+        let table = lock_index(&self.table);
         let instances = table.instances.values();
-        Vec::from_iter(instances.map(|(known, _)| Arc::clone(&known.instance)))
+        instances
+            .map(|known| Arc::clone(&known.candidate.instance))
+            .collect()
     }
 
     /// Chooses an instance. Returns `None` if no instance is in service.
     #[must_use]
     pub fn choose(&self) -> Option<Chosen<P>> {
-        let table = self.current_table();
+        let mut table = lock_index(&self.table);
+        if table.review_at.is_some_and(|time| time <= now()) {
+            table.exclude_failed_instances();
+        }
         let candidate = self.strategy.choose(&table.candidates)?.clone();
         candidate.user_count.fetch_add(1, Ordering::Relaxed);
         let table = Arc::downgrade(&self.table);
         Some(Chosen { candidate, table })
-    }
-
-    fn current_table(&self) -> MutexGuard<'_, InstanceTable<P>> {
-        let mut table = lock_ignoring_poison(&self.table);
-        if let Ok(snapshot) = self.cache.as_ref().map(ChildrenCache::current)
-            && !snapshot.is_same_version(&table.snapshot)
-        {
-            for change in snapshot.changes_since(&table.snapshot) {
-                table.on_change(change);
-            }
-            table.snapshot = snapshot;
-        }
-        if table.review_at.is_some_and(|time| time <= now()) {
-            table.exclude_failed_instances();
-        }
-        table
     }
 }
 
@@ -205,7 +215,7 @@ impl<P> Chosen<P> {
     /// Reports that the use of the instance has failed.
     pub fn failed(&self) {
         if let Some(table) = self.table.upgrade() {
-            lock_ignoring_poison(&table).on_failure(&self.candidate);
+            lock_index(&table).on_failure(&self.candidate);
         }
     }
 }
@@ -224,26 +234,34 @@ impl<P> Drop for Chosen<P> {
     }
 }
 
-/// The decoded instances of a snapshot, by the names of their znodes.
+/// The decoded instances, by the names of their znodes.
 struct InstanceTable<P> {
     options: ProviderOptions,
-    snapshot: Snapshot,
-    /// Each instance, and whether it is in service.
-    instances: BTreeMap<Arc<str>, (Candidate<P>, bool)>,
+    instances: BTreeMap<Arc<str>, KnownInstance<P>>,
     /// The instances that are in service and not excluded, in order.
     candidates: Vec<Candidate<P>>,
-    /// The end of the cooldown and the number of failures, for instances that are in service.
-    failures: BTreeMap<Arc<str>, (Instant, u32)>,
+    /// Contains only instances that are in service.
+    failures: BTreeMap<Arc<str>, RecentFailures>,
+    /// The instances that are left out because of their failures.
     excluded: BTreeSet<Arc<str>>,
     /// The time from which `excluded` is outdated.
     review_at: Option<Instant>,
 }
 
-impl<P> InstanceTable<P> {
-    fn on_change(&mut self, change: Change)
-    where
-        P: DeserializeOwned,
-    {
+struct KnownInstance<P> {
+    candidate: Candidate<P>,
+    is_in_service: bool,
+}
+
+/// The failures of an instance in its present cooldown.
+#[derive(Clone, Copy)]
+struct RecentFailures {
+    count: u32,
+    cooldown_end: Instant,
+}
+
+impl<P: DeserializeOwned + Send + Sync> CacheIndex for InstanceTable<P> {
+    fn on_change(&mut self, change: &Change) {
         let (instance, node) = match change {
             Change::Created(node) | Change::Changed { new: node, .. } => {
                 (read_instance(node.path(), node.data()), node)
@@ -252,66 +270,94 @@ impl<P> InstanceTable<P> {
             Change::Synced { .. } => return,
         };
         let name = Arc::<str>::from(node.name());
+        let is_in_service = instance.is_some() && is_in_service(node.data());
+
         let earlier = self.instances.remove(&name);
-        let is_usable = instance.is_some() && is_in_service(node.data());
         if let Some(instance) = instance {
             let candidate = Candidate {
                 name: Arc::clone(&name),
                 instance: Arc::new(instance),
-                user_count: earlier.map_or_else(Arc::default, |(known, _)| known.user_count),
+                user_count: earlier.map_or_else(Arc::default, |known| known.candidate.user_count),
             };
-            self.instances.insert(name, (candidate, is_usable));
+            let known = KnownInstance {
+                candidate,
+                is_in_service,
+            };
+            self.instances.insert(Arc::clone(&name), known);
         }
-        if !is_usable {
-            self.failures.remove(node.name());
-            self.excluded.remove(node.name());
+
+        if !is_in_service {
+            self.failures.remove(&name);
+            self.excluded.remove(&name);
         }
-        self.update_candidate(node.name());
+        self.update_candidate(&name);
         self.review_at = Some(now());
     }
+}
 
+impl<P> InstanceTable<P> {
     fn on_failure(&mut self, failed: &Candidate<P>) {
+        let Some(known) = self.instances.get(&failed.name) else {
+            return;
+        };
         // A failure does not count against a later registration with the same id.
-        if let Some((known, true)) = self.instances.get(&failed.name)
-            && Arc::ptr_eq(&known.user_count, &failed.user_count)
-        {
-            let earlier = self.failures.remove(&failed.name);
-            let first = (now() + self.options.cooldown.min(DURATION_MAX), 0);
-            let (end, count) = earlier.filter(|(end, _)| *end > now()).unwrap_or(first);
-            let failures = (end, count.saturating_add(1));
-            self.failures.insert(Arc::clone(&failed.name), failures);
-            self.review_at = Some(now());
+        let is_same_registration = Arc::ptr_eq(&known.candidate.user_count, &failed.user_count);
+        if !known.is_in_service || !is_same_registration {
+            return;
         }
+
+        let mut failures = match self.failures.get(&failed.name) {
+            Some(earlier) if earlier.cooldown_end > now() => *earlier,
+            _ => RecentFailures {
+                count: 0,
+                cooldown_end: now() + self.options.cooldown.min(DURATION_MAX),
+            },
+        };
+        failures.count = failures.count.saturating_add(1);
+        self.failures.insert(Arc::clone(&failed.name), failures);
+        self.review_at = Some(now());
     }
 
     /// Leaves out the failed instances, beginning with the one that failed last.
     fn exclude_failed_instances(&mut self) {
-        self.failures.retain(|_, (end, _)| *end > now());
-        self.review_at = self.failures.values().map(|(end, _)| *end).min();
-        let mut failed = Vec::from_iter(self.failures.clone());
-        failed.retain(|(_, (_, count))| *count >= self.options.failures_max);
-        failed.sort_by_key(|(_, (end, _))| *end);
-        let count = self.candidates.len() + self.excluded.len();
-        let excluded = failed.into_iter().rev().map(|(name, _)| name);
-        let excluded = excluded.take(share_of(count, self.options.failed_share_max));
-        let earlier = std::mem::replace(&mut self.excluded, excluded.collect());
-        for name in &earlier ^ &self.excluded {
+        self.failures
+            .retain(|_, failures| failures.cooldown_end > now());
+        self.review_at = self
+            .failures
+            .values()
+            .map(|failures| failures.cooldown_end)
+            .min();
+
+        let mut failed: Vec<_> = self.failures.iter().collect();
+        failed.retain(|(_, failures)| failures.count >= self.options.failures_max);
+        failed.sort_by_key(|(_, failures)| failures.cooldown_end);
+        let in_service_count = self.candidates.len() + self.excluded.len();
+        let excluded_max = share_of(in_service_count, self.options.failed_share_max);
+        let newest = failed.into_iter().rev().take(excluded_max);
+        let excluded: BTreeSet<_> = newest.map(|(name, _)| Arc::clone(name)).collect();
+
+        let changed: Vec<_> = excluded
+            .symmetric_difference(&self.excluded)
+            .cloned()
+            .collect();
+        self.excluded = excluded;
+        for name in changed {
             self.update_candidate(&name);
         }
     }
 
+    /// Adds, replaces or removes the entry of an instance in `candidates`.
     fn update_candidate(&mut self, name: &str) {
-        let place =
-            find_candidate(&self.candidates, name).map_or_else(|at| at..at, |at| at..at + 1);
-        let candidate = match self.instances.get(name) {
-            Some((known, true)) if !self.excluded.contains(name) => Some(known.clone()),
+        let old_entry = match find_candidate(&self.candidates, name) {
+            Ok(index) => index..index + 1,
+            Err(index) => index..index,
+        };
+        let new_entry = match self.instances.get(name) {
+            Some(known) if known.is_in_service && !self.excluded.contains(name) => {
+                Some(known.candidate.clone())
+            }
             _ => None,
         };
-        self.candidates.splice(place, candidate);
+        self.candidates.splice(old_entry, new_entry);
     }
-}
-
-/// Locks a mutex. A panic in a strategy or in the decoder of a payload leaves the table consistent.
-fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -12,7 +12,9 @@
 //! changed. The transaction applies exactly once. A repeated write could undo a later write of
 //! another client, or apply a change twice.
 
+use std::collections::BTreeSet;
 use std::marker::PhantomData;
+use std::panic::catch_unwind;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,6 +22,7 @@ use futures::{StreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::task::coop::consume_budget;
 use tracing::warn;
 use zk_client::ops::Txn;
 use zk_client::{Codec, ErrorKind, Handle, Json, Outcome};
@@ -28,6 +31,7 @@ use zk_proto::path::parent_of;
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
 use crate::core::arguments::{check_name, check_path};
 use crate::core::attempts::RetryExt;
+use crate::core::child_listing::PAGE_CHILDREN_MAX;
 use crate::core::clock::{to_unix_ms, wall_clock_now};
 use crate::core::removal::delete_if_exists;
 use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
@@ -93,11 +97,22 @@ impl<P> Registry<P> {
     async fn list(&self, path: &str) -> Result<Vec<String>> {
         let zk = self.zk.retrying();
         sync_unless_read_only(&zk, path).await?;
-        let children = zk.children(path).optional().await?;
-        let mut names = children.map_or_else(Vec::new, |children| children.names);
-        names.retain(|name| !is_reserved_name(name));
-        names.sort();
-        Ok(names)
+        let mut pages = zk.child_pages(path).count_max(PAGE_CHILDREN_MAX);
+        let mut names = BTreeSet::new();
+        loop {
+            let page = match pages.try_next().await {
+                Ok(Some(page)) => page,
+                Ok(None) => return Ok(names.into_iter().collect()),
+                Err(error) if error.kind() == ErrorKind::NoNode => return Ok(Vec::new()),
+                Err(error) => return Err(error.into()),
+            };
+            for child in page.children {
+                consume_budget().await;
+                if !is_reserved_name(&child.name) {
+                    names.insert(child.name);
+                }
+            }
+        }
     }
 
     /// Commits a transaction exactly once. Returns `false` if the znodes have changed.
@@ -243,6 +258,7 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
             .buffered(CONCURRENT_READS_MAX);
         let mut instances = Vec::new();
         while let Some((node, path)) = reads.next().await {
+            consume_budget().await;
             match node {
                 Err(error) if error.kind() == ErrorKind::NoAuth => {
                     warn!(path, %error, "ignoring an instance that cannot be read");
@@ -295,7 +311,12 @@ pub(super) fn encode_instance<P: Serialize + DeserializeOwned>(
 
 /// Decodes the instance in a znode. Returns `None` if this fails.
 pub(super) fn read_instance<T: DeserializeOwned>(path: &str, json: &[u8]) -> Option<T> {
-    serde_json::from_slice(json)
+    // The decoder of the payload runs in the task of a cache, which must outlive its panic.
+    let Ok(decoded) = catch_unwind(|| serde_json::from_slice(json)) else {
+        warn!(path, "ignoring an instance whose decoder has panicked");
+        return None;
+    };
+    decoded
         .inspect_err(|error| warn!(path, %error, "ignoring an instance that cannot be read"))
         .ok()
 }

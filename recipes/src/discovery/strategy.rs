@@ -1,4 +1,7 @@
 //! Strategies that choose among the instances of a service.
+//!
+//! A strategy sees only the usable instances. The provider handles failures and changes, so
+//! strategies stay small, and one strategy can wrap another.
 
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,6 +24,7 @@ pub struct Candidate<P> {
     /// The name of the znode, which is usually the id.
     pub(super) name: Arc<str>,
     pub(super) instance: Arc<ServiceInstance<P>>,
+    /// All clones and all versions of one registration share this counter.
     pub(super) user_count: Arc<AtomicUsize>,
 }
 
@@ -80,7 +84,7 @@ pub trait Strategy<P>: Send + Sync {
     fn choose<'a>(&self, candidates: &'a [Candidate<P>]) -> Option<&'a Candidate<P>>;
 }
 
-/// Uses the instances in turn.
+/// Uses the instances one after the other.
 ///
 /// ```
 /// # use zk_recipes::{discovery::*, *};
@@ -135,9 +139,13 @@ pub struct LeastLoaded;
 
 impl<P> Strategy<P> for LeastLoaded {
     fn choose<'a>(&self, candidates: &'a [Candidate<P>]) -> Option<&'a Candidate<P>> {
-        let idle = Random.choose(candidates).filter(|any| any.in_use() == 0);
+        // No instance has fewer users than an idle one, so a lucky guess saves the search.
+        let guess = Random.choose(candidates)?;
+        if guess.in_use() == 0 {
+            return Some(guess);
+        }
         let load = |candidate: &&Candidate<P>| (candidate.in_use(), rand::random::<u32>());
-        idle.or_else(|| candidates.iter().min_by_key(load))
+        candidates.iter().min_by_key(load)
     }
 }
 
@@ -154,6 +162,7 @@ impl<P> Strategy<P> for LeastLoaded {
 #[derive(Debug, Default)]
 pub struct Sticky<S> {
     strategy: S,
+    /// The instance of the last choice.
     id: Mutex<Option<Arc<str>>>,
 }
 
@@ -172,9 +181,12 @@ impl<P, S: Strategy<P>> Strategy<P> for Sticky<S> {
     fn choose<'a>(&self, candidates: &'a [Candidate<P>]) -> Option<&'a Candidate<P>> {
         // A panic in another thread cannot leave an incomplete id.
         let mut id = self.id.lock().unwrap_or_else(PoisonError::into_inner);
-        let index = id.as_ref().map(|id| find_candidate(candidates, id));
-        let chosen = index.and_then(|index| candidates.get(index.ok()?));
-        let chosen = chosen.or_else(|| self.strategy.choose(candidates))?;
+        if let Some(id) = &*id
+            && let Ok(index) = find_candidate(candidates, id)
+        {
+            return candidates.get(index);
+        }
+        let chosen = self.strategy.choose(candidates)?;
         *id = Some(Arc::clone(&chosen.name));
         Some(chosen)
     }
@@ -260,9 +272,11 @@ where
 {
     fn choose<'a>(&self, candidates: &'a [Candidate<P>]) -> Option<&'a Candidate<P>> {
         let is_in_own_zone = |candidate: &&Candidate<P>| (self.is_in_own_zone)(&candidate.instance);
-        let near = Vec::from_iter(candidates.iter().filter(is_in_own_zone).cloned());
+        let near: Vec<_> = candidates.iter().filter(is_in_own_zone).cloned().collect();
         match self.strategy.choose(&near) {
-            Some(chosen) => candidates.iter().find(|any| any.name == chosen.name),
+            Some(chosen) => candidates
+                .iter()
+                .find(|candidate| candidate.name == chosen.name),
             None => self.strategy.choose(candidates),
         }
     }
@@ -319,8 +333,11 @@ mod tests {
     #[test]
     fn each_strategy_distributes_uses_by_its_rule() {
         let three = candidates(&[2, 0, 0]);
-        let in_turn = count_choices(&RoundRobin::default(), &three);
-        assert_eq!(in_turn.into_values().collect::<Vec<_>>(), [334, 333, 333]);
+        let round_robin = count_choices(&RoundRobin::default(), &three);
+        assert_eq!(
+            round_robin.into_values().collect::<Vec<_>>(),
+            [334, 333, 333]
+        );
         assert_eq!(count_choices(&Random, &three).len(), 3);
         assert_eq!(count_choices(&Sticky::new(Random), &three).len(), 1);
         let idle = count_choices(&LeastLoaded, &three);

@@ -1,4 +1,7 @@
 //! Provides the instances of a service to `tower`, which distributes requests among them.
+//!
+//! Each change of the provider's cache becomes an insertion or a removal. `tower` knows no disabled
+//! services, so an instance that is out of service counts as removed.
 
 use futures::{StreamExt, future, stream};
 use serde::de::DeserializeOwned;
@@ -40,7 +43,7 @@ impl<P: DeserializeOwned> Provider<P> {
         &self,
         mut connect: impl FnMut(ServiceInstance<P>) -> S + Send + 'static,
     ) -> Discovery<S> {
-        let mut discovered = move |change| {
+        let mut to_tower_change = move |change| {
             let node = match change {
                 Ok(Change::Created(node) | Change::Changed { new: node, .. }) => node,
                 Ok(Change::Deleted(node)) => {
@@ -60,6 +63,6 @@ impl<P: DeserializeOwned> Provider<P> {
             Ok(cache) => cache.changes().left_stream(),
             Err(error) => stream::iter([Err(error.clone())]).right_stream(),
         };
-        Discovery::new(changes.filter_map(move |change| future::ready(discovered(change))))
+        Discovery::new(changes.filter_map(move |change| future::ready(to_tower_change(change))))
     }
 }

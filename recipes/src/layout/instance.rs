@@ -48,7 +48,7 @@ pub struct ServiceInstance<P = Value> {
     #[serde(rename = "registrationTimeUTC", default)]
     pub registration_time_ms: i64,
     /// How long the instance stays registered.
-    #[serde(default, deserialize_with = "read_nullable")]
+    #[serde(default, deserialize_with = "read_service_type")]
     pub service_type: ServiceType,
     /// How to build a URI for the instance.
     pub uri_spec: Option<UriSpec>,
@@ -56,6 +56,7 @@ pub struct ServiceInstance<P = Value> {
     /// treats a missing field as `true`.
     #[serde(default = "default_enabled", skip_serializing_if = "is_true")]
     pub enabled: bool,
+    /// The fields of other programs, which a write must keep.
     #[serde(flatten)]
     unknown_fields: Map<String, Value>,
 }
@@ -107,11 +108,14 @@ impl UriSpec {
     }
 }
 
+/// Reads a port. A number that is no port counts as missing.
 fn read_port<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u16>, D::Error> {
-    Ok(Option::<i64>::deserialize(json)?.and_then(|port| port.try_into().ok()))
+    let number = Option::<i64>::deserialize(json)?;
+    Ok(number.and_then(|number| number.try_into().ok()))
 }
 
-fn read_nullable<'de, D: Deserializer<'de>>(json: D) -> Result<ServiceType, D::Error> {
+/// Reads a type of service. `null` counts as the default.
+fn read_service_type<'de, D: Deserializer<'de>>(json: D) -> Result<ServiceType, D::Error> {
     Option::deserialize(json).map(Option::unwrap_or_default)
 }
 
@@ -193,10 +197,12 @@ impl<P> ServiceInstance<P> {
 }
 
 /// Whether both texts are instances with the same time of registration.
-pub(crate) fn is_same_registration(a: &[u8], b: &[u8]) -> bool {
+pub(crate) fn is_same_registration(first: &[u8], second: &[u8]) -> bool {
     let decode = serde_json::from_slice::<ServiceInstance>;
-    let [a, b] = [a, b].map(|json| Some(decode(json).ok()?.registration_time_ms));
-    a.is_some() && a == b
+    match (decode(first), decode(second)) {
+        (Ok(first), Ok(second)) => first.registration_time_ms == second.registration_time_ms,
+        _ => false,
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,10 @@
 //! Changes JSON objects that other programs may have extended.
+//!
+//! Decoding and encoding an object would drop unknown fields, reorder the others and round long
+//! numbers. So this module replaces only the bytes of the fields that change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::Serialize;
 use serde_json::Value;
@@ -15,39 +19,104 @@ pub(crate) fn set_fields(object: &[u8], changes: &impl Serialize) -> Result<Vec<
 
 /// Applies the difference between `old` and `new` to a JSON object. All other bytes stay.
 pub(crate) fn patch_object(object: &[u8], old: &Value, new: &Value) -> Result<Vec<u8>> {
+    let versions = [old, new].into_iter().filter_map(Value::as_object);
+    let names: BTreeSet<_> = versions.flat_map(|fields| fields.keys()).collect();
+
     let mut object = object.to_vec();
-    let names = [old, new].into_iter().filter_map(Value::as_object);
-    for name in BTreeSet::from_iter(names.flat_map(|fields| fields.keys())) {
-        let fields = serde_json::from_slice::<BTreeMap<String, &RawValue>>(&object)?;
-        let start = |value: &RawValue| value.get().as_ptr().addr() - object.as_ptr().addr();
-        let end = |value: &&RawValue| start(value) + value.get().len();
-        let (range, text) = match (fields.get(name), old.get(name), new.get(name)) {
-            (_, old, new) if old == new => continue,
-            (None, _, None) => continue,
-            (None, _, Some(new)) => {
-                let brace = object.trim_ascii_end().len() - 1;
-                let comma = if fields.is_empty() { "" } else { "," };
-                let field = format!("{comma}{}:{new}", Value::from(&**name));
-                (brace..brace, field.into())
-            }
-            (Some(stored), Some(old), Some(new))
-                if new.is_object() && stored.get().starts_with('{') =>
-            {
-                let inner = patch_object(stored.get().as_bytes(), old, new)?;
-                (start(stored)..end(stored), inner)
-            }
-            (Some(stored), _, Some(new)) => (start(stored)..end(stored), new.to_string().into()),
-            // A removed field takes the comma before it along, and the first one the next comma.
-            (Some(stored), _, None) => {
-                let previous = fields.values().map(end).filter(|at| *at < end(stored));
-                let comma = object.iter().skip(end(stored)).position(|b| *b == b',');
-                match previous.max() {
-                    Some(previous) => (previous..end(stored), Vec::new()),
-                    None => (0..end(stored) + comma.map_or(0, |at| at + 1), "{".into()),
-                }
-            }
-        };
-        object.splice(range, text);
+    for name in names {
+        let stored = StoredObject::parse(&object)?;
+        if let Some(edit) = stored.edit_field(name, old.get(name), new.get(name))? {
+            object.splice(edit.range, edit.text);
+        }
     }
     Ok(object)
+}
+
+/// The replacement of a range of bytes.
+struct TextEdit {
+    range: Range<usize>,
+    text: Vec<u8>,
+}
+
+/// The text of an object, and the values of its fields as slices of this text.
+struct StoredObject<'a> {
+    text: &'a [u8],
+    fields: BTreeMap<String, &'a RawValue>,
+}
+
+impl<'a> StoredObject<'a> {
+    fn parse(text: &'a [u8]) -> Result<Self> {
+        let fields = serde_json::from_slice(text)?;
+        Ok(Self { text, fields })
+    }
+
+    /// Returns the edit that changes a field from `old` to `new`, unless the text can stay.
+    fn edit_field(
+        &self,
+        name: &str,
+        old: Option<&Value>,
+        new: Option<&Value>,
+    ) -> Result<Option<TextEdit>> {
+        if old == new {
+            return Ok(None);
+        }
+        let edit = match (self.fields.get(name), new) {
+            (None, None) => return Ok(None),
+            (None, Some(new)) => self.append_field(name, new),
+            (Some(stored), Some(new)) => self.replace_value(stored, old, new)?,
+            (Some(stored), None) => self.remove_field(stored),
+        };
+        Ok(Some(edit))
+    }
+
+    fn append_field(&self, name: &str, value: &Value) -> TextEdit {
+        let closing_brace = self.text.trim_ascii_end().len() - 1;
+        let comma = if self.fields.is_empty() { "" } else { "," };
+        let quoted_name = Value::from(name);
+        TextEdit {
+            range: closing_brace..closing_brace,
+            text: format!("{comma}{quoted_name}:{value}").into(),
+        }
+    }
+
+    /// Patches a nested object, and replaces any other value as a whole.
+    fn replace_value(
+        &self,
+        stored: &RawValue,
+        old: Option<&Value>,
+        new: &Value,
+    ) -> Result<TextEdit> {
+        let stays_object = new.is_object() && stored.get().starts_with('{');
+        let text = match old {
+            Some(old) if stays_object => patch_object(stored.get().as_bytes(), old, new)?,
+            _ => new.to_string().into(),
+        };
+        let range = self.range_of(stored);
+        Ok(TextEdit { range, text })
+    }
+
+    /// Removes a field with the comma before it. The first field loses the comma after it.
+    fn remove_field(&self, stored: &RawValue) -> TextEdit {
+        let end = self.range_of(stored).end;
+        let ends = self.fields.values().map(|value| self.range_of(value).end);
+        if let Some(previous_end) = ends.filter(|other_end| *other_end < end).max() {
+            return TextEdit {
+                range: previous_end..end,
+                text: Vec::new(),
+            };
+        }
+
+        let comma = self.text.iter().skip(end).position(|byte| *byte == b',');
+        let separator_length = comma.map_or(0, |offset| offset + 1);
+        TextEdit {
+            range: 0..end + separator_length,
+            text: "{".into(),
+        }
+    }
+
+    /// Where the value of a field is in the text.
+    fn range_of(&self, value: &RawValue) -> Range<usize> {
+        let start = value.get().as_ptr().addr() - self.text.as_ptr().addr();
+        start..start + value.get().len()
+    }
 }
