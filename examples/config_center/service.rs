@@ -23,9 +23,12 @@ pub(crate) async fn run(servers: &str, file: PathBuf) -> anyhow::Result<()> {
         .with_ansi(false)
         .without_time()
         .init();
-    let servers = Client::builder().servers(servers);
+    let zk = Client::builder()
+        .servers(servers)
+        .connect_in_background()
+        .await?;
     let options = ConfigOptions::default().file(file);
-    let config = Config::connecting_with_check(servers, SETTINGS_PATH, options, Settings::validate);
+    let config = Config::with_check(&zk, SETTINGS_PATH, options, Settings::validate);
     let mut values = config.values();
     while let Some(settings) = values.next().await {
         println!("{SETTINGS_LINE_PREFIX} {}", settings?);

@@ -193,8 +193,9 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
     let connect = Client::builder()
         .servers(server.address().to_string())
         .connect_timeout(Duration::from_millis(100));
+    let offline = connect.connect_in_background().await.unwrap();
     let mut config =
-        Config::<ServiceLimits>::connecting(connect, "/c", options.server_wait(Duration::ZERO));
+        Config::<ServiceLimits>::with_options(&offline, "/c", options.server_wait(Duration::ZERO));
     assert_eq!(
         *or_timeout(config.ready()).await.unwrap(),
         service_limits(1)

@@ -601,3 +601,29 @@ async fn a_registration_changes_through_values_and_keeps_its_name_and_id() {
     assert_eq!(stored.payload, Some(2));
     assert!(!stored.enabled);
 }
+
+#[tokio::test]
+async fn a_provider_keeps_an_instance_while_one_transaction_replaces_all() {
+    let (_server, zk) = start_with_client().await;
+    zk.ensure("/s/web").await.unwrap();
+    let mut creation = zk.txn();
+    let mut replacement = zk.txn();
+    for number in 0..200 {
+        let json = |id| serde_json::to_vec(&instance(id)).unwrap();
+        creation = creation.create(format!("/s/web/blue-{number}"), json("blue"));
+        replacement = replacement
+            .delete(format!("/s/web/blue-{number}"))
+            .create(format!("/s/web/green-{number}"), json("green"));
+    }
+    creation.await.unwrap();
+    let provider = Registry::<Value>::new(&zk, "/s").provider("web");
+    or_timeout(provider.ready()).await.unwrap();
+
+    replacement.await.unwrap();
+    or_timeout(async {
+        while provider.current().first().expect("an instance").id == "blue" {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+}

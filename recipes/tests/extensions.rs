@@ -117,9 +117,10 @@ async fn a_cache_fills_in_pages_and_reads_only_changes_after_a_lost_connection()
         count += 1;
     }
     assert_eq!(count, 10);
-    // One more request reads the Stat of `.zk-keep`.
+    // Finding `/c/5` and `.zk-keep` takes 9 splits and a page each. Four more requests read the
+    // parent, the changes, the Stat of `.zk-keep` and the last digest.
     assert!(
-        requests(&proxy).len() - before <= 5 + 1,
+        requests(&proxy).len() - before <= 2 * (9 + 1) + 4,
         "{:?}",
         &requests(&proxy)[before..]
     );
@@ -141,6 +142,57 @@ async fn a_cache_fills_in_pages_and_reads_only_changes_after_a_lost_connection()
             _ => 0,
         });
     assert_eq!(data.sum::<usize>(), 9);
+    assert!(listed_children(&proxy, frames_before).len() < 1000);
+}
+
+/// The children in all pages, without the first frames.
+fn listed_children(proxy: &FaultProxy, frames_before: usize) -> Vec<zk_proto::ChildEntry> {
+    let mut children = Vec::new();
+    for frame in proxy.frames().into_iter().skip(frames_before) {
+        if let FrameContent::Reply { response, .. } = frame.content
+            && let Some(zk_proto::Response::Page(page)) = response
+        {
+            children.extend(page.children);
+        }
+    }
+    children
+}
+
+/// The children of one transaction have equal digests. Many deletions use up the splits.
+#[tokio::test]
+async fn a_cache_finds_any_number_of_deletions_without_reading_data() {
+    const COUNT: usize = 12_000;
+    let server = TestServer::start().await.unwrap();
+    let writer = server.client().await.unwrap();
+    let (zk, proxy) = connect(&server, true).await;
+    create_children(&writer, "/c", COUNT).await;
+    writer.ensure("/c/.zk-keep").await.unwrap();
+    let mut cache = ChildrenCache::new(&zk, "/c");
+    cache.changed().await.unwrap();
+
+    for distance in [COUNT, 5000, 100, 2] {
+        let before = cache.current();
+        let frames_before = proxy.frames().len();
+        let outage = proxy.refuse_connections();
+        proxy.cut_connections();
+        proxy.wait_for_connections(0).await;
+        let mut deletions = writer.txn();
+        let mut expected = Vec::new();
+        for (index, node) in before.iter().enumerate() {
+            match index % distance {
+                0 => deletions = deletions.delete(node.path()),
+                _ => expected.push(node),
+            }
+        }
+        deletions.await.unwrap();
+        drop(outage);
+
+        cache.changed().await.unwrap();
+        assert!(cache.current().iter().eq(expected), "{distance}");
+        let mut listed = listed_children(&proxy, frames_before);
+        listed.retain(|child| child.node.is_some() && child.name != ".zk-keep");
+        assert_eq!(listed.len(), 0, "{distance}");
+    }
 }
 
 #[tokio::test]

@@ -1,4 +1,9 @@
 //! Publishes configuration.
+//!
+//! Each call reads the znodes, and then commits one transaction that fails if they have changed. It
+//! begins again after such a conflict. So the value, its revision and the end of a rollout change
+//! together, without a lock. The transaction applies exactly once, because a repeated write could
+//! replace the later value of another publisher.
 
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -176,16 +181,19 @@ impl<T> ConfigStore<T> {
         T: Serialize + DeserializeOwned,
     {
         check_share("share", share)?;
+        // The codec refuses a value that no client could decode.
         Json.encode(value)?;
         let json = Bytes::from(serde_json::to_vec(&StagedValue { share, value })?);
         loop {
             let txn = if self.is_staged().await? {
                 self.zk.txn().set(self.staged_path(), json.clone())
             } else {
-                self.zk.ensure(&*self.path).await?;
+                // `withdraw` needs the history, and could not create it on a full quota.
+                self.zk.ensure(self.history_path()).await?;
                 self.zk.txn().create(self.staged_path(), json.clone())
             };
-            if try_commit(txn).await? {
+            let is_written = try_commit(txn).await?;
+            if is_written {
                 return Ok(());
             }
         }
@@ -203,14 +211,20 @@ impl<T> ConfigStore<T> {
             let history = self.zk.exists(self.history_path()).await?;
             let node = self.zk.get(self.staged_path()).await?;
             let staged = serde_json::from_slice::<StagedValue<&RawValue>>(&node.data)?;
-            let txn = (self.zk.txn())
-                .check(
-                    self.history_path(),
-                    Some(history.map_or(0, |stat| stat.version)),
-                )
+            let Some(history) = history else {
+                self.zk.ensure(self.history_path()).await?;
+                continue;
+            };
+
+            let txn = self
+                .zk
+                .txn()
+                .check(self.history_path(), Some(history.version))
                 .check(self.staged_path(), Some(node.stat.version));
             let json = staged.value.get().as_bytes();
-            if self.try_publish(self.end_rollout(txn).await?, json).await? {
+            let txn = self.end_rollout(txn).await?;
+            let is_published = self.try_publish(txn, json).await?;
+            if is_published {
                 return Ok(());
             }
         }
@@ -223,8 +237,9 @@ impl<T> ConfigStore<T> {
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn withdraw(&self) -> Result<()> {
         while self.is_staged().await? {
-            self.zk.ensure(self.history_path()).await?;
-            if try_commit(self.end_rollout(self.zk.txn()).await?).await? {
+            let txn = self.end_rollout(self.zk.txn()).await?;
+            let is_withdrawn = try_commit(txn).await?;
+            if is_withdrawn {
                 break;
             }
         }
@@ -237,7 +252,8 @@ impl<T> ConfigStore<T> {
             if self.is_staged().await? {
                 txn = self.end_rollout(txn).await?;
             }
-            if self.try_publish(txn, json).await? {
+            let is_published = self.try_publish(txn, json).await?;
+            if is_published {
                 return Ok(());
             }
         }
@@ -246,12 +262,14 @@ impl<T> ConfigStore<T> {
     /// Commits `txn` together with the value. Returns `false` if the caller must try again.
     async fn try_publish(&self, mut txn: Txn, json: &[u8]) -> Result<bool> {
         let current = self.zk.exists(&*self.path).await?;
-        let Some((current, revisions)) = current.zip(self.complete_history().await?) else {
+        let revisions = self.complete_history().await?;
+        let Some((current, revisions)) = current.zip(revisions) else {
             // This persistent child also keeps the servers from deleting a path that is a
             // container.
             self.zk.ensure(self.history_path()).await?;
             return Ok(false);
         };
+
         let is_inline = json.len() <= INLINE_REVISION_BYTES_MAX;
         let prefix = child_path(&self.history_path(), REVISION_PREFIX);
         let revision = self.zk.create(prefix, if is_inline { json } else { &[] });
@@ -260,12 +278,13 @@ impl<T> ConfigStore<T> {
         for number in revisions.into_iter().take(excess.min(REVISIONS_MAX)) {
             txn = txn.delete(self.revision_path(number));
         }
+
         let is_published = try_commit(txn.op(revision.sequential())).await?;
-        if is_published
-            && !is_inline
-            && let Err(error) = self.complete_history().await
-        {
-            warn!(path = self.path, %error, "the next publisher must fill the newest revision");
+        if is_published && !is_inline {
+            let completed = self.complete_history().await;
+            if let Err(error) = completed {
+                warn!(path = self.path, %error, "the next publisher must fill the newest revision");
+            }
         }
         Ok(is_published)
     }
@@ -304,24 +323,33 @@ impl<T> ConfigStore<T> {
     /// Returns the sorted numbers, or `None` if there is no history.
     async fn list_revisions(&self) -> Result<Option<Vec<i32>>> {
         let children = self.zk.children(self.history_path()).optional().await?;
-        Ok(children.map(|children| {
-            let mut numbers = Vec::from_iter(children.names.iter().filter_map(|name| {
-                let number = name.strip_prefix(REVISION_PREFIX)?.parse().ok()?;
-                self.revision_path(number).ends_with(name).then_some(number)
-            }));
-            numbers.sort_unstable();
-            numbers
-        }))
+        let Some(children) = children else {
+            return Ok(None);
+        };
+        let names = children.names.iter();
+        let mut numbers: Vec<_> = names
+            .filter_map(|name| self.revision_number(name))
+            .collect();
+        numbers.sort_unstable();
+        Ok(Some(numbers))
+    }
+
+    /// Parses the name of a revision. Returns `None` for any other znode, such as `v-7`.
+    fn revision_number(&self, name: &str) -> Option<i32> {
+        let number = name.strip_prefix(REVISION_PREFIX)?.parse().ok()?;
+        self.revision_path(number).ends_with(name).then_some(number)
     }
 
     /// Adds the deletion of the staged value. The version of the staged znode starts at zero in
     /// each rollout, so the version of the history counts the rollouts that have ended.
     async fn end_rollout(&self, txn: Txn) -> Result<Txn> {
         let history = self.zk.get(self.history_path()).optional().await?;
-        let data = history.map(|node| node.data).unwrap_or_default();
-        Ok(txn
-            .delete(self.staged_path())
-            .set(self.history_path(), data))
+        let txn = txn.delete(self.staged_path());
+        match history {
+            Some(history) => Ok(txn.set(self.history_path(), history.data)),
+            // Another program has staged the value, and no promotion has begun.
+            None => Ok(txn),
+        }
     }
 
     async fn is_staged(&self) -> Result<bool> {
@@ -329,6 +357,7 @@ impl<T> ConfigStore<T> {
         Ok(self.zk.exists(self.staged_path()).await?.is_some())
     }
 
+    /// Checks the path, and makes the next reads include all earlier writes.
     async fn sync(&self) -> Result<()> {
         check_path(&self.path)?;
         self.zk.sync(&*self.path).await?;

@@ -1,4 +1,11 @@
 //! Clients that follow a configuration.
+//!
+//! One cache follows the published and the staged value, so a promotion appears as one change. A
+//! task decodes and checks both values, and gives only a valid one to the readers. So a wrong
+//! publication cannot stop a running program. With a local file, it cannot prevent a start either.
+//!
+//! Each client computes from its name whether it takes part in a rollout. So the publisher needs no
+//! list of the clients.
 
 use std::collections::hash_map::DefaultHasher;
 use std::convert::Infallible;
@@ -6,7 +13,6 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +21,9 @@ use futures::{TryStreamExt, future};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::sync::watch;
+use tokio::time::timeout;
 use tracing::warn;
-use zk_client::{ClientBuilder, CodecError, ErrorKind, Handle};
+use zk_client::{CodecError, Handle};
 
 use super::{STAGED_NODE, StagedValue, local_file};
 use crate::core::arguments::check_path;
@@ -39,7 +46,7 @@ options! {
         /// reachable, it uses this value until it reaches one. An existing file keeps its mode, and
         /// a new file gets the mode 600. Default: none.
         file(PathBuf): Option<PathBuf> = None;
-        /// Sets how long [`Config::connecting`] waits for a server before it uses the file.
+        /// Sets how long a new [`Config`] without a connection waits before it uses the file.
         /// Default: 3 seconds.
         server_wait(Duration): Duration = Duration::from_secs(3), as "humantime_serde";
         /// Sets the name of this client. The name determines whether the client takes part in a
@@ -48,6 +55,7 @@ options! {
     }
 }
 
+/// The check of the application. It returns the reason why a value is invalid.
 type ValueValidator<T> = Box<dyn Fn(&T) -> Result<(), String> + Send + Sync>;
 
 /// A configuration of type `T`. It follows the values that a [`ConfigStore`](crate::ConfigStore)
@@ -127,40 +135,24 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Config<T> {
         options: ConfigOptions,
         check: impl Fn(&T) -> Result<(), String> + Send + Sync + 'static,
     ) -> Self {
-        Self::start(
-            future::ok(zk.clone()),
-            path.into(),
-            options,
-            Box::new(check),
-        )
-    }
-
-    /// Like [`with_options`](Self::with_options), with its own client, which connects in the
-    /// background. With [`ConfigOptions::file`], a program can start while no server is reachable.
-    #[must_use]
-    pub fn connecting(
-        client: ClientBuilder,
-        path: impl Into<String>,
-        options: ConfigOptions,
-    ) -> Self {
-        Self::connecting_with_check(client, path, options, |_| Ok(()))
-    }
-
-    /// Like [`connecting`](Self::connecting), with a [check](Self::with_check).
-    #[must_use]
-    pub fn connecting_with_check(
-        client: ClientBuilder,
-        path: impl Into<String>,
-        options: ConfigOptions,
-        check: impl Fn(&T) -> Result<(), String> + Send + Sync + 'static,
-    ) -> Self {
+        let zk = zk.clone();
         let path = path.into();
-        Self::start(
-            connect(client, path.clone()),
-            path,
-            options,
-            Box::new(check),
-        )
+        Self(LocalCopy::spawn(|states| async move {
+            let mut updater = ConfigUpdater {
+                path,
+                options,
+                check: Box::new(check),
+                states,
+                current_json: None,
+                published: None,
+                staged: None,
+            };
+            let Err(error) = updater.run(&zk).await;
+            if error.session_end() != Some(zk_client::SessionEnd::Closed) {
+                warn!(path = updater.path, %error, "no longer following the configuration");
+            }
+            error
+        }))
     }
 
     /// Waits until a value is published and the client has read it from a server. Returns that
@@ -209,57 +201,39 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Config<T> {
     pub fn values(&self) -> ConfigValues<T> {
         ConfigValues::new(self.0.versions().try_filter_map(future::ok))
     }
-
-    fn start(
-        client: impl Future<Output = Result<Handle>> + Send + 'static,
-        path: String,
-        options: ConfigOptions,
-        check: ValueValidator<T>,
-    ) -> Self {
-        Self(LocalCopy::spawn(|states| async move {
-            let mut updater = ConfigUpdater {
-                path,
-                options,
-                check,
-                states,
-                json: None,
-                published: None,
-                staged: None,
-            };
-            let Err(error) = updater.run(client).await;
-            if error.session_end() != Some(zk_client::SessionEnd::Closed) {
-                warn!(path = updater.path, %error, "no longer following the configuration");
-            }
-            error
-        }))
-    }
 }
 
+/// A value that has passed the check.
+struct ValidValue<T> {
+    /// The bytes of the value, with the fields that `T` does not know.
+    json: Bytes,
+    value: Arc<T>,
+}
+
+/// The state of the task.
 struct ConfigUpdater<T> {
     path: String,
     options: ConfigOptions,
     check: ValueValidator<T>,
     states: watch::Sender<CopyState<Option<Arc<T>>>>,
-    /// The bytes of the current value, with the fields that `T` does not know.
-    json: Option<Bytes>,
-    /// The last valid published value, and the staged value that this client uses instead.
-    published: Option<(Bytes, Arc<T>)>,
-    staged: Option<(Bytes, Arc<T>)>,
+    /// The bytes of the value that the readers have.
+    current_json: Option<Bytes>,
+    /// The last valid published value.
+    published: Option<ValidValue<T>>,
+    /// The staged value that this client uses instead.
+    staged: Option<ValidValue<T>>,
 }
 
 impl<T: DeserializeOwned> ConfigUpdater<T> {
-    async fn run(&mut self, client: impl Future<Output = Result<Handle>>) -> Result<Infallible> {
+    async fn run(&mut self, zk: &Handle) -> Result<Infallible> {
         check_path(&self.path)?;
-        let mut client = pin!(client);
-        let zk = match tokio::time::timeout(self.options.server_wait, &mut client).await {
-            Ok(zk) => zk?,
-            Err(_) => {
-                self.fall_back(CopyStatus::Loading).await;
-                client.await?
-            }
-        };
         let scope = CacheScope::NodeAndChild(STAGED_NODE);
-        let mut cache = ZnodeCache::start(&zk, self.path.clone(), scope, CacheOptions::default());
+        let mut cache = ZnodeCache::start(zk, self.path.clone(), scope, CacheOptions::default());
+        if !is_connected(zk.state()) {
+            // The file may be outdated, so a server comes first. The loop reports any failure.
+            let _synced = timeout(self.options.server_wait, cache.wait_until_synced()).await;
+        }
+
         let mut client_states = zk.states();
         loop {
             let CopyState { value, status, .. } = cache.states.borrow_and_update().clone();
@@ -296,7 +270,7 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
         }
         match json.map(|json| self.decode(&self.path, json)) {
             Some(Ok(value)) => {
-                self.write_file(&value.0).await;
+                self.write_file(&value.json).await;
                 self.published = Some(value);
                 self.publish(status);
             }
@@ -309,15 +283,21 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
     /// Lets readers start with the last valid value. Without one, they get the status `otherwise`.
     async fn fall_back(&mut self, otherwise: CopyStatus) {
         self.read_file().await;
-        let value = self.staged.as_ref().or(self.published.as_ref());
-        self.publish(value.map_or(otherwise, |_| CopyStatus::Fallback));
+        if self.staged.is_some() || self.published.is_some() {
+            self.publish(CopyStatus::Fallback);
+        } else {
+            self.publish(otherwise);
+        }
     }
 
+    /// Gives the readers the status, and the value if its bytes have changed.
     fn publish(&mut self, status: CopyStatus) {
-        let (json, value) = self.staged.clone().or(self.published.clone()).unzip();
+        let current = self.staged.as_ref().or(self.published.as_ref());
+        let json = current.map(|current| current.json.clone());
         self.states.send_modify(|state| {
-            if self.json != json {
-                (self.json, state.value) = (json, value);
+            if self.current_json != json {
+                self.current_json = json;
+                state.value = current.map(|current| Arc::clone(&current.value));
                 state.version += 1;
             }
             state.status = status;
@@ -325,15 +305,21 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
     }
 
     /// Returns the staged value if it applies to this client and is valid.
-    fn decode_staged(&self, snapshot: &Snapshot) -> Option<(Bytes, Arc<T>)> {
+    fn decode_staged(&self, snapshot: &Snapshot) -> Option<ValidValue<T>> {
         let path = child_path(&self.path, STAGED_NODE);
         let node = snapshot.get(&path)?;
-        let staged = serde_json::from_slice::<StagedValue<&RawValue>>(node.data())
-            .inspect_err(|error| warn!(path, %error, "ignoring an invalid rollout"))
-            .ok()
-            .filter(|staged| self.is_in_rollout(node.stat().czxid.0, staged.share))?;
-        self.decode(&path, staged.value.get().to_owned().into())
-            .ok()
+        let staged: StagedValue<&RawValue> = match serde_json::from_slice(node.data()) {
+            Ok(staged) => staged,
+            Err(error) => {
+                warn!(path, %error, "ignoring an invalid rollout");
+                return None;
+            }
+        };
+        if !self.is_in_rollout(node.stat().czxid.0, staged.share) {
+            return None;
+        }
+        let json = Bytes::from(staged.value.get().to_owned());
+        self.decode(&path, json).ok()
     }
 
     /// Whether this client is among the `share` of clients that use the staged value. Each rollout
@@ -341,35 +327,47 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
     fn is_in_rollout(&self, rollout: i64, share: f64) -> bool {
         let mut hasher = DefaultHasher::new();
         (&self.options.client, rollout).hash(&mut hasher);
-        let place = f64::from((hasher.finish() >> 32) as u32) / f64::from(u32::MAX);
-        place < share || share >= 1.0
+        let fraction = f64::from((hasher.finish() >> 32) as u32) / f64::from(u32::MAX);
+        fraction < share || share >= 1.0
     }
 
-    fn decode(&self, path: &str, json: Bytes) -> Result<(Bytes, Arc<T>)> {
+    /// Decodes and checks a value. Logs a warning with `path` if the value is invalid.
+    fn decode(&self, path: &str, json: Bytes) -> Result<ValidValue<T>> {
         let decode = || {
             let value = serde_json::from_slice(&json)?;
             (self.check)(&value).map_err(CodecError::new)?;
-            Ok((json, Arc::new(value)))
+            Ok(ValidValue {
+                json,
+                value: Arc::new(value),
+            })
         };
         catch_unwind(AssertUnwindSafe(decode))
             .unwrap_or_else(|_| Err(CodecError::new("the check has panicked").into()))
             .inspect_err(|error| warn!(path, %error, "ignoring an invalid configuration"))
     }
 
+    /// Stores a published value in the file, unless the value is the same as before.
     async fn write_file(&self, json: &Bytes) {
-        if let Some(path) = &self.options.file
-            && self.published.as_ref().is_none_or(|old| old.0 != json)
-            && let Err(error) = local_file::write(path, json.clone()).await
-        {
+        let Some(path) = &self.options.file else {
+            return;
+        };
+        if self.published.as_ref().is_some_and(|old| old.json == json) {
+            return;
+        }
+        let written = local_file::write(path, json.clone()).await;
+        if let Err(error) = written {
             warn!(path = %path.display(), %error, "cannot keep the configuration in the file");
         }
     }
 
     /// Reads the file, unless there is a value already.
     async fn read_file(&mut self) {
-        let (Some(file), None) = (&self.options.file, &self.published) else {
+        let Some(file) = &self.options.file else {
             return;
         };
+        if self.published.is_some() {
+            return;
+        }
         let path = file.display().to_string();
         match local_file::read(file).await {
             Ok(Some(json)) => {
@@ -381,18 +379,3 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
         }
     }
 }
-
-async fn connect(client: ClientBuilder, path: String) -> Result<Handle> {
-    loop {
-        match client.clone().connect().await {
-            Err(error) if matches!(error.kind(), ErrorKind::Unreachable(_)) => {
-                warn!(path, %error, "following the configuration once a server answers");
-                tokio::time::sleep(CONNECT_PAUSE).await;
-            }
-            zk => return Ok(Handle::clone(&*zk?)),
-        }
-    }
-}
-
-/// Limits the attempts of a client whose connect timeout is very short.
-const CONNECT_PAUSE: Duration = Duration::from_millis(100);

@@ -381,6 +381,12 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
             ))
         })
     }),
+    ("Ddns fixed addresses", || {
+        Follower::new(publish_fixed_address, async |actor: Actor| {
+            let names = Ddns::new(&actor.zk, actor.path);
+            local_copy!(names, |names| look_up_port(&names))
+        })
+    }),
     ("Partitioner", || {
         Holder::from_stream(|actor| {
             let (jobs, options) = (actor.jobs.iter().copied(), work_options(actor));
@@ -588,6 +594,17 @@ fn instance(actor: &Actor, port: u16) -> ServiceInstance {
 
 async fn publish_instance(actor: Actor, port: u16) -> Result<()> {
     Ok(registry(&actor).publish(instance(&actor, port)).await?)
+}
+
+/// Stores an address in a service that a registration has created, and leaves the service empty.
+async fn publish_fixed_address(actor: Actor, port: u16) -> Result<()> {
+    let registration = registry(&actor).register(ServiceInstance::new("web", "host"))?;
+    registration.ready().await?;
+    actor
+        .zk
+        .set(actor.child("web"), format!("10.0.0.7:{port}"))
+        .await?;
+    Ok(registration.leave().await?)
 }
 
 async fn read_port(actor: Actor) -> Result<Option<u16>> {

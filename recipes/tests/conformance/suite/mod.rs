@@ -14,6 +14,7 @@
 
 mod descriptions;
 mod families;
+mod large_directory;
 mod network;
 mod recipe;
 mod rules;
@@ -60,6 +61,7 @@ const RULES: &[(&str, Rule)] = &[
     ("acl", rules::the_acl_protects_every_znode),
     ("foreign", rules::foreign_data_stays),
     ("pause", rules::failed_work_returns_after_a_pause),
+    ("stall", large_directory::many_entries_block_no_thread),
     ("growth", rules::znodes_and_costs_are_limited),
     ("watch", rules::recipes_share_a_session),
 ];

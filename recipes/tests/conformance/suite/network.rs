@@ -66,6 +66,7 @@ pub(super) struct Znode {
     pub(super) mode: CreateMode,
     pub(super) creator: SessionId,
     pub(super) had_children: bool,
+    pub(super) was_created_empty: bool,
 }
 
 impl Network {
@@ -82,6 +83,11 @@ impl NetworkState {
     /// Cuts the connection of the subject, and answers none of its attempts to connect.
     pub(super) fn take_subject_offline(&mut self) {
         self.is_subject_offline = true;
+        self.cut_subject();
+    }
+
+    /// Cuts the connection of the subject.
+    pub(super) fn cut_subject(&mut self) {
         let index = self.subject_index();
         self.connection(index).cut();
     }
@@ -258,6 +264,7 @@ impl NetworkState {
             mode: create.mode().unwrap(),
             creator,
             had_children: false,
+            was_created_empty: create.data.as_ref().is_none_or(Bytes::is_empty),
         };
         self.znodes.insert(path, znode);
     }

@@ -229,17 +229,23 @@ impl TestRun {
         paths
     }
 
-    /// Deletes the containers that a server may delete now.
+    /// Deletes the containers that a server may delete now. Fails if this destroys data that was
+    /// stored in a directory. A container that is created with its data is meant to expire.
     pub(super) async fn delete_empty_containers(&self) -> Result<()> {
         let find_container = || {
             let state = self.network.state();
             let found = state.znodes.iter().find(|(path, znode)| {
                 znode.mode.is_container() && znode.had_children && !state.has_children(path)
             });
-            found.map(|(path, _)| path.clone())
+            found.map(|(path, znode)| (path.clone(), *znode))
         };
         sleep(SETTLE_TIME).await;
-        while let Some(path) = find_container() {
+        while let Some((path, znode)) = find_container() {
+            let data = self.admin.get(&path).await?.data;
+            ensure!(
+                data.is_empty() || !znode.was_created_empty,
+                "a server may delete the data of {path}"
+            );
             self.admin.delete(path).await?;
             sleep(Duration::from_millis(1)).await;
         }
