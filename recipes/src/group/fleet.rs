@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt, stream};
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use zk_client::ops::ValueNode;
@@ -324,7 +324,8 @@ impl FleetWatcher {
                 () = sleep_until(deadline.unwrap_or_else(now)), if deadline.is_some() => {}
             }
             let older = std::mem::replace(&mut self.snapshot, self.agents.current());
-            for change in self.snapshot.changes_since(&older) {
+            let mut changes = self.snapshot.changes_since(&older);
+            while let Some(change) = changes.next().await {
                 self.on_change(change).await?;
             }
             self.missing_agents.retain(|_, (end, event)| {

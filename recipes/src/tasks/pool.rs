@@ -407,7 +407,8 @@ impl Member for PoolMember {
             }
             tokio::time::sleep(self.pool.options.settle).await;
             let older = std::mem::replace(&mut seen, self.tasks.snapshot());
-            for change in seen.changes_since(&older) {
+            let mut changes = seen.changes_since(&older);
+            while let Some(change) = changes.next().await {
                 if let Change::Deleted(node) | Change::Changed { old: node, .. } = &change {
                     tasks.remove(node.name());
                 }

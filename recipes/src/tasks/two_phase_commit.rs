@@ -20,6 +20,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -498,7 +499,8 @@ impl SiteVoter {
         loop {
             let older = std::mem::replace(&mut seen, self.inbox.snapshot());
             let mut arrivals = BTreeSet::new();
-            for change in seen.changes_since(&older) {
+            let mut changes = seen.changes_since(&older);
+            while let Some(change) = changes.next().await {
                 if let Change::Created(node) = change {
                     arrivals.insert((node.stat().czxid, node.name().to_owned()));
                 } else if let Change::Deleted(node) = change {

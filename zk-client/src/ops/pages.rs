@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use zk_proto::path::join;
-use zk_proto::{ChildEntry, OpCode, PageRequest, Request, Response, Stat, Zxid};
+use zk_proto::{ChildEntry, OpCode, PageCursor, PageRequest, Request, Response, Stat, Zxid};
 
 use super::pending::{OverloadPolicy, Pending};
 use super::read::{Children, Node, copy_if_small, send_path_request};
@@ -40,6 +40,8 @@ pub struct ChildPages {
     handle: Handle,
     request: PageRequest,
     listed: Option<ListedChildren>,
+    /// The czxid and the name of the last child that the caller needs.
+    last: Option<(Zxid, String)>,
     is_done: bool,
 }
 
@@ -97,6 +99,19 @@ impl ChildPages {
     #[doc(hidden)]
     pub fn keep_parents(mut self) -> Self {
         self.request.includes_parents = true;
+        self
+    }
+
+    /// Begins after the child `after`, and ends with the page that reaches the child `last`. Each
+    /// is a czxid and a name, and need not exist. Apache's server returns all children.
+    #[doc(hidden)]
+    pub fn range(mut self, after: Option<(Zxid, &str)>, last: Option<(Zxid, &str)>) -> Self {
+        self.request.after = after.map(|(czxid, name)| PageCursor {
+            czxid,
+            name: name.to_owned(),
+            resume_at: name.to_owned(),
+        });
+        self.last = last.map(|(czxid, name)| (czxid, name.to_owned()));
         self
     }
 
@@ -167,7 +182,11 @@ impl ChildPages {
     async fn receive_page(&mut self, reply: Pending<Response>) -> Result<ChildPage> {
         match reply.await_reply().await? {
             (Response::Page(page), zxid) => {
-                self.is_done = page.next.is_none();
+                self.is_done = match (&page.next, &self.last) {
+                    (None, _) => true,
+                    (Some(next), Some((czxid, name))) => (next.czxid, &next.name) >= (*czxid, name),
+                    (Some(_), None) => false,
+                };
                 self.request.after = page.next;
                 Ok(ChildPage {
                     children: page.children.into_iter().map(Child::from_entry).collect(),
@@ -266,6 +285,7 @@ impl Handle {
             handle: self.clone(),
             request,
             listed: None,
+            last: None,
             is_done: false,
         }
     }
