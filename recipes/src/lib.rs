@@ -45,7 +45,7 @@
 //! | `zk_recipes_held_seconds` | histogram | time for which a client held a lock |
 //! | `zk_recipes_losses_total` | counter | locks, leaderships and other terms that were lost |
 //!
-//! This crate uses only the public API of the client. The client handles sessions, lost replies and
+//! The client handles sessions, lost replies and
 //! deletions. The recipes poll only for changes of ACLs, which fire no watch. Every wait ends when
 //! the client or its session ends.
 

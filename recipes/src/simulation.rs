@@ -37,14 +37,18 @@ pub(crate) fn count_znode_visit() {
 
 /// The generator for every random choice that affects a request.
 pub(crate) fn rng() -> StdRng {
-    let seed = NEXT_SEED.replace(NEXT_SEED.get().map(|seed| seed.wrapping_add(1)));
-    seed.map_or_else(|| StdRng::from_rng(&mut rand::rng()), StdRng::seed_from_u64)
+    let Some(seed) = NEXT_SEED.get() else {
+        return StdRng::from_rng(&mut rand::rng());
+    };
+    NEXT_SEED.set(Some(seed.wrapping_add(1)));
+    StdRng::seed_from_u64(seed)
 }
 
 /// The time after which a recipe reads again without an event. Servers drop the events of a znode
 /// that has become unreadable. In the simulator, polls would hide lost events.
 pub(crate) fn acl_poll_interval() -> Duration {
-    Duration::from_secs(TIME_OF_DAY.get().map_or(30, |_| 30_000))
+    let is_simulated = TIME_OF_DAY.get().is_some();
+    Duration::from_secs(if is_simulated { 30_000 } else { 30 })
 }
 
 fn with_value<V, T>(

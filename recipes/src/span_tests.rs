@@ -25,7 +25,8 @@ async fn a_wait_and_a_term_are_spans() {
     guard.lost().await;
 
     // No code joins the task that ends the span, so wait for its output.
-    let (path, token) = (guard.path(), guard.token());
+    let path = guard.path();
+    let token = guard.token();
     let term = format!("term{{zk.path={path:?} zk.token={token}}}");
     while !read_log().contains(&format!("{term}: zk_recipes: close")) {
         tokio::task::yield_now().await;
@@ -49,10 +50,8 @@ async fn wait_past_the_sequence_limit(server: &TestServer) {
     for holder in &holders {
         zk.ensure(holder).await.unwrap();
     }
-    let (mutex, watches) = (
-        Mutex::new(&zk, "/lock"),
-        proxy.wait_for_request(OpCode::GET_DATA),
-    );
+    let mutex = Mutex::new(&zk, "/lock");
+    let watches = proxy.wait_for_request(OpCode::GET_DATA);
     tokio::spawn(async move { mutex.lock().await });
     watches.await;
     let watches = proxy.wait_for_request(OpCode::GET_DATA);

@@ -24,7 +24,7 @@ use std::time::Duration;
 use zk_client::{ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
 
 use crate::core::arguments::{check_path, invalid_argument};
-use crate::core::attempts::{RetryExt, in_session, wait_for_event, with_timeout};
+use crate::core::attempts::{Attempt, RetryExt, in_session, repeat, wait_for_event, with_timeout};
 use crate::core::guard::guard;
 use crate::core::held_nodes::delete_owned_node;
 use crate::core::lock_options::LockOptions;
@@ -34,6 +34,7 @@ use crate::error::{Error, Result};
 use crate::layout::child_path;
 use crate::resource::Resource;
 
+/// The child that exists while a round is in progress.
 const READY_NODE: &str = "ready";
 
 /// The lock is beside the directory, because other libraries count each child as a member.
@@ -42,7 +43,7 @@ const LOCK_SUFFIX: &str = ".zk-ready-lock";
 /// A barrier for clients that begin and end some work together. It is compatible with Curator's
 /// `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`.
 ///
-/// If a member stops before all have entered, the next client that enters takes its place. If a
+/// If a member stops before all have entered, the next client that enters replaces it. If a
 /// member stops later, the others wait for it only until its session expires. A client that arrives
 /// while the others are behind the barrier waits for the next round.
 ///
@@ -99,14 +100,21 @@ impl DoubleBarrier {
         if self.members == 0 {
             return Err(invalid_argument("members", 0, "at least one member"));
         }
+
         in_session(&self.lock_queue.zk, |zk| async move {
             loop {
                 wait_for_previous_round(&self.lock_queue).await?;
                 let create = self.lock_queue.prepare_create(&zk, "member");
                 let node = create.protected().owned().await?;
-                let begin = self.wait_for_all_members(&zk, node.stat().czxid);
+                let arrived = node.stat().czxid;
                 let own = self.lock_queue.hold(node);
-                if own.term().run(begin).await.unwrap_or(Ok(false))? {
+
+                let begin = repeat(&zk, || self.wait_for_all_members(&zk, arrived));
+                let has_entered = match own.term().run(begin).await {
+                    Ok(has_entered) => has_entered?,
+                    Err(_lost) => false,
+                };
+                if has_entered {
                     return Ok(BarrierGuard(own, self.lock_queue.clone()));
                 }
                 own.release().await?;
@@ -128,34 +136,35 @@ impl DoubleBarrier {
     }
 
     /// Waits until the round begins. Returns `false` if the member must enter again.
-    async fn wait_for_all_members(&self, zk: &Handle, arrived: Zxid) -> Result<bool> {
+    async fn wait_for_all_members(&self, zk: &Handle, arrived: Zxid) -> Result<Attempt<bool>> {
         let directory = &self.lock_queue.directory;
-        let (ready, mut retry) = (child_path(directory, READY_NODE), zk.retry());
+        let ready = child_path(directory, READY_NODE);
         loop {
             let (stat, created) = zk.exists(&*ready).watched().await?;
             if let Some(stat) = stat {
-                return Ok(arrived < stat.czxid);
+                return Ok(Attempt::Done(arrived < stat.czxid));
             }
-            if list_members(zk, directory).await?.len() >= self.members {
-                match zk.create(&*ready, "").await {
-                    Err(error) if error.kind() == ErrorKind::NoNode => return Ok(false),
-                    Err(error) if error.kind() != ErrorKind::NodeExists => {
-                        retry.pause(error).await?;
-                        continue;
-                    }
-                    _ => return Ok(true),
-                }
+
+            let members = list_members(zk, directory).await?;
+            if members.len() >= self.members {
+                return match zk.create(&*ready, "").await {
+                    Ok(_) => Ok(Attempt::Done(true)),
+                    Err(error) if error.kind() == ErrorKind::NodeExists => Ok(Attempt::Done(true)),
+                    Err(error) if error.kind() == ErrorKind::NoNode => Ok(Attempt::Done(false)),
+                    Err(error) => Err(error.into()),
+                };
             }
+
             // Another read could miss "ready", because kazoo deletes it when it begins to leave.
             if let Some(Ok(WatchEvent::Created { .. })) = wait_for_event(created).await {
-                return Ok(true);
+                return Ok(Attempt::Done(true));
             }
         }
     }
 }
 
 guard! {
-    /// The place of a member behind a [`DoubleBarrier`]. Releasing it means leaving without waiting
+    /// The membership in a round of a [`DoubleBarrier`]. Releasing it means leaving without waiting
     /// for the others.
     ///
     /// ```
@@ -181,19 +190,22 @@ impl BarrierGuard {
     pub async fn leave(self) -> Result<()> {
         let Self(own, mut lock_queue) = self;
         lock_queue.zk = Handle::clone(own.session());
-        let (zk, directory) = (lock_queue.zk.until_answered(), &lock_queue.directory);
+        let zk = lock_queue.zk.until_answered();
+        let directory = &lock_queue.directory;
         let ready = child_path(directory, READY_NODE);
         let (stat, now) = zk.exists(&*ready).with_zxid().await?;
         // kazoo may have deleted "ready" already.
         let began = stat.map_or(now, |stat| stat.czxid);
+
         let mut others = list_members(&zk, directory).await?;
         let name = own.first_node().created().name();
-        let Some(place) = others.iter().position(|other| other == name) else {
+        let Some(position) = others.iter().position(|other| other == name) else {
             // This member was lost, so its round may be over.
             return wait_for_previous_round(&lock_queue).await;
         };
-        others.remove(place);
-        if place == 0 {
+        others.remove(position);
+
+        if position == 0 {
             wait_until_members_left(&lock_queue, others, began).await?;
             end_round(own.into_first_node(), &ready, began).await?;
         } else {
@@ -209,23 +221,29 @@ impl BarrierGuard {
 /// lost.
 async fn end_round(lock: OwnedNode, ready: &str, began: Zxid) -> Result<()> {
     let zk = lock.session().until_answered();
-    let mut retry = zk.retry();
-    while has_ready_node(&zk, ready, began).await? {
-        match zk.txn().release(&lock).delete(ready).await {
-            Err(error) if error.kind() != ErrorKind::NoNode => retry.pause(error).await?,
-            _ => break,
+    repeat(&zk, || async {
+        if !has_ready_node(&zk, ready, began).await? {
+            return Ok(Attempt::Done(()));
         }
-    }
+        match zk.txn().release(&lock).delete(ready).await {
+            Err(error) if error.kind() != ErrorKind::NoNode => Err(error.into()),
+            _ => Ok(Attempt::Done(())),
+        }
+    })
+    .await?;
     delete_owned_node(lock).await
 }
 
 /// Deletes "ready" of the round that `began`. All members of this round must be gone.
 async fn delete_ready_node(lock_queue: &LockQueue, began: Zxid) -> Result<()> {
     let ready = child_path(&lock_queue.directory, READY_NODE);
-    match delete_ready_node_with_lock(lock_queue, &ready, began).await {
+    let zk = lock_queue.zk.until_answered();
+    let attempt = || delete_ready_node_with_lock(&zk, &lock_queue.directory, &ready, began);
+    match repeat(&zk, attempt).await {
         Ok(true) => return Ok(()),
         Ok(false) => {}
-        Err(Error::Client(error)) if error.kind() == ErrorKind::NoAuth => {}
+        Err(Error::Client(error))
+            if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::QuotaExceeded) => {}
         Err(error) => return Err(error),
     }
     delete_unless_newer(&lock_queue.zk, &ready, began).await
@@ -233,20 +251,18 @@ async fn delete_ready_node(lock_queue: &LockQueue, began: Zxid) -> Result<()> {
 
 /// Like [`delete_ready_node`], but returns `false` if the lock is unusable.
 async fn delete_ready_node_with_lock(
-    lock_queue: &LockQueue,
+    zk: &Handle,
+    directory: &str,
     ready: &str,
     began: Zxid,
-) -> Result<bool> {
+) -> Result<Attempt<bool>> {
     // Nothing is beside the root, so the lock would count as a member.
-    if lock_queue.directory == "/" {
-        return Ok(false);
+    if directory == "/" {
+        return Ok(Attempt::Done(false));
     }
-    let (zk, path) = (
-        lock_queue.zk.until_answered(),
-        format!("{}{LOCK_SUFFIX}", lock_queue.directory),
-    );
-    let mut retry = zk.retry();
-    while has_ready_node(&zk, ready, began).await? {
+
+    let path = format!("{directory}{LOCK_SUFFIX}");
+    while has_ready_node(zk, ready, began).await? {
         match zk.create(&*path, "").ephemeral().owned().await {
             Ok(lock) => end_round(lock, ready, began).await?,
             Err(error) if error.kind() == ErrorKind::NodeExists => {
@@ -254,18 +270,18 @@ async fn delete_ready_node_with_lock(
                 // owner may not delete it.
                 let stat = zk.exists(&*path).await?;
                 if stat.is_some_and(|stat| stat.ephemeral_owner == 0 || stat.czxid < began) {
-                    return Ok(false);
+                    return Ok(Attempt::Done(false));
                 }
                 tokio::select! {
                     biased;
-                    removed = wait_for_removal(&zk, &path) => removed?,
-                    removed = wait_for_removal(&zk, ready) => removed?,
+                    removed = wait_for_removal(zk, &path) => removed?,
+                    removed = wait_for_removal(zk, ready) => removed?,
                 }
             }
-            Err(error) => retry.pause(error).await?,
+            Err(error) => return Err(error.into()),
         }
     }
-    Ok(true)
+    Ok(Attempt::Done(true))
 }
 
 /// Whether "ready" of the round that `began` still exists.
@@ -281,18 +297,17 @@ async fn wait_until_members_left(
     mut names: Vec<String>,
     began: Zxid,
 ) -> Result<()> {
-    let (zk, directory) = (lock_queue.zk.until_answered(), &lock_queue.directory);
+    let zk = lock_queue.zk.until_answered();
+    let directory = &lock_queue.directory;
     while let Some(name) = names.last() {
-        match zk
-            .get(child_path(directory, name))
-            .watched()
-            .optional()
-            .await?
-        {
+        let read = zk.get(child_path(directory, name)).watched();
+        match read.optional().await? {
             Some((node, changed)) if node.stat.czxid <= began => {
                 wait_for_event(changed).await;
             }
-            _ => drop(names.pop()),
+            _ => {
+                names.pop();
+            }
         }
         let present = list_members(&zk, directory).await?;
         names.retain(|name| present.binary_search(name).is_ok());
@@ -302,7 +317,8 @@ async fn wait_until_members_left(
 
 /// Waits until no round is in progress. Ends a round whose members have all failed.
 async fn wait_for_previous_round(lock_queue: &LockQueue) -> Result<()> {
-    let (zk, directory) = (lock_queue.zk.until_answered(), &lock_queue.directory);
+    let zk = lock_queue.zk.until_answered();
+    let directory = &lock_queue.directory;
     let ready = child_path(directory, READY_NODE);
     while let Some(stat) = zk.exists(&*ready).await? {
         let names = list_members(&zk, directory).await?;

@@ -1,4 +1,8 @@
 //! A barrier that makes all clients wait until it is removed.
+//!
+//! The barrier is a persistent znode, so it outlives the client that has set it. A waiting client
+//! watches that znode. It first sends a sync, because a server that is behind the leader may not
+//! have the znode yet. For the same reason, no client passes on a read-only server.
 
 use std::time::Duration;
 
@@ -66,6 +70,8 @@ impl Barrier {
         if removed.as_ref().err().and_then(Error::kind) != Some(&ErrorKind::NotEmpty) {
             return removed;
         }
+
+        // The child may be the one that `set` has added.
         let txn = self.zk.txn().delete(child_path(&self.path, KEEP_NODE));
         match txn.delete(&self.path).commit_once().await {
             Err(error) if error.kind() == ErrorKind::NoNode => removed,

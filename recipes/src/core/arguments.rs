@@ -26,7 +26,10 @@ pub(crate) fn invalid_argument(
 
 /// Checks the path of a recipe.
 pub(crate) fn check_path(path: &str) -> Result<()> {
-    Path::parse(path).map(drop).map_err(|_| invalid_path(path))
+    match Path::parse(path) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(invalid_path(path)),
+    }
 }
 
 pub(crate) fn invalid_path(path: &str) -> Error {
@@ -66,6 +69,8 @@ pub(crate) fn check_duration(name: &'static str, value: Duration) -> Result<()> 
 
 /// Checks a fraction of a whole.
 pub(crate) fn check_share(name: &'static str, value: f64) -> Result<()> {
-    let is_valid = (0.0..=1.0).contains(&value).then_some(());
-    is_valid.ok_or_else(|| invalid_argument(name, value, "a number from 0 to 1"))
+    if !(0.0..=1.0).contains(&value) {
+        return Err(invalid_argument(name, value, "a number from 0 to 1"));
+    }
+    Ok(())
 }

@@ -1,7 +1,13 @@
 //! When recipes try again, and when they stop.
 //!
-//! The client repeats single requests. This module repeats whole steps, in the next session or
-//! after a failure of a background task. A recipe itself loops only for its algorithm.
+//! The client repeats single requests. This module repeats work of several requests, so that all
+//! recipes treat a failure in the same way. A recipe itself loops only for its algorithm.
+//!
+//! | After | The work runs again through |
+//! |---|---|
+//! | a lost reply, or a conflict with another client | [`repeat`] |
+//! | the end of the session | [`in_session`] |
+//! | any failure of a background task | [`TaskBackoff`] |
 
 use std::time::Duration;
 
@@ -19,7 +25,7 @@ pub(crate) trait RetryExt {
     /// For a call that only reads or writes. The handle's time limit applies to each request.
     fn retrying(&self) -> Handle;
 
-    /// For waits, for background tasks, and for the steps that must follow a write.
+    /// For waits, for background tasks, and for the requests that must follow a write.
     fn until_answered(&self) -> Handle;
 }
 
@@ -119,7 +125,10 @@ pub(crate) async fn until_session_ends(
     tokio::select! {
         biased;
         _ = session.ended() => Ok(()),
-        result = work => session.end().map_or(result, |_| Ok(())),
+        result = work => match session.end() {
+            Some(_) => Ok(()),
+            None => result,
+        },
     }
 }
 
@@ -140,8 +149,10 @@ pub(crate) async fn wait_for_event<F: Future>(watch: F) -> Option<F::Output> {
 #[derive(Debug)]
 pub(crate) struct TaskBackoff {
     zk: Handle,
+    /// The path that the warnings name.
     path: String,
     retry: Retry,
+    /// The end of the last pause.
     resumed_at: Instant,
 }
 

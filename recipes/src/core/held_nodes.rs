@@ -1,4 +1,8 @@
 //! The znodes by which a client holds a lock or something similar. One task watches each znode.
+//!
+//! The task ends the term when the session ends, when the loss policy says so, or when another
+//! client deletes the znode. A release ends the term before it deletes the znode. So the holder's
+//! work stops before another client can get the lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,21 +40,26 @@ pub(crate) struct HeldNodes {
 struct HeldNode {
     term_guard: EndTermOnDrop,
     _loss_watcher: AbortOnDropHandle<()>,
+    /// Keeps the validity of the session renewed.
     _lease: Lease,
     node: OwnedNode,
 }
 
 /// Ends a part of a term for this reason when this value is dropped.
 #[derive(Debug)]
-struct EndTermOnDrop(Arc<NodeTerm>, LossReason);
+struct EndTermOnDrop {
+    node_term: Arc<NodeTerm>,
+    reason: LossReason,
+}
 
 impl Drop for EndTermOnDrop {
     fn drop(&mut self) {
-        self.0.end(self.1.clone());
+        self.node_term.end(self.reason.clone());
     }
 }
 
 impl HeldNodes {
+    /// Begins the term of a znode. Its czxid is the fencing token.
     pub(crate) fn new(
         resource: Resource,
         node: OwnedNode,
@@ -61,6 +70,7 @@ impl HeldNodes {
         Self::with_token(resource, node, lease, policy, token)
     }
 
+    /// Like [`new`](Self::new), for a znode that continues an earlier term with its token.
     pub(crate) fn with_token(
         resource: Resource,
         node: OwnedNode,
@@ -77,15 +87,24 @@ impl HeldNodes {
             session.clone(),
         );
         let node_term = Arc::new(node_term);
+
         let span = debug_span!(
             target: "zk_recipes", "term", zk.path = node.path(), zk.token = %token,
         );
-        let watched = EndTermOnDrop(Arc::clone(&node_term), LossReason::Stopped);
+        // A runtime that shuts down drops the task, and this value with it.
+        let watched = EndTermOnDrop {
+            node_term: Arc::clone(&node_term),
+            reason: LossReason::Stopped,
+        };
         let loss_watcher = tokio::spawn(end_term_on_loss(watched, session).instrument(span));
+
         Self {
             term: Term::new(Arc::clone(&node_term)),
             nodes: vec![HeldNode {
-                term_guard: EndTermOnDrop(node_term, LossReason::Released),
+                term_guard: EndTermOnDrop {
+                    node_term,
+                    reason: LossReason::Released,
+                },
                 _loss_watcher: AbortOnDropHandle::new(loss_watcher),
                 _lease: lease,
                 node,
@@ -114,7 +133,9 @@ impl HeldNodes {
 
     /// Adds the deletion of all znodes to a transaction.
     pub(crate) fn add_release_to_txn(&self, txn: Txn) -> Txn {
-        (self.nodes.iter()).fold(txn, |txn, held| txn.release(&held.node))
+        self.nodes
+            .iter()
+            .fold(txn, |txn, held| txn.release(&held.node))
     }
 
     /// Starts to measure how long the client holds the znodes.
@@ -148,7 +169,7 @@ impl HeldNodes {
         self.first_node().session()
     }
 
-    /// Parses the name of the first znode. The name contains the place in the queue.
+    /// Parses the name of the first znode. The name contains the position in the queue.
     pub(crate) fn contender(&self) -> Option<Contender<'_>> {
         Contender::parse(self.first_node().created().name())
     }
@@ -158,9 +179,11 @@ impl HeldNodes {
     pub(crate) fn into_reusable_nodes(self) -> impl Iterator<Item = OwnedNode> {
         use LossReason::{LeaseExpired, Recalled, Suspended};
         let reason = self.term.loss().map(|lost| lost.reason);
-        let is_left = matches!(reason, Some(Suspended | LeaseExpired | Recalled));
-        let nodes = self.nodes.into_iter().map(|held| held.node);
-        nodes.filter(move |_| is_left)
+        let nodes = match reason {
+            Some(Suspended | LeaseExpired | Recalled) => self.nodes,
+            _ => Vec::new(),
+        };
+        nodes.into_iter().map(|held| held.node)
     }
 
     /// Deletes the znodes and waits until they are gone.
@@ -190,8 +213,9 @@ pub(crate) async fn delete_owned_node(node: OwnedNode) -> Result<()> {
     }
 }
 
+/// The task that watches one znode.
 async fn end_term_on_loss(watched: EndTermOnDrop, session: SessionRef) {
-    let node_term = &watched.0;
+    let node_term = &watched.node_term;
     let reason = tokio::select! {
         biased;
         end = session.ended() => LossReason::SessionEnded(end),
@@ -214,6 +238,7 @@ async fn wait_for_loss_by_policy(session: &SessionRef, policy: LossPolicy) -> Lo
     }
 }
 
+/// Waits until the validity of the session has passed without a renewal.
 async fn wait_for_lease_expiry(session: &SessionRef) -> LossReason {
     loop {
         let deadline = session.valid_until();

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! A write cannot check which znode has a path. So the late write of a replaced owner can hit its
-//! successor's znode. The writer may be dead by then, so each owner restores its own data.
+//! successor's znode. The writer may be dead by then, so each owner rewrites its own data.
 
 use bytes::Bytes;
 use futures::TryFutureExt;
@@ -50,10 +50,20 @@ pub(crate) struct NodeSpec {
     pub(crate) on_conflict: ConflictPolicy,
 }
 
+/// One version of the data that the owner wants in the znode.
+#[derive(Debug, Clone, Default)]
+struct DataRevision {
+    /// Counts the owner's changes.
+    number: u64,
+    data: Bytes,
+}
+
+/// The state that the task publishes to the owner.
 #[derive(Debug, Default)]
 struct KeepAliveStatus {
     /// The Stat of the znode at its creation, and its session.
     created: Option<(Stat, SessionRef)>,
+    /// The number of the revision that the znode has.
     written_revision: u64,
     /// The revision that the last attempt has tried to write, and why a server has rejected it.
     rejection: Option<(u64, Error)>,
@@ -64,14 +74,17 @@ struct KeepAliveStatus {
 impl KeepAliveStatus {
     /// Returns the result of writing `revision`, or `None` while it is open.
     fn result_of(&self, revision: u64) -> Option<Result<Stat>> {
-        match (&self.fatal_error, &self.created, &self.rejection) {
-            (Some(error), ..) => Some(Err(error.clone())),
-            (_, Some((stat, session)), _)
-                if self.written_revision >= revision && session.end().is_none() =>
-            {
-                Some(Ok(*stat))
-            }
-            (.., Some((rejected, error))) if *rejected >= revision => Some(Err(error.clone())),
+        if let Some(error) = &self.fatal_error {
+            return Some(Err(error.clone()));
+        }
+        if let Some((stat, session)) = &self.created
+            && self.written_revision >= revision
+            && session.end().is_none()
+        {
+            return Some(Ok(*stat));
+        }
+        match &self.rejection {
+            Some((rejected, error)) if *rejected >= revision => Some(Err(error.clone())),
             _ => None,
         }
     }
@@ -81,8 +94,8 @@ impl KeepAliveStatus {
 #[derive(Debug)]
 pub(crate) struct KeepAliveNode {
     path: String,
-    /// The data that the znode should have, after its revision, which counts the changes.
-    desired_data: watch::Sender<(u64, Bytes)>,
+    /// The data that the znode should have.
+    desired_data: watch::Sender<DataRevision>,
     status: watch::Receiver<KeepAliveStatus>,
     stop: CancellationToken,
     task: AbortOnDropHandle<Result<Option<(OwnedNode, Zxid)>>>,
@@ -91,21 +104,24 @@ pub(crate) struct KeepAliveNode {
 impl KeepAliveNode {
     /// If the caller's `check` of its arguments has failed, every wait returns that error.
     pub(crate) fn start(spec: NodeSpec, data: Bytes, check: Result<()>) -> Self {
-        let (path, stop) = (spec.path.clone(), CancellationToken::new());
+        let path = spec.path.clone();
+        let stop = CancellationToken::new();
         let (sender, status) = watch::channel(KeepAliveStatus::default());
-        let (desired_data, receiver) = watch::channel((0, data));
+        let (desired_data, receiver) = watch::channel(DataRevision { number: 0, data });
         let mut task = KeepAliveTask {
             spec,
             desired_data: receiver,
-            attempted: (0, Bytes::new()),
+            attempted: DataRevision::default(),
             accepted: None,
             status: sender,
             stop: stop.clone(),
             node: None,
             first_czxid: None,
+            /// The zxid of this task's last write. Any other mzxid shows a write of another client.
             written_zxid: Zxid::ZERO,
             own_sessions: Vec::new(),
         };
+
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let Err(error) = task.run(check).await else {
                 return Ok(task.node.zip(task.first_czxid));
@@ -115,6 +131,7 @@ impl KeepAliveNode {
                 .send_modify(|status| status.fatal_error = Some(error.clone()));
             Err(error)
         }));
+
         Self {
             path,
             desired_data,
@@ -139,20 +156,30 @@ impl KeepAliveNode {
 
     /// Replaces the data and waits until a server has written or rejected it.
     pub(crate) async fn set_data(&self, data: Bytes) -> Result<()> {
-        let mut old = (0, Bytes::new());
-        self.desired_data
-            .send_modify(|desired| old = std::mem::replace(desired, (desired.0 + 1, data)));
-        let written = self.wait_for_revision(old.0 + 1).await.map(drop);
-        if let Some(ErrorKind::RequestTooLong { .. }) = written.as_ref().err().and_then(Error::kind)
-        {
-            // No attempt can succeed, so the old data returns.
-            self.desired_data.send_modify(|desired| {
-                if desired.0 == old.0 + 1 {
-                    *desired = (old.0 + 2, old.1);
-                }
-            });
+        let mut number = 0;
+        let mut old_data = Bytes::new();
+        self.desired_data.send_modify(|desired| {
+            desired.number += 1;
+            number = desired.number;
+            old_data = std::mem::replace(&mut desired.data, data);
+        });
+
+        let Err(error) = self.wait_for_revision(number).await else {
+            return Ok(());
+        };
+        if !matches!(error.kind(), Some(ErrorKind::RequestTooLong { .. })) {
+            // The task may still write the data in a later attempt.
+            return Err(Error::after_write(error));
         }
-        written
+
+        // No attempt can succeed, so the old data returns.
+        self.desired_data.send_modify(|desired| {
+            if desired.number == number {
+                desired.number += 1;
+                desired.data = old_data;
+            }
+        });
+        Err(error)
     }
 
     /// Ends the task. Returns the znode, if it exists, and the czxid of the task's first znode.
@@ -178,6 +205,7 @@ impl KeepAliveNode {
         never_written.err().unwrap_or(Error::Stopped)
     }
 
+    /// Waits until a server has written or rejected this revision or a later one.
     async fn wait_for_revision(&self, revision: u64) -> Result<Stat> {
         let mut status = self.status.clone();
         while status.has_changed().is_ok() {
@@ -186,24 +214,25 @@ impl KeepAliveNode {
             }
             let _closed = status.changed().await;
         }
-        Err(status
-            .borrow()
-            .fatal_error
-            .clone()
-            .unwrap_or(Error::Stopped))
+
+        let fatal_error = status.borrow().fatal_error.clone();
+        Err(fatal_error.unwrap_or(Error::Stopped))
     }
 }
 
+/// The task that creates the znode and writes its data.
 struct KeepAliveTask {
     spec: NodeSpec,
-    desired_data: watch::Receiver<(u64, Bytes)>,
-    /// The revision and the data of the last write, and of the last successful write.
-    attempted: (u64, Bytes),
-    accepted: Option<(u64, Bytes)>,
+    desired_data: watch::Receiver<DataRevision>,
+    /// The revision of the last write.
+    attempted: DataRevision,
+    /// The revision of the last successful write.
+    accepted: Option<DataRevision>,
     status: watch::Sender<KeepAliveStatus>,
     /// Ends each wait, but no write: the owner must learn whether there is a znode to delete.
     stop: CancellationToken,
     node: Option<OwnedNode>,
+    /// The czxid of the first znode that this task has created.
     first_czxid: Option<Zxid>,
     written_zxid: Zxid,
     /// The sessions in which this task may have left a znode.
@@ -211,25 +240,34 @@ struct KeepAliveTask {
 }
 
 impl KeepAliveTask {
+    /// Keeps the znode until the owner stops the task. Fails if no later attempt can succeed.
     async fn run(&mut self, check: Result<()>) -> Result<()> {
-        check.and(check_deletable_path(&self.spec.path))?;
-        let (zk, stop) = (self.spec.zk.until_answered(), self.stop.clone());
+        check?;
+        check_deletable_path(&self.spec.path)?;
+
+        let zk = self.spec.zk.until_answered();
+        let stop = self.stop.clone();
         let mut backoff = TaskBackoff::new(&zk, &self.spec.path);
         while let Some(session) = stop.run_until_cancelled(zk.live_session()).await {
             let session = session?;
-            self.node
-                .take_if(|node| node.session().id() != session.id());
+            if let Some(node) = &self.node
+                && node.session().id() != session.id()
+            {
+                self.node = None;
+            }
+
             let result = match self.node.as_ref().map(|node| node.stat().czxid) {
                 Some(czxid) => self.write_data_updates(&session, czxid).await,
                 None => self.create(&session).await,
             };
-            let (Err(error), None) = (result, session.end()) else {
-                continue;
+            let error = match result {
+                Ok(()) => continue,
+                Err(_) if session.end().is_some() => continue,
+                Err(error @ Error::Replaced { .. }) => return Err(error),
+                Err(error) => error,
             };
-            if matches!(error, Error::Replaced { .. }) {
-                return Err(error);
-            }
-            let revision = self.attempted.0;
+
+            let revision = self.attempted.number;
             self.status
                 .send_modify(|status| status.rejection = Some((revision, error.clone())));
             tokio::select! {
@@ -244,7 +282,8 @@ impl KeepAliveTask {
 
     /// Makes one attempt to create the znode.
     async fn create(&mut self, session: &SessionRef) -> Result<()> {
-        let create = session.create(self.spec.path.clone(), self.begin_write());
+        let data = self.begin_write();
+        let create = session.create(&self.spec.path, data);
         let node = match create.ephemeral().parents(self.spec.parents).owned().await {
             Ok(node) => node,
             Err(error) if error.kind() == ErrorKind::NodeExists => {
@@ -259,6 +298,7 @@ impl KeepAliveTask {
                 return Err(error.into());
             }
         };
+
         self.own_sessions = vec![session.id()];
         self.first_czxid.get_or_insert(node.stat().czxid);
         self.written_zxid = node.stat().czxid;
@@ -274,9 +314,15 @@ impl KeepAliveTask {
         let (Some(stat), watch) = session.exists(&path).watched().await? else {
             return Ok(());
         };
-        let (owner, is_first) = (SessionId(stat.ephemeral_owner), self.first_czxid.is_none());
+
+        let owner = SessionId(stat.ephemeral_owner);
+        let is_first = self.first_czxid.is_none();
+        let is_own = self.own_sessions.contains(&owner) || (is_first && owner == session.id());
+        if is_own {
+            return delete_unless_newer(session, &path, stat.czxid).await;
+        }
+
         match self.spec.on_conflict {
-            _ if self.own_sessions.contains(&owner) || is_first && owner == session.id() => {}
             ConflictPolicy::Wait => {
                 info!(path, %owner, "waiting until the znode of another client is gone");
                 self.publish_status();
@@ -297,31 +343,43 @@ impl KeepAliveTask {
         let mut desired_data = self.desired_data.clone();
         loop {
             let written = self.status.borrow().written_revision;
-            let changed = desired_data.wait_for(|desired| desired.0 > written);
+            let changed = desired_data.wait_for(|desired| desired.number > written);
             tokio::select! {
                 biased;
-                exists = self.wait_for_foreign_write(session, czxid) => if !exists? { break },
+                exists = self.wait_for_foreign_write(session, czxid) => {
+                    if !exists? {
+                        break;
+                    }
+                }
                 () = self.stop.cancelled() => return Ok(()),
                 Ok(()) = changed.map_ok(drop) => {}
             }
-            match session.set(&path, self.begin_write()).await {
+
+            let data = self.begin_write();
+            match session.set(&path, data).await {
                 Ok(stat) if stat.czxid == czxid => {
                     self.written_zxid = stat.mzxid;
                     self.accepted = Some(self.attempted.clone());
                     self.publish_status();
                 }
                 Ok(stat) => {
-                    // Curator does not restore its data, but creates a deleted znode again.
+                    // Curator does not rewrite its data, but creates a deleted znode again.
                     if stat.ephemeral_owner != 0 {
                         delete_unless_newer(session, &path, stat.czxid).await?;
                     }
                     return Err(Error::Replaced { path: path.clone() });
                 }
                 Err(error) if error.kind() == ErrorKind::NoNode => break,
-                Err(_) if session.exists(&path).await == Ok(None) => break,
-                Err(error) => return Err(error.into()),
+                Err(error) => {
+                    let found = session.exists(&path).await;
+                    if found == Ok(None) {
+                        break;
+                    }
+                    return Err(error.into());
+                }
             }
         }
+
         self.node = None;
         self.own_sessions.clear();
         self.publish_status();
@@ -334,11 +392,11 @@ impl KeepAliveTask {
             && stat.czxid == czxid
         {
             if stat.mzxid != self.written_zxid {
-                // The pause limits the load if another program restores its data too.
+                // The pause limits the load if another program rewrites its data too.
                 session.retry().back_off().await;
                 let node = session.get(&self.spec.path).optional().await?;
                 match node.filter(|node| node.stat.czxid == czxid) {
-                    Some(node) if is_same_registration(&node.data, &self.attempted.1) => {}
+                    Some(node) if is_same_registration(&node.data, &self.attempted.data) => {}
                     node => return Ok(node.is_some()),
                 }
             }
@@ -347,24 +405,26 @@ impl KeepAliveTask {
         Ok(false)
     }
 
+    /// Chooses the revision for the next write, and returns its data.
     fn begin_write(&mut self) -> Bytes {
         let desired = self.desired_data.borrow_and_update().clone();
-        let is_rejected =
-            matches!(self.status.borrow().rejection, Some((at, _)) if at == desired.0);
-        // Data that the servers reject must not keep the znode from returning.
-        let fallback = self
-            .accepted
-            .clone()
-            .filter(|_| is_rejected && self.node.is_none());
-        self.attempted = fallback.unwrap_or(desired);
-        self.attempted.1.clone()
+        let is_rejected = match self.status.borrow().rejection {
+            Some((rejected, _)) => rejected == desired.number,
+            None => false,
+        };
+        self.attempted = match &self.accepted {
+            // Data that the servers reject must not keep the znode from returning.
+            Some(accepted) if is_rejected && self.node.is_none() => accepted.clone(),
+            _ => desired,
+        };
+        self.attempted.data.clone()
     }
 
     fn publish_status(&self) {
         let node = self.node.as_ref();
         self.status.send_replace(KeepAliveStatus {
             created: node.map(|node| (*node.stat(), node.session().clone())),
-            written_revision: self.attempted.0,
+            written_revision: self.attempted.number,
             ..KeepAliveStatus::default()
         });
     }

@@ -40,8 +40,12 @@ impl Default for LockOptions {
 }
 
 impl LockOptions {
+    /// Returns a handle that creates znodes with the ACL of these options, if they have one.
     pub(crate) fn apply_acl(&self, zk: &Handle) -> Handle {
-        self.acl.clone().map_or(zk.clone(), |acl| zk.with_acl(acl))
+        match &self.acl {
+            Some(acl) => zk.with_acl(acl.clone()),
+            None => zk.clone(),
+        }
     }
 
     /// Sets the library with which the znodes are compatible. It determines their names. Default:

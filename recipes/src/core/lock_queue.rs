@@ -1,9 +1,9 @@
-//! Clients contend for a place in a directory.
+//! The queue in which clients contend for a lock, a leadership or another resource.
 //!
 //! ```text
 //!            ┌─────────────── own znode gone, session over ────────────────┐
 //!            ▼                                                             │
-//!   live session ─► create (ephemeral, sequential, protected), list ─► place?
+//!   live session ─► create (ephemeral, sequential, protected), list ─► position?
 //!                                                                ▲      │    │
 //!                                            watched znode gone ─┘◄─────┘    └─► first: won, with
 //!                                                                 behind         a valid lease
@@ -27,7 +27,9 @@ use zk_client::ops::{Create, CreateOwned, Pending};
 use zk_client::{Children, ErrorKind, Handle, Lease, Node, OwnedNode, Txn};
 
 use crate::core::arguments::check_path;
-use crate::core::attempts::{RetryExt, in_session, wait_for_event, while_connected};
+use crate::core::attempts::{
+    Attempt, RetryExt, in_session, repeat, wait_for_event, while_connected,
+};
 use crate::core::clock::now;
 use crate::core::held_nodes::{HeldNodes, delete_owned_node};
 use crate::core::lock_options::LockOptions;
@@ -103,12 +105,14 @@ impl LockQueue {
         HeldNodes::new(self.resource, node, lease, self.options.loss)
     }
 
-    /// Contends until this client holds the lock. If the client loses its place, it contends again.
+    /// Contends until this client holds the lock. If the client loses its position, it contends
+    /// again.
     pub(crate) async fn acquire(&self, kind: LockKind) -> Result<HeldNodes> {
         let acquiring = async {
             loop {
                 let waiter = self.enqueue(kind).await?;
-                if let Some(held_nodes) = waiter.acquire().await? {
+                let acquired = waiter.acquire().await?;
+                if let Some(held_nodes) = acquired {
                     return Ok(held_nodes);
                 }
             }
@@ -131,7 +135,8 @@ impl LockQueue {
                     WaiterPosition::NodeDeleted => {}
                     WaiterPosition::First => return Ok(Some(waiter.into_held_nodes())),
                     WaiterPosition::Behind(_) => {
-                        return delete_owned_node(waiter.node).await.map(|()| None);
+                        delete_owned_node(waiter.node).await?;
+                        return Ok(None);
                     }
                 }
             }
@@ -156,13 +161,19 @@ impl LockQueue {
         holders: usize,
     ) -> Result<Vec<Participant>> {
         let zk = self.zk.until_answered();
-        let paths = names.map(|name| child_path(&self.directory, name));
         // The client sends all reads at once. The replies arrive in the same order.
-        let reads = paths.map(|path| (zk.get(&*path).optional(), path));
+        let mut reads = Vec::new();
+        for name in names {
+            let path = child_path(&self.directory, name);
+            let read = zk.get(&*path).optional();
+            reads.push((path, read));
+        }
+
         let mut participants = Vec::new();
-        for (index, (read, path)) in reads.collect::<Vec<_>>().into_iter().enumerate() {
-            let node = read.await?;
-            participants.extend(node.map(|node| Participant::new(path, node, index < holders)));
+        for (index, (path, read)) in reads.into_iter().enumerate() {
+            if let Some(node) = read.await? {
+                participants.push(Participant::new(path, node, index < holders));
+            }
         }
         Ok(participants)
     }
@@ -187,12 +198,12 @@ impl LockQueue {
         Ok(())
     }
 
-    /// Takes a place in the queue.
+    /// Joins the queue at its end.
     pub(crate) async fn enqueue(&self, kind: LockKind) -> Result<LockWaiter<'_>> {
         self.enqueue_as(self.options.layout.label(kind)).await
     }
 
-    /// Takes a place with a name that ends with the marker of a kind.
+    /// Joins the queue with a name that ends with the label of a kind.
     pub(crate) async fn enqueue_as(&self, name: &str) -> Result<LockWaiter<'_>> {
         check_path(&self.directory)?;
         in_session(&self.zk, |session| async move {
@@ -216,36 +227,36 @@ impl LockQueue {
         create.parents(self.options.parents)
     }
 
-    /// Creates a second znode with another kind at the same place in the queue. Returns `None` if
-    /// the sequence numbers are close to their limit, because they no longer determine the place
-    /// there.
+    /// Creates a second znode with another kind at the same position in the queue. Returns `None`
+    /// if the sequence numbers are close to their limit, because they no longer determine the
+    /// position there.
     pub(crate) async fn create_at_same_position(
         &self,
         held: &HeldNodes,
         kind: LockKind,
     ) -> Result<Option<HeldNodes>> {
-        let Some(seq) = held
-            .contender()
-            .map(|held| held.seq())
-            .filter(|seq| SAFE_SEQUENCE_RANGE.contains(seq))
-        else {
-            return Ok(None);
+        let seq = match held.contender() {
+            Some(contender) if SAFE_SEQUENCE_RANGE.contains(&contender.seq()) => contender.seq(),
+            _ => return Ok(None),
         };
+
         let name = format!("{}{seq:010}", self.options.layout.label(kind));
         let session = held.session();
         let zk = session.until_answered();
         let create = self.prepare_create(&zk, &name).protected().owned();
         let node = create_if_held(&zk, held.term().fence(zk.txn()), create).await?;
         let node = node.ok_or_else(|| held.term().rejected_write_loss())?;
+
         // The znode is newer than those of the waiting clients, whose tokens must be higher.
-        let (loss, token) = (self.options.loss, held.term().token());
-        Ok(Some(HeldNodes::with_token(
+        let token = held.term().token();
+        let second = HeldNodes::with_token(
             self.resource,
             node,
             session.lease(),
-            loss,
+            self.options.loss,
             token,
-        )))
+        );
+        Ok(Some(second))
     }
 }
 
@@ -256,19 +267,19 @@ pub(crate) async fn create_if_held(
     fence: Txn,
     create: CreateOwned,
 ) -> Result<Option<OwnedNode>> {
-    let mut retry = zk.retry();
-    loop {
+    repeat(zk, || async {
         match fence.clone().own(create.clone()).await {
-            Ok(node) => return Ok(Some(node)),
+            Ok(node) => Ok(Attempt::Done(Some(node))),
             Err(error) => match (error.kind(), error.txn_index()) {
-                (ErrorKind::NoNode, Some(index)) if index < fence.len() => return Ok(None),
+                (ErrorKind::NoNode, Some(index)) if index < fence.len() => Ok(Attempt::Done(None)),
                 // Another client has deleted the new znode. The fence decides again.
-                (ErrorKind::NoNode, None) => {}
-                (ErrorKind::SessionEnded(_), _) => return Ok(None),
-                _ => retry.pause(error).await?,
+                (ErrorKind::NoNode, None) => Ok(Attempt::Conflict),
+                (ErrorKind::SessionEnded(_), _) => Ok(Attempt::Done(None)),
+                _ => Err(error.into()),
             },
         }
-    }
+    })
+    .await
 }
 
 /// The sequence numbers that cannot overflow while a client holds a znode.
@@ -307,7 +318,7 @@ pub(crate) async fn wait_for_children<F: Future<Output = Result<bool>>>(
     Ok(())
 }
 
-/// A place in the queue. Dropping this value gives up the place.
+/// A position in the queue. Dropping this value gives up the position.
 #[derive(Debug)]
 pub(crate) struct LockWaiter<'a> {
     lock_queue: &'a LockQueue,
@@ -317,10 +328,10 @@ pub(crate) struct LockWaiter<'a> {
     lease: Lease,
     /// The reply to a list that was sent ahead, such as the one directly behind the create.
     prefetched_children: Option<Either<Pending<Children>, Ready<zk_client::Result<Children>>>>,
-    has_warned: bool,
+    has_checked_order: bool,
 }
 
-/// The place of a contender among the others.
+/// The position of a contender among the others.
 pub(crate) enum WaiterPosition {
     First,
     /// The contender with this path comes before this one and excludes it.
@@ -336,17 +347,15 @@ impl<'a> LockWaiter<'a> {
             lease: node.session().lease(),
             node,
             prefetched_children: None,
-            has_warned: false,
+            has_checked_order: false,
         }
     }
 
-    /// Waits until this contender is first. Returns `None` if it loses its place, because another
-    /// client deleted the znode or the session has ended.
+    /// Waits until this contender is first. Returns `None` if it loses its position, because
+    /// another client deleted the znode or the session has ended.
     pub(crate) async fn acquire(self) -> Result<Option<HeldNodes>> {
-        Ok(self
-            .acquire_and_count_children(None)
-            .await?
-            .map(|(won, _)| won))
+        let acquired = self.acquire_and_count_children(None).await?;
+        Ok(acquired.map(|(held_nodes, _count)| held_nodes))
     }
 
     /// Like [`acquire`](Self::acquire). If the contender had to wait, this can also return the
@@ -376,7 +385,7 @@ impl<'a> LockWaiter<'a> {
     }
 
     /// Lists the contenders and the children of `counted` in one round trip. Keeps the contenders
-    /// for the next check of the place. Returns the number of children, or `None` if this number
+    /// for the next check of the position. Returns the number of children, or `None` if this number
     /// may be older than the list of contenders.
     async fn prefetch_and_count_children(&mut self, counted: &str) -> Option<usize> {
         let session = self.node.session();
@@ -395,14 +404,15 @@ impl<'a> LockWaiter<'a> {
         self.node
     }
 
+    /// Begins the term. The caller has confirmed that this contender is first.
     pub(crate) fn into_held_nodes(self) -> HeldNodes {
         let queue = self.lock_queue;
         HeldNodes::new(queue.resource, self.node, self.lease, queue.options.loss)
     }
 
-    /// Returns the place of this contender. The first place counts only while the session is valid.
-    /// If the process was paused for longer, another client may hold the lock by now. This then
-    /// waits until the session is confirmed or has ended, and checks the place again.
+    /// Returns the position of this contender. The first position counts only while the session is
+    /// valid. If the process was paused for longer, another client may hold the lock by now. This
+    /// then waits until the session is confirmed or has ended, and checks the position again.
     pub(crate) async fn read_confirmed_position(&mut self) -> Result<WaiterPosition> {
         loop {
             let position = self.read_position().await?;
@@ -414,6 +424,7 @@ impl<'a> LockWaiter<'a> {
         }
     }
 
+    /// Like [`try_read_position`](Self::try_read_position), but an ended session is no error.
     async fn read_position(&mut self) -> Result<WaiterPosition> {
         match self.try_read_position().await {
             Err(_) if self.node.session().end().is_some() => Ok(WaiterPosition::NodeDeleted),
@@ -421,17 +432,22 @@ impl<'a> LockWaiter<'a> {
         }
     }
 
+    /// Lists the contenders, and finds this one among them.
     async fn try_read_position(&mut self) -> Result<WaiterPosition> {
-        let (session, directory) = (self.node.session().clone(), &self.lock_queue.directory);
+        let session = self.node.session().clone();
+        let directory = &self.lock_queue.directory;
         let names = match self.take_prefetched_children().await {
             Some(names) => names,
             None => list_children(&session, directory).await?,
         };
         let queue = sort_contenders(&session, directory, &names).await?;
         self.warn_about_unsafe_order(&queue);
-        Ok(match queue.position(self.node.created().name()) {
+
+        if !self.is_owned_by_live_session() {
             // The session has ended, so a list that it requested proves nothing.
-            _ if !self.is_owned_by_live_session() => WaiterPosition::NodeDeleted,
+            return Ok(WaiterPosition::NodeDeleted);
+        }
+        Ok(match queue.position(self.node.created().name()) {
             Position::First => WaiterPosition::First,
             Position::Behind(before) => WaiterPosition::Behind(child_path(directory, before)),
             Position::Absent => {
@@ -447,11 +463,12 @@ impl<'a> LockWaiter<'a> {
     /// Returns the list that was sent ahead. Returns `None` if the list does not contain
     /// this client's znode yet.
     async fn take_prefetched_children(&mut self) -> Option<Vec<String>> {
-        let names = self.prefetched_children.take()?.await.ok()?.names;
-        names
-            .iter()
-            .any(|name| name == self.node.created().name())
-            .then_some(names)
+        let reply = self.prefetched_children.take()?;
+        // After an error, the caller lists the children again and reports the error of that
+        // request.
+        let names = reply.await.ok()?.names;
+        let has_own_name = names.iter().any(|name| name == self.node.created().name());
+        has_own_name.then_some(names)
     }
 
     /// Whether the znode belongs to the current session and this session has not ended.
@@ -462,9 +479,11 @@ impl<'a> LockWaiter<'a> {
 
     /// Warns once about znodes that may break the order.
     fn warn_about_unsafe_order(&mut self, queue: &ContenderQueue<'_>) {
-        if std::mem::replace(&mut self.has_warned, true) {
+        if self.has_checked_order {
             return;
         }
+        self.has_checked_order = true;
+
         let directory = &self.lock_queue.directory;
         if queue.foreign() > 0 {
             warn!(
@@ -501,15 +520,20 @@ pub(crate) async fn sort_contenders<'a>(
     if queue.is_certain() {
         return Ok(queue);
     }
-    let paths = queue
-        .contenders()
-        .iter()
-        .map(|c| (c.name(), child_path(directory, c.name())));
+
     // The client sends all requests at once. The replies arrive in the same order.
-    let asked = paths.map(|(name, path)| (name, zk.until_answered().exists(path).into_future()));
+    let zk = zk.until_answered();
+    let mut reads = Vec::new();
+    for contender in queue.contenders() {
+        let path = child_path(directory, contender.name());
+        reads.push((contender.name(), zk.exists(path).into_future()));
+    }
+
     let mut created = BTreeMap::new();
-    for (name, stat) in asked.collect::<Vec<_>>() {
-        created.extend(stat.await?.map(|stat| (name, stat.czxid)));
+    for (name, read) in reads {
+        if let Some(stat) = read.await? {
+            created.insert(name, stat.czxid);
+        }
     }
     queue.sort_by_zxid(|name| created.get(name).copied());
     Ok(queue)

@@ -3,8 +3,8 @@
 
 use zk_client::{ErrorKind, Handle, Zxid};
 
-use crate::core::attempts::RetryExt;
-use crate::error::{Error, Result};
+use crate::core::attempts::{Attempt, RetryExt, repeat};
+use crate::error::Result;
 
 /// Deletes the znode that is at this path now, if there is one.
 pub(crate) async fn delete_if_exists(zk: &Handle, path: &str) -> Result<()> {
@@ -19,18 +19,32 @@ pub(crate) async fn delete_if_exists(zk: &Handle, path: &str) -> Result<()> {
 /// Deletes a znode, unless it was created after the transaction `newest`. Servers cannot check the
 /// creation in the delete itself, so a znode that is replaced just before the delete is deleted.
 pub(crate) async fn delete_unless_newer(zk: &Handle, path: &str, newest: Zxid) -> Result<()> {
-    let zk = zk.until_answered();
-    let mut retry = zk.retry();
-    let mut found = zk.exists(path).await?;
-    while let Some(stat) = found.filter(|stat| stat.czxid <= newest) {
-        // The client never repeats a delete that has a version.
-        match zk.delete(path).version(stat.version).optional().await {
-            Ok(_) => return Ok(()),
-            Err(error) if error.kind() == ErrorKind::BadVersion => {}
-            Err(error) => retry.pause(error).await?,
+    let zk = &zk.until_answered();
+    let mut is_first_attempt = true;
+    repeat(zk, || {
+        let needs_sync = !is_first_attempt;
+        is_first_attempt = false;
+        async move {
+            if needs_sync {
+                // The client may have moved to a server that has not applied the last delete yet.
+                zk.sync(path).await?;
+            }
+            try_delete_unless_newer(zk, path, newest).await
         }
-        zk.sync(path).await.map_err(Error::after_write)?;
-        found = zk.exists(path).await.map_err(Error::after_write)?;
+    })
+    .await
+}
+
+async fn try_delete_unless_newer(zk: &Handle, path: &str, newest: Zxid) -> Result<Attempt<()>> {
+    let found = zk.exists(path).await?;
+    let Some(stat) = found.filter(|stat| stat.czxid <= newest) else {
+        return Ok(Attempt::Done(()));
+    };
+
+    // The client never repeats a delete that has a version.
+    match zk.delete(path).version(stat.version).optional().await {
+        Ok(_) => Ok(Attempt::Done(())),
+        Err(error) if error.kind() == ErrorKind::BadVersion => Ok(Attempt::Conflict),
+        Err(error) => Err(error.into()),
     }
-    Ok(())
 }

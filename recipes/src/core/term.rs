@@ -1,4 +1,11 @@
 //! Terms. A term is the time during which a client holds a lock or leads.
+//!
+//! A term has one part for each znode on which it depends, and ends with the first part that ends.
+//! A term that has ended never begins again.
+//!
+//! A background task ends a part when it notices a loss. After a pause of the process, the holder's
+//! work could run before that task. So each query also compares the clock with the validity of the
+//! session, and ends the part itself.
 
 use std::future::{pending, poll_fn};
 use std::iter;
@@ -51,8 +58,8 @@ pub enum LossPolicy {
     OnExpiry,
 }
 
-/// The time during which a client holds something: a lock, a leadership, a permit or a place behind
-/// a barrier. All guards dereference to their term.
+/// The time during which a client holds something: a lock, a leadership, a permit or another
+/// [`Resource`]. All guards dereference to their term.
 ///
 /// `Term` is not `Clone`, because cloning a guard by accident would return a term that does not
 /// keep the lock. Use [`observe`](Self::observe) to get another value.
@@ -103,10 +110,9 @@ enum TermState {
 
 impl Term {
     pub(crate) fn new(part: Arc<NodeTerm>) -> Self {
-        let other_parts = Vec::new();
         Self {
             first_part: part,
-            other_parts,
+            other_parts: Vec::new(),
         }
     }
 
@@ -128,15 +134,9 @@ impl Term {
     /// two tokens. A service that only one of the locks protects needs the token of that lock.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
-        Self {
-            first_part: Arc::clone(&self.first_part),
-            other_parts: self
-                .other_parts
-                .iter()
-                .chain(other.node_terms())
-                .cloned()
-                .collect(),
-        }
+        let mut both = self.observe();
+        both.other_parts.extend(other.node_terms().cloned());
+        both
     }
 
     /// The path of the holder's znode, relative to the root of the recipe's client.
@@ -292,13 +292,10 @@ impl Term {
     /// # Cancel safety
     /// If you drop the future, the transaction may or may not be applied.
     pub async fn commit(&self, txn: Txn) -> Result<Vec<TxnResult>> {
-        let loss = || {
-            let mut ends = self.node_terms().filter_map(|part| part.end_if_expired());
-            Some(self.to_lost(ends.find(|end| *end != LossReason::Recalled)?))
-        };
-        if let Some(end) = loss() {
-            return Err(end.into());
+        if let Some(lost) = self.end_other_than_recall() {
+            return Err(lost.into());
         }
+
         // The fences come first, because the servers report only the first operation that fails.
         let fences = self.node_terms().count();
         let txn = self
@@ -306,20 +303,38 @@ impl Term {
             .fold(txn, |txn, part| txn.prepend_op(part.fence.clone()));
         match txn.commit_once().await {
             Ok(mut results) => Ok(results.split_off(fences)),
-            Err(error) => {
-                let refused_part = error
-                    .txn_index()
-                    .and_then(|index| self.node_terms().rev().nth(index));
-                if let Some(part) = refused_part
-                    && matches!(error.kind(), ErrorKind::NoNode | ErrorKind::BadVersion)
-                {
-                    part.end(LossReason::Removed);
-                    return Err(self.ended().await.into());
-                }
-                let end = loss().filter(|_| error.outcome() == Outcome::NotApplied);
-                Err(end.map_or_else(|| error.without_first_ops(fences).into(), Error::Lost))
+            Err(error) => Err(self.on_commit_error(error).await),
+        }
+    }
+
+    /// Ends the term if a fence has failed. Returns the error for the caller of `commit`.
+    async fn on_commit_error(&self, error: zk_client::Error) -> Error {
+        // Each fence was prepended, so the transaction has them in reverse order.
+        let refused_part = error
+            .txn_index()
+            .and_then(|index| self.node_terms().rev().nth(index));
+        if let Some(part) = refused_part
+            && matches!(error.kind(), ErrorKind::NoNode | ErrorKind::BadVersion)
+        {
+            part.end(LossReason::Removed);
+            return self.ended().await.into();
+        }
+
+        match self.end_other_than_recall() {
+            Some(lost) if error.outcome() == Outcome::NotApplied => lost.into(),
+            _ => error.without_first_ops(self.node_terms().count()).into(),
+        }
+    }
+
+    /// The end of the term, unless the holder was only recalled and may still write.
+    fn end_other_than_recall(&self) -> Option<Lost> {
+        for part in self.node_terms() {
+            match part.end_if_expired() {
+                None | Some(LossReason::Recalled) => {}
+                Some(reason) => return Some(self.loss_of_part(part, reason)),
             }
         }
+        None
     }
 
     /// Why a server refused a write of the holder. This client may not know the loss yet. In this
@@ -349,9 +364,9 @@ impl Term {
 
     /// Ends the term although its guard still exists.
     pub(crate) fn end(&self, reason: LossReason) {
-        self.other_parts
-            .iter()
-            .for_each(|part| part.end(reason.clone()));
+        for part in &self.other_parts {
+            part.end(reason.clone());
+        }
         self.first_part.end(reason);
     }
 
@@ -429,23 +444,26 @@ impl NodeTerm {
     }
 
     fn valid_until_in_session(&self, session: &SessionRef) -> Instant {
-        match &self.fixed_deadline {
-            Some(end) => end.earliest_instant(),
-            None => self
-                .time_limit()
-                .into_iter()
-                .fold(session.valid_until(), Ord::min),
+        if let Some(end) = &self.fixed_deadline {
+            return end.earliest_instant();
+        }
+        match *self.time_limit() {
+            Some(limit) => limit.min(session.valid_until()),
+            None => session.valid_until(),
         }
     }
 
     fn time_limit(&self) -> MutexGuard<'_, Option<Instant>> {
-        (self.time_limit.lock()).unwrap_or_else(PoisonError::into_inner)
+        self.time_limit
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn state(&self) -> MutexGuard<'_, TermState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Ends the part if its time or its session is over. Returns why it has ended, if it has.
     fn end_if_expired(&self) -> Option<LossReason> {
         let is_late = self.policy != LossPolicy::OnExpiry && self.valid_until() <= now();
         let session_end = self.session().and_then(|session| session.end());
@@ -457,6 +475,7 @@ impl NodeTerm {
             (None, None) if is_late => self.end(LossReason::LeaseExpired),
             _ => {}
         }
+
         match &*self.state() {
             TermState::Held(_) => None,
             TermState::Ended { reason, .. } => Some(reason.clone()),
@@ -479,6 +498,7 @@ impl NodeTerm {
         }
     }
 
+    /// Waits until the data of the znode requests a release, or until the part has ended.
     async fn wait_for_revocation(&self) {
         while let Some(session) = self.session() {
             match session.until_answered().get(&*self.path).watched().await {
@@ -501,11 +521,14 @@ impl NodeTerm {
             return;
         };
         let ended_at = self.valid_until_in_session(session).min(now());
-        let loss = (reason != LossReason::Released).then(|| reason.to_string());
-        *state = TermState::Ended { reason, ended_at };
+        *state = TermState::Ended {
+            reason: reason.clone(),
+            ended_at,
+        };
         drop(state);
         self.ended.cancel();
-        if let Some(reason) = loss {
+
+        if reason != LossReason::Released {
             lock_metrics::count_loss();
             info!(path = self.path, token = %self.token, %reason, "lost the {}", self.resource);
         }
@@ -533,6 +556,7 @@ impl FixedDeadline {
         self.time_of_day
     }
 
+    /// The time at which the first of the two clocks reaches the end, if both keep running.
     pub(crate) fn earliest_instant(&self) -> Instant {
         let left = self.time_of_day.duration_since(wall_clock_now());
         self.monotonic.min(now() + left.unwrap_or_default())
@@ -552,14 +576,23 @@ impl RecallTermOnDrop {
 
 impl Drop for RecallTermOnDrop {
     fn drop(&mut self) {
-        if self.0.is_held() {
-            // A runtime that shuts down also drops this value. It cancels each new task at once.
-            let probe = tokio::runtime::Handle::try_current()
-                .map(|runtime| AbortOnDropHandle::new(runtime.spawn(pending::<()>())));
-            self.0.end(match probe {
-                Ok(task) if !task.is_finished() => LossReason::Recalled,
-                _ => LossReason::Stopped,
-            });
+        if !self.0.is_held() {
+            return;
+        }
+        if is_runtime_running() {
+            self.0.end(LossReason::Recalled);
+        } else {
+            self.0.end(LossReason::Stopped);
         }
     }
+}
+
+/// Whether this thread is in a runtime that does not shut down. A runtime that shuts down cancels
+/// each new task at once.
+fn is_runtime_running() -> bool {
+    let Ok(runtime) = tokio::runtime::Handle::try_current() else {
+        return false;
+    };
+    let probe = AbortOnDropHandle::new(runtime.spawn(pending::<()>()));
+    !probe.is_finished()
 }

@@ -1,4 +1,8 @@
-//! Turns a reader into a writer. No other writer gets the lock in between.
+//! Upgrades a reader to a writer. No other writer gets the lock in between.
+//!
+//! The reader keeps its znode, so no writer can overtake it. It adds a writer's znode at the end of
+//! the queue, which stops later readers. When the other readers have left, it creates a writer's
+//! znode at its own position.
 
 use crate::core::held_nodes::HeldNodes;
 use crate::core::lock_queue::{LockQueue, list_children, sort_contenders, wait_for_removal};
@@ -6,7 +10,7 @@ use crate::error::Result;
 use crate::layout::{Access, LockKind, child_path};
 
 impl LockQueue {
-    /// Turns a reader into a writer. Returns the writer's znode, or `None` if `reader` already
+    /// Upgrades a reader to a writer. Returns the writer's znode, or `None` if `reader` already
     /// excludes all other clients.
     ///
     /// ```text
@@ -37,14 +41,13 @@ impl LockQueue {
                     wait_for_removal(session, &child_path(&self.directory, other.name())).await?;
                     continue;
                 }
+
                 let writer = self
                     .create_at_same_position(reader, LockKind::Write)
                     .await?;
-                if list_children(session, &self.directory)
-                    .await?
-                    .iter()
-                    .any(|name| name == next.name())
-                {
+                let names_after = list_children(session, &self.directory).await?;
+                let is_next_still_waiting = names_after.iter().any(|name| name == next.name());
+                if is_next_still_waiting {
                     drop(barrier);
                     return Ok(writer);
                 }

@@ -1,4 +1,11 @@
 //! Leader election in which a candidate stays a candidate after it has lost the leadership.
+//!
+//! An election is a lock: the candidates wait in a [`LockQueue`], and the holder leads. So the end
+//! of a leader wakes only its successor.
+//!
+//! For [`Roles`], a task campaigns again after each term. A leader that has lost its term may still
+//! have its session and its znode. The task then waits with that znode, so a short outage does not
+//! move the leadership.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -123,7 +130,7 @@ impl LeaderLatch {
     }
 
     /// Takes part in the election until the returned value is dropped. After a lost leadership, the
-    /// candidate takes part again. A background task does this, so the candidate keeps its place
+    /// candidate takes part again. A background task does this, so the candidate keeps its position
     /// even if the caller rarely reads the roles.
     ///
     /// If a leader loses its connection but not its session, it keeps its znode. When the servers
@@ -134,17 +141,20 @@ impl LeaderLatch {
     pub fn roles(&self) -> Roles {
         let (sender, mut status) = watch::channel(CandidateStatus::Follower);
         let release = Arc::new(Notify::new());
-        let (lock_queue, released) = (self.0.clone(), Arc::clone(&release));
+        let lock_queue = self.0.clone();
+        let released = Arc::clone(&release);
         let task = tokio::spawn(async move {
             let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
             loop {
                 let Err(error) = run_candidate(&lock_queue, &sender, &released).await;
                 sender.send_replace(CandidateStatus::Failed(error.clone()));
-                if backoff.pause(error).await.is_err() {
+                let paused = backoff.pause(error).await;
+                if paused.is_err() {
                     return;
                 }
             }
         });
+
         let current = status.clone();
         status.mark_changed();
         let changes = stream::unfold(status, |mut status| async move {
@@ -188,12 +198,15 @@ enum CandidateStatus {
 
 /// Reports a loss if the runtime drops the task of a leader whose [`Roles`] still exist. The term
 /// would otherwise end as released, which does not wake [`Term::lost`].
-struct StopTermOnDrop<'a>(Term, &'a watch::Sender<CandidateStatus>);
+struct StopTermOnDrop<'a> {
+    term: Term,
+    status: &'a watch::Sender<CandidateStatus>,
+}
 
 impl Drop for StopTermOnDrop<'_> {
     fn drop(&mut self) {
-        if !self.1.is_closed() {
-            self.0.end(LossReason::Stopped);
+        if !self.status.is_closed() {
+            self.term.end(LossReason::Stopped);
         }
     }
 }
@@ -208,11 +221,13 @@ impl CandidateStatus {
     }
 }
 
+/// Campaigns, leads and campaigns again, until a request fails.
 async fn run_candidate(
     lock_queue: &LockQueue,
     status: &watch::Sender<CandidateStatus>,
     release: &Notify,
 ) -> Result<Infallible> {
+    // The znode of the last term, if it may still exist.
     let mut node = None;
     loop {
         let acquiring = async {
@@ -231,7 +246,11 @@ async fn run_candidate(
         };
         let acquiring = acquiring.instrument(lock_queue.tracing_span());
         let leading = record_lock_times("leader", acquiring).await?;
-        let _stop = StopTermOnDrop(leading.term().observe(), status);
+
+        let _stop = StopTermOnDrop {
+            term: leading.term().observe(),
+            status,
+        };
         // Only a release from now on concerns this term.
         let released = release.notified();
         status.send_replace(CandidateStatus::Leader(leading.term().observe()));
@@ -292,10 +311,11 @@ impl Roles {
     /// As [`LeaderLatch::campaign`]. The error stays until the candidate takes part again.
     pub fn current(&self) -> Result<Role> {
         let role = self.current.borrow().role()?;
-        self.current
-            .has_changed()
-            .map(|_| role)
-            .map_err(|_| Error::Stopped)
+        let has_task_ended = self.current.has_changed().is_err();
+        if has_task_ended {
+            return Err(Error::Stopped);
+        }
+        Ok(role)
     }
 
     /// Gives up the leadership in the background. The candidate then queues behind the other
@@ -345,7 +365,8 @@ impl LeaderGuard {
     /// [`Error::Lost`] if the leadership is lost. [`Error::Client`] if a server refuses the write.
     pub async fn proclaim(&self, value: impl IntoData + Send) -> Result<()> {
         let zk = self.0.session().until_answered();
-        match self.run(async { zk.set(self.path(), value).await }).await? {
+        let write = async { zk.set(self.path(), value).await };
+        match self.run(write).await? {
             Err(error) if error.kind() == ErrorKind::NoNode => {
                 Err(self.rejected_write_loss().into())
             }

@@ -1,4 +1,8 @@
 //! Leader election in which the leader does some work and then gives up the leadership.
+//!
+//! The candidates wait in a [`LockQueue`]. After its work, the leader deletes its znode and joins
+//! the queue at its end, so the leadership rotates. The znodes have the label of a mutex, because
+//! Curator's selector is a mutex.
 
 use std::ops::ControlFlow;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! Shows the leader to clients that are not candidates.
+//!
+//! The view lists the candidates, and reads and watches only the first one. A new candidate always
+//! joins at the end, so the leader changes only when that znode changes. Without candidates, the
+//! view watches the directory instead.
 
 use futures::stream;
 use zk_client::{Handle, OneShot};
@@ -60,7 +64,8 @@ impl LeaderView {
     /// The errors of [`zk_client::Handle::children`] and [`zk_client::Handle::get`]. If the
     /// directory does not exist, the result is `None`.
     pub async fn get(&self) -> Result<Option<Participant>> {
-        Ok(self.read_leader().await?.0)
+        let (leader, _watch) = self.read_leader().await?;
+        Ok(leader)
     }
 
     is_stale_method!(zk);
@@ -84,7 +89,8 @@ impl LeaderView {
     /// Returns the leader, and a watch that ends when another client leads. The watch can also end
     /// earlier.
     async fn read_leader(&self) -> Result<(Option<Participant>, OneShot)> {
-        let (zk, directory) = (&self.zk, &self.directory);
+        let zk = &self.zk;
+        let directory = &self.directory;
         // The loop repeats if the directory changes between the requests.
         loop {
             let Some(list) = zk.children(directory).optional().await? else {
@@ -93,7 +99,9 @@ impl LeaderView {
                     _ => continue,
                 }
             };
-            if let Some(first) = sort_contenders(zk, directory, &list.names).await?.first() {
+
+            let candidates = sort_contenders(zk, directory, &list.names).await?;
+            if let Some(first) = candidates.first() {
                 let path = child_path(directory, first);
                 if let Some((node, watch)) = zk.get(&path).watched().optional().await? {
                     return Ok((Some(Participant::new(path, node, true)), watch));
@@ -112,11 +120,15 @@ impl LeaderView {
 struct LeaderWatch {
     view: LeaderView,
     backoff: TaskBackoff,
+    /// The last item of the stream.
     reported: Option<Result<Option<Participant>>>,
+    /// The watch of the last read.
     change: Option<OneShot>,
 }
 
 impl LeaderWatch {
+    /// Waits for a result that differs from the last one. Returns `None` if no read can succeed any
+    /// more.
     async fn next(&mut self) -> Option<Result<Option<Participant>>> {
         loop {
             if let Some(Err(error)) = &self.reported {
@@ -125,12 +137,17 @@ impl LeaderWatch {
             if let Some(change) = self.change.take() {
                 wait_for_event(change).await;
             }
-            let leader = self.view.read_leader().await.map(|(leader, change)| {
-                self.change = Some(change);
-                leader
-            });
+
+            let leader = match self.view.read_leader().await {
+                Ok((leader, change)) => {
+                    self.change = Some(change);
+                    Ok(leader)
+                }
+                Err(error) => Err(error),
+            };
             if self.reported.as_ref() != Some(&leader) {
-                return Some(self.reported.insert(leader).clone());
+                self.reported = Some(leader.clone());
+                return Some(leader);
             }
         }
     }

@@ -5,16 +5,20 @@
 //!  <path>/left/<0-15>   persistent; the exit logs, with lines "<first czxid> <last czxid> <id>"
 //! ```
 //!
+//! A deleted znode does not show whether its agent has failed or left.
+//!
 //! An agent that leaves on purpose adds a line at the top of an exit log before it deletes its
 //! znode. The hexadecimal czxids of its znodes tell it from an earlier or later process with the
 //! same id. The sum of the id's bytes selects the log, so that agents that leave together rarely
 //! conflict.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use zk_client::ops::ValueNode;
@@ -122,6 +126,7 @@ impl Fleet {
             agents: agents.clone(),
             snapshot: Snapshot::default(),
             missing_agents: BTreeMap::new(),
+            grace_ends: BTreeSet::new(),
             pending_events: VecDeque::new(),
         };
         let events = stream::try_unfold(watcher, |mut watcher| async move {
@@ -131,8 +136,11 @@ impl Fleet {
     }
 
     fn agents_path(&self) -> String {
-        // An invalid path stays as it is, so that the error names it.
-        check_path(&self.path).map_or(self.path.clone(), |()| child_path(&self.path, "agents"))
+        if check_path(&self.path).is_err() {
+            // An invalid path stays as it is, so that the error names it.
+            return self.path.clone();
+        }
+        child_path(&self.path, "agents")
     }
 
     fn exit_log_path(&self, id: &str) -> String {
@@ -150,15 +158,30 @@ impl Fleet {
             }
             log => log?.map_or_else(Bytes::new, |log| log.data),
         };
+
         let log = String::from_utf8_lossy(&log);
-        let parse = |hex| i64::from_str_radix(hex, 16).ok();
-        let mut exits = log.lines().filter_map(|line| {
-            let (first, rest) = line.split_once(' ')?;
-            let (last, id) = rest.split_once(' ')?;
-            Some((parse(first)?..=parse(last)?, id))
-        });
+        let mut exits = log.lines().filter_map(parse_exit_line);
         Ok(exits.any(|(czxids, id)| id == agent.name() && czxids.contains(&agent.stat().czxid.0)))
     }
+}
+
+/// Returns the czxids and the id in a line of an exit log.
+fn parse_exit_line(line: &str) -> Option<(RangeInclusive<i64>, &str)> {
+    let (first, rest) = line.split_once(' ')?;
+    let (last, id) = rest.split_once(' ')?;
+    let first = i64::from_str_radix(first, 16).ok()?;
+    let last = i64::from_str_radix(last, 16).ok()?;
+    Some((first..=last, id))
+}
+
+/// Adds a line at the top of an exit log, and drops the oldest lines that no longer fit.
+fn prepend_exit_line(line: &str, log: &[u8]) -> Bytes {
+    let mut lines = [line.as_bytes(), log].concat();
+    lines.truncate(EXIT_LOG_BYTES_MAX.max(line.len()));
+    if let Some(last_newline) = lines.iter().rposition(|byte| *byte == b'\n') {
+        lines.truncate(last_newline + 1);
+    }
+    lines.into()
 }
 
 /// An agent of a [`Fleet`]. If you drop it, it counts as failed. To stop it on purpose, call
@@ -206,8 +229,8 @@ impl Agent {
         self.node.ended().await
     }
 
-    /// Stops the agent on purpose. If its session ends first, this returns and the agent counts as
-    /// failed.
+    /// Stops the agent on purpose. If its session ends first or a quota is full, this returns and
+    /// the agent counts as failed.
     ///
     /// # Errors
     /// As [`PersistentNode::leave`].
@@ -218,6 +241,7 @@ impl Agent {
         let Some((node, first_czxid)) = self.node.0.stop().await? else {
             return Ok(());
         };
+
         let line = format!(
             "{:016x} {:016x} {}\n",
             first_czxid.0,
@@ -226,13 +250,22 @@ impl Agent {
         );
         let log = ValueNode::new(node.session().until_answered(), self.exit_log_path);
         let add_line = log.update(|log| {
-            let mut lines = [line.as_bytes(), log.map_or(&[], |log| &log.data)].concat();
-            lines.truncate(EXIT_LOG_BYTES_MAX.max(line.len()));
-            while lines.pop_if(|byte| *byte != b'\n').is_some() {}
-            Result::<_>::Ok((Some(lines.into()), ()))
+            let old_lines: &[u8] = log.map_or(&[], |log| &log.data);
+            Result::<_>::Ok((Some(prepend_exit_line(&line, old_lines)), ()))
         });
         let logged = until_session_ends(node.session(), add_line).await;
-        logged.and(delete_owned_node(node).await)
+
+        // The agent goes offline even if it could not write the log.
+        let path = node.path().to_owned();
+        let deleted = delete_owned_node(node).await;
+        match logged {
+            Ok(()) => deleted,
+            Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
+                warn!(path, %error, "the agent has left, but counts as failed");
+                deleted
+            }
+            Err(error) => Err(Error::after_write(error)),
+        }
     }
 }
 
@@ -302,22 +335,28 @@ impl FleetEvents {
     }
 }
 
+/// The state of [`FleetEvents`].
 struct FleetWatcher {
     fleet: Fleet,
     agents: ChildrenCache,
+    /// The version of the cache whose changes have become events.
     snapshot: Snapshot,
     /// The agents whose znodes are gone, with the end of the grace period and the event for it.
     missing_agents: BTreeMap<String, (Instant, FleetEvent)>,
+    /// The ids of the missing agents, ordered by the end of their grace periods.
+    grace_ends: BTreeSet<(Instant, String)>,
     pending_events: VecDeque<FleetEvent>,
 }
 
 impl FleetWatcher {
     async fn next(&mut self) -> Result<FleetEvent> {
         loop {
+            consume_budget().await;
             if let Some(event) = self.pending_events.pop_front() {
                 return Ok(event);
             }
-            let deadline = self.missing_agents.values().map(|(end, _)| *end).min();
+
+            let deadline = self.grace_ends.first().map(|(end, _)| *end);
             tokio::select! {
                 biased;
                 changed = self.agents.changed() => changed?,
@@ -328,42 +367,68 @@ impl FleetWatcher {
             while let Some(change) = changes.next().await {
                 self.on_change(change).await?;
             }
-            self.missing_agents.retain(|_, (end, event)| {
-                let is_over = *end <= now();
-                self.pending_events.extend(is_over.then(|| event.clone()));
-                !is_over
-            });
+            self.end_grace_periods().await;
+        }
+    }
+
+    /// Reports the missing agents whose grace period is over.
+    async fn end_grace_periods(&mut self) {
+        while let Some((end, id)) = self.grace_ends.first().cloned()
+            && end <= now()
+        {
+            let offline = self.remove_missing_agent(&id);
+            self.pending_events.extend(offline);
+            consume_budget().await;
         }
     }
 
     async fn on_change(&mut self, change: Change) -> Result<()> {
-        let (Change::Created(node) | Change::Changed { new: node, .. } | Change::Deleted(node)) =
-            &change
-        else {
-            return Ok(());
-        };
-        let (id, state) = (node.name().to_owned(), node.data().clone());
-        let event = match change {
-            Change::Deleted(node) => {
-                let has_left = self.fleet.has_left(&node).await?;
-                let event = FleetEvent::Offline {
-                    id,
-                    state,
-                    has_left,
+        match change {
+            Change::Created(node) => {
+                let id = node.name().to_owned();
+                let state = node.data().clone();
+                let withheld_offline = self.remove_missing_agent(&id);
+                let event = match withheld_offline {
+                    Some(_) => FleetEvent::Updated { id, state },
+                    None => FleetEvent::Online { id, state },
                 };
-                if !has_left && !self.fleet.options.grace.is_zero() {
-                    let end = now() + self.fleet.options.grace.min(DURATION_MAX);
-                    self.missing_agents.insert(node.name().into(), (end, event));
-                    return Ok(());
-                }
-                event
+                self.pending_events.push_back(event);
             }
-            Change::Created(_) if self.missing_agents.remove(&id).is_none() => {
-                FleetEvent::Online { id, state }
-            }
-            _ => FleetEvent::Updated { id, state },
-        };
-        self.pending_events.push_back(event);
+            Change::Changed { new, .. } => self.pending_events.push_back(FleetEvent::Updated {
+                id: new.name().to_owned(),
+                state: new.data().clone(),
+            }),
+            Change::Deleted(node) => self.on_deleted(&node).await?,
+            Change::Synced { .. } => {}
+        }
         Ok(())
+    }
+
+    /// Reports an agent as offline, or begins its grace period.
+    async fn on_deleted(&mut self, node: &CachedNode) -> Result<()> {
+        let id = node.name().to_owned();
+        let has_left = self.fleet.has_left(node).await?;
+        let event = FleetEvent::Offline {
+            id: id.clone(),
+            state: node.data().clone(),
+            has_left,
+        };
+
+        let grace = self.fleet.options.grace.min(DURATION_MAX);
+        if has_left || grace.is_zero() {
+            self.pending_events.push_back(event);
+        } else {
+            let end = now() + grace;
+            self.grace_ends.insert((end, id.clone()));
+            self.missing_agents.insert(id, (end, event));
+        }
+        Ok(())
+    }
+
+    /// Ends the grace period of an agent, if it has one. Returns the event that was withheld.
+    fn remove_missing_agent(&mut self, id: &str) -> Option<FleetEvent> {
+        let (id, (end, event)) = self.missing_agents.remove_entry(id)?;
+        self.grace_ends.remove(&(end, id));
+        Some(event)
     }
 }

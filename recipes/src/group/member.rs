@@ -1,4 +1,8 @@
 //! Groups: which members are alive.
+//!
+//! Each member keeps a [`PersistentNode`] in the group's directory, and readers keep a cache of the
+//! children. The servers delete the znode of a member whose session expires, so the members need no
+//! heartbeats of their own.
 
 use zk_client::{Handle, IntoData};
 

@@ -1,4 +1,7 @@
 //! An ephemeral znode that survives expired sessions.
+//!
+//! An ephemeral znode shows that its owner is alive, but it also disappears if a living owner loses
+//! its session. So a task watches the znode and recreates it. [`KeepAliveNode`] has the algorithm.
 
 use zk_client::{Handle, IntoData, Parents, Stat};
 
@@ -27,7 +30,7 @@ options! {
 }
 
 /// An ephemeral znode that exists until you drop this value. A task creates the znode again after
-/// the session has expired or another client has deleted the znode, and restores overwritten data.
+/// the session has expired or another client has deleted the znode, and rewrites overwritten data.
 /// If the process stops, the servers delete the znode when the session expires.
 ///
 /// If another client has a znode at the same path, the newest client wins. It replaces the other
@@ -71,11 +74,13 @@ impl PersistentNode {
         Self::start(zk, path.into(), data, options.wait, Ok(()))
     }
 
+    /// Starts the znode of a member, whose id must be a valid name.
     pub(super) fn join(zk: &Handle, directory: &str, id: &str, data: impl IntoData) -> Self {
         let check = check_path(directory).and(check_name("id", id));
         Self::start(zk, child_path(directory, id), data, false, check)
     }
 
+    /// If `check` has failed, every wait returns its error.
     fn start(
         zk: &Handle,
         path: String,

@@ -1,4 +1,9 @@
 //! A znode that does not depend on a session, but disappears some time after its owner stops.
+//!
+//! The servers delete a znode with a TTL if it has no children and no client has written it for
+//! that time. The owner writes a child instead of the znode, so the renewals wake no reader. After
+//! the owner stops, the child expires first, and then the znode. If a renewal finds no child, the
+//! owner recreates both.
 
 use std::time::Duration;
 
@@ -12,7 +17,7 @@ use zk_proto::TTL_MS_MAX;
 
 use super::PersistentNode;
 use crate::core::arguments::{check_deletable_path, invalid_argument};
-use crate::core::attempts::{RetryExt, TaskBackoff};
+use crate::core::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
 use crate::core::clock::now;
 use crate::error::{Error, Result};
 use crate::layout::child_path;
@@ -31,7 +36,7 @@ const KEEP_ALIVE_CHILD: &str = "touch";
 /// ```
 /// # use {std::time::Duration, zk_recipes::*};
 /// # zk_testkit::run_example(async |_, _| {
-/// # let server = zk_testkit::TestServer::start_with(|it| it.core.extended_types = true);
+/// # let server = zk_testkit::TestServer::start_with(|config| config.core.extended_types = true);
 /// # let server = server.await?;
 /// # let zk = server.client().await?;
 /// let ttl = Duration::from_secs(60);
@@ -76,6 +81,7 @@ impl TtlNode {
         if !i64::try_from(ttl.as_millis()).is_ok_and(|ms| (1..=TTL_MS_MAX).contains(&ms)) {
             return Err(invalid_argument("ttl", ttl, "1 ms to 34 years"));
         }
+
         let node = TtlRenewer {
             zk: zk.retrying(),
             path: path.clone(),
@@ -101,7 +107,8 @@ impl TtlNode {
         data: impl IntoData,
         ttl: Duration,
     ) -> Result<Self> {
-        let (path, data) = (path.into(), data.into_data());
+        let path = path.into();
+        let data = data.into_data();
         match Self::create(zk, &*path, data.clone(), ttl).await {
             Err(Error::Client(error)) if error.kind() == ErrorKind::Unimplemented => {}
             created => return created,
@@ -138,6 +145,7 @@ impl TtlNode {
     }
 }
 
+/// Creates the znode and its child, and renews the child.
 struct TtlRenewer {
     zk: Handle,
     path: String,
@@ -146,6 +154,7 @@ struct TtlRenewer {
 }
 
 impl TtlRenewer {
+    /// Publishes after each renewal until when the servers keep the znode.
     async fn renew_periodically(mut self, valid_until: watch::Sender<Instant>) {
         let pause_max = (self.ttl / 20).clamp(PAUSE_MIN, PAUSE_MAX);
         let policy = RetryPolicy::until_answered().backoff(PAUSE_MIN, pause_max);
@@ -156,51 +165,64 @@ impl TtlRenewer {
             let renew_at = *valid_until.borrow() - self.ttl / 2;
             tokio::time::sleep_until(renew_at).await;
             let sent_at = now();
-            let Err(error) = self.renew().await else {
+            let renewed = self.renew().await;
+            let Err(error) = renewed else {
                 valid_until.send_replace(sent_at + self.ttl);
                 continue;
             };
-            if let Err(error) = backoff.pause(error.into()).await {
-                return warn!(path = self.path, %error, "the znode is no longer renewed");
+
+            let paused = backoff.pause(error).await;
+            if let Err(error) = paused {
+                warn!(path = self.path, %error, "the znode is no longer renewed");
+                return;
             }
         }
     }
 
-    async fn renew(&self) -> zk_client::Result<()> {
+    async fn renew(&self) -> Result<()> {
         let child = child_path(&self.path, KEEP_ALIVE_CHILD);
         match self.zk.set(child, "").await {
+            Ok(_) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NoNode => self.create().await,
-            set => set.map(drop),
+            Err(error) => Err(error.into()),
         }
     }
 
-    async fn create(&self) -> zk_client::Result<()> {
-        let mut retry = self.zk.retry();
-        while let Err(error) = self.try_create().await {
-            match error.kind() {
+    async fn create(&self) -> Result<()> {
+        repeat(&self.zk, || async {
+            match self.write_node_and_child().await {
+                Ok(()) => Ok(Attempt::Done(())),
                 // The servers can delete an expired znode between two requests.
-                ErrorKind::NoNode => retry.back_off().await,
-                _ => retry.pause(error).await?,
+                Err(error) if error.kind() == ErrorKind::NoNode => Ok(Attempt::Conflict),
+                Err(error) => Err(error.into()),
             }
-        }
-        Ok(())
+        })
+        .await
     }
 
-    async fn try_create(&self) -> zk_client::Result<()> {
+    async fn write_node_and_child(&self) -> zk_client::Result<()> {
+        self.create_or_set(&self.path, self.data.clone(), Parents::Container)
+            .await?;
         let child = child_path(&self.path, KEEP_ALIVE_CHILD);
-        for (path, data, parents) in [
-            (&self.path, self.data.clone(), Parents::Container),
-            (&child, Bytes::new(), Parents::Require),
-        ] {
-            let create = self.zk.create(path, data.clone());
-            match create.ttl(self.ttl).parents(parents).await {
-                Err(error) if error.kind() == ErrorKind::NodeExists => {
-                    self.zk.set(path, data).await?;
-                }
-                created => drop(created?),
+        self.create_or_set(&child, Bytes::new(), Parents::Require)
+            .await
+    }
+
+    async fn create_or_set(
+        &self,
+        path: &str,
+        data: Bytes,
+        parents: Parents,
+    ) -> zk_client::Result<()> {
+        let create = self.zk.create(path, data.clone());
+        match create.ttl(self.ttl).parents(parents).await {
+            Ok(_) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::NodeExists => {
+                self.zk.set(path, data).await?;
+                Ok(())
             }
+            Err(error) => Err(error),
         }
-        Ok(())
     }
 }
 

@@ -1,4 +1,9 @@
 //! Takes several locks together, or none of them.
+//!
+//! The client takes one lock after the other, in the order of their paths. All clients use this
+//! order, so no two of them wait for each other. If the client loses a lock while it waits for a
+//! later one, it releases all locks and begins again. Taking only the lost lock again would break
+//! the order.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -66,7 +71,8 @@ impl MultiLock {
         let acquiring = async {
             loop {
                 let held = first.acquire(LockKind::Lock).await?;
-                if let Some(held) = acquire_remaining(held, others).await? {
+                let all = acquire_remaining(held, others).await?;
+                if let Some(held) = all {
                     return Ok(held);
                 }
             }
@@ -93,15 +99,15 @@ impl MultiLock {
             match lock_queue.try_acquire(LockKind::Lock).await? {
                 Some(next) if held.term().is_held() => held = held.merge(next),
                 _ => {
-                    return while_connected(&first.zk, held.release())
-                        .await
-                        .map(|()| None);
+                    while_connected(&first.zk, held.release()).await?;
+                    return Ok(None);
                 }
             }
         }
         Ok(Some(MultiLockGuard(held.start_hold_timer("multi"))))
     }
 
+    /// Returns the first lock and the others. Fails if there are no locks.
     fn split_first(&self) -> Result<(&LockQueue, &[LockQueue])> {
         self.0
             .split_first()

@@ -1,4 +1,9 @@
 //! A lock that only one client can hold at a time.
+//!
+//! Each client creates an ephemeral sequential znode, and the lowest number holds the lock. The
+//! numbers make the lock fair. The servers delete the znode of a client that fails, so the lock
+//! cannot stay taken. Each waiting client watches only its predecessor, so a release wakes one
+//! client. [`LockQueue`] has the algorithm.
 
 use std::time::Duration;
 

@@ -1,4 +1,12 @@
 //! A lock that either many readers or one writer can hold.
+//!
+//! Readers and writers wait in one [`LockQueue`], and the label in a znode's name shows its kind. A
+//! writer waits for all earlier znodes, and a reader only for earlier writers. So a steady flow of
+//! readers cannot starve a writer.
+//!
+//! A holder changes its kind by creating a second znode with the same sequence number. It keeps its
+//! position, so no writer comes in between. An upgradable reader begins as a writer. This excludes
+//! a second upgradable reader, with which it would deadlock.
 
 use std::time::Duration;
 
@@ -139,7 +147,8 @@ impl RwLock {
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn upgradable(&self) -> Result<UpgradableGuard> {
         loop {
-            match self.write().await?.into_upgradable().await {
+            let writer = self.write().await?;
+            match writer.into_upgradable().await {
                 Err(crate::Error::Lost(_)) => {}
                 acquired => return acquired,
             }
@@ -155,12 +164,11 @@ impl RwLock {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn try_upgradable(&self) -> Result<Option<UpgradableGuard>> {
-        match self.try_write().await? {
-            Some(writer) => while_connected(&self.0.zk, writer.into_upgradable())
-                .await
-                .map(Some),
-            None => Ok(None),
-        }
+        let Some(writer) = self.try_write().await? else {
+            return Ok(None);
+        };
+        let reader = while_connected(&self.0.zk, writer.into_upgradable()).await?;
+        Ok(Some(reader))
     }
 
     /// Like [`upgradable`](Self::upgradable), but waits at most for `timeout`. Returns `None` if
@@ -252,7 +260,7 @@ impl WriteGuard {
         self.into_upgradable().await.map(|guard| ReadGuard(guard.0))
     }
 
-    /// Replaces the writer's znode with a reader's znode at the same place in the queue.
+    /// Replaces the writer's znode with a reader's znode at the same position in the queue.
     async fn into_upgradable(self) -> Result<UpgradableGuard> {
         let Self(writer, lock_queue) = self;
         let reader = lock_queue

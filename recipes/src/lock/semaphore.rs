@@ -1,4 +1,13 @@
 //! A semaphore: a limited number of permits.
+//!
+//! Each taken permit is an ephemeral znode, which Curator calls a lease. Counting the leases and
+//! adding one are two requests, so two clients could both take the last permit. A client therefore
+//! first gets a lock, the queue lock. Its holder waits until enough permits are free, and exchanges
+//! the lock for leases in one transaction. The lock also makes the semaphore fair, and only its
+//! holder watches the leases.
+//!
+//! `try_acquire` must not wait for the queue lock. It joins the queue, and takes a permit only if
+//! one remains for each earlier client.
 
 use std::time::Duration;
 
@@ -70,7 +79,9 @@ impl From<u32> for Limit {
 /// ```
 #[derive(Debug, Clone)]
 pub struct Semaphore {
+    /// The clients that wait for permits.
     queue: LockQueue,
+    /// The taken permits. Their order has no meaning.
     leases: LockQueue,
     limit: Limit,
     path: String,
@@ -129,6 +140,7 @@ impl Semaphore {
         self.check_arguments(count)?;
         let prefix = if count > 1 { MANY_PERMITS_PREFIX } else { "" };
         let name = [prefix, self.queue.options.layout.label(LockKind::Lock)].concat();
+
         let taking = async {
             loop {
                 let candidate = self.queue.enqueue_as(&name).await?;
@@ -136,7 +148,8 @@ impl Semaphore {
                 let Some((queue_lock, leases)) = acquired.await? else {
                     continue;
                 };
-                if let Some(taken) = self.take_permits(queue_lock, count, leases).await? {
+                let taken = self.take_permits(queue_lock, count, leases).await?;
+                if let Some(taken) = taken {
                     return Ok(taken);
                 }
             }
@@ -157,11 +170,13 @@ impl Semaphore {
         self.check_arguments(1)?;
         let attempts = async {
             loop {
-                let place = self.queue.enqueue(LockKind::Lock).await?.into_node();
-                if !self.has_spare_permit(&place).await? {
-                    return delete_owned_node(place).await.map(|()| None);
+                let own_node = self.queue.enqueue(LockKind::Lock).await?.into_node();
+                if !self.has_spare_permit(&own_node).await? {
+                    delete_owned_node(own_node).await?;
+                    return Ok(None);
                 }
-                if let Some(taken) = self.exchange_lock_for_permits(place, 1).await? {
+                let taken = self.exchange_lock_for_permits(own_node, 1).await?;
+                if let Some(taken) = taken {
                     return Ok(Some(Permit(taken.start_hold_timer("semaphore"))));
                 }
             }
@@ -223,17 +238,18 @@ impl Semaphore {
         }
     }
 
-    /// Whether a permit remains after each client before `place` has taken one. This client can
-    /// then take it out of turn.
-    async fn has_spare_permit(&self, place: &OwnedNode) -> Result<bool> {
-        let (zk, directory) = (place.session(), &self.queue.directory);
+    /// Whether a permit remains after each client before `own_node` has taken one. This client can
+    /// then take it without the queue lock.
+    async fn has_spare_permit(&self, own_node: &OwnedNode) -> Result<bool> {
+        let zk = own_node.session();
+        let directory = &self.queue.directory;
         let mut counted_waiters = usize::MAX;
         loop {
             let names = list_children(zk, directory).await?;
             let queue = sort_contenders(zk, directory, &names).await?;
             let names = queue.contenders().iter().map(|waiter| waiter.name());
             let earlier: Vec<_> = names
-                .take_while(|name| *name != place.created().name())
+                .take_while(|name| *name != own_node.created().name())
                 .collect();
             let needs_many = earlier
                 .iter()
@@ -241,7 +257,9 @@ impl Semaphore {
             if needs_many || earlier.len() >= counted_waiters {
                 return Ok(false);
             }
-            if self.count_free_permits(false).await?.0 as usize > earlier.len() {
+
+            let free = self.count_free_permits(None).await?;
+            if free as usize > earlier.len() {
                 return Ok(true);
             }
             // A waiter that has taken its permit between the two lists was counted twice.
@@ -249,9 +267,9 @@ impl Semaphore {
         }
     }
 
-    /// Waits for free permits and takes them. Returns `None` if this client loses its turn
-    /// meanwhile. `leases` is a number of taken permits that the client saw during its turn. Other
-    /// clients have since taken only permits that this client does not need.
+    /// Waits for free permits and takes them. Returns `None` if this client loses the queue lock
+    /// meanwhile. `leases` is a number of taken permits that the client saw while it held that
+    /// lock. Other clients have since taken only permits that this client does not need.
     async fn take_permits(
         &self,
         queue_lock: HeldNodes,
@@ -269,6 +287,7 @@ impl Semaphore {
                 _ => self.wait_for_free_permits(count).await,
             }
         };
+
         let taken = match queue_lock.term().run(permits_free).await {
             Ok(Ok(())) => {
                 self.exchange_lock_for_permits(queue_lock.into_first_node(), count)
@@ -283,17 +302,17 @@ impl Semaphore {
         }
     }
 
-    /// Exchanges the turn for permits. One transaction ends the turn and creates the last permit.
-    /// So the next client waits for only one write, and a lost turn gives no permits.
+    /// Exchanges the queue lock for permits. One transaction releases the lock and creates the last
+    /// permit. So the next client waits for only one write, and a lost lock gives no permits.
     async fn exchange_lock_for_permits(
         &self,
         queue_lock: OwnedNode,
         count: u32,
     ) -> Result<Option<HeldNodes>> {
-        let (zk, _lease) = (
-            queue_lock.session().until_answered(),
-            queue_lock.session().lease(),
-        );
+        let zk = queue_lock.session().until_answered();
+        // The session must still be valid when the term of the permits begins.
+        let _lease = queue_lock.session().lease();
+
         let create = || {
             self.leases
                 .prepare_create(&zk, LEASE_PREFIX)
@@ -301,69 +320,94 @@ impl Semaphore {
                 .owned()
         };
         let others = try_join_all((1..count).map(|_| create().into_future())).await?;
-        let Some(last) = create_if_held(&zk, zk.txn().release(&queue_lock), create()).await? else {
+        let release = zk.txn().release(&queue_lock);
+        let last = create_if_held(&zk, release, create()).await?;
+        let Some(last) = last else {
             return Ok(None);
         };
-        let hold = |node| self.leases.hold(node);
-        let permits = others
-            .into_iter()
-            .map(hold)
-            .fold(hold(last), HeldNodes::merge);
+
+        let mut permits = self.leases.hold(last);
+        for node in others {
+            permits = permits.merge(self.leases.hold(node));
+        }
         Ok(permits.term().is_held().then_some(permits))
     }
 
     /// Waits until `count` permits are free.
     async fn wait_for_free_permits(&self, count: u32) -> Result<()> {
-        if self.count_free_permits(false).await?.0 >= count {
+        // The first count sets no watch, because the permits are usually free.
+        if self.count_free_permits(None).await? >= count {
             return Ok(());
         }
         loop {
-            let (free, changes) = self.count_free_permits(true).await?;
+            let mut watches = Vec::new();
+            let free = self.count_free_permits(Some(&mut watches)).await?;
             if free >= count {
                 return Ok(());
             }
-            wait_for_event(select_all(changes)).await;
+            wait_for_event(select_all(watches)).await;
         }
     }
 
-    /// Returns the number of free permits. If `is_watching` is set, this also returns watches that
-    /// end when the number may change.
-    async fn count_free_permits(&self, is_watching: bool) -> Result<(u32, Vec<OneShot>)> {
-        let zk = self.leases.zk.until_answered();
-        let mut changes = Vec::new();
-        let limit = match &self.limit {
-            Limit::Fixed(limit) => *limit,
-            stored => {
-                type Decoder = fn(&[u8]) -> Option<u32>;
-                let (path, decode): (_, Decoder) = match stored {
-                    Limit::Shared(path) => (path, |data| {
-                        i32::from_be_bytes(data.try_into().ok()?).try_into().ok()
-                    }),
-                    _ => (&self.path, |data| {
-                        str::from_utf8(data).ok()?.trim().parse().ok()
-                    }),
-                };
-                let node = if is_watching {
-                    let (node, watch) = zk.get(path).watched().await?;
-                    changes.push(watch);
-                    node
-                } else {
-                    zk.get(path).await?
-                };
-                decode(&node.data).ok_or_else(|| Error::InvalidLimit(path.clone()))?
+    /// Returns the number of free permits. Adds watches that end when the number may change to
+    /// `watches`, if the caller passes them.
+    async fn count_free_permits(&self, mut watches: Option<&mut Vec<OneShot>>) -> Result<u32> {
+        let limit = self.read_limit(watches.as_deref_mut()).await?;
+
+        let list = self
+            .leases
+            .zk
+            .until_answered()
+            .children(&*self.leases.directory);
+        let leases = match watches {
+            Some(watches) => {
+                let (leases, watch) = list.watched().optional().await?.unzip();
+                watches.extend(watch);
+                leases
             }
+            None => list.optional().await?,
         };
-        let leases = zk.children(&*self.leases.directory);
-        let (leases, watch) = if is_watching {
-            leases.watched().optional().await?.unzip()
-        } else {
-            (leases.optional().await?, None)
-        };
-        changes.extend(watch);
+
         let names = leases.iter().flat_map(|leases| &leases.names);
-        let taken = names.map(|name| u32::from(!is_reserved_name(name))).sum();
-        Ok((limit.saturating_sub(taken), changes))
+        let taken = names.filter(|name| !is_reserved_name(name)).count();
+        Ok(limit.saturating_sub(u32::try_from(taken).unwrap_or(u32::MAX)))
     }
+
+    /// Returns the number of all permits. Adds a watch of its znode to `watches`, if both exist.
+    async fn read_limit(&self, watches: Option<&mut Vec<OneShot>>) -> Result<u32> {
+        let path = match &self.limit {
+            Limit::Fixed(limit) => return Ok(*limit),
+            Limit::Stored => &self.path,
+            Limit::Shared(path) => path,
+        };
+
+        let read = self.leases.zk.until_answered().get(path);
+        let node = match watches {
+            Some(watches) => {
+                let (node, watch) = read.watched().await?;
+                watches.push(watch);
+                node
+            }
+            None => read.await?,
+        };
+
+        let limit = if self.limit == Limit::Stored {
+            parse_text_limit(&node.data)
+        } else {
+            parse_binary_limit(&node.data)
+        };
+        limit.ok_or_else(|| Error::InvalidLimit(path.clone()))
+    }
+}
+
+fn parse_text_limit(data: &[u8]) -> Option<u32> {
+    let text = str::from_utf8(data).ok()?;
+    text.trim().parse().ok()
+}
+
+fn parse_binary_limit(data: &[u8]) -> Option<u32> {
+    let bytes = data.try_into().ok()?;
+    u32::try_from(i32::from_be_bytes(bytes)).ok()
 }
 
 /// The names of Curator's leases begin with this text. The sequence number follows.

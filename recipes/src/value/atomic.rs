@@ -1,4 +1,9 @@
 //! Values that clients read and change by requests.
+//!
+//! A change reads the znode, computes the new value, and writes it with the version that it has
+//! read. If another client was faster, the write fails and the change begins again. This needs no
+//! lock, so a client that stops delays no other client. `zk-server` adds to a counter itself, which
+//! avoids the conflicts. [`ValueNode`] sends the writes.
 
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -93,7 +98,8 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         }
     }
 
-    /// Reads the newest value. Returns `None` if there is no value.
+    /// Reads the newest value. Returns `None` if there is no value. On a read-only server, the
+    /// value may be [stale](Self::is_stale).
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the data cannot be decoded as `T`.
@@ -124,9 +130,12 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         T: PartialEq,
     {
         let change = |node: Option<&Node>| {
-            let is_expected = self.decode(node_data(node))?.as_ref() == expected;
-            let data = is_expected.then(|| self.codec.encode(value));
-            Ok((data.transpose()?, is_expected))
+            let current = self.decode(node_data(node))?;
+            if current.as_ref() != expected {
+                return Ok((None, false));
+            }
+            let data = self.codec.encode(value)?;
+            Ok((Some(data), true))
         };
         self.value_node.update(change).await
     }
@@ -150,19 +159,21 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
 
     /// Adds to a counter of the size of `T`.
     async fn add_up_to(&self, number: i64, sum_max: Option<i64>) -> Result<i64> {
-        match self
-            .value_node
-            .add(number, size_of::<T>() == 4, sum_max)
-            .await
-        {
-            Err(error) if matches!(error.kind(), ErrorKind::BadArguments(_)) => {
-                self.get().await?;
-                Err(sum_max.map_or(error.into(), |_| {
-                    invalid_argument("count", number, "that the counter has as many left")
-                }))
+        let is_32_bit = size_of::<T>() == 4;
+        let error = match self.value_node.add(number, is_32_bit, sum_max).await {
+            Ok(sum) => return Ok(sum),
+            Err(error) => error,
+        };
+
+        if matches!(error.kind(), ErrorKind::BadArguments(_)) {
+            // Either the data is no counter, which this read reports, or the sum is too high.
+            self.get().await?;
+            if sum_max.is_some() {
+                let expected = "that the counter has as many left";
+                return Err(invalid_argument("count", number, expected));
             }
-            sum => Ok(sum?),
         }
+        Err(error.into())
     }
 
     /// Empty data that the codec refuses counts as no value, because other libraries create the

@@ -1,4 +1,9 @@
 //! Unique ids.
+//!
+//! A counter holds the highest reserved id. A client adds the size of a block to it, and hands out
+//! the ids of that block from memory. Each addition is applied exactly once, so no two blocks
+//! overlap. Ids are never returned, because a client that fails cannot report which ones it has
+//! used.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -45,6 +50,7 @@ options! {
 pub struct IdAllocator {
     counter: AtomicLong,
     block_size: u32,
+    /// The rest of the block. Callers wait for this lock while one of them reserves the next block.
     reserved_ids: Arc<Mutex<Range<i64>>>,
 }
 

@@ -1,4 +1,7 @@
 //! Values of which every client has a local copy.
+//!
+//! A cache watches the znode and serves the reads. Changes do not use the cache, because it may be
+//! behind. They go to the servers as those of an [`AtomicValue`], and return through the watch.
 
 use std::ops::Deref;
 
@@ -106,8 +109,10 @@ impl<T, C: Codec<T>> SharedValue<T, C> {
 
 impl<T, C: Clone> Clone for SharedValue<T, C> {
     fn clone(&self) -> Self {
-        let (value, cache) = (self.value.clone(), self.cache.clone());
-        Self { value, cache }
+        Self {
+            value: self.value.clone(),
+            cache: self.cache.clone(),
+        }
     }
 }
 

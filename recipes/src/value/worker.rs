@@ -1,4 +1,9 @@
 //! Small numbers that only one client has at a time.
+//!
+//! A client lists the taken numbers, and creates an ephemeral znode whose name is a free number.
+//! The servers accept only one such create, and free the number when the session ends. Sequential
+//! znodes would not do, because their numbers grow without limit. Later holders use the same name,
+//! so the term also has a marker for its fence.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -56,7 +61,8 @@ impl WorkerIds {
     pub async fn acquire(&self) -> Result<WorkerId> {
         in_session(&self.zk, |session| async move {
             loop {
-                if let Some(id) = self.claim_free_id(&session).await? {
+                let claimed = self.claim_free_id(&session).await?;
+                if let Some(id) = claimed {
                     return Ok(id);
                 }
                 let has_free_id = || async { Ok(self.choose_free_id(&session).await?.is_some()) };
@@ -83,6 +89,7 @@ impl WorkerIds {
         with_timeout(timeout, self.acquire()).await
     }
 
+    /// Tries free numbers until the client gets one. Returns `None` if all are taken.
     async fn claim_free_id(&self, session: &SessionRef) -> Result<Option<WorkerId>> {
         while let Some(id) = self.choose_free_id(session).await? {
             let create = session.create(child_path(&self.path, &id.to_string()), "");
@@ -92,6 +99,7 @@ impl WorkerIds {
             {
                 Ok(held) if held.term().is_held() => return Ok(Some(WorkerId(held, id))),
                 Err(error) if error.kind() != ErrorKind::NodeExists => return Err(error.into()),
+                // Another client was faster, or the term has already ended.
                 _ => {}
             }
         }
@@ -100,7 +108,8 @@ impl WorkerIds {
 
     /// Chooses at random, so that workers that start together rarely try the same number.
     async fn choose_free_id(&self, session: &SessionRef) -> Result<Option<u16>> {
-        let taken = BTreeSet::from_iter(list_children(session, &self.path).await?);
+        let names = list_children(session, &self.path).await?;
+        let taken: BTreeSet<String> = names.into_iter().collect();
         let free = (0..WORKER_ID_COUNT).filter(|id| !taken.contains(&id.to_string()));
         Ok(free.choose(&mut rng()))
     }

@@ -195,6 +195,7 @@ fn split_sequence(name: &str, length: usize) -> Option<(&str, i32)> {
     (format!("{seq:010}") == digits).then_some((head, seq))
 }
 
+/// Parses the part of a name before the sequence number.
 fn parse_prefix(head: &str) -> Option<(Family, Access)> {
     let (family, label) = split_protection_uuid(head);
     match label.strip_prefix(MANY_PERMITS_PREFIX).unwrap_or(label) {
@@ -204,7 +205,8 @@ fn parse_prefix(head: &str) -> Option<(Family, Access)> {
         _ => {
             let session = head.strip_prefix("x-")?.strip_suffix('-')?;
             let digits = session.strip_prefix('-').unwrap_or(session);
-            let is_session = !digits.is_empty() && digits.chars().all(|c| c.is_ascii_hexdigit());
+            let is_session =
+                !digits.is_empty() && digits.chars().all(|digit| digit.is_ascii_hexdigit());
             is_session.then_some((Family::WriteLock, Access::Exclusive))
         }
     }
@@ -214,7 +216,9 @@ fn parse_prefix(head: &str) -> Option<(Family, Access)> {
 fn split_protection_uuid(head: &str) -> (Family, &str) {
     let after = |prefix, uuid_length, separator| {
         let (uuid, rest) = head.strip_prefix(prefix)?.split_at_checked(uuid_length)?;
-        let is_uuid = uuid.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
+        let is_uuid = uuid
+            .chars()
+            .all(|digit| digit.is_ascii_hexdigit() || digit == '-');
         rest.strip_prefix(separator).filter(|_| is_uuid)
     };
     if let Some(label) = after("_c_", 36, "-") {
@@ -510,7 +514,7 @@ mod tests {
         fn every_appended_sequence_number_is_parsed(seq: i32) {
             for head in [format!("_c_{UUID}-lock-"), format!("{UUID_HEX}__lock__"), "x-5-".into()] {
                 let name = format!("{head}{seq:010}");
-                prop_assert_eq!(Contender::parse(&name).map(|c| c.seq()), Some(seq));
+                prop_assert_eq!(Contender::parse(&name).map(|digit| digit.seq()), Some(seq));
             }
         }
 

@@ -82,6 +82,10 @@ const FORMAT_VERSION: i32 = 0x0001_0001;
 const ITEM_TAG: u8 = 1;
 const END_TAG: u8 = 2;
 
+const VERSION_BYTES: usize = 4;
+/// The tag and the length before each item.
+const ITEM_HEADER_BYTES: usize = 5;
+
 #[doc(hidden)]
 impl QueueFormat {
     /// The name prefix with which to create a sequential znode. `None` if the format does not
@@ -127,6 +131,7 @@ impl QueueFormat {
         })
     }
 
+    /// Parses the part of a name between the format's prefix and the sequence number.
     fn parse_rank(self, text: &str) -> Option<Rank> {
         match self {
             Self::Kazoo | Self::KazooLocking => {
@@ -188,12 +193,19 @@ impl QueueFormat {
     /// Returns the data of a znode with only its last `count` items.
     #[must_use]
     pub fn keep_last_items(self, data: Bytes, count: usize) -> Bytes {
+        if self != Self::Curator {
+            return data;
+        }
         let items = self.decode(data.clone()).unwrap_or_default();
         let skipped = items.iter().rev().skip(count);
-        match skipped.map(|item| 5 + item.len()).sum::<usize>() {
-            bytes if bytes == 0 || self != Self::Curator => data,
-            bytes => [data.slice(..4), data.slice(4 + bytes..)].concat().into(),
+        let skipped_bytes: usize = skipped.map(|item| ITEM_HEADER_BYTES + item.len()).sum();
+        if skipped_bytes == 0 {
+            return data;
         }
+
+        let version = data.slice(..VERSION_BYTES);
+        let kept_items = data.slice(VERSION_BYTES + skipped_bytes..);
+        [version, kept_items].concat().into()
     }
 }
 
