@@ -467,6 +467,22 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
     }),
 ];
 
+/// The resource that a loss must name, if the recipe has terms.
+pub(super) fn resource_of(recipe_type: &str) -> Option<Resource> {
+    Some(match recipe_type {
+        "Mutex" | "RwLock" | "MultiLock" => Resource::Lock,
+        "Semaphore" => Resource::Permit,
+        "LeaderLatch" | "LeaderSelector" => Resource::Leadership,
+        "DoubleBarrier" => Resource::Membership,
+        "Queue" | "Partitioner" => Resource::Item,
+        "WorkerIds" => Resource::WorkerId,
+        "TaskPool" => Resource::Task,
+        "TimeLease" => Resource::Lease,
+        "TwoPhaseCommit" => Resource::Site,
+        _ => return None,
+    })
+}
+
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A duration that is longer than the timeout of a session.
@@ -494,19 +510,19 @@ fn highest(snapshot: &Snapshot) -> Option<u16> {
     snapshot.iter().filter_map(|node| parse(node.data())).max()
 }
 
-fn mutex(actor: &Actor) -> Mutex {
+pub(super) fn mutex(actor: &Actor) -> Mutex {
     Mutex::with_options(&actor.zk, &actor.path, actor.options())
 }
 
-fn rw_lock(actor: &Actor) -> RwLock {
+pub(super) fn rw_lock(actor: &Actor) -> RwLock {
     RwLock::with_options(&actor.zk, &actor.path, actor.options())
 }
 
-fn semaphore(actor: &Actor) -> Semaphore {
+pub(super) fn semaphore(actor: &Actor) -> Semaphore {
     Semaphore::with_options(&actor.zk, &actor.path, 2, actor.options())
 }
 
-fn multi_lock(actor: &Actor) -> MultiLock {
+pub(super) fn multi_lock(actor: &Actor) -> MultiLock {
     MultiLock::with_options(
         &actor.zk,
         [actor.child("a"), actor.child("b")],
@@ -514,11 +530,11 @@ fn multi_lock(actor: &Actor) -> MultiLock {
     )
 }
 
-fn latch(actor: &Actor) -> LeaderLatch {
+pub(super) fn latch(actor: &Actor) -> LeaderLatch {
     LeaderLatch::with_options(&actor.zk, &actor.path, "id", actor.options())
 }
 
-fn queue(actor: &Actor) -> Queue {
+pub(super) fn queue(actor: &Actor) -> Queue {
     Queue::with_options(
         &actor.zk,
         &actor.path,
@@ -537,7 +553,7 @@ fn bounded_queue(actor: &Actor) -> Queue {
     Queue::with_options(&actor.zk, &actor.path, options)
 }
 
-fn priority_queue(actor: &Actor) -> PriorityQueue {
+pub(super) fn priority_queue(actor: &Actor) -> PriorityQueue {
     let options = QueueOptions::default()
         .format(QueueFormat::KazooLocking)
         .redelivery_pause(actor.duration_or(SECOND));
@@ -582,7 +598,7 @@ async fn join_fleet(actor: Actor, state: u16) -> Result<Agent> {
     Ok(agent)
 }
 
-fn registry(actor: &Actor) -> Registry {
+pub(super) fn registry(actor: &Actor) -> Registry {
     Registry::new(&actor.zk, &actor.path)
 }
 
@@ -627,7 +643,7 @@ fn work_options(actor: &Actor) -> WorkOptions {
         .settle(actor.duration_or(SECOND))
 }
 
-fn pool(actor: &Actor) -> TaskPool {
+pub(super) fn pool(actor: &Actor) -> TaskPool {
     TaskPool::with_options(&actor.zk, &actor.path, work_options(actor))
 }
 

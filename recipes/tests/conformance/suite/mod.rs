@@ -16,6 +16,8 @@ mod descriptions;
 mod families;
 mod large_directory;
 mod network;
+mod outages;
+mod reads;
 mod recipe;
 mod rules;
 mod run;
@@ -47,6 +49,8 @@ const RULES: &[(&str, Rule)] = &[
     ("drop", situations::drop_future_at_each_await),
     ("expire", situations::expire_session_at_each_request),
     ("runtime", situations::end_runtime),
+    ("start", outages::a_recipe_starts_without_a_server),
+    ("stale", outages::reads_work_on_a_read_only_server),
     ("tenant", situations::run_as_tenant),
     ("chroot", situations::run_in_chroot),
     ("path", situations::pass_hostile_paths),

@@ -42,6 +42,8 @@ pub(super) struct NetworkState {
     pub(super) fault: Option<(Fault, usize)>,
     /// Answers the requests of the subject with NoAuth.
     pub(super) denies_access: bool,
+    /// Lets every attempt to connect fail at once.
+    pub(super) refuses_connections: bool,
     pub(super) znodes: BTreeMap<String, Znode>,
     /// The path and the ACL of every znode that the subject has ever created.
     pub(super) created: Vec<(String, Vec<Acl>)>,
@@ -59,6 +61,8 @@ pub(super) struct NetworkState {
 pub(super) enum Role {
     Subject,
     Peer,
+    /// A client for which the network emulates a read-only server.
+    ReadOnly,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -117,6 +121,12 @@ impl NetworkState {
         self.connections.iter().rposition(is_subject).unwrap()
     }
 
+    fn is_refused(&self, role: Role) -> bool {
+        // With its further connections, the client of a read-only server looks for a writable one.
+        let has_connected = self.connections.iter().any(|other| other.role == role);
+        self.refuses_connections || (role == Role::ReadOnly && has_connected)
+    }
+
     fn connection(&mut self, index: usize) -> &mut Connection {
         self.connections.get_mut(index).unwrap()
     }
@@ -131,7 +141,11 @@ impl NetworkState {
         let RequestHeader { xid, op } = RequestHeader::decode(&mut reader).unwrap();
         let request = Request::decode(op, &mut reader, usize::MAX).unwrap();
         connection.has_watches |= sets_watch(&request);
-        let refusal = self.refusal_of(&request).filter(|_| role == Role::Subject);
+        let refusal = match role {
+            Role::Subject => self.refusal_of(&request),
+            Role::ReadOnly if needs_quorum(&request) => Some(ErrorCode::NOT_READ_ONLY),
+            Role::ReadOnly | Role::Peer => None,
+        };
         let zxid = Zxid::ZERO;
         let reply = match refusal {
             Some(err) => ReplyHeader { xid, zxid, err }.to_bytes(),
@@ -276,6 +290,10 @@ impl NetworkState {
     }
 }
 
+fn needs_quorum(request: &Request) -> bool {
+    request.is_sync() || (request.is_write() && request.op() != OpCode::CLOSE_SESSION)
+}
+
 fn sets_watch(request: &Request) -> bool {
     match request {
         Request::Exists { watch, .. }
@@ -304,8 +322,12 @@ struct Connection {
 impl Connection {
     fn forward_handshake(&mut self, frame: &Bytes) -> io::Result<()> {
         self.send(frame)?;
-        let reply = self.receive()?;
-        let response = ConnectResponse::decode(&mut Reader::new(&reply)).unwrap();
+        let mut reply = self.receive()?;
+        let mut response = ConnectResponse::decode(&mut Reader::new(&reply)).unwrap();
+        if self.role == Role::ReadOnly {
+            response.read_only = Some(true);
+            reply = response.to_bytes();
+        }
         self.session = Some(response.session_id);
         self.deliver(&reply);
         Ok(())
@@ -375,6 +397,9 @@ struct Connector(Network, Role);
 impl Connect for Connector {
     async fn connect(&self, server: SocketAddr) -> io::Result<Box<dyn Transport>> {
         let (network, role) = (self.0.clone(), self.1);
+        if network.state().is_refused(role) {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
         let is_offline = role == Role::Subject && network.state().is_subject_offline;
         if is_offline || network.state().is_flooded() {
             return std::future::pending().await;

@@ -62,6 +62,8 @@ pub(crate) trait Recipe {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct RecipeProperties {
     pub(crate) has_background_task: bool,
+    /// The subject never writes.
+    pub(crate) only_reads: bool,
     /// The recipe hands out one guard for each of [`Actor::jobs`], again and again.
     pub(crate) offers_jobs: bool,
     /// The term ends at a fixed time, and not with the session.

@@ -15,16 +15,17 @@ use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, Event, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{self, Layer, SubscriberExt};
-use zk_client::SessionEnd;
+use zk_client::{Outcome, SessionEnd};
 use zk_proto::{Acl, Id, Perms};
-use zk_recipes::{ChildrenCache, Error, LockOptions, LossReason, NodeCache, TreeCache};
+use zk_recipes::{ChildrenCache, Error, LockOptions, LossReason, NodeCache, Resource, TreeCache};
 
 use super::Verdict::{self, Empty, Passed};
+use super::descriptions::resource_of;
 use super::families::next_guard;
 use super::run::LifecycleStep::{Check, Prepare, Start, Stop, Work};
 use super::run::{CYCLE, SETTLE_TIME, TableCell, TestRun, WAIT_MAX, is_marker, recipe_error};
 
-/// Whatever ends a term wakes everyone who waits for it, with the true reason.
+/// Whatever ends a term wakes everyone who waits for it, with the resource and the true reason.
 pub(super) fn a_loss_wakes_every_waiter(cell: &mut TableCell) -> Result<Verdict> {
     let reasons: &[_] = if (cell.describe)().properties().outlives_session {
         &[LossReason::TimeOver, LossReason::Removed]
@@ -36,8 +37,9 @@ pub(super) fn a_loss_wakes_every_waiter(cell: &mut TableCell) -> Result<Verdict>
             LossReason::LeaseExpired,
         ]
     };
+    let resource = resource_of(cell.recipe_type());
     for reason in reasons {
-        let has_term = cell.run(async |run| lose_term(run, reason).await);
+        let has_term = cell.run(async |run| lose_term(run, resource, reason).await);
         if !has_term.with_context(|| format!("{reason:?}"))? {
             return Ok(Empty("the calls leave the caller without a term"));
         }
@@ -45,7 +47,11 @@ pub(super) fn a_loss_wakes_every_waiter(cell: &mut TableCell) -> Result<Verdict>
     Ok(Passed)
 }
 
-async fn lose_term(mut run: TestRun, reason: &LossReason) -> Result<bool> {
+async fn lose_term(
+    mut run: TestRun,
+    resource: Option<Resource>,
+    reason: &LossReason,
+) -> Result<bool> {
     run.steps(&[Prepare, Start]).await?;
     let Some(term) = run.recipe.term() else {
         return Ok(false);
@@ -69,7 +75,11 @@ async fn lose_term(mut run: TestRun, reason: &LossReason) -> Result<bool> {
         }
     }
     let losses = tokio::time::timeout_at(deadline + Duration::from_secs(1), waiters).await;
-    for lost in losses.context("a waiter is not woken")?? {
+    let losses = losses.context("a waiter is not woken")??;
+    let interrupted_work = Error::from(losses.last().unwrap().clone());
+    ensure!(interrupted_work.outcome() == Outcome::Unknown);
+    for lost in losses {
+        ensure!(Some(lost.resource) == resource, "the wrong name: {lost}");
         ensure!(lost.reason == *reason, "the wrong reason: {lost}");
     }
     ensure!(!term.is_held(), "the term is still held");
@@ -78,6 +88,7 @@ async fn lose_term(mut run: TestRun, reason: &LossReason) -> Result<bool> {
         matches!(written, Err(Error::Lost(_))),
         "a fenced write returns {written:?}"
     );
+    ensure!(written.unwrap_err().outcome() == Outcome::NotApplied);
     Ok(true)
 }
 

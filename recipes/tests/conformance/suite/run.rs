@@ -9,7 +9,7 @@ use futures::future::LocalBoxFuture;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 use tokio::time::{sleep, timeout};
-use zk_client::{Client, Handle};
+use zk_client::{Client, ClientBuilder, Handle};
 use zk_recipes::Error;
 
 use super::network::{Network, Role};
@@ -84,10 +84,12 @@ impl TableCell {
         self.runs += 1;
         let seed = self.seed();
         let (network, root) = (Network::default(), format!("/{seed:016x}"));
+        let builder = Client::builder()
+            .servers(self.server.to_string())
+            .session_timeout(SESSION_TIMEOUT);
         let connect = |role| {
-            Client::builder()
-                .servers(self.server.to_string())
-                .session_timeout(SESSION_TIMEOUT)
+            builder
+                .clone()
                 .connector(network.connector(role))
                 .random_seed(seed ^ role as u64)
                 .connect()
@@ -115,6 +117,7 @@ impl TableCell {
             actors,
             client,
             admin,
+            builder: builder.random_seed(!seed),
             network,
             root,
         })
@@ -122,6 +125,11 @@ impl TableCell {
 
     pub(super) fn seed(&self) -> u64 {
         BuildHasherDefault::<DefaultHasher>::new().hash_one((&self.name, self.runs))
+    }
+
+    /// The name of the recipe's type, which is the first word of its row.
+    pub(super) fn recipe_type(&self) -> &str {
+        self.name.split([' ', '/']).next().unwrap()
     }
 
     fn print_requests(&self, network: &Network) {
@@ -140,6 +148,8 @@ pub(super) struct TestRun {
     pub(super) client: Client,
     /// The client of the peer, without a chroot.
     pub(super) admin: Client,
+    /// Builds a third client. It needs a connector.
+    pub(super) builder: ClientBuilder,
     pub(super) network: Network,
     /// The parent of the recipe's path.
     pub(super) root: String,

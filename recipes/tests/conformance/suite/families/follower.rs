@@ -42,6 +42,7 @@ impl Follower {
             follow: follow.boxed(),
             properties: RecipeProperties {
                 has_background_task: true,
+                only_reads: true,
                 ..RecipeProperties::default()
             },
             copy: None,
