@@ -117,7 +117,6 @@ impl KeepAliveNode {
             stop: stop.clone(),
             node: None,
             first_czxid: None,
-            /// The zxid of this task's last write. Any other mzxid shows a write of another client.
             written_zxid: Zxid::ZERO,
             own_sessions: Vec::new(),
         };
@@ -234,6 +233,7 @@ struct KeepAliveTask {
     node: Option<OwnedNode>,
     /// The czxid of the first znode that this task has created.
     first_czxid: Option<Zxid>,
+    /// The zxid of this task's last write. Any other mzxid shows a write of another client.
     written_zxid: Zxid,
     /// The sessions in which this task may have left a znode.
     own_sessions: Vec<SessionId>,

@@ -521,14 +521,12 @@ impl NodeTerm {
             return;
         };
         let ended_at = self.valid_until_in_session(session).min(now());
-        *state = TermState::Ended {
-            reason: reason.clone(),
-            ended_at,
-        };
+        let loss = (reason != LossReason::Released).then(|| reason.clone());
+        *state = TermState::Ended { reason, ended_at };
         drop(state);
         self.ended.cancel();
 
-        if reason != LossReason::Released {
+        if let Some(reason) = loss {
             lock_metrics::count_loss();
             info!(path = self.path, token = %self.token, %reason, "lost the {}", self.resource);
         }
