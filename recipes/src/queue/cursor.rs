@@ -1,10 +1,16 @@
-//! How a consumer takes items from the shards of a queue.
+//! How a consumer finds its next items among the shards of a queue.
 //!
-//! An idle consumer watches all shards, and a busy one only its own. One that loses the race for
-//! the last item waits in a line instead; see `QueueState::wait_in_line`.
+//! Each watching consumer receives two events for each item. So a consumer watches as little as it
+//! can without missing an item:
 //!
-//! A consumer that lets the server choose the item needs no names. It watches only while it is
-//! idle.
+//! | The consumer | watches |
+//! |---|---|
+//! | is idle | all shards |
+//! | is busy, and chooses its items | only its current shard |
+//! | is busy, and lets the server choose (a *take*) | nothing |
+//! | has lost the race for the last item | nothing until it is first in a line |
+//!
+//! A busy consumer moves on to the next shard from time to time, so that no shard is neglected.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,10 +22,11 @@ use rand::RngExt;
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
-use zk_client::Outcome;
+use zk_client::{ErrorKind, Outcome};
 use zk_proto::OpCode;
 
-use super::shard::{ItemDecoder, QueueShard, Shards};
+use super::item_node::ItemDecoder;
+use super::shard::{QueueShard, Shards};
 use super::unclaimed_items::UnclaimedItems;
 use crate::core::arguments::invalid_argument;
 use crate::core::attempts::{RetryExt, TaskBackoff};
@@ -36,7 +43,7 @@ const ITEMS_BEFORE_UNWATCH: usize = 100;
 /// After this number of items without a wait, a consumer switches to the next shard.
 const ITEMS_BEFORE_ROTATION: usize = 200;
 
-/// How long the first consumer of the line keeps its place after it has seen an item. If nobody
+/// How long the first consumer of the line stays first after it has seen an item. If nobody
 /// polls this consumer, the next one gets the item after this time.
 const TAKE_ATTEMPT_TIME_MAX: Duration = Duration::from_millis(100);
 
@@ -44,6 +51,15 @@ const TAKE_ATTEMPT_TIME_MAX: Duration = Duration::from_millis(100);
 type TakeAttempt<T, B> =
     for<'a> fn(&'a mut ShardCursor, ItemDecoder<T>, usize) -> BoxFuture<'a, Result<Vec<B>>>;
 
+/// The items for the next attempt of a consumer.
+pub(super) struct ItemChoice {
+    /// The prefix of the names, if the server may choose among the items.
+    pub(super) prefix_for_take: Option<String>,
+    /// The consumer's own choice. It is empty if the consumer has not listed the items.
+    pub(super) names: Vec<String>,
+}
+
+/// The shard from which one consumer takes items, and the shards that follow.
 pub(super) struct ShardCursor {
     all: Shards,
     current: WatchedShard,
@@ -58,7 +74,7 @@ pub(super) struct ShardCursor {
     looks_left: usize,
     /// Whether another consumer was faster in the last attempt.
     has_lost_race: bool,
-    /// The task that holds this consumer's place in the line.
+    /// The task that holds this consumer's position in the line.
     waiting_line_task: Option<AbortOnDropHandle<()>>,
 }
 
@@ -75,7 +91,7 @@ impl ShardCursor {
             shard: Arc::clone(shard),
             items: None,
         };
-        let mut shards = Self {
+        let mut cursor = Self {
             all: all.clone(),
             current: shard(&all.own),
             others: all.others.iter().map(shard).collect(),
@@ -87,9 +103,9 @@ impl ShardCursor {
             waiting_line_task: None,
         };
         for _ in 0..rng().random_range(0..=all.others.len()) {
-            shards.rotate_to_next_shard();
+            cursor.rotate_to_next_shard();
         }
-        shards
+        cursor
     }
 
     /// Repeats `take`, after an error with a pause. The stream ends when no attempt can succeed.
@@ -104,68 +120,80 @@ impl ShardCursor {
         stream::unfold((self, decode, backoff, None), move |state| async move {
             let (mut cursor, decode, mut backoff, last_error) = state;
             if let Some(error) = last_error {
+                // The application has received the error that ends the stream.
                 backoff.pause(error).await.ok()?;
             }
-            let batch = async {
-                let queue = &cursor.all.own.queue;
-                queue.options.check(&queue.path)?;
-                if count == 0 {
-                    return Err(invalid_argument("count", count, "more than zero"));
-                }
-                loop {
-                    match take(&mut cursor, Arc::clone(&decode), count.min(BATCH_ITEMS_MAX)).await {
-                        Ok(batch) if batch.is_empty() => {}
-                        Err(error) if is_harmless(&error) => backoff.pause(error).await?,
-                        result => return result,
-                    }
-                }
-            }
-            .await;
+            let batch = cursor.next_batch(&decode, count, take, &mut backoff).await;
             let error = batch.as_ref().err().cloned();
             Some((batch, (cursor, decode, backoff, error)))
         })
         .fuse()
     }
 
-    /// Waits for items. Returns their names, if they are known, and their prefix, if the server can
-    /// choose among them.
-    pub(super) async fn wait_for_items(
+    /// Repeats `take` until it returns items, or an error that the application must see.
+    async fn next_batch<T, B>(
         &mut self,
+        decode: &ItemDecoder<T>,
         count: usize,
-    ) -> Result<(Vec<String>, Option<String>)> {
-        let mut names = Vec::new();
-        if !self.has_unlisted_items().await? {
-            names = self.next_due_items(count).await?;
+        take: TakeAttempt<T, B>,
+        backoff: &mut TaskBackoff,
+    ) -> Result<Vec<B>> {
+        let queue = &self.all.own.queue;
+        queue.options.check(&queue.path)?;
+        if count == 0 {
+            return Err(invalid_argument("count", count, "more than zero"));
         }
-        let shard = self.current_shard();
-        let has_rank = |name: &String| {
-            let key = shard.queue.options.format.parse(name);
-            key.is_some_and(|key| key.rank != Rank::Arrival)
-        };
-        let prefix = self
-            .prefix_for_take()
-            .filter(|_| !names.iter().any(has_rank));
-        Ok((names, prefix))
+
+        let mut count = count.min(BATCH_ITEMS_MAX);
+        loop {
+            match take(self, Arc::clone(decode), count).await {
+                Ok(batch) if batch.is_empty() => {}
+                // The claims of a batch compete for the room that may suffice for one of them.
+                Err(error) if count > 1 && error.kind() == Some(&ErrorKind::QuotaExceeded) => {
+                    count = 1;
+                }
+                Err(error) if is_harmless(&error) => backoff.pause(error).await?,
+                result => return result,
+            }
+        }
     }
 
-    /// Whether the current shard probably has an item that the server can choose. This lists
-    /// nothing.
-    async fn has_unlisted_items(&mut self) -> Result<bool> {
+    /// Waits until the current shard probably has items.
+    pub(super) async fn wait_for_items(&mut self, count: usize) -> Result<ItemChoice> {
+        let has_unlisted_items = self.find_unlisted_items().await?;
+        let names = if has_unlisted_items {
+            Vec::new()
+        } else {
+            self.next_due_items(count).await?
+        };
+
+        // The server knows only the order of arrival.
+        let format = self.current_shard().queue.options.format;
+        let mut keys = names.iter().filter_map(|name| format.parse(name));
+        let has_ranks = keys.any(|key| key.rank != Rank::Arrival);
+        let prefix_for_take = self.prefix_for_take().filter(|_| !has_ranks);
+        Ok(ItemChoice {
+            prefix_for_take,
+            names,
+        })
+    }
+
+    /// Moves to a shard that probably has an item for a take, and returns whether there is one.
+    /// This lists nothing.
+    async fn find_unlisted_items(&mut self) -> Result<bool> {
         if self.current.items.is_some() || self.prefix_for_take().is_none() {
             return Ok(false);
         }
-        if std::mem::take(&mut self.is_taking) {
+        if self.is_taking {
+            self.is_taking = false;
             return Ok(true);
         }
+
         while self.looks_left > 0 {
             self.looks_left -= 1;
             let shard = self.current_shard();
-            let stat = shard
-                .queue
-                .zk
-                .until_answered()
-                .exists(shard.items_path())
-                .await?;
+            let zk = shard.queue.zk.until_answered();
+            let stat = zk.exists(shard.items_path()).await?;
             if stat.is_some_and(|stat| stat.num_children > 0) {
                 return Ok(true);
             }
@@ -176,14 +204,18 @@ impl ShardCursor {
 
     /// Records that the server has chosen items for this consumer.
     pub(super) fn on_taken(&mut self, count: usize) {
-        (self.has_lost_race, self.waiting_line_task) = (false, None);
+        self.has_lost_race = false;
+        self.waiting_line_task = None;
         if self.current.items.is_none() {
             self.consecutive_items += count;
         } else if self.consecutive_items < ITEMS_BEFORE_UNWATCH {
+            // The queue may be empty again soon, and a new watch would cost a list.
             return;
         }
+
         self.unwatch_all_shards();
-        (self.is_taking, self.looks_left) = (true, self.others.len() + 1);
+        self.is_taking = true;
+        self.looks_left = self.others.len() + 1;
         if self.consecutive_items >= ITEMS_BEFORE_ROTATION {
             self.rotate_to_next_shard();
         }
@@ -197,23 +229,33 @@ impl ShardCursor {
 
     fn unwatch_all_shards(&mut self) {
         self.current.items = None;
-        self.others.iter_mut().for_each(|other| other.items = None);
+        self.unwatch_other_shards();
+    }
+
+    fn unwatch_other_shards(&mut self) {
+        for other in &mut self.others {
+            other.items = None;
+        }
     }
 
     /// Waits for items that are due and returns at most `count` names. Their shard becomes the
     /// current shard.
-    pub(super) async fn next_due_items(&mut self, count: usize) -> Result<Vec<String>> {
+    async fn next_due_items(&mut self, count: usize) -> Result<Vec<String>> {
         if self.consecutive_items >= ITEMS_BEFORE_ROTATION {
             self.rotate_to_next_shard();
         }
-        if let Some(names) = self.current.items().await?.choose_due_items(count).await? {
+
+        let items = self.current.items().await?;
+        let due_names = items.choose_due_items(count).await?;
+        if let Some(names) = due_names {
             let names = self.current_shard().limit_batch(names);
             self.consecutive_items += names.len();
             if self.consecutive_items >= ITEMS_BEFORE_UNWATCH {
-                self.others.iter_mut().for_each(|other| other.items = None);
+                self.unwatch_other_shards();
             }
             return Ok(names);
         }
+
         self.consecutive_items = 0;
         if self.has_lost_race {
             self.wait_in_line().await?;
@@ -223,16 +265,20 @@ impl ShardCursor {
     }
 
     /// Records the items that this consumer chose but did not get, and leaves the line.
-    pub(super) async fn on_take_attempt(
+    /// `is_item_gone` means that an item has disappeared after the consumer had read it.
+    pub(super) async fn on_named_attempt(
         &mut self,
-        errors: &[(impl AsRef<str>, zk_client::Error)],
+        errors: &[(String, zk_client::Error)],
+        is_item_gone: bool,
     ) -> Result<()> {
-        self.has_lost_race = errors.iter().any(|(_, error)| is_write_conflict(error));
+        let has_conflict = errors.iter().any(|(_, error)| is_write_conflict(error));
+        self.has_lost_race = is_item_gone || has_conflict;
         self.waiting_line_task = None;
+
         let items = self.current.items().await?;
         items.adjust_choice_window(self.has_lost_race);
         for (name, error) in errors {
-            items.on_item_error(name.as_ref(), error).await?;
+            items.on_item_error(name, error).await?;
         }
         Ok(())
     }
@@ -241,16 +287,19 @@ impl ShardCursor {
     /// nobody polls would otherwise delay the others.
     async fn wait_in_line(&mut self) -> Result<()> {
         self.unwatch_all_shards();
-        let mut shards = Self::new(&self.all, self.may_take);
-        let (wake, woken) = oneshot::channel();
+        let mut cursor = Self::new(&self.all, self.may_take);
+        let (sender, receiver) = oneshot::channel();
         let waiting_line_task = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _first = shards.all.own.queue.wait_in_line("idle").await;
-            let due = shards.watch_all_shards(1).await;
-            if wake.send(due.map(|_| shards)).is_ok() {
+            let _first_position = cursor.all.own.queue.wait_in_line("idle").await;
+            let due = cursor.watch_all_shards(1).await;
+            let sent = sender.send(due.map(|_| cursor));
+            if sent.is_ok() {
                 tokio::time::sleep(TAKE_ATTEMPT_TIME_MAX).await;
             }
         }));
-        *self = woken.await.map_err(|_| Error::Stopped)??;
+
+        // The consumer continues with the watches of the task.
+        *self = receiver.await.map_err(|_| Error::Stopped)??;
         self.waiting_line_task = Some(waiting_line_task);
         Ok(())
     }
@@ -261,9 +310,12 @@ impl ShardCursor {
         // work.
         try_join_all(self.others.iter_mut().map(WatchedShard::items)).await?;
         let shards = std::iter::once(&mut self.current).chain(&mut self.others);
-        let (names, at, _) =
-            select_all(shards.map(|shard| Box::pin(shard.next_due_items(count)))).await;
-        let other = at.checked_sub(1).and_then(|at| self.others.get_mut(at));
+        let waits = shards.map(|shard| Box::pin(shard.next_due_items(count)));
+        let (names, index, _) = select_all(waits).await;
+
+        let other = index
+            .checked_sub(1)
+            .and_then(|index| self.others.get_mut(index));
         if let Some(other) = other {
             std::mem::swap(&mut self.current, other);
         }
@@ -284,6 +336,7 @@ impl ShardCursor {
 }
 
 impl WatchedShard {
+    /// Begins to watch the shard, unless it is watched already.
     async fn items(&mut self) -> Result<&mut UnclaimedItems> {
         let items = match self.items.take() {
             Some(items) => items,
@@ -297,11 +350,15 @@ impl WatchedShard {
     }
 }
 
-/// The application must see the error of a transaction that may have removed items.
+/// Whether the stream may try again without reporting the error. The application must see the
+/// error of a transaction that may have removed items.
 fn is_harmless(error: &Error) -> bool {
-    (error.is_transient() || error.session_end().is_some())
-        && matches!(error, Error::Client(error)
-            if error.outcome() == Outcome::NotApplied || error.op() != OpCode::MULTI)
+    let Error::Client(cause) = error else {
+        return false;
+    };
+    let is_temporary = error.is_transient() || error.session_end().is_some();
+    let may_have_removed = cause.op() == OpCode::MULTI && cause.outcome() != Outcome::NotApplied;
+    is_temporary && !may_have_removed
 }
 
 /// Continues the panic of a task, or returns the error for a task that its runtime has dropped.

@@ -1,19 +1,28 @@
 //! Consumers that work on an item before they remove it from the queue.
+//!
+//! ```text
+//!  create the claim and a marker ─► read the item ─► work ─┬─► ack: delete all three together
+//!                                                          └─► nack, drop: keep the item
+//! ```
+//!
+//! The claim is an ephemeral znode with the name of the item. So one consumer has the item at a
+//! time, and the item returns when the consumer's session ends. Later consumers use the same name,
+//! so only the marker proves to the servers that the claim is still that of this consumer.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::{self, join_all};
+use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::{ErrorKind, Outcome, OwnedNode, Parents, SessionRef};
+use zk_client::{ErrorKind, Outcome, OwnedNode, Parents, SessionRef, Zxid};
 
-use super::cursor::{ShardCursor, on_task_failure};
-use super::identity::{Identity, commit_if_same, item_txn};
-use super::shard::{ItemDecoder, QueueShard, is_missing};
+use super::cursor::{ItemChoice, ShardCursor, on_task_failure};
+use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
+use super::shard::{QueueShard, is_missing};
 use crate::core::arguments::DURATION_MAX;
 use crate::core::attempts::RetryExt;
 use crate::core::clock::now;
@@ -21,7 +30,7 @@ use crate::core::guard::Guard;
 use crate::core::held_nodes::HeldNodes;
 use crate::core::stream::named_stream;
 use crate::core::term::Term;
-use crate::error::{LossReason, Lost, Result};
+use crate::error::{Error, LossReason, Result};
 use crate::layout::child_path;
 use crate::resource::Resource;
 
@@ -67,87 +76,128 @@ named_stream! {
 }
 
 pub(super) fn stream_deliveries<T: Send + 'static>(
-    shards: ShardCursor,
+    cursor: ShardCursor,
     decode: ItemDecoder<T>,
 ) -> Deliveries<T> {
-    let batches = stream_batches(shards, decode, 1).map_ok(|batch| stream::iter(batch).map(Ok));
+    let batches = stream_batches(cursor, decode, 1).map_ok(|batch| stream::iter(batch).map(Ok));
     Deliveries::new(batches.try_flatten())
 }
 
 pub(super) fn stream_batches<T: Send + 'static>(
-    shards: ShardCursor,
+    cursor: ShardCursor,
     decode: ItemDecoder<T>,
     count: usize,
 ) -> DeliveryBatches<T> {
-    DeliveryBatches::new(shards.into_stream(decode, count, |shards, decode, count| {
-        claim_batch(shards, decode, count).boxed()
+    DeliveryBatches::new(cursor.into_stream(decode, count, |cursor, decode, count| {
+        claim_batch(cursor, decode, count).boxed()
     }))
 }
 
+/// Makes one attempt to claim at most `count` items. The result can be empty.
 async fn claim_batch<T: Send + 'static>(
-    shards: &mut ShardCursor,
+    cursor: &mut ShardCursor,
     decode: ItemDecoder<T>,
     count: usize,
 ) -> Result<Vec<Delivery<T>>> {
-    let queue = Arc::clone(&shards.current_shard().queue);
+    let queue = Arc::clone(&cursor.current_shard().queue);
     queue.locate_claims().await?;
-    let (names, prefix) = shards.wait_for_items(count).await?;
+    let choice = cursor.wait_for_items(count).await?;
     let session = queue.zk.until_answered().live_session().await?;
-    let shard = Arc::clone(shards.current_shard());
+
     // A task makes the claims, so that their time limits begin even if nobody polls the stream. It
     // outlives the stream, so that it can release what the server has chosen.
-    let claims = tokio::spawn(async move {
-        let taken = match prefix {
-            Some(prefix) => shard.take_claims(&session, prefix, count).await?,
-            None => Vec::new(),
-        };
-        let is_taken = !taken.is_empty();
-        let taken = taken
-            .into_iter()
-            .map(|node| (node.created().name().to_owned(), Some(node)));
-        let named = names
-            .into_iter()
-            .filter(|_| !is_taken)
-            .map(|name| (name, None));
-        let claims = taken.chain(named).map(async |(name, node)| {
-            let claimed = shard.claim(&session, &name, node, &decode).await;
-            (name, claimed)
-        });
-        Ok::<_, zk_client::Error>((is_taken, join_all(Vec::from_iter(claims)).await))
-    });
-    let (is_taken, claims) = claims.await.map_err(on_task_failure)??;
-    let (mut batch, mut errors) = (Vec::new(), Vec::new());
-    let is_attempt = !claims.is_empty();
-    for (name, claimed) in claims {
-        match claimed {
-            Ok(delivery) => batch.extend(delivery),
-            // The right to claim depends on the directory, so no other item would succeed.
-            Err(ClaimError::Claim(error)) if error.kind() == ErrorKind::NoAuth => {
-                return Err(error.into());
-            }
-            Err(ClaimError::Claim(error) | ClaimError::Item(error)) => errors.push((name, error)),
+    let shard = Arc::clone(cursor.current_shard());
+    let has_names = !choice.names.is_empty();
+    let task = tokio::spawn(shard.claim_items(session, choice, count, decode));
+    let attempt = task.await.map_err(on_task_failure)??;
+    if attempt.is_taken && attempt.errors.is_empty() {
+        cursor.on_taken(attempt.deliveries.len());
+    } else if attempt.is_taken || has_names {
+        cursor.on_named_attempt(&attempt.errors, false).await?;
+    }
+
+    let mut batch = Vec::new();
+    for mut delivery in attempt.deliveries {
+        delivery.is_delivered = true;
+        match delivery.loss() {
+            Some(lost) => warn!(path = delivery.path(), %lost, "skipping a lost claim"),
+            None => batch.push(delivery),
         }
     }
-    if is_taken && errors.is_empty() {
-        shards.on_taken(batch.len());
-    } else if is_attempt {
-        shards.on_take_attempt(&errors).await?;
-    }
-    batch.retain_mut(|delivery| {
-        delivery.is_delivered = true;
-        let log = |lost: &Lost| warn!(path = delivery.path(), %lost, "skipping a lost claim");
-        delivery.loss().inspect(log).is_none()
-    });
     Ok(batch)
+}
+
+/// The result of one attempt to claim a batch.
+struct ClaimAttempt<T> {
+    /// Whether the server has chosen the items.
+    is_taken: bool,
+    deliveries: Vec<Delivery<T>>,
+    /// The names of the items that the consumer did not get, with the reasons.
+    errors: Vec<(String, zk_client::Error)>,
 }
 
 /// The znode for which a request has failed.
 enum ClaimError {
     Claim(zk_client::Error),
-    Item(zk_client::Error),
+    Item(Error),
 }
 
 impl QueueShard {
+    /// Claims the items that the server chooses, or else those that the consumer has chosen.
+    async fn claim_items<T>(
+        self: Arc<Self>,
+        session: SessionRef,
+        choice: ItemChoice,
+        count: usize,
+        decode: ItemDecoder<T>,
+    ) -> Result<ClaimAttempt<T>> {
+        let taken = match choice.prefix_for_take {
+            Some(prefix) => self.take_claims(&session, prefix, count).await?,
+            None => Vec::new(),
+        };
+        let is_taken = !taken.is_empty();
+        let names = if is_taken {
+            taken
+                .iter()
+                .map(|claim| claim.created().name().to_owned())
+                .collect()
+        } else {
+            choice.names
+        };
+
+        let mut taken = taken.into_iter();
+        let mut claims = Vec::new();
+        for name in &names {
+            claims.push(self.claim_item(&session, name, taken.next(), &decode));
+        }
+        let results = join_all(claims).await;
+
+        let mut deliveries = Vec::new();
+        let mut errors = Vec::new();
+        let mut refusal = None;
+        for (name, result) in names.into_iter().zip(results) {
+            match result {
+                Ok(delivery) => deliveries.extend(delivery),
+                Err(ClaimError::Claim(error)) if affects_all_claims(&error) => {
+                    refusal = Some(error)
+                }
+                Err(ClaimError::Claim(error) | ClaimError::Item(Error::Client(error))) => {
+                    errors.push((name, error));
+                }
+                Err(ClaimError::Item(error)) => return Err(error),
+            }
+        }
+        // A quota may have room for a part of the batch. Its acknowledgement makes more room.
+        match refusal {
+            Some(error) if deliveries.is_empty() => Err(error.into()),
+            _ => Ok(ClaimAttempt {
+                is_taken,
+                deliveries,
+                errors,
+            }),
+        }
+    }
+
     /// Lets the server claim the oldest items. The result is empty if it cannot.
     async fn take_claims(
         &self,
@@ -155,7 +205,9 @@ impl QueueShard {
         prefix: String,
         count: usize,
     ) -> zk_client::Result<Vec<OwnedNode>> {
-        let count = self.batch_items_max(prefix.len() + 11).min(count);
+        // The length of a negative sequence number.
+        const SEQUENCE_BYTES_MAX: usize = 11;
+        let count = count.min(self.batch_items_max(prefix.len() + SEQUENCE_BYTES_MAX));
         let take = session.take(self.items_path(), prefix);
         let take = take.count_max(u32::try_from(count).unwrap_or(u32::MAX));
         match take.claim_in_one_request(&self.claims_path()).await {
@@ -167,62 +219,66 @@ impl QueueShard {
 
     /// Creates the claim, unless the server has `taken` it.
     /// Returns `None` if the item was replaced or has moved to the dead items.
-    async fn claim<T>(
+    async fn claim_item<T>(
         self: &Arc<Self>,
         session: &SessionRef,
         name: &str,
         taken: Option<OwnedNode>,
         decode: &ItemDecoder<T>,
     ) -> Result<Option<Delivery<T>>, ClaimError> {
-        let node = match taken {
-            Some(node) => future::ok(node).left_future(),
-            None => {
-                let create = session.create(child_path(&self.claims_path(), name), "");
-                let create = create.ephemeral().parents(Parents::Persistent);
-                create.owned().into_future().right_future()
+        let claim = async {
+            if let Some(claim) = taken {
+                return Ok(claim);
             }
+            let create = session.create(child_path(&self.claims_path(), name), "");
+            create
+                .ephemeral()
+                .parents(Parents::Persistent)
+                .owned()
+                .await
         };
         let nodes =
-            HeldNodes::with_fence_marker(Resource::Item, session, node, &self.queue.path).await;
+            HeldNodes::with_fence_marker(Resource::Item, session, claim, &self.queue.path).await;
         let nodes = nodes.map_err(ClaimError::Claim)?;
-        let read = self.read_items(session, name, decode).await;
-        let Some((node, identity, items)) = read.map_err(ClaimError::Item)? else {
+
+        let read = self.read_and_count_delivery(session, name, decode).await;
+        match read.map_err(ClaimError::Item)? {
+            Some(item_node) => Ok(Some(Delivery::new(self, nodes, item_node))),
+            None => Ok(None),
+        }
+    }
+
+    /// Reads a claimed item. Counts the delivery only if the number of deliveries has a limit.
+    async fn read_and_count_delivery<T>(
+        &self,
+        session: &SessionRef,
+        name: &str,
+        decode: &ItemDecoder<T>,
+    ) -> Result<Option<ItemNode<T>>> {
+        let Some(item_node) = self.read_item_node(session, name, decode).await? else {
             return Ok(None);
         };
-        let (format, mut items) = (self.queue.options.format, items.into_iter());
-        let item = items.next().expect("a znode has at least one item");
-        let rest =
-            (items.len() > 0).then(|| format.keep_last_items(node.data.clone(), items.len()));
-        if self.queue.options.deliveries_max.is_some() {
-            // Writing the same data again increases the version of the znode, which counts the
-            // delivery. Other libraries are not affected.
-            let count = session.set(self.item_path(name), node.data);
-            let count = item_txn(session).op(count.version(node.stat.version));
-            let counted = commit_if_same(session, count, &[&identity]).await;
-            if !counted.map_err(ClaimError::Item)? {
-                return Ok(None);
-            }
+        if self.queue.options.deliveries_max.is_none() {
+            return Ok(Some(item_node));
         }
-        let claim = Arc::new(Claim {
-            shard: Arc::clone(self),
-            name: name.to_owned(),
-            identity,
-            rest,
-            term: nodes.term().observe(),
-            nodes: Mutex::new(Some(nodes)),
-        });
-        let time_limit_task = self.queue.options.work_max.map(|work_max| {
-            *claim.term.time_limit() = Some(now() + work_max.min(DURATION_MAX));
-            AbortOnDropHandle::new(tokio::spawn(Arc::clone(&claim).release_at_time_limit()))
-        });
-        Ok(Some(Delivery {
-            claim,
-            item,
-            earlier_deliveries: node.stat.version.cast_unsigned(),
-            is_delivered: false,
-            _time_limit_task: time_limit_task,
-        }))
+
+        // Writing the same data again increases the version of the znode, which counts the
+        // delivery. Other libraries are not affected.
+        let path = self.item_path(name);
+        let stat = item_node.node.stat;
+        let rewrite = session
+            .set(&path, &item_node.node.data)
+            .version(stat.version);
+        let txn = item_txn(session).op(rewrite);
+        let expected = ExpectedNode::new(session, path, stat.czxid);
+        let is_counted = commit_if_present(session, txn, &[expected]).await?;
+        Ok(is_counted.then_some(item_node))
     }
+}
+
+/// Whether the servers would refuse the claim of any other item too.
+fn affects_all_claims(error: &zk_client::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::QuotaExceeded)
 }
 
 /// An item that this consumer has claimed. It dereferences to a [`Term`], which shows whether the
@@ -258,6 +314,40 @@ impl Delivery {
 }
 
 impl<T> Delivery<T> {
+    /// Delivers the first item of a claimed znode, and starts its time limit.
+    fn new(shard: &Arc<QueueShard>, nodes: HeldNodes, item_node: ItemNode<T>) -> Self {
+        let ItemNode { name, node, items } = item_node;
+        let options = &shard.queue.options;
+        let mut items = items.into_iter();
+        let item = items.next().expect("a znode has at least one item");
+        let rest = match items.len() {
+            0 => None,
+            count => Some(options.format.keep_last_items(node.data, count)),
+        };
+        let claim = Arc::new(Claim {
+            shard: Arc::clone(shard),
+            name,
+            item_czxid: node.stat.czxid,
+            rest,
+            term: nodes.term().observe(),
+            nodes: Mutex::new(Some(nodes)),
+        });
+
+        let mut time_limit_task = None;
+        if let Some(work_max) = options.work_max {
+            *claim.term.time_limit() = Some(now() + work_max.min(DURATION_MAX));
+            let task = tokio::spawn(Arc::clone(&claim).release_at_time_limit());
+            time_limit_task = Some(AbortOnDropHandle::new(task));
+        }
+        Self {
+            claim,
+            item,
+            earlier_deliveries: node.stat.version.cast_unsigned(),
+            is_delivered: false,
+            _time_limit_task: time_limit_task,
+        }
+    }
+
     /// The item.
     #[must_use]
     pub const fn item(&self) -> &T {
@@ -278,7 +368,8 @@ impl<T> Delivery<T> {
         if self.is_held()
             && let Some(limit) = &mut *self.time_limit()
         {
-            *limit = (now() + time.min(DURATION_MAX)).max(*limit);
+            let extended = now() + time.min(DURATION_MAX);
+            *limit = extended.max(*limit);
         }
     }
 
@@ -287,7 +378,7 @@ impl<T> Delivery<T> {
     /// # Errors
     /// [`Error::Lost`](crate::Error::Lost) if the claim is no longer valid. Another consumer may
     /// work on the item or may have removed it. The outcome is [unknown](Outcome::Unknown) only if
-    /// the session ends before a server has replied.
+    /// the session ends before a server has replied, or if a reply is lost on a full quota.
     ///
     /// # Cancel safety
     /// If you drop the future, either the item is removed or another consumer gets it.
@@ -316,6 +407,7 @@ impl<T> Delivery<T> {
             let nodes = nodes.ok_or_else(|| claim.term.rejected_write_loss())?;
             claims.push((Arc::clone(claim), nodes));
         }
+
         // The end of the terms can cancel the caller, so a task sends the transaction.
         let removal = tokio::spawn(remove_claimed_items(claims));
         removal.await.map_err(on_task_failure)?
@@ -357,20 +449,22 @@ impl<T> Drop for Delivery<T> {
     }
 }
 
+/// The part of a delivery that the task for its time limit shares.
 #[derive(Debug)]
 struct Claim {
     shard: Arc<QueueShard>,
     name: String,
-    identity: Identity,
+    item_czxid: Zxid,
     /// The other items of a znode from Curator's `putMulti`.
     rest: Option<Bytes>,
     term: Term,
+    /// The claim and its marker. `None` after the release or the acknowledgement has begun.
     nodes: Mutex<Option<HeldNodes>>,
 }
 
 impl Claim {
-    /// Returns the znodes to the first caller. The pause begins before consumers see their
-    /// deletion.
+    /// Returns the znodes to the first caller. If the work has failed, the item's pause begins now,
+    /// before a consumer can see the deletion of the claim.
     fn take_nodes(&self, has_failed: bool) -> Option<HeldNodes> {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         if nodes.is_some() && has_failed && !self.shard.queue.options.redelivery_pause.is_zero() {
@@ -379,6 +473,7 @@ impl Claim {
         nodes.take()
     }
 
+    /// Returns the item when its time is over. The consumer may extend that time meanwhile.
     async fn release_at_time_limit(self: Arc<Self>) {
         let future_limit = || self.term.time_limit().filter(|limit| *limit > now());
         while let Some(limit) = future_limit() {
@@ -389,29 +484,38 @@ impl Claim {
     }
 }
 
+/// Deletes the items, their claims and their markers in one transaction.
 async fn remove_claimed_items(claims: Vec<(Arc<Claim>, HeldNodes)>) -> Result<()> {
     let Some((first, nodes)) = claims.first() else {
         return Ok(());
     };
     let session = nodes.session();
-    // `owners` has the claim to which each operation belongs.
-    let (mut txn, mut owners) = (item_txn(session), Vec::new());
+    let zk = session.until_answered();
+    let mut txn = item_txn(&zk);
+    let mut items = Vec::new();
+    // The claim to which each operation belongs.
+    let mut owners = Vec::new();
     for (claim, nodes) in &claims {
         // The term ends first, so that the deletion of the claim does not count as a loss.
         claim.term.end(LossReason::Released);
-        let delete = nodes.session().delete(&claim.identity.path);
-        txn = nodes.add_release_to_txn(txn).op(delete);
+        let path = claim.shard.item_path(&claim.name);
+        txn = nodes
+            .add_release_to_txn(txn)
+            .op(nodes.session().delete(&path));
         if let Some(rest) = &claim.rest {
-            txn = txn.op(nodes.session().create(&claim.identity.path, rest));
+            txn = txn.op(nodes.session().create(&path, rest));
         }
         owners.resize(txn.len(), claim);
+        items.push(ExpectedNode::new(nodes.session(), path, claim.item_czxid));
     }
-    let items = Vec::from_iter(claims.iter().map(|(claim, _)| &claim.identity));
-    let error = match commit_if_same(&first.identity.zk, txn, &items).await {
+
+    let error = match commit_if_present(&zk, txn, &items).await {
         Ok(true) => return Ok(()),
         Ok(false) => return Err(first.term.rejected_write_loss().into()),
-        Err(error) => error,
+        Err(Error::Client(error)) => error,
+        Err(error) => return Err(error),
     };
+
     let owner = error.txn_index().and_then(|index| owners.get(index));
     let owner = owner.unwrap_or(&first);
     let reason = match session.end() {

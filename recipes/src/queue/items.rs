@@ -1,4 +1,11 @@
 //! Consumers that remove an item from the queue before they work on it.
+//!
+//! Only one deletion of a znode succeeds, so each item goes to one consumer. `zk-server` chooses
+//! and deletes the oldest items in one request. Otherwise the consumer chooses names, reads the
+//! items, and deletes them in one transaction. It chooses again if another consumer was faster.
+//!
+//! The application can drop the stream at any await. So a task sends each deletion, and its result
+//! puts the items back unless the stream has returned them.
 
 use std::sync::Arc;
 
@@ -6,14 +13,14 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tracing::warn;
-use zk_client::{ErrorKind, Node, Outcome, Zxid};
+use zk_client::{ErrorKind, Handle, Outcome, Zxid};
 
 use super::cursor::{ShardCursor, on_task_failure};
-use super::identity::{commit_if_same, item_txn};
-use super::shard::{ItemDecoder, QueueShard};
-use crate::core::attempts::RetryExt;
+use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
+use super::shard::QueueShard;
+use crate::core::attempts::{RetryExt, TaskBackoff};
 use crate::core::stream::named_stream;
-use crate::error::{Result, is_write_conflict};
+use crate::error::{Error, Result, is_write_conflict};
 use crate::layout::Rank;
 
 named_stream! {
@@ -50,137 +57,177 @@ named_stream! {
 }
 
 pub(super) fn stream_items<T: Send + 'static>(
-    shards: ShardCursor,
+    cursor: ShardCursor,
     decode: ItemDecoder<T>,
 ) -> Items<T> {
-    let batches = shards.into_stream(decode, 1, |shards, decode, count| {
-        remove_batch(shards, decode, count).boxed()
+    let batches = cursor.into_stream(decode, 1, |cursor, decode, count| {
+        remove_batch(cursor, decode, count).boxed()
     });
     let items = batches.map_ok(|nodes| stream::iter(nodes.into_iter().flatten()).map(Ok));
     Items::new(items.try_flatten())
 }
 
 pub(super) fn stream_batches<T: Send + 'static>(
-    shards: ShardCursor,
+    cursor: ShardCursor,
     decode: ItemDecoder<T>,
     count: usize,
 ) -> ItemBatches<T> {
-    let batches = shards.into_stream(decode, count, |shards, decode, count| {
-        remove_batch(shards, decode, count).boxed()
+    let batches = cursor.into_stream(decode, count, |cursor, decode, count| {
+        remove_batch(cursor, decode, count).boxed()
     });
     ItemBatches::new(batches.map_ok(|nodes| nodes.into_iter().flatten().collect()))
 }
 
+/// Makes one attempt to remove at most `count` znodes. The result can be empty.
 async fn remove_batch<T: Send + 'static>(
-    shards: &mut ShardCursor,
+    cursor: &mut ShardCursor,
     decode: ItemDecoder<T>,
     count: usize,
 ) -> Result<Vec<RemovedNode<T>>> {
-    let (names, prefix) = shards.wait_for_items(count).await?;
-    let shard = Arc::clone(shards.current_shard());
-    if let Some(prefix) = prefix {
-        // The task learns the outcome even if the stream is dropped.
-        let take = tokio::spawn(Arc::clone(&shard).take(prefix, Arc::clone(&decode), count));
-        if let Some(taken) = take.await.map_err(on_task_failure)?? {
-            shards.on_taken(taken.len());
+    let choice = cursor.wait_for_items(count).await?;
+    if let Some(prefix) = choice.prefix_for_take {
+        let shard = Arc::clone(cursor.current_shard());
+        let task = tokio::spawn(shard.take(prefix, Arc::clone(&decode), count));
+        let taken = task.await.map_err(on_task_failure)??;
+        if !taken.is_empty() {
+            cursor.on_taken(taken.len());
             return Ok(taken);
         }
     }
-    if names.is_empty() {
+
+    if choice.names.is_empty() {
         return Ok(Vec::new());
     }
-    remove_named_items(shards, decode, names).await
+    remove_named_items(cursor, decode, choice.names).await
+}
+
+/// Reads the znodes with these names, and deletes the readable ones together.
+async fn remove_named_items<T: Send + 'static>(
+    cursor: &mut ShardCursor,
+    decode: ItemDecoder<T>,
+    names: Vec<String>,
+) -> Result<Vec<RemovedNode<T>>> {
+    let shard = Arc::clone(cursor.current_shard());
+    let session = shard.queue.zk.until_answered().live_session().await?;
+    let reads = names
+        .iter()
+        .map(|name| shard.read_item_node(&session, name, &decode));
+    let reads = join_all(reads).await;
+
+    let mut nodes = Vec::new();
+    let mut errors = Vec::new();
+    for (name, read) in names.into_iter().zip(reads) {
+        match read {
+            Ok(node) => nodes.extend(node),
+            Err(Error::Client(error)) => errors.push((name, error)),
+            Err(error) => return Err(error),
+        }
+    }
+
+    let read_names: Vec<_> = nodes.iter().map(|node| node.name.clone()).collect();
+    let task = tokio::spawn(async move { shard.delete_items(&session, nodes).await });
+    let mut removed = Vec::new();
+    let mut is_item_gone = false;
+    match task.await.map_err(on_task_failure)? {
+        Ok(Some(nodes)) => removed = nodes,
+        Ok(None) => is_item_gone = true,
+        Err(Error::Client(error)) => match find_rejected_item(&read_names, &error) {
+            Some(name) => errors.push((name.clone(), error)),
+            None => return Err(error.into()),
+        },
+        Err(error) => return Err(error),
+    }
+    cursor.on_named_attempt(&errors, is_item_gone).await?;
+    Ok(removed)
+}
+
+/// Returns the item that has made a deletion fail. Returns `None` if the application must see the
+/// error.
+fn find_rejected_item<'a>(names: &'a [String], error: &zk_client::Error) -> Option<&'a String> {
+    // The right to delete depends on the directory, so no other item would succeed.
+    if error.kind() == ErrorKind::NoAuth || error.outcome() == Outcome::Unknown {
+        return None;
+    }
+    names.get(error.txn_index()?)
 }
 
 impl QueueShard {
-    /// Lets the server remove the oldest items. Returns `None` if it has removed none.
+    /// Lets the server remove the oldest items. The result is empty if it cannot.
     async fn take<T>(
         self: Arc<Self>,
         prefix: String,
         decode: ItemDecoder<T>,
         count: usize,
-    ) -> Result<Option<Vec<RemovedNode<T>>>> {
+    ) -> Result<Vec<RemovedNode<T>>> {
         let zk = self.queue.zk.until_answered();
         let take = zk
             .take(self.items_path(), prefix)
-            .skip_claimed(self.claims_path());
-        let take = take.count_max(u32::try_from(count).unwrap_or(u32::MAX));
-        let Some(taken) = take.in_one_request().await?.filter(|it| !it.is_empty()) else {
-            return Ok(None);
-        };
-        let removed = taken.into_iter().map(|(name, node)| {
+            .skip_claimed(self.claims_path())
+            .count_max(u32::try_from(count).unwrap_or(u32::MAX));
+        let taken = take.in_one_request().await?;
+
+        let mut removed = Vec::new();
+        for (name, node) in taken.unwrap_or_default() {
             let items = self.decode_items(&name, &node, &decode);
             let items = items.expect("a queue that can have dead items does not take");
-            RemovedNode::new(&self, name, node, items)
-        });
+            removed.push(RemovedNode::new(&self, ItemNode { name, node, items }));
+        }
+        Ok(removed)
+    }
+
+    /// Deletes all these znodes, or returns `None` if one of them is gone.
+    async fn delete_items<T>(
+        self: &Arc<Self>,
+        zk: &Handle,
+        nodes: Vec<ItemNode<T>>,
+    ) -> Result<Option<Vec<RemovedNode<T>>>> {
+        let mut txn = item_txn(zk);
+        let mut items = Vec::new();
+        for ItemNode { name, node, .. } in &nodes {
+            let path = self.item_path(name);
+            txn = txn.op(zk.delete(&path).version(node.stat.version));
+            items.push(ExpectedNode::new(zk, path, node.stat.czxid));
+        }
+
+        let is_deleted = commit_if_present(zk, txn, &items).await?;
+        if !is_deleted {
+            return Ok(None);
+        }
+        let removed = nodes.into_iter().map(|node| RemovedNode::new(self, node));
         Ok(Some(removed.collect()))
     }
 
-    async fn put_back(self: &Arc<Self>, name: &str, czxid: Zxid, data: Bytes) {
-        let (zk, path) = (self.queue.zk.until_answered(), self.item_path(name));
-        let put_back = async {
-            // The name keeps the item's place. But a newer directory needs it for a new item.
-            let directory = zk.exists(self.items_path()).await?;
-            if directory.is_some_and(|stat| stat.czxid <= czxid) {
-                match zk.txn().op(zk.create(&path, &data)).commit_once().await {
-                    Err(error) if is_write_conflict(&error) => {}
-                    result => return Ok(result.map(drop)?),
+    /// Returns a removed item to the queue. If a quota is full, this waits for room, because no
+    /// other copy of the item exists.
+    async fn put_back(self: &Arc<Self>, name: &str, czxid: Zxid, data: &Bytes) -> Result<()> {
+        let mut backoff = TaskBackoff::new(&self.queue.zk, &self.item_path(name));
+        loop {
+            match self.try_put_back(name, czxid, data).await {
+                Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
+                    backoff.pause(error).await?;
                 }
+                result => return result,
             }
-            let key = self.queue.options.format.parse(name);
-            let rank = key.map_or(Rank::Arrival, |key| key.rank);
-            self.put(vec![(rank, data)]).await
-        };
-        if let Err(error) = put_back.await {
-            warn!(path, %error, "cannot put back an item that was removed");
         }
     }
-}
 
-async fn remove_named_items<T: Send + 'static>(
-    shards: &mut ShardCursor,
-    decode: ItemDecoder<T>,
-    names: Vec<String>,
-) -> Result<Vec<RemovedNode<T>>> {
-    let shard = Arc::clone(shards.current_shard());
-    let zk = shard.queue.zk.until_answered().live_session().await?;
-    let reads = (names.iter()).map(|name| shard.read_items(&zk, name, &decode));
-    let (mut txn, mut nodes, mut errors) = (item_txn(&zk), Vec::new(), Vec::new());
-    for (name, read) in names.iter().zip(join_all(reads).await) {
-        match read {
-            Ok(Some((node, identity, items))) => {
-                txn = txn.op(zk.delete(shard.item_path(name)).version(node.stat.version));
-                nodes.push((name.clone(), node, identity, items));
+    async fn try_put_back(self: &Arc<Self>, name: &str, czxid: Zxid, data: &Bytes) -> Result<()> {
+        // The old name keeps the order. But a newer directory needs that name for a new item.
+        let zk = self.queue.zk.until_answered();
+        let directory = zk.exists(self.items_path()).await?;
+        if directory.is_some_and(|stat| stat.czxid <= czxid) {
+            let txn = zk.txn().create(self.item_path(name), data);
+            match txn.commit_once().await {
+                Ok(_) => return Ok(()),
+                Err(error) if is_write_conflict(&error) => {}
+                Err(error) => return Err(error.into()),
             }
-            Ok(None) => {}
-            Err(error) => errors.push((name, error)),
         }
+
+        let key = self.queue.options.format.parse(name);
+        let rank = key.map_or(Rank::Arrival, |key| key.rank);
+        self.put(vec![(rank, data.clone())]).await
     }
-    let deleted = Vec::from_iter(nodes.iter().map(|(name, ..)| name.clone()));
-    // The task learns the outcome even if the stream is dropped.
-    let removal = tokio::spawn(async move {
-        let read = Vec::from_iter(nodes.iter().map(|(.., identity, _)| identity));
-        if !commit_if_same(&zk, txn, &read).await? {
-            return Ok(Vec::new());
-        }
-        let nodes = nodes.into_iter();
-        let nodes = nodes.map(|(name, node, _, items)| RemovedNode::new(&shard, name, node, items));
-        Ok::<_, zk_client::Error>(Vec::from_iter(nodes))
-    });
-    let removed = removal.await.map_err(on_task_failure)?.or_else(|error| {
-        // The right to delete depends on the directory, so no other item would succeed.
-        let is_fatal = error.kind() == ErrorKind::NoAuth || error.outcome() == Outcome::Unknown;
-        let path = error.path().unwrap_or_default();
-        let index =
-            (error.txn_index()).or_else(|| deleted.iter().position(|name| path.ends_with(name)));
-        match index.and_then(|index| deleted.get(index)) {
-            Some(name) if !is_fatal => errors.push((name, error)),
-            _ => return Err(error),
-        }
-        Ok(Vec::new())
-    })?;
-    shards.on_take_attempt(&errors).await?;
-    Ok(removed)
 }
 
 /// The items of a znode that this consumer has removed. Curator's `putMulti` writes several items
@@ -191,11 +238,13 @@ struct RemovedNode<T> {
     czxid: Zxid,
     data: Bytes,
     items: std::vec::IntoIter<T>,
+    /// The application may drop this value outside of a runtime.
     runtime: tokio::runtime::Handle,
 }
 
 impl<T> RemovedNode<T> {
-    fn new(shard: &Arc<QueueShard>, name: String, node: Node, items: Vec<T>) -> Self {
+    fn new(shard: &Arc<QueueShard>, item_node: ItemNode<T>) -> Self {
+        let ItemNode { name, node, items } = item_node;
         Self {
             shard: Arc::clone(shard),
             name,
@@ -220,9 +269,18 @@ impl<T> Drop for RemovedNode<T> {
         if self.items.len() == 0 {
             return;
         }
-        let (shard, name) = (Arc::clone(&self.shard), std::mem::take(&mut self.name));
-        let (format, czxid) = (shard.queue.options.format, self.czxid);
+
+        let shard = Arc::clone(&self.shard);
+        let name = std::mem::take(&mut self.name);
+        let czxid = self.czxid;
+        let format = shard.queue.options.format;
         let data = format.keep_last_items(self.data.clone(), self.items.len());
-        (self.runtime).spawn(async move { shard.put_back(&name, czxid, data).await });
+        self.runtime.spawn(async move {
+            let result = shard.put_back(&name, czxid, &data).await;
+            if let Err(error) = result {
+                let path = shard.item_path(&name);
+                warn!(path, %error, "cannot put back an item that was removed");
+            }
+        });
     }
 }

@@ -1,5 +1,9 @@
 //! Queues. Each item goes to one of many consumers.
 //!
+//! A producer creates a sequential znode, so the names give the order of the items. A consumer
+//! gets an item by a write that succeeds only once: it deletes the item, or it creates the item's
+//! claim. A claim is ephemeral, so the item of a failed consumer returns to the queue.
+//!
 //! ```text
 //!  <path>/queue-0000000017          an item; persistent
 //!  <path>-claims/queue-0000000017   the claim of the consumer that works on it; ephemeral
@@ -14,10 +18,12 @@
 //! only if the ACLs or the chroot allow nothing else.
 
 mod cursor;
+mod dead_items;
 mod delivery;
-mod identity;
 mod into_item;
+mod item_node;
 mod items;
+mod producer;
 mod queues;
 mod shard;
 mod unclaimed_items;
@@ -73,7 +79,7 @@ options! {
         /// instead, so that an item that always fails blocks its consumer. Default: `100ms`.
         redelivery_pause(Duration): Duration = Duration::from_millis(100), as "humantime_serde";
         /// Sets the number of items at which producers wait. Only producers that are not clones
-        /// of each other can exceed it, if they see the same free place. Default: no limit.
+        /// of each other can exceed it, if they count at the same time. Default: no limit.
         items_max(u32): Option<u32> = None;
         /// Sets how long an idle consumer, or a producer of a full queue, waits in line while only
         /// the first client watches the items. After that, it watches them itself. A longer time
@@ -99,6 +105,7 @@ impl QueueOptions {
                 return Err(invalid_argument(name, other, "an absolute path of its own"));
             }
         }
+
         let limits = [
             ("deliveries_max", self.deliveries_max == Some(0)),
             ("work_max", self.work_max == Some(Duration::ZERO)),

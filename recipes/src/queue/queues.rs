@@ -1,4 +1,7 @@
 //! The three queues. They differ only in how a producer ranks an item.
+//!
+//! The rank is a part of the item's name: nothing, a priority or a time. So consumers sort the
+//! items without reading them, and the same consumer serves all three queues.
 
 use std::any::TypeId;
 use std::fmt;
@@ -9,7 +12,8 @@ use bytes::Bytes;
 use zk_client::{Codec, Handle, Raw};
 
 use super::cursor::ShardCursor;
-use super::shard::{ItemDecoder, Shards};
+use super::item_node::ItemDecoder;
+use super::shard::Shards;
 use super::{
     Deliveries, DeliveryBatches, IntoItem, ItemBatches, Items, QueueOptions, delivery, items,
 };
@@ -32,7 +36,11 @@ macro_rules! queue {
 
         impl<T> Clone for $name<T> {
             fn clone(&self) -> Self {
-                Self { shards: self.shards.clone(), codec: Arc::clone(&self.codec), ..*self }
+                Self {
+                    shards: self.shards.clone(),
+                    codec: Arc::clone(&self.codec),
+                    is_raw: self.is_raw,
+                }
             }
         }
 
@@ -135,7 +143,8 @@ macro_rules! queue {
                 items::stream_batches(self.removing_cursor(), self.decoder(), count)
             }
 
-            /// An item that may be dead must be read before it is removed.
+            /// Lets the server remove the items only if none can be dead. The consumer must read
+            /// an item that may be dead before it removes the item.
             fn removing_cursor(&self) -> ShardCursor {
                 let has_limit = self.shards.own.queue.options.deliveries_max.is_some();
                 ShardCursor::new(&self.shards, self.is_raw && !has_limit)

@@ -1,5 +1,12 @@
 //! The items that a consumer can take next.
-//! Events keep their names current.
+//!
+//! The consumer lists the items and the claims once, and then follows their events. A list for
+//! each item would make the work grow with the square of the queue's length.
+//!
+//! The consumer prefers the first item without a claim, with two exceptions. After lost races, it
+//! chooses at random among the first few items. And it skips an item on which it has failed for a
+//! growing pause, in which other items and other consumers go first. A *fresh* item is one on
+//! which it has not failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
@@ -7,6 +14,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use rand::seq::IteratorRandom;
+use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 use tracing::warn;
 use zk_client::{ErrorKind, Handle, WatchEvent, WatchItem, WatchStream};
@@ -30,16 +38,44 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// How often a consumer that waits for a delayed item reads the time of day, which can jump.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
+/// Sorts in the order of the queue.
 type ItemKeyAndName = (ItemKey, String);
 
 /// The items of a shard on which its local consumers have failed.
 #[derive(Debug, Default)]
 pub(super) struct FailedItems {
-    /// The end and the length of each item's last pause.
-    pauses: BTreeMap<ItemKeyAndName, (Instant, Duration)>,
+    /// The last pause of each item.
+    pauses: BTreeMap<ItemKeyAndName, Pause>,
     /// Whether a fresh item goes next. Otherwise, slow failures could take all of a consumer's
     /// time.
     is_fresh_next: bool,
+}
+
+#[derive(Debug)]
+struct Pause {
+    length: Duration,
+    end: Instant,
+}
+
+impl FailedItems {
+    /// Returns a failed item whose pause is over, unless the first fresh item goes before it.
+    fn choose_retry(
+        &mut self,
+        claimed: &BTreeSet<ItemKeyAndName>,
+        first_fresh: Option<&ItemKeyAndName>,
+    ) -> Option<String> {
+        let is_fresh_next = std::mem::take(&mut self.is_fresh_next);
+        if is_fresh_next && first_fresh.is_some() {
+            return None;
+        }
+        let ((_, name), _) = self
+            .pauses
+            .iter()
+            .filter(|(item, pause)| pause.end <= now() && !claimed.contains(item))
+            .filter(|(item, _)| first_fresh.is_none_or(|fresh| *item < fresh))
+            .min_by_key(|(_, pause)| pause.end)?;
+        Some(name.clone())
+    }
 }
 
 impl QueueShard {
@@ -49,13 +85,16 @@ impl QueueShard {
         let Some(key) = options.format.parse(name) else {
             return;
         };
-        let (mut failed, item) = (self.failed_items(), (key, name.to_owned()));
-        let doubled = failed
-            .pauses
-            .get(&item)
-            .map_or(PAUSE_MIN, |last| last.1 * 2);
-        let pause = (options.redelivery_pause).clamp(doubled.min(PAUSE_MAX), DURATION_MAX);
-        failed.pauses.insert(item, (now() + pause, pause));
+        let item = (key, name.to_owned());
+
+        let mut failed = self.failed_items();
+        let length_min = match failed.pauses.get(&item) {
+            Some(last) => PAUSE_MAX.min(last.length * 2),
+            None => PAUSE_MIN,
+        };
+        let length = options.redelivery_pause.clamp(length_min, DURATION_MAX);
+        let end = now() + length;
+        failed.pauses.insert(item, Pause { length, end });
         failed.is_fresh_next = true;
     }
 
@@ -68,7 +107,9 @@ impl QueueShard {
     }
 
     fn failed_items(&self) -> MutexGuard<'_, FailedItems> {
-        (self.failed_items.lock()).unwrap_or_else(PoisonError::into_inner)
+        self.failed_items
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -79,6 +120,7 @@ struct WatchedChildren {
     format: QueueFormat,
     events: WatchStream,
     names: BTreeSet<ItemKeyAndName>,
+    /// Whether events may be missing, so that the names need a new list.
     is_outdated: bool,
 }
 
@@ -106,10 +148,14 @@ impl WatchedChildren {
             // Events that are older than the list do no harm. All events up to the state of the
             // list follow, so the names end up correct.
             let children = self.zk.children(&*self.path).optional().await?;
-            let names = children.into_iter().flat_map(|children| children.names);
-            self.names = names
-                .filter_map(|name| Some((self.format.parse(&name)?, name)))
-                .collect();
+            let listed = children.map_or_else(Vec::new, |children| children.names);
+            self.names.clear();
+            for name in listed {
+                if let Some(key) = self.format.parse(&name) {
+                    self.names.insert((key, name));
+                }
+                consume_budget().await;
+            }
             self.is_outdated = false;
         }
     }
@@ -121,16 +167,27 @@ impl WatchedChildren {
 
     fn on_event(&mut self, event: Option<WatchItem>) -> Result<()> {
         let event = event.ok_or(Error::Stopped)??;
-        let path = event.path().filter(|path| parent_of(path) == self.path);
-        let name = path.and_then(|path| path.rsplit('/').next());
-        let name = name.and_then(|name| Some((self.format.parse(name)?, name.to_owned())));
-        match (event, name) {
+        let child = event.path().and_then(|path| self.parse_child(path));
+        match (event, child) {
             (WatchEvent::Gap { .. }, _) => self.is_outdated = true,
-            (WatchEvent::Created { .. }, Some(name)) => drop(self.names.insert(name)),
-            (WatchEvent::Deleted { .. }, Some(name)) => drop(self.names.remove(&name)),
+            (WatchEvent::Created { .. }, Some(child)) => {
+                self.names.insert(child);
+            }
+            (WatchEvent::Deleted { .. }, Some(child)) => {
+                self.names.remove(&child);
+            }
             _ => {}
         }
         Ok(())
+    }
+
+    /// Returns `None` unless the path is that of a direct child with the name of an item.
+    fn parse_child(&self, path: &str) -> Option<ItemKeyAndName> {
+        if parent_of(path) != self.path {
+            return None;
+        }
+        let (_, name) = path.rsplit_once('/')?;
+        Some((self.format.parse(name)?, name.to_owned()))
     }
 }
 
@@ -146,7 +203,8 @@ pub(super) struct UnclaimedItems {
 
 impl UnclaimedItems {
     pub(super) async fn open(shard: &Arc<QueueShard>) -> Result<Self> {
-        let (zk, format) = (shard.queue.zk.until_answered(), shard.queue.options.format);
+        let zk = shard.queue.zk.until_answered();
+        let format = shard.queue.options.format;
         Ok(Self {
             shard: Arc::clone(shard),
             items: WatchedChildren::start_watching(&zk, &shard.items_path(), format).await?,
@@ -163,37 +221,35 @@ impl UnclaimedItems {
     pub(super) async fn choose_due_items(&mut self, count: usize) -> Result<Option<Vec<String>>> {
         let claimed = self.claims.refresh_names().await?;
         let items = self.items.refresh_names().await?;
-        let (mut failed, now_ms) = (self.shard.failed_items(), to_unix_ms(wall_clock_now()));
-        let FailedItems {
-            pauses,
-            is_fresh_next,
-        } = &mut *failed;
-        pauses.retain(|item, _| items.contains(item));
-        let is_fresh = |item: &&_| !claimed.contains(*item) && !pauses.contains_key(*item);
-        let fresh = items.iter().filter(is_fresh);
-        let due = fresh.take_while(|(key, _)| time_until_due(*key, now_ms).is_zero());
-        let mut due = due.peekable();
-        let (fresh, is_fresh_next) = (due.peek(), std::mem::take(is_fresh_next));
-        let retries = pauses.iter().filter(|(item, _)| {
-            !claimed.contains(item) && fresh.is_none_or(|fresh| !is_fresh_next && item < fresh)
-        });
-        // A failed item comes alone, so that it cannot make another batch fail.
-        if let Some(((_, name), (end, _))) = retries.min_by_key(|(_, (end, _))| end)
-            && *end <= now()
-        {
-            return Ok(Some(vec![name.clone()]));
-        }
-        let first = due.peek().map(|(key, _)| key.rank);
-        let urgent = due.take_while(|(key, _)| match key.rank {
-            Rank::Priority(_) => Some(key.rank) == first,
-            Rank::Arrival | Rank::At(_) => true,
-        });
-        let names = urgent
+        let mut failed = self.shard.failed_items();
+        failed.pauses.retain(|item, _| items.contains(item));
+
+        let now_ms = to_unix_ms(wall_clock_now());
+        let mut fresh: Vec<_> = items
+            .iter()
+            .filter(|item| !claimed.contains(item) && !failed.pauses.contains_key(item))
+            .take_while(|(key, _)| time_until_due(*key, now_ms).is_zero())
             .take(self.choice_window * count)
-            .map(|(_, name)| name);
-        let names = names.collect::<Vec<_>>();
-        let chosen = names.chunks(count).choose(&mut rng());
-        Ok(chosen.map(|names| names.iter().copied().cloned().collect()))
+            .collect();
+        let first_fresh = fresh.first().copied();
+
+        // A failed item comes alone, so that it cannot make another batch fail.
+        let retry = failed.choose_retry(claimed, first_fresh);
+        if let Some(name) = retry {
+            return Ok(Some(vec![name]));
+        }
+
+        // The random choice must not prefer a less urgent priority.
+        let first_rank = first_fresh.map(|(key, _)| key.rank);
+        let first_less_urgent = fresh.iter().position(|(key, _)| {
+            matches!(key.rank, Rank::Priority(_)) && Some(key.rank) != first_rank
+        });
+        fresh.truncate(first_less_urgent.unwrap_or(fresh.len()));
+
+        let Some(batch) = fresh.chunks(count).choose(&mut rng()) else {
+            return Ok(None);
+        };
+        Ok(Some(batch.iter().map(|(_, name)| name.clone()).collect()))
     }
 
     /// Waits until an item is due, and then acts as [`choose_due_items`](Self::choose_due_items).
@@ -217,25 +273,30 @@ impl UnclaimedItems {
                 changed = self.items.wait_for_event() => changed?,
                 changed = self.claims.wait_for_event() => changed?,
                 due = wait_for_event(due) => if due.is_none() {
-                    (self.items.is_outdated, self.claims.is_outdated) = (true, true);
+                    // A changed ACL may have hidden the events.
+                    self.items.is_outdated = true;
+                    self.claims.is_outdated = true;
                 }
             }
         }
     }
 
+    /// The time until a pause ends or the first fresh item is due. `None` if no item is unclaimed.
     fn time_until_next_item(&self) -> Option<Duration> {
-        let (failed, mut wait) = (self.shard.failed_items(), None::<Duration>);
+        let failed = self.shard.failed_items();
+        let mut waits = Vec::new();
         for item in self.items.names.difference(&self.claims.names) {
-            let pause = failed.pauses.get(item).map(|(end, _)| *end - now());
-            let own = pause.unwrap_or_else(|| time_until_due(item.0, to_unix_ms(wall_clock_now())));
-            wait = Some(wait.map_or(own, |wait| wait.min(own)));
-            if pause.is_none() {
+            let Some(pause) = failed.pauses.get(item) else {
+                let (key, _) = item;
+                waits.push(time_until_due(*key, to_unix_ms(wall_clock_now())));
                 break;
-            }
+            };
+            waits.push(pause.end - now());
         }
-        wait
+        waits.into_iter().min()
     }
 
+    /// Widens the choice quickly while consumers compete, and narrows it slowly afterwards.
     pub(super) fn adjust_choice_window(&mut self, has_lost_race: bool) {
         let old = self.choice_window;
         let new = if has_lost_race { old * 2 } else { old - 1 };
@@ -251,13 +312,20 @@ impl UnclaimedItems {
         let Some(key) = self.items.format.parse(name) else {
             return Ok(());
         };
-        let (item, path) = ((key, name.to_owned()), self.shard.item_path(name));
+        let item = (key, name.to_owned());
+        let path = self.shard.item_path(name);
+
         match error.kind() {
             ErrorKind::NoNode if error.path() == Some(&path) => {
                 self.items.names.remove(&item);
             }
-            // ACLs and older servers can hide a claim and its deletion from the watch.
-            ErrorKind::NodeExists if self.claims.refresh_names().await?.contains(&item) => {}
+            ErrorKind::NodeExists => {
+                // An ACL can hide a claim and its deletion from the watch.
+                let claimed = self.claims.refresh_names().await?;
+                if !claimed.contains(&item) {
+                    self.shard.pause_item(name);
+                }
+            }
             ErrorKind::SessionEnded(_) => {}
             _ if is_write_conflict(error) => self.shard.pause_item(name),
             _ => {

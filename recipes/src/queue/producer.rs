@@ -1,0 +1,123 @@
+//! How a producer adds items.
+//!
+//! An item is a sequential znode. A consumer may remove it at once, so a producer that has lost the
+//! reply cannot search for it. Each put therefore uses [`Txn::commit_once`].
+//!
+//! With [`items_max`](super::QueueOptions::items_max), the producer counts the items first, and
+//! waits while there are too many. The servers cannot check that number in a transaction, so only
+//! a local lock keeps two puts from using the same room.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio_util::task::AbortOnDropHandle;
+use zk_client::{Handle, Txn};
+
+use super::cursor::on_task_failure;
+use super::shard::{QueueShard, is_missing};
+use crate::core::arguments::invalid_argument;
+use crate::core::attempts::RetryExt;
+use crate::core::lock_queue::wait_for_children;
+use crate::error::Result;
+use crate::layout::Rank;
+
+impl QueueShard {
+    /// Adds a znode for each entry, all in one transaction.
+    pub(super) async fn put(self: &Arc<Self>, nodes: Vec<(Rank, Bytes)>) -> Result<()> {
+        let options = &self.queue.options;
+        options.check(&self.queue.path)?;
+
+        let zk = self.queue.zk.retrying();
+        let count = nodes.len();
+        let mut txn = zk.txn();
+        for (rank, data) in nodes {
+            let prefix = self.item_path(&self.name_prefix(rank)?);
+            txn = txn.op(zk.create(prefix, data).sequential());
+        }
+
+        let Some(items_max) = options.items_max.filter(|_| count > 0) else {
+            return self.add_items(txn).await;
+        };
+        let Some(others_max) = (items_max as usize).checked_sub(count) else {
+            return Err(invalid_argument("items", count, "at most items_max"));
+        };
+        self.add_items_when_they_fit(txn, others_max).await
+    }
+
+    /// The part of an item's name before its sequence number.
+    fn name_prefix(&self, rank: Rank) -> Result<String> {
+        let format = self.queue.options.format;
+        format.prefix(rank).ok_or_else(|| match rank {
+            Rank::Priority(priority) => invalid_argument("priority", priority, PRIORITIES),
+            _ => invalid_argument("format", format, "Curator for a delay queue"),
+        })
+    }
+
+    /// Waits until the shard has at most `others_max` items, and then commits `txn`.
+    async fn add_items_when_they_fit(self: &Arc<Self>, txn: Txn, others_max: usize) -> Result<()> {
+        let try_add = || async {
+            // A task holds the lock, so that a put that nobody polls does not block the others.
+            let task = tokio::spawn(Arc::clone(self).try_add_items(txn.clone(), others_max));
+            AbortOnDropHandle::new(task)
+                .await
+                .map_err(on_task_failure)?
+        };
+        let mut is_added = try_add().await?;
+        if is_added {
+            return Ok(());
+        }
+
+        let line = format!("full-{}", self.number);
+        let _first_position = self.queue.wait_in_line(&line).await;
+        let zk = self.queue.zk.until_answered();
+        while !is_added {
+            let has_room = || self.has_at_most(&zk, others_max);
+            wait_for_children(&zk, &self.items_path(), has_room).await?;
+            is_added = try_add().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns `false` if the shard has more than `others_max` items.
+    async fn try_add_items(self: Arc<Self>, txn: Txn, others_max: usize) -> Result<bool> {
+        let zk = self.queue.zk.retrying();
+        let _lock = match self.put_lock.try_lock() {
+            Ok(lock) => lock,
+            Err(_) => {
+                // Without this request, the time limits of the waiting puts would add up.
+                if !self.has_at_most(&zk, others_max).await? {
+                    return Ok(false);
+                }
+                self.put_lock.lock().await
+            }
+        };
+
+        if !self.has_at_most(&zk, others_max).await? {
+            return Ok(false);
+        }
+        self.add_items(txn).await?;
+        Ok(true)
+    }
+
+    /// Commits `txn`, and creates the directory if it is missing.
+    async fn add_items(&self, txn: Txn) -> Result<()> {
+        let zk = self.queue.zk.retrying();
+        loop {
+            match txn.clone().commit_once_near(&self.queue.path).await {
+                Ok(()) => return Ok(()),
+                Err(error) if is_missing(&error) => zk.ensure(self.items_path()).await?,
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    async fn has_at_most(&self, zk: &Handle, items: usize) -> Result<bool> {
+        let count = self.count_items(zk, LISTED_FOR_PUT_MAX).await?;
+        Ok(count <= items)
+    }
+}
+
+const PRIORITIES: &str = "the format Curator, or 0 to 999 in a format of kazoo";
+
+/// The longest list that a producer reads to distinguish items from other children.
+const LISTED_FOR_PUT_MAX: usize = 100;
