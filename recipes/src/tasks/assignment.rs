@@ -1,6 +1,11 @@
 //! Assigns items to members. All members compute the same assignment from the same two lists.
+//!
+//! So the members need no coordinator. The functions send no request. They are async only to let
+//! other tasks run, because their work grows with the product of items and members.
 
 use std::collections::BTreeMap;
+
+use tokio::task::coop::consume_budget;
 
 /// Returns each item with its member. The numbers of items of two members differ by at most one.
 ///
@@ -8,54 +13,90 @@ use std::collections::BTreeMap;
 /// goes to the member with the highest score for it that has room (rendezvous hashing: D. Thaler
 /// and C. Ravishankar, *A Name-Based Mapping Scheme for Rendezvous*). The result stays the same
 /// while the members carry it out.
-pub(super) fn assign_evenly<'a>(
+pub(super) async fn assign_evenly<'a>(
     items: &[&'a str],
     members: &[&'a str],
     holders: &[(&'a str, &'a str)],
 ) -> BTreeMap<&'a str, &'a str> {
-    let mut owners = BTreeMap::new();
     let Some(load_min) = items.len().checked_div(members.len()) else {
-        return owners;
+        return BTreeMap::new();
     };
-    let mut extras = items.len() % members.len();
-    let mut loads = members
-        .iter()
-        .map(|member| (*member, 0))
-        .collect::<BTreeMap<_, _>>();
-    let held = holders.iter().map(|(item, holder)| (*item, Some(*holder)));
-    for (item, holder) in held.chain(items.iter().map(|item| (*item, None))) {
-        if owners.contains_key(item) {
-            continue;
-        }
-        let candidates = match holder {
-            Some(holder) => loads.range_mut(holder..=holder),
-            None => loads.range_mut(""..),
-        };
-        let best = candidates
-            .filter(|(_, load)| **load < load_min + extras.min(1))
-            .max_by_key(|(member, _)| rendezvous_score(item, member));
-        if let Some((member, load)) = best {
-            extras -= usize::from(*load == load_min);
-            *load += 1;
-            owners.insert(item, *member);
-        }
+    let mut division = Division {
+        owners: BTreeMap::new(),
+        loads: members.iter().map(|member| (*member, 0)).collect(),
+        load_min,
+        extra_items: items.len() % members.len(),
+    };
+
+    for (item, holder) in holders {
+        division.assign(item, &[holder]);
+        consume_budget().await;
     }
-    owners
+    for item in items {
+        division.assign(item, members);
+        consume_budget().await;
+    }
+    division.owners
+}
+
+/// An even division in progress.
+struct Division<'a> {
+    /// The member of each item that has one.
+    owners: BTreeMap<&'a str, &'a str>,
+    /// The number of items of each member.
+    loads: BTreeMap<&'a str, usize>,
+    /// The number of items that every member gets.
+    load_min: usize,
+    /// How many more members get one additional item.
+    extra_items: usize,
+}
+
+impl<'a> Division<'a> {
+    /// Gives an item without an owner to the best of the candidates that have room.
+    fn assign(&mut self, item: &'a str, candidates: &[&'a str]) {
+        if self.owners.contains_key(item) {
+            return;
+        }
+        let best = candidates
+            .iter()
+            .filter(|member| self.has_room(member))
+            .max_by_key(|member| rendezvous_score(item, member));
+        let Some(member) = best else {
+            return;
+        };
+
+        let load = self.loads.entry(member).or_default();
+        if *load == self.load_min {
+            self.extra_items -= 1;
+        }
+        *load += 1;
+        self.owners.insert(item, member);
+    }
+
+    /// A holder that is no longer a member has no room.
+    fn has_room(&self, member: &str) -> bool {
+        let load_max = self.load_min + self.extra_items.min(1);
+        self.loads.get(member).is_some_and(|load| *load < load_max)
+    }
 }
 
 /// Returns each item with the member that gets it when its owner is gone.
-pub(super) fn assign_successors<'a>(
+pub(super) async fn assign_successors<'a>(
     owners: &BTreeMap<&'a str, &'a str>,
     members: &[&'a str],
 ) -> BTreeMap<&'a str, &'a str> {
-    let items = Vec::from_iter(owners.keys().copied());
-    let holders = Vec::from_iter(owners.clone());
-    let successors = members.iter().flat_map(|gone| {
-        let others = Vec::from_iter(members.iter().copied().filter(|member| member != gone));
-        let next = assign_evenly(&items, &others, &holders).into_iter();
-        next.filter(move |(item, _)| owners.get(item) == Some(gone))
-    });
-    successors.collect()
+    let items: Vec<_> = owners.keys().copied().collect();
+    let holders: Vec<_> = owners.clone().into_iter().collect();
+
+    let mut successors = BTreeMap::new();
+    for gone in members {
+        let mut others = members.to_vec();
+        others.retain(|member| member != gone);
+        let mut next_owners = assign_evenly(&items, &others, &holders).await;
+        next_owners.retain(|item, _| owners.get(item) == Some(gone));
+        successors.extend(next_owners);
+    }
+    successors
 }
 
 /// Returns each item with its member, as kazoo's `SetPartitioner` assigns them.
@@ -63,13 +104,13 @@ pub(super) fn assign_round_robin<'a>(
     items: &[&'a str],
     members: &[&'a str],
 ) -> BTreeMap<&'a str, &'a str> {
-    let turns = members.iter().copied().cycle();
-    items.iter().copied().zip(turns).collect()
+    let owners = members.iter().copied().cycle();
+    items.iter().copied().zip(owners).collect()
 }
 
-/// FNV-1a with the last step of `MurmurHash3`. All versions of this crate must compute the same
+/// FNV-1a with the finalizer of `MurmurHash3`. All versions of this crate must compute the same
 /// score.
-fn rendezvous_score(item: &str, member: &str) -> u64 {
+pub(super) fn rendezvous_score(item: &str, member: &str) -> u64 {
     let bytes = item.bytes().chain([0]).chain(member.bytes());
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
@@ -83,12 +124,20 @@ fn rendezvous_score(item: &str, member: &str) -> u64 {
 mod tests {
     use std::collections::BTreeSet;
 
+    use futures::FutureExt;
     use proptest::prelude::*;
 
     use super::*;
 
+    /// Outside of a runtime, an assignment never pauses.
+    fn finish<F: Future>(assignment: F) -> F::Output {
+        assignment.now_or_never().unwrap()
+    }
+
     fn make_names(prefix: &str, count: usize) -> Vec<String> {
-        (0..count).map(|n| format!("{prefix}{n:03}")).collect()
+        (0..count)
+            .map(|number| format!("{prefix}{number:03}"))
+            .collect()
     }
 
     fn as_strs(names: &[String]) -> Vec<&str> {
@@ -106,11 +155,13 @@ mod tests {
             items in 0..200_usize,
             members in 1..20_usize,
         ) {
-            let (items, members) = (make_names("item-", items), make_names("host-", members));
-            let (items, members) = (as_strs(&items), as_strs(&members));
-            let even = assign_evenly(&items, &members, &[]);
-            let turns = assign_round_robin(&items, &members);
-            for owners in [even, turns] {
+            let items = make_names("item-", items);
+            let members = make_names("host-", members);
+            let items = as_strs(&items);
+            let members = as_strs(&members);
+            let even = finish(assign_evenly(&items, &members, &[]));
+            let cyclic = assign_round_robin(&items, &members);
+            for owners in [even, cyclic] {
                 prop_assert!(owners.keys().eq(&items));
                 let sizes = item_counts(&members, &owners);
                 prop_assert!(sizes.last().unwrap() - sizes.first().unwrap() <= 1);
@@ -122,31 +173,35 @@ mod tests {
             items in 0..50_usize,
             members in 2..10_usize,
         ) {
-            let (items, members) = (make_names("item-", items), make_names("host-", members));
-            let (items, members) = (as_strs(&items), as_strs(&members));
-            let owners = assign_evenly(&items, &members, &[]);
-            let successors = assign_successors(&owners, &members);
-            let mut holders = Vec::from_iter(owners.clone());
+            let items = make_names("item-", items);
+            let members = make_names("host-", members);
+            let items = as_strs(&items);
+            let members = as_strs(&members);
+            let owners = finish(assign_evenly(&items, &members, &[]));
+            let successors = finish(assign_successors(&owners, &members));
+            let mut holders: Vec<_> = owners.clone().into_iter().collect();
             for (&item, &owner) in &owners {
                 let others = members.iter().copied().filter(|member| *member != owner);
                 let others = others.collect::<Vec<_>>();
-                let next = assign_evenly(&items, &others, &holders);
+                let next = finish(assign_evenly(&items, &others, &holders));
                 prop_assert_eq!(next.get(item), successors.get(item));
             }
             while holders.pop().is_some() {
                 holders.reverse();
-                prop_assert_eq!(&assign_evenly(&items, &members, &holders), &owners);
+                prop_assert_eq!(&finish(assign_evenly(&items, &members, &holders)), &owners);
             }
         }
     }
 
     #[test]
     fn most_items_stay_when_a_member_joins() {
-        let (items, members) = (make_names("item-", 1_000), make_names("host-", 10));
-        let (items, after) = (as_strs(&items), as_strs(&members));
+        let items = make_names("item-", 1_000);
+        let members = make_names("host-", 10);
+        let items = as_strs(&items);
+        let after = as_strs(&members);
         let before = after.get(1..).unwrap();
-        let before = assign_evenly(&items, before, &[]);
-        let after = assign_evenly(&items, &after, &[]);
+        let before = finish(assign_evenly(&items, before, &[]));
+        let after = finish(assign_evenly(&items, &after, &[]));
         let stay = items
             .iter()
             .filter(|item| before.get(*item) == after.get(*item));

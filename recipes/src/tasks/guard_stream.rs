@@ -5,15 +5,16 @@
 
 use std::ops::Deref;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::{Stream, stream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use zk_client::Handle;
+use zk_client::{ErrorKind, Handle};
 
+use super::declines::FailureCounter;
 use crate::core::attempts::TaskBackoff;
 use crate::core::clock::now;
 use crate::core::term::{RecallTermOnDrop, Term};
@@ -25,9 +26,11 @@ macro_rules! guard_stream {
         crate::core::stream::named_stream! {
             $(#[$doc])*
             ///
-            /// Work that you drop returns after a pause, which grows from 50 ms to 10 s. If a
-            /// server refuses a request, the member logs a warning and keeps trying. The stream
-            /// ends with an error only if no attempt can succeed, such as after an invalid
+            /// Work that you drop returns after a pause, which grows from 50 ms to 10 s. After
+            /// three such failures, it is offered to another member.
+            ///
+            /// If a server refuses a request, the member logs a warning and keeps trying. The
+            /// stream ends with an error only if no attempt can succeed, such as after an invalid
             /// argument.
             $name => crate::Result<$guard>, std::sync::Weak<super::guard_stream::MemberHealth>
         }
@@ -44,6 +47,7 @@ macro_rules! guard_stream {
 }
 pub(super) use guard_stream;
 
+/// The state from which a stream learns whether its member may miss work.
 pub(crate) struct MemberHealth {
     is_view_stale: Box<dyn Fn() -> bool + Send + Sync>,
     /// Each background task that fails holds a clone.
@@ -80,30 +84,59 @@ pub(super) fn spawn_member<M: Member>(
     Weak<MemberHealth>,
 ) {
     let mut weak_health = Weak::new();
-    let started = member.map(|member| {
-        let (slots, receiver) = mpsc::channel(1);
-        let health = Arc::new(MemberHealth {
-            is_view_stale: Box::new(member.staleness_check()),
-            failures: Arc::default(),
-        });
-        weak_health = Arc::downgrade(&health);
-        let zk = zk.clone();
-        let run = member.run(Arc::new(GuardSender { zk, slots, health }));
-        (receiver, AbortOnDropHandle::new(tokio::spawn(run)))
-    });
-    let guards = stream::try_unfold(started, |started| async move {
-        let (mut slots, task) = started?;
-        while let Some(slot) = slots.recv().await {
-            let guard = slot?.upgrade().and_then(|slot| slot.lock().ok()?.take());
-            if let Some(guard) = guard.filter(|guard| guard.is_held()) {
-                return Ok(Some((guard, Ok((slots, task)))));
-            }
+    let receiver = match member {
+        Ok(member) => {
+            let health = Arc::new(MemberHealth {
+                is_view_stale: Box::new(member.staleness_check()),
+                failures: Arc::default(),
+            });
+            weak_health = Arc::downgrade(&health);
+
+            let (slot_sender, slots) = mpsc::channel(1);
+            let sender = GuardSender {
+                zk: zk.clone(),
+                slots: slot_sender,
+                health,
+            };
+            let member_task = AbortOnDropHandle::new(tokio::spawn(member.run(Arc::new(sender))));
+            Ok(GuardReceiver { slots, member_task })
         }
-        Err(task.await.unwrap_or(Error::Stopped))
+        Err(error) => Err(error),
+    };
+
+    let guards = stream::try_unfold(receiver, |receiver| async move {
+        let mut receiver = receiver?;
+        let guard = receiver.next_guard().await?;
+        Ok(Some((guard, Ok(receiver))))
     });
     (guards, weak_health)
 }
 
+/// The state of a stream. Dropping it stops the member.
+struct GuardReceiver<G> {
+    slots: mpsc::Receiver<Result<Weak<GuardSlot<G>>>>,
+    member_task: AbortOnDropHandle<Error>,
+}
+
+impl<G: Deref<Target = Term>> GuardReceiver<G> {
+    /// An error is final: the caller must not call this again.
+    async fn next_guard(&mut self) -> Result<G> {
+        while let Some(slot) = self.slots.recv().await {
+            let Some(slot) = slot?.upgrade() else {
+                // The member has withdrawn the offer.
+                continue;
+            };
+            let guard = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if let Some(guard) = guard.filter(|guard| guard.is_held()) {
+                return Ok(guard);
+            }
+        }
+        let member_task = &mut self.member_task;
+        Err(member_task.await.unwrap_or(Error::Stopped))
+    }
+}
+
+/// Passes guards to the stream. All background tasks of a member share it.
 pub(super) struct GuardSender<G> {
     zk: Handle,
     slots: mpsc::Sender<Result<Weak<GuardSlot<G>>>>,
@@ -120,21 +153,34 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
 
     /// Offers a guard, and waits for the end of its term. Dropping the future recalls the guard.
     pub(super) async fn offer_until_end(&self, guard: G) -> LossReason {
-        let (term, _recall) = (guard.observe(), RecallTermOnDrop::new(&guard));
+        let term = guard.observe();
+        let _recall = RecallTermOnDrop::new(&guard);
         let _slot = term.run(self.offer(guard)).await;
         term.ended().await.reason
     }
 
     /// Repeats `attempt`, which offers the work at `path` once and returns why that has ended.
-    /// Pauses after an error, and after the application has dropped the work.
-    pub(super) async fn repeat<F>(&self, path: &str, mut attempt: impl FnMut() -> F)
-    where
+    /// Pauses after an error, and after the application has dropped the work. `counter` learns of
+    /// each failure that another member might avoid.
+    pub(super) async fn repeat<F>(
+        &self,
+        path: &str,
+        mut counter: Option<FailureCounter>,
+        mut attempt: impl FnMut() -> F,
+    ) where
         F: Future<Output = Result<LossReason>>,
     {
         let mut backoff = TaskBackoff::new(&self.zk, path);
-        let (mut pause, mut failure) = (PAUSE_MIN, None);
+        // Work that fails on all members moves among them more and more slowly.
+        let declines = counter
+            .as_ref()
+            .map_or(0, |counter| counter.earlier_declines);
+        let mut pause = PAUSE_MAX.min(PAUSE_MIN * 2_u32.saturating_pow(declines));
+        // While this is set, the stream is stale.
+        let mut failure = None;
         loop {
-            let (started_at, mut running) = (now(), pin!(attempt()));
+            let started_at = now();
+            let mut running = pin!(attempt());
             let early_end = timeout(RECOVERED_AFTER, &mut running).await;
             drop(failure.take());
             let end = match early_end {
@@ -144,6 +190,15 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
             if now() - started_at > RESET_PAUSE_AFTER {
                 pause = PAUSE_MIN;
             }
+
+            let is_local_failure = match &end {
+                Ok(reason) => *reason == LossReason::Released,
+                Err(error) => error.kind() == Some(&ErrorKind::NoAuth),
+            };
+            if is_local_failure && let Some(counter) = &mut counter {
+                counter.on_failure().await;
+            }
+
             match end {
                 Ok(LossReason::Released) => {
                     sleep(pause).await;
@@ -162,8 +217,11 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
     }
 }
 
+/// The pause before dropped work returns grows within these limits.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// After work has run for this time, the pauses begin again with the shortest one.
 const RESET_PAUSE_AFTER: Duration = Duration::from_secs(60);
 
 /// A healthy attempt may wait forever. After this time, the failure before it no longer counts.

@@ -6,6 +6,10 @@
 //!  <path>/<lock>         a lock of kazoo, held while a free lease is taken
 //! ```
 //!
+//! The record is persistent, so the lease outlives its holder's process. A client may replace the
+//! record if it is the holder, or if the end has passed on its own clock. The recorded end is later
+//! than the holder's own end by the skew, so a client with a fast clock does not begin too early.
+//!
 //! Each write checks the version of the record. The lock only excludes kazoo, which replaces the
 //! record of a free lease without a check. So a renewal before the end needs no lock.
 
@@ -14,11 +18,6 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::core::arguments::{check_duration, check_path, invalid_argument};
-use crate::core::attempts::{
-    RetryExt, TaskBackoff, in_session, until_session_ends, wait_for_event, while_connected,
-};
-use crate::layout::json::set_fields;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -26,6 +25,11 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::{CodecError, ErrorKind, Handle, Node, Parents, SessionRef};
 
+use crate::core::arguments::{check_duration, check_path, invalid_argument};
+use crate::core::attempts::{
+    Attempt, RetryExt, TaskBackoff, in_session, repeat, until_session_ends, wait_for_event,
+    while_connected,
+};
 use crate::core::clock::wall_clock_now;
 use crate::core::guard::Guard;
 use crate::core::lock_options::LockOptions;
@@ -33,6 +37,7 @@ use crate::core::lock_queue::LockQueue;
 use crate::core::options::options;
 use crate::core::term::{FixedDeadline, NodeTerm, Term};
 use crate::error::{Error, LossReason, Result, is_write_conflict};
+use crate::layout::json::set_fields;
 use crate::layout::{LEASE_HOLDER, Layout, LockKind, child_path};
 
 /// The version of the record's format.
@@ -97,6 +102,7 @@ pub struct TimeLease {
     options: TimeLeaseOptions,
 }
 
+/// The data of `lease_holder`, in the format of kazoo.
 #[derive(Debug, Serialize, Deserialize)]
 struct LeaseRecord {
     version: u32,
@@ -121,6 +127,7 @@ impl LeaseRecord {
         Ok(serde_json::from_slice(&node.data)?)
     }
 
+    /// Whether the client `id` may replace the record. An unknown format is never free.
     fn is_free(&self, id: &str, clock: SystemTime) -> Result<bool> {
         if self.version != RECORD_VERSION {
             return Ok(false);
@@ -216,32 +223,36 @@ impl TimeLease {
         duration: Duration,
     ) -> Result<Option<TimeLeaseGuard>> {
         zk.sync(&self.path).await?;
-        let read = |directory: &String| {
-            zk.get(child_path(directory, LEASE_HOLDER))
-                .optional()
-                .into_future()
-        };
-        let nodes = join_all(Vec::from_iter(directories.iter().map(read))).await;
-        let (mut free, mut result) = (Vec::new(), Ok(None));
+        let mut reads = Vec::new();
+        for directory in directories {
+            let path = child_path(directory, LEASE_HOLDER);
+            reads.push(zk.get(path).optional().into_future());
+        }
+        let nodes = join_all(reads).await;
+
+        let mut free = Vec::new();
+        let mut result = Ok(None);
         for (directory, node) in directories.iter().zip(nodes) {
-            match node
-                .map_err(Error::from)
-                .and_then(|node| self.reserved_until(node.as_ref()))
-            {
-                Ok(end) => free.extend(end.map(|end| (Reverse(end), directory))),
+            let node = node.map_err(Error::from);
+            match node.and_then(|node| self.reserved_until(node.as_ref())) {
+                Ok(Some(end)) => free.push((end, directory)),
+                Ok(None) => {}
                 Err(error) => {
                     warn!(path = directory, %error, "cannot read the record of a lease");
                     result = Err(error);
                 }
             }
         }
+
         // The client's own lease comes first, so that it never gets a second one.
-        free.sort_by_key(|(end, _)| *end);
-        for (Reverse(end), directory) in free {
-            if let Some(guard) = self.acquire_one(&zk, directory, end, duration).await? {
-                return guard
-                    .loss()
-                    .map_or(Ok(Some(guard)), |lost| Err(lost.into()));
+        free.sort_by_key(|(end, _)| Reverse(*end));
+        for (end, directory) in free {
+            let guard = self.acquire_one(&zk, directory, end, duration).await?;
+            if let Some(guard) = guard {
+                return match guard.loss() {
+                    Some(lost) => Err(lost.into()),
+                    None => Ok(Some(guard)),
+                };
             }
         }
         result
@@ -257,6 +268,7 @@ impl TimeLease {
         }
     }
 
+    /// Renews the lease in this directory, or takes it under the lock.
     async fn acquire_one(
         &self,
         zk: &SessionRef,
@@ -266,86 +278,96 @@ impl TimeLease {
     ) -> Result<Option<TimeLeaseGuard>> {
         let path = child_path(directory, LEASE_HOLDER);
         let is_reserved = || wall_clock_now() + self.options.skew < reserved_until;
-        if is_reserved()
-            && let Some(guard) = self.write_record(zk, &path, None, duration).await?
-            && is_reserved()
-        {
-            return Ok(Some(guard));
+        if is_reserved() {
+            let renew = || self.try_write_record(zk, &path, None, duration);
+            let guard = repeat(zk, renew).await?;
+            // After the old end, kazoo may have read the old record and may overwrite the new one.
+            if guard.is_some() && is_reserved() {
+                return Ok(guard);
+            }
         }
+
         let options = LockOptions::default().layout(Layout::Kazoo).data(&*self.id);
         let lock_queue = LockQueue::new(zk, directory, options.parents(Parents::Persistent));
-        let Some(lock) = lock_queue.try_acquire(LockKind::Lock).await? else {
+        let lock = lock_queue.try_acquire(LockKind::Lock).await?;
+        let Some(lock) = lock else {
             return Ok(None);
         };
-        let written = self
-            .write_record(zk, &path, Some(lock.term()), duration)
-            .await;
-        lock.release().await.and(written)
+        let write = || self.try_write_record(zk, &path, Some(lock.term()), duration);
+        let written = repeat(zk, write).await;
+        lock.release().await?;
+        written
     }
 
     /// Writes the record. Returns `None` if another client has the lease or may have the lock.
-    async fn write_record(
+    /// After a lost reply, the next attempt renews the lease that this attempt may have taken.
+    async fn try_write_record(
         &self,
         zk: &SessionRef,
         path: &str,
         lock: Option<&Term>,
         duration: Duration,
-    ) -> Result<Option<TimeLeaseGuard>> {
-        let mut retry = zk.retry();
-        loop {
-            let old = zk.get(path).optional().await?;
-            let reserved_until = self.reserved_until(old.as_ref())?;
-            let Some(reserved_until) =
-                reserved_until.filter(|end| lock.is_some() || wall_clock_now() < *end)
-            else {
-                return Ok(None);
-            };
-            let end = FixedDeadline::after(duration);
-            let end_for_others = end.time_of_day() + self.options.skew;
-            let record = LeaseRecord::new(&self.id, end_for_others);
-            let json = match &old {
-                // An earlier guard of this client may end later than this one.
-                Some(old) if end_for_others < reserved_until => old.data.to_vec(),
-                Some(old) => set_fields(&old.data, &record)?,
-                None => serde_json::to_vec(&record)?,
-            };
-            let txn = match &old {
-                Some(old) => zk.txn().op(zk.set(path, &*json).version(old.stat.version)),
-                None => zk.txn().create(path, &*json),
-            };
-            match lock.iter().fold(txn, |txn, lock| lock.fence(txn)).await {
-                // The record may have changed again before this read.
-                Ok(_) => {
-                    if let Some(new) = zk.get(path).optional().await.map_err(Error::after_write)?
-                        && new.data == json
-                    {
-                        let fence = zk.check(path).version(new.stat.version).into();
-                        let token = new.stat.mzxid.into();
-                        let term =
-                            NodeTerm::with_deadline(path.to_owned(), token, fence, end, zk.clone());
-                        return Ok(Some(self.create_guard(term, end_for_others)));
-                    }
-                }
-                Err(error) if !is_write_conflict(&error) => retry.pause(error).await?,
-                Err(error) if error.txn_index() > Some(0) => return Ok(None),
-                // The directory is gone, and the lock with it.
-                Err(error) if old.is_none() && error.kind() == ErrorKind::NoNode => {
-                    return Ok(None);
-                }
-                Err(_) => {}
-            }
+    ) -> Result<Attempt<Option<TimeLeaseGuard>>> {
+        let old = zk.get(path).optional().await?;
+        let reserved_until = match self.reserved_until(old.as_ref())? {
+            Some(end) if lock.is_some() || wall_clock_now() < end => end,
+            _ => return Ok(Attempt::Done(None)),
+        };
+
+        let end = FixedDeadline::after(duration);
+        let end_for_others = end.time_of_day() + self.options.skew;
+        let record = LeaseRecord::new(&self.id, end_for_others);
+        let json = match &old {
+            // An earlier guard of this client may end later than this one.
+            Some(old) if end_for_others < reserved_until => old.data.to_vec(),
+            Some(old) => set_fields(&old.data, &record)?,
+            None => serde_json::to_vec(&record)?,
+        };
+
+        let mut txn = match &old {
+            Some(old) => zk.txn().op(zk.set(path, &*json).version(old.stat.version)),
+            None => zk.txn().create(path, &*json),
+        };
+        if let Some(lock) = lock {
+            txn = lock.fence(txn);
         }
+        match txn.await {
+            Ok(_) => {}
+            Err(error) if !is_write_conflict(&error) => return Err(error.into()),
+            // The fence of the lock has failed.
+            Err(error) if error.txn_index() > Some(0) => return Ok(Attempt::Done(None)),
+            // The directory is gone, and the lock with it.
+            Err(error) if old.is_none() && error.kind() == ErrorKind::NoNode => {
+                return Ok(Attempt::Done(None));
+            }
+            Err(_) => return Ok(Attempt::Conflict),
+        }
+
+        // The token comes from the Stat. The record may have changed again before this read.
+        let new = zk.get(path).optional().await.map_err(Error::after_write)?;
+        let Some(new) = new.filter(|new| new.data == json) else {
+            return Ok(Attempt::Conflict);
+        };
+        let fence = zk.check(path).version(new.stat.version).into();
+        let token = new.stat.mzxid.into();
+        let term = NodeTerm::with_deadline(path.to_owned(), token, fence, end, zk.clone());
+        Ok(Attempt::Done(Some(self.create_guard(term, end_for_others))))
     }
 
+    /// Starts the task that watches the record during the term.
     fn create_guard(&self, term: NodeTerm, end: SystemTime) -> TimeLeaseGuard {
         let term = Term::new(Arc::new(term));
-        let (lease, watched) = (self.clone(), term.observe());
+        let lease = self.clone();
+        let watched = term.observe();
         let watcher = tokio::spawn(async move {
             let mut backoff = TaskBackoff::new(&lease.zk, watched.path());
-            // If the client is closed, the lease still lasts until its end.
-            while let Ok(Err(error)) = watched.run(lease.watch_record(&watched, end)).await
-                && backoff.pause(error).await.is_ok()
-            {}
+            while let Ok(Err(error)) = watched.run(lease.watch_record(&watched, end)).await {
+                let paused = backoff.pause(error).await;
+                if paused.is_err() {
+                    // The client is closed. The lease still lasts until its end.
+                    return;
+                }
+            }
         });
         TimeLeaseGuard {
             zk: self.zk.until_answered(),
@@ -407,23 +429,26 @@ impl TimeLeaseGuard {
     /// If you drop the future, the lease may remain reserved.
     pub async fn release(self) -> Result<()> {
         self.term.end(LossReason::Released);
-        let (zk, path) = (self.zk.session(), self.term.path());
-        let release = async {
-            let mut retry = zk.retry();
+        let session = self.zk.session();
+        let release = repeat(&session, || self.try_release(&session));
+        until_session_ends(&session, release).await
+    }
+
+    /// Moves the end into the past, if the record is still that of this guard.
+    async fn try_release(&self, zk: &Handle) -> Result<Attempt<()>> {
+        let path = self.term.path();
+        let node = match zk.get(path).optional().await? {
             // kazoo creates each record anew, so the version alone does not identify it.
-            while let Some(node) = zk.get(path).optional().await?
-                && self.token() == node.stat.mzxid.into()
-            {
-                // The record stays, so that its version never repeats and old fences fail.
-                let json = set_fields(&node.data, &json!({ "end": RELEASED_END_TIME }))?;
-                match zk.set(path, json).version(node.stat.version).await {
-                    Err(error) if !is_write_conflict(&error) => retry.pause(error).await?,
-                    _ => break,
-                }
-            }
-            Ok(())
+            Some(node) if self.token() == node.stat.mzxid.into() => node,
+            _ => return Ok(Attempt::Done(())),
         };
-        until_session_ends(&zk, release).await
+
+        // The record stays, so that its version never repeats and old fences fail.
+        let json = set_fields(&node.data, &json!({ "end": RELEASED_END_TIME }))?;
+        match zk.set(path, json).version(node.stat.version).await {
+            Err(error) if !is_write_conflict(&error) => Err(error.into()),
+            _ => Ok(Attempt::Done(())),
+        }
     }
 }
 

@@ -1,10 +1,12 @@
 //! Members that share work and take over from each other.
 
 mod assignment;
+mod declines;
 mod guard_stream;
 mod lease;
 mod partitioner;
 mod pool;
+mod pool_member;
 mod task;
 mod two_phase_commit;
 mod worker_group;
@@ -21,8 +23,7 @@ use crate::core::lock_options::LockOptions;
 use crate::core::options::options;
 
 options! {
-    /// Options of a [`Partitioner`] or [`TaskPool`]. All
-    /// members must use the same options.
+    /// Options of a [`Partitioner`] or [`TaskPool`]. All members must use the same options.
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};

@@ -10,16 +10,19 @@
 //! ```
 //!
 //! The list of members determines which member should have an item, and it may be outdated. The
-//! lock determines which member has the item.
+//! lock determines which member has the item. So two members that disagree about the list only
+//! delay an item. An item that keeps failing moves on; see [`declines`](super::declines).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tokio::task::coop::consume_budget;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::Handle;
 
 use super::WorkOptions;
 use super::assignment::{assign_evenly, assign_round_robin};
+use super::declines::FailureCounter;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
 use super::worker_group::WorkerGroup;
 use crate::core::arguments::{check_name, check_path};
@@ -95,7 +98,9 @@ impl Partitioner {
 
     fn start_member(&self, id: &str) -> Result<PartitionerMember> {
         check_path(&self.path)?;
-        (self.items.iter()).try_for_each(|item| check_name("item", item))?;
+        for item in self.items.iter() {
+            check_name("item", item)?;
+        }
         Ok(PartitionerMember {
             partitioner: self.clone(),
             group: WorkerGroup::join(&self.zk, child_path(&self.path, "party"), id, &self.options)?,
@@ -129,7 +134,7 @@ guard! {
     /// the item. The other member gets the item when this value is dropped, so first stop the work
     /// and save its state. Until then, [`Term::commit`](crate::Term::commit) still succeeds.
     ///
-    /// If you drop the guard before it is recalled, this member gets the item again.
+    /// If you drop the guard before it is recalled, the work counts as failed. See [`Partitions`].
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
@@ -176,7 +181,7 @@ impl Member for PartitionerMember {
             }
             tokio::time::sleep(self.partitioner.options.settle).await;
             if let Some(members) = self.group.members() {
-                self.rebalance(&members, &sender);
+                self.rebalance(&members, &sender).await;
             }
         }
     }
@@ -184,25 +189,31 @@ impl Member for PartitionerMember {
 
 impl PartitionerMember {
     /// Queues for this member's items and gives back all others.
-    fn rebalance(&mut self, members: &[String], sender: &Arc<GuardSender<PartitionGuard>>) {
-        let (recipe, lock) = (&self.partitioner, &self.partitioner.options.lock);
-        let items = Vec::from_iter(recipe.items.iter().map(String::as_str));
-        let members = Vec::from_iter(members.iter().map(String::as_str));
-        let mut own = if lock.layout == Layout::Kazoo {
+    async fn rebalance(&mut self, members: &[String], sender: &Arc<GuardSender<PartitionGuard>>) {
+        let recipe = &self.partitioner;
+        let items: Vec<_> = recipe.items.iter().map(String::as_str).collect();
+        let members: Vec<_> = members.iter().map(String::as_str).collect();
+        let declines = self.group.declines().await;
+        let owners = if recipe.options.lock.layout == Layout::Kazoo {
             assign_round_robin(&items, &members)
         } else {
-            assign_evenly(&items, &members, &[])
+            assign_evenly(&items, &members, &[]).await
         };
-        own.retain(|_, owner| *owner == self.group.id());
-        self.contenders.retain(|item, _| own.contains_key(&**item));
-        for item in own.into_keys() {
-            self.contenders.entry(item.to_owned()).or_insert_with(|| {
+
+        for (item, owner) in owners {
+            let worker = declines.choose_member(item, owner, members.iter().copied());
+            if worker != Some(self.group.id()) {
+                self.contenders.remove(item);
+            } else if !self.contenders.contains_key(item) {
                 let directory = child_path(&child_path(&recipe.path, "locks"), item);
-                let queue = LockQueue::new(&recipe.zk, directory, lock.clone())
+                let queue = LockQueue::new(&recipe.zk, directory, recipe.options.lock.clone())
                     .for_resource(Resource::Item);
-                let contender = contend_for_item(queue, item.to_owned(), Arc::clone(sender));
-                AbortOnDropHandle::new(tokio::spawn(contender))
-            });
+                let counter = self.group.failure_counter(item, &declines);
+                let contender = contend_for_item(queue, item.into(), counter, Arc::clone(sender));
+                let task = AbortOnDropHandle::new(tokio::spawn(contender));
+                self.contenders.insert(item.to_owned(), task);
+            }
+            consume_budget().await;
         }
     }
 }
@@ -211,11 +222,13 @@ impl PartitionerMember {
 async fn contend_for_item(
     queue: LockQueue,
     item: String,
+    counter: Option<FailureCounter>,
     sender: Arc<GuardSender<PartitionGuard>>,
 ) {
     let attempt = || async {
-        let guard = PartitionGuard(queue.acquire(LockKind::Lock).await?, item.clone());
+        let lock = queue.acquire(LockKind::Lock).await?;
+        let guard = PartitionGuard(lock, item.clone());
         Ok(sender.offer_until_end(guard).await)
     };
-    sender.repeat(&queue.directory, attempt).await;
+    sender.repeat(&queue.directory, counter, attempt).await;
 }

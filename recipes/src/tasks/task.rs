@@ -1,15 +1,20 @@
 //! Tasks, and the guard that a member gets for a task.
+//!
+//! A worker reads the position after it has won the election, and each write of a position checks
+//! the worker's znode in that election. So a former worker cannot change the position after the
+//! next worker has read it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tracing::warn;
-use zk_client::{IntoData, Stat, Txn};
+use zk_client::{Handle, IntoData, Stat, Txn};
 use zk_proto::path::parent_of;
 
-use crate::core::attempts::RetryExt;
+use crate::core::attempts::{Attempt, RetryExt, repeat};
 use crate::core::guard::guard;
 use crate::core::held_nodes::HeldNodes;
+use crate::core::term::Term;
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
@@ -83,9 +88,13 @@ impl Task {
 
     /// Decodes the data of a task's znode.
     pub(super) fn from_json(path: &str, data: &[u8]) -> Option<Self> {
-        let task = serde_json::from_slice(data);
-        task.inspect_err(|error| warn!(path, %error, "ignoring a task that cannot be read"))
-            .ok()
+        match serde_json::from_slice(data) {
+            Ok(task) => Some(task),
+            Err(error) => {
+                warn!(path, %error, "ignoring a task that cannot be read");
+                None
+            }
+        }
     }
 }
 
@@ -99,12 +108,13 @@ pub(super) struct TaskPaths {
 }
 
 guard! {
-    /// A task on which this member works. Its [`Term`](crate::Term) ends with
+    /// A task on which this member works. Its [`Term`] ends with
     /// [`LossReason::Recalled`](crate::LossReason::Recalled) when another member should work on the
     /// task, or when the task is changed, paused or removed. The next worker begins when this value
     /// is dropped, so stop the work first. Until then, [`save`](Self::save) still succeeds.
     ///
-    /// If you drop the guard before it is recalled, this member gets the task again.
+    /// If you drop the guard before it is recalled, the work counts as failed. See
+    /// [`Tasks`](super::Tasks).
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
@@ -114,13 +124,14 @@ guard! {
     /// pool.publish("orders", &Task::new("from A to B")).await?;
     /// let mut tasks = pool.join("host-1");
     /// let task: TaskGuard = tasks.next().await.unwrap()?;
-    /// // The servers apply the step and save its position together.
+    /// // The servers apply the write and save its position together.
     /// task.record(zk.txn().create("/row-41", ""), "41").await?;
     /// # Ok(()) });
     /// ```
     TaskGuard(RunningTask)
 }
 
+/// A task and its position, as the worker has read them after its election.
 #[derive(Debug)]
 struct RunningTask {
     paths: TaskPaths,
@@ -128,6 +139,45 @@ struct RunningTask {
     position: Bytes,
     /// Ensures that positions are written in the order of the calls.
     save_lock: Mutex<()>,
+}
+
+impl RunningTask {
+    /// One attempt of [`TaskGuard::load_task`]. The first worker creates the position.
+    async fn try_load(
+        zk: &Handle,
+        term: &Term,
+        paths: &TaskPaths,
+    ) -> Result<Attempt<Option<(Self, Stat)>>> {
+        let Some(node) = zk.get(&paths.task).optional().await? else {
+            return Ok(Attempt::Done(None));
+        };
+        let task = match Task::from_json(&paths.task, &node.data) {
+            Some(task) if !task.paused => task,
+            _ => return Ok(Attempt::Done(None)),
+        };
+
+        // A removal deletes this znode, and only a worker creates it. So it belongs to `task`.
+        if let Some(progress) = zk.get(&paths.progress).optional().await? {
+            let running = Self {
+                paths: paths.clone(),
+                task,
+                position: progress.data,
+                save_lock: Mutex::default(),
+            };
+            return Ok(Attempt::Done(Some((running, node.stat))));
+        }
+
+        zk.ensure(parent_of(&paths.progress)).await?;
+        let txn = term.fence(zk.txn()).check(&paths.task, None);
+        match txn.create(&paths.progress, "").await {
+            // The task may have been replaced before the write, so read both znodes again.
+            Ok(_) => Ok(Attempt::Conflict),
+            // The fence has failed.
+            Err(error) if error.txn_index() == Some(0) => Err(error.into()),
+            Err(error) if is_write_conflict(&error) => Ok(Attempt::Conflict),
+            Err(error) => Err(error.into()),
+        }
+    }
 }
 
 impl TaskGuard {
@@ -138,35 +188,12 @@ impl TaskGuard {
         paths: &TaskPaths,
     ) -> Result<Option<(Self, Stat)>> {
         let zk = held.session().until_answered();
-        let mut retry = zk.retry();
-        loop {
-            let node = zk.get(&paths.task).optional().await?;
-            let task =
-                node.and_then(|node| Task::from_json(&paths.task, &node.data).zip(Some(node.stat)));
-            let Some((task, stat)) = task.filter(|(task, _)| !task.paused) else {
-                return held.release().await.map(|()| None);
-            };
-            // A removal deletes this znode, and only a worker creates it. So it belongs to `task`.
-            if let Some(progress) = zk.get(&paths.progress).optional().await? {
-                let running = RunningTask {
-                    paths: paths.clone(),
-                    task,
-                    position: progress.data,
-                    save_lock: Mutex::default(),
-                };
-                return Ok(Some((Self(held, running), stat)));
-            }
-            zk.ensure(parent_of(&paths.progress)).await?;
-            let txn = held.term().fence(zk.txn()).check(&paths.task, None);
-            if let Err(error) = txn.create(&paths.progress, "").await {
-                if error.txn_index() == Some(0)
-                    || !(error.is_transient() || is_write_conflict(&error))
-                {
-                    return Err(error.into());
-                }
-                retry.back_off().await;
-            }
-        }
+        let loaded = repeat(&zk, || RunningTask::try_load(&zk, held.term(), paths)).await?;
+        let Some((running, stat)) = loaded else {
+            held.release().await?;
+            return Ok(None);
+        };
+        Ok(Some((Self(held, running), stat)))
     }
 
     /// The name of the task.
@@ -191,8 +218,8 @@ impl TaskGuard {
 
     /// Saves the position of the work. The next worker continues from there.
     ///
-    /// If the worker fails after a step and before it has saved the position, the next worker
-    /// repeats the step. For effects within ZooKeeper, use [`record`](Self::record).
+    /// If the worker fails, the next worker repeats the work that follows the last saved
+    /// position. For effects within ZooKeeper, use [`record`](Self::record).
     ///
     /// # Errors
     /// [`Error::Lost`] if another member may work on the task, or if the task was removed. The
@@ -212,8 +239,8 @@ impl TaskGuard {
         }
     }
 
-    /// Applies a transaction with the effects of a step, and saves the position in the same
-    /// transaction. So each step takes effect exactly once, even if replies are lost or the worker
+    /// Applies a transaction with the effects of some work, and saves the position in the same
+    /// transaction. So the work takes effect exactly once, even if replies are lost or the worker
     /// fails.
     ///
     /// # Errors
@@ -223,14 +250,18 @@ impl TaskGuard {
     /// # Cancel safety
     /// If you drop the future, the transaction may have been applied.
     pub async fn record(&self, txn: Txn, position: impl IntoData + Send) -> Result<()> {
-        let (zk, paths, effects) = (self.0.session(), &self.1.paths, txn.len());
+        let zk = self.0.session();
+        let paths = &self.1.paths;
+        let effects = txn.len();
         let txn = txn.op(zk.check(&paths.task));
         let txn = txn.op(zk.set(&paths.progress, position));
-        let _turn = self.1.save_lock.lock().await;
+
+        let _lock = self.1.save_lock.lock().await;
         match self.commit(txn).await {
             Err(Error::Client(error))
                 if is_write_conflict(&error) && error.txn_index() >= Some(effects) =>
             {
+                // The task was removed.
                 self.end(LossReason::Recalled);
                 Err(self.rejected_write_loss().into())
             }

@@ -12,10 +12,13 @@
 //!
 //! The decision is one conditional write to the proposal. It succeeds only if there is no decision
 //! yet, so every client may decide. The proposer decides as soon as the votes allow it. A site
-//! decides if there is no decision in time. A site never changes its vote.
+//! decides if there is no decision in time. A site never changes its vote. So a failed proposer
+//! blocks no site, unlike in the classic protocol.
+//!
+//! If a proposal keeps failing on the leader of a site, the leader resigns in favor of a client
+//! that stands by.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +27,13 @@ use futures::StreamExt;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::task::coop::consume_budget;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::{ErrorKind, Handle, Node};
-use zk_proto::ErrorCode;
 
+use super::declines::FAILURES_BEFORE_HANDOVER;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
 use crate::core::arguments::{
     DURATION_MAX, check_duration, check_name, check_path, invalid_argument,
@@ -49,6 +53,10 @@ use crate::simulation::rng;
 
 const VOTE_YES: &[u8] = b"yes";
 const VOTE_NO: &[u8] = b"no";
+
+/// After this number of failures of a proposal, the leader of a site resigns even if that
+/// interrupts other proposals. The pauses between these failures add up to more than a minute.
+const FAILURES_BEFORE_INTERRUPTION: u32 = 15;
 
 options! {
     /// Options of a [`TwoPhaseCommit`].
@@ -123,6 +131,7 @@ pub struct TwoPhaseCommit {
     options: CommitOptions,
 }
 
+/// The data of a proposal's znode.
 #[derive(Debug, Serialize, Deserialize)]
 struct ProposalRecord {
     data: String,
@@ -175,18 +184,21 @@ impl TwoPhaseCommit {
             decision: None,
         };
         let id = format!("{:032x}", rng().random::<u128>());
-        if !self.create_proposal(&id, &record).await? {
+        let is_created = self.create_proposal(&id, &record).await?;
+        if !is_created {
             return Ok(Decision::Abort);
         }
         self.collect_votes(&id).await.map_err(Error::after_write)
     }
 
+    /// Tries to decide after each change of the proposal or its votes, and at the deadline.
     async fn collect_votes(&self, id: &str) -> Result<Decision> {
         let zk = self.zk.until_answered();
         let mut changes = zk.watch(self.proposal_path(id)).recursive().await?;
         let deadline = now() + self.options.timeout;
         loop {
-            if let Some(decision) = self.try_decide(id, now() >= deadline).await? {
+            let decision = self.try_decide(id, now() >= deadline).await?;
+            if let Some(decision) = decision {
                 return Ok(decision);
             }
             if let Ok(change) = tokio::time::timeout_at(deadline, changes.next()).await {
@@ -201,14 +213,26 @@ impl TwoPhaseCommit {
     /// # Panics
     /// Outside of a Tokio runtime.
     pub fn join(&self, site: &str) -> Proposals {
-        let (path, options) = (self.inbox_path(site), CacheOptions::default());
-        let voter = self.check_arguments(site).map(|()| SiteVoter {
+        let (guards, health) = spawn_member(&self.zk, self.start_voter(site));
+        Proposals::new(guards, health)
+    }
+
+    fn start_voter(&self, site: &str) -> Result<SiteVoter> {
+        self.check_arguments(site)?;
+        let election = child_path(&child_path(&self.path, "sites"), site);
+        let inbox = self.inbox_path(site);
+        Ok(SiteVoter {
             commit: self.clone(),
             site: site.to_owned(),
-            inbox: ZnodeCache::start(&self.zk, path, CacheScope::Children, options),
-        });
-        let (guards, health) = spawn_member(&self.zk, voter);
-        Proposals::new(guards, health)
+            election: LockQueue::new(&self.zk, election, LockOptions::default())
+                .for_resource(Resource::Site),
+            inbox: ZnodeCache::start(
+                &self.zk,
+                inbox,
+                CacheScope::Children,
+                CacheOptions::default(),
+            ),
+        })
     }
 
     fn check_arguments(&self, site: &str) -> Result<()> {
@@ -234,9 +258,13 @@ impl TwoPhaseCommit {
         if record.sites.is_empty() {
             return Err(invalid_argument("sites", [""; 0], "at least one site"));
         }
-        (record.sites.iter()).try_for_each(|site| self.check_arguments(site))?;
-        let (path, json) = (self.proposal_path(id), serde_json::to_vec(record)?);
-        let (create, mut txn) = (self.zk.create(&*path, json), self.zk.txn());
+        for site in &record.sites {
+            self.check_arguments(site)?;
+        }
+
+        let path = self.proposal_path(id);
+        let json = serde_json::to_vec(record)?;
+        let mut txn = self.zk.txn().op(self.zk.create(&path, json).container());
         for site in &record.sites {
             let inbox = self.inbox_path(site);
             match self.zk.exists(&inbox).await? {
@@ -250,35 +278,25 @@ impl TwoPhaseCommit {
             txn = txn.create(child_path(&path, site), "");
             txn = txn.create(child_path(&inbox, id), "");
         }
-        let directory = child_path(&self.path, "txns");
-        self.zk.ensure(&directory).await?;
+
+        self.zk.ensure(child_path(&self.path, "txns")).await?;
         // A plain repetition could create the proposal again after the sites have finished it.
-        let with_container = txn.clone().prepend_op(create.clone().container());
-        match with_container.commit_once().await {
-            Err(error) if error.kind() == ErrorKind::Server(ErrorCode::MARSHALLING_ERROR) => {}
-            created => return Ok(created.map(|_| true)?),
-        }
-        // The server has no containers, so each proposer deletes the finished proposals.
-        for id in self.zk.children(directory).await?.names {
-            match self.zk.delete(self.proposal_path(&id)).await {
-                Err(error) if matches!(error.kind(), ErrorKind::NotEmpty | ErrorKind::NoNode) => {}
-                deleted => deleted?,
-            }
-        }
-        txn.prepend_op(create).commit_once().await?;
+        txn.commit_once().await?;
         Ok(true)
     }
 
     /// Returns the decision. If the votes allow a decision and there is none yet, this makes it. If
     /// `is_timed_out` is set, a missing vote counts as a vote against the change.
     async fn try_decide(&self, id: &str, is_timed_out: bool) -> Result<Option<Decision>> {
-        let (zk, path) = (self.zk.until_answered(), self.proposal_path(id));
+        let zk = self.zk.until_answered();
+        let path = self.proposal_path(id);
         loop {
             let node = zk.get(&*path).await?;
             let record = ProposalRecord::from_node(&node)?;
             if record.decision.is_some() {
                 return Ok(record.decision);
             }
+
             let mut votes = Vec::new();
             for site in &record.sites {
                 let vote = zk.get(child_path(&path, site)).optional().await?;
@@ -291,17 +309,17 @@ impl TwoPhaseCommit {
             } else {
                 return Ok(None);
             };
+
             let json = set_fields(&node.data, &json!({ "decision": decision }))?;
             let decide = zk.set(&*path, json).version(node.stat.version);
             // After a lost reply, the sites may finish the proposal before this client can read it.
             match zk.txn().op(decide).commit_once().await {
-                // The next read shows whether there is a decision.
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        ErrorKind::BadVersion | ErrorKind::SessionEnded(_)
-                    ) => {}
-                decided => return Ok(decided.map(|_| Some(decision))?),
+                Ok(_) => return Ok(Some(decision)),
+                Err(error) => match error.kind() {
+                    // The next read shows whether there is a decision.
+                    ErrorKind::BadVersion | ErrorKind::SessionEnded(_) => {}
+                    _ => return Err(error.into()),
+                },
             }
         }
     }
@@ -350,6 +368,7 @@ pub struct Proposal {
     site: String,
     id: String,
     data: String,
+    /// Wakes the background task that offers the proposal again.
     _signal_drop: DropGuard,
 }
 
@@ -387,7 +406,8 @@ impl Proposal {
 
     /// Writes the vote, unless the site has already voted.
     async fn cast_vote(&self, accepts: bool) -> Result<()> {
-        let (zk, vote) = (&self.commit.zk, self.vote_path());
+        let zk = &self.commit.zk;
+        let vote = self.vote_path();
         loop {
             let Some(node) = zk.get(&*vote).optional().await? else {
                 return Err(self.rejected_write_loss().into());
@@ -395,6 +415,7 @@ impl Proposal {
             if !node.data.is_empty() {
                 return Ok(());
             }
+
             let set = zk.set(&*vote, if accepts { VOTE_YES } else { VOTE_NO });
             let set = set.version(node.stat.version);
             match self.term.commit(zk.txn().op(set)).await {
@@ -431,7 +452,11 @@ impl Proposal {
                 return Ok(decision);
             }
             let is_timed_out = tokio::time::timeout_at(deadline, watch).await.is_err();
-            if is_timed_out && let Some(decision) = self.commit.try_decide(&self.id, true).await? {
+            if !is_timed_out {
+                continue;
+            }
+            let decision = self.commit.try_decide(&self.id, true).await?;
+            if let Some(decision) = decision {
                 return Ok(decision);
             }
         }
@@ -455,6 +480,7 @@ impl Deref for Proposal {
 struct SiteVoter {
     commit: TwoPhaseCommit,
     site: String,
+    election: LockQueue,
     inbox: ZnodeCache,
 }
 
@@ -467,37 +493,55 @@ impl Member for SiteVoter {
     }
 
     async fn run(self, sender: Arc<GuardSender<Proposal>>) -> Error {
-        let directory = child_path(&child_path(&self.commit.path, "sites"), &self.site);
-        let election = LockQueue::new(&self.commit.zk, &directory, LockOptions::default())
-            .for_resource(Resource::Site);
-        let lead_site = || async {
-            let elected = election.acquire(LockKind::Latch).await?;
-            let (term, mut voter) = (elected.term(), self.clone());
-            let _recall = RecallTermOnDrop::new(term);
-            voter.commit.zk = elected.session().until_answered();
-            match term.run(voter.deliver_proposals(term, &sender)).await {
-                Ok(Err(error)) => Err(error),
-                Err(lost) => Ok(lost.reason),
-            }
-        };
-        sender.repeat(&directory, lead_site).await;
+        let attempt = || self.clone().lead_site(Arc::clone(&sender));
+        sender.repeat(&self.election.directory, None, attempt).await;
         Error::Stopped
     }
 }
 
 impl SiteVoter {
-    /// Runs a background task for each entry of the inbox. Each task begins after the first attempt
-    /// of the task before it, which keeps the proposals in order.
-    async fn deliver_proposals(
-        mut self,
-        term: &Term,
-        sender: &Arc<GuardSender<Proposal>>,
-    ) -> Result<Infallible> {
-        let (mut seen, mut deliveries) = (Snapshot::default(), BTreeMap::new());
-        let mut last_turn = CancellationToken::new();
-        last_turn.cancel();
+    /// Wins the election of the site, and offers its proposals for one term.
+    async fn lead_site(mut self, sender: Arc<GuardSender<Proposal>>) -> Result<LossReason> {
+        let elected = self.election.acquire(LockKind::Latch).await?;
+        let _recall = RecallTermOnDrop::new(elected.term());
+        self.commit.zk = elected.session().until_answered();
+        let leader = Arc::new(SiteLeader {
+            voter: self,
+            term: elected.term().observe(),
+            sender,
+            open_offers: Arc::default(),
+            resignation: CancellationToken::new(),
+        });
+        match leader.term.run(leader.deliver_proposals()).await {
+            Ok(resigned) => resigned.map(|()| LossReason::Released),
+            Err(lost) => Ok(lost.reason),
+        }
+    }
+}
+
+/// The state that the background tasks of a site share during one term.
+struct SiteLeader {
+    voter: SiteVoter,
+    term: Term,
+    sender: Arc<GuardSender<Proposal>>,
+    /// Each offer holds a clone until the application drops its proposal.
+    open_offers: Arc<()>,
+    /// Cancelled when another client should vote for the site.
+    resignation: CancellationToken,
+}
+
+impl SiteLeader {
+    /// Runs a background task for each entry of the inbox, until this leader resigns. Each task
+    /// begins after the first offer of the task before it, which keeps the proposals in order.
+    async fn deliver_proposals(self: &Arc<Self>) -> Result<()> {
+        let mut inbox = self.voter.inbox.clone();
+        let mut seen = Snapshot::default();
+        let mut deliveries = BTreeMap::new();
+        // The next task begins when this token is cancelled.
+        let mut next_start = CancellationToken::new();
+        next_start.cancel();
         loop {
-            let older = std::mem::replace(&mut seen, self.inbox.snapshot());
+            let older = std::mem::replace(&mut seen, inbox.snapshot());
             let mut arrivals = BTreeSet::new();
             let mut changes = seen.changes_since(&older);
             while let Some(change) = changes.next().await {
@@ -507,53 +551,98 @@ impl SiteVoter {
                     deliveries.remove(node.name());
                 }
             }
+
             for (_, id) in arrivals {
-                let earlier_turn = std::mem::take(&mut last_turn);
-                let mut turn = Some(last_turn.clone().drop_guard());
-                let (voter, term, sender) = (self.clone(), term.observe(), Arc::clone(sender));
-                let key = id.clone();
-                let delivery = tokio::spawn(async move {
-                    earlier_turn.cancelled().await;
-                    let path = voter.commit.proposal_path(&id);
-                    let attempt = || voter.offer_proposal(&id, &term, &sender, turn.take());
-                    let _lost = term.run(sender.repeat(&path, attempt)).await;
-                });
-                deliveries.insert(key, AbortOnDropHandle::new(delivery));
+                let start = std::mem::take(&mut next_start);
+                let start_next = next_start.clone().drop_guard();
+                let delivery = Arc::clone(self).deliver_proposal(id.clone(), start, start_next);
+                deliveries.insert(id, AbortOnDropHandle::new(tokio::spawn(delivery)));
+                consume_budget().await;
             }
-            self.inbox.changed().await?;
+
+            tokio::select! {
+                biased;
+                () = self.resignation.cancelled() => return Ok(()),
+                changed = inbox.changed() => changed?,
+            }
         }
+    }
+
+    /// Offers one proposal again and again.
+    async fn deliver_proposal(
+        self: Arc<Self>,
+        id: String,
+        start: CancellationToken,
+        start_next: DropGuard,
+    ) {
+        start.cancelled().await;
+        let mut start_next = Some(start_next);
+        let mut failures = 0;
+        let attempt = || {
+            let offer = self.offer_proposal(&id, failures, start_next.take());
+            failures = failures.saturating_add(1);
+            offer
+        };
+        let path = self.voter.commit.proposal_path(&id);
+        let _lost = self
+            .term
+            .run(self.sender.repeat(&path, None, attempt))
+            .await;
     }
 
     /// Offers a proposal unless it is done, and waits until the application drops it.
     async fn offer_proposal(
         &self,
         id: &str,
-        term: &Term,
-        sender: &GuardSender<Proposal>,
-        turn: Option<DropGuard>,
+        failures: u32,
+        start_next: Option<DropGuard>,
     ) -> Result<LossReason> {
-        let (zk, path) = (&self.commit.zk, self.commit.proposal_path(id));
-        let entry = child_path(&self.commit.inbox_path(&self.site), id);
-        if zk.exists(child_path(&path, &self.site)).await?.is_none() {
+        let SiteVoter { commit, site, .. } = &self.voter;
+        let zk = &commit.zk;
+        let path = commit.proposal_path(id);
+        if zk.exists(child_path(&path, site)).await?.is_none() {
+            let entry = child_path(&commit.inbox_path(site), id);
             if zk.exists(&entry).await?.is_some() {
                 zk.delete(entry).optional().await?;
                 warn!(path, "ignoring a proposal that was deleted");
             }
             return Ok(LossReason::Released);
         }
+
+        let record = ProposalRecord::from_node(&zk.get(&path).await?)?;
+        if self.should_resign(failures).await? {
+            warn!(
+                path,
+                site, "the proposal keeps failing; leaving the site to another client"
+            );
+            self.resignation.cancel();
+            return Ok(LossReason::Released);
+        }
+
         let dropped = CancellationToken::new();
-        let data = ProposalRecord::from_node(&zk.get(path).await?)?.data;
         let proposal = Proposal {
-            commit: self.commit.clone(),
-            term: term.observe(),
-            site: self.site.clone(),
+            commit: commit.clone(),
+            term: self.term.observe(),
+            site: site.clone(),
             id: id.to_owned(),
-            data,
+            data: record.data,
             _signal_drop: dropped.clone().drop_guard(),
         };
-        let _slot = sender.offer(proposal).await;
-        drop(turn);
+        let _open_offer = Arc::clone(&self.open_offers);
+        let _slot = self.sender.offer(proposal).await;
+        drop(start_next);
         dropped.cancelled().await;
         Ok(LossReason::Released)
+    }
+
+    /// A resignation recalls all proposals. So the leader prefers a moment without other work.
+    /// Otherwise a proposal that fails everywhere would keep interrupting the healthy ones.
+    async fn should_resign(&self, failures: u32) -> Result<bool> {
+        if failures < FAILURES_BEFORE_HANDOVER {
+            return Ok(false);
+        }
+        let has_standby = self.voter.election.participants().await?.len() > 1;
+        let is_idle = Arc::strong_count(&self.open_offers) == 1;
+        Ok(has_standby && (is_idle || failures >= FAILURES_BEFORE_INTERRUPTION))
     }
 }

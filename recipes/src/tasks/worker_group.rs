@@ -1,11 +1,17 @@
 //! The members that share work.
+//!
+//! Each member keeps an ephemeral znode, and a copy of the znodes of all members. Each one divides
+//! the work on its own from that copy, so the group needs no leader.
 
 use std::sync::Arc;
 
 use rand::RngExt;
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 use zk_client::Handle;
 
 use super::WorkOptions;
+use super::declines::{Declines, FailureCounter, WAITING_DECLINES_MAX, publish_declines};
 use crate::core::arguments::{check_duration, check_name};
 use crate::core::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::core::znode_cache::{CacheOptions, CacheScope, ZnodeCache};
@@ -20,6 +26,9 @@ pub(super) struct WorkerGroup {
     has_kazoo_layout: bool,
     member_node: Arc<KeepAliveNode>,
     members: ZnodeCache,
+    /// Passes the names of failing work to the task that publishes them.
+    failed_work: mpsc::Sender<String>,
+    _publisher: Arc<AbortOnDropHandle<()>>,
 }
 
 impl WorkerGroup {
@@ -33,6 +42,7 @@ impl WorkerGroup {
         if !options.settle.is_zero() {
             check_duration("settle", options.settle)?;
         }
+
         let lock = &options.lock;
         let has_kazoo_layout = lock.layout == Layout::Kazoo;
         let name = if has_kazoo_layout {
@@ -46,17 +56,42 @@ impl WorkerGroup {
             parents: lock.parents,
             on_conflict: ConflictPolicy::Replace,
         };
+        let member_node = Arc::new(KeepAliveNode::start(spec, lock.data.clone().into(), Ok(())));
+        let members =
+            ZnodeCache::start(zk, directory, CacheScope::Children, CacheOptions::default());
+
+        let (failed_work, receiver) = mpsc::channel(WAITING_DECLINES_MAX);
+        let publisher = publish_declines(receiver, Arc::clone(&member_node), members.clone());
         Ok(Self {
             id: id.to_owned(),
             has_kazoo_layout,
-            member_node: Arc::new(KeepAliveNode::start(spec, lock.data.clone().into(), Ok(()))),
-            members: ZnodeCache::start(
-                zk,
-                directory,
-                CacheScope::Children,
-                CacheOptions::default(),
-            ),
+            member_node,
+            members,
+            failed_work,
+            _publisher: Arc::new(AbortOnDropHandle::new(tokio::spawn(publisher))),
         })
+    }
+
+    /// Returns the declines of all members.
+    pub(super) async fn declines(&self) -> Declines {
+        Declines::from_members(&self.members.snapshot()).await
+    }
+
+    /// Returns `None` in kazoo's layout. Its members ignore declines, so declined work could be
+    /// left without a worker.
+    pub(super) fn failure_counter(
+        &self,
+        work: &str,
+        declines: &Declines,
+    ) -> Option<FailureCounter> {
+        if self.has_kazoo_layout {
+            return None;
+        }
+        Some(FailureCounter::new(
+            work,
+            declines,
+            self.failed_work.clone(),
+        ))
     }
 
     pub(super) fn id(&self) -> &str {
@@ -67,7 +102,7 @@ impl WorkerGroup {
         self.members.is_stale() || !self.member_node.is_present()
     }
 
-    /// Waits until a member is added or removed. Fails if this client is no longer a member.
+    /// Waits until a member is added, changed or removed. Fails if this client is no longer a member.
     pub(super) async fn changed(&mut self) -> Result<()> {
         tokio::select! {
             biased;

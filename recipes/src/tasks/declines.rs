@@ -1,0 +1,160 @@
+//! Moves work that keeps failing on one member to another member.
+//!
+//! The cause of a failure may be local, such as a full disk. So after a few failures a member
+//! *declines* the work, in the data of its own znode. All members watch these znodes already, and
+//! compute the same worker from them.
+//!
+//! ```text
+//!  host-1   {"declined": {"orders": 1}}
+//!  host-2   {"declined": {"orders": 2}}
+//!  host-3                                   gets "orders"; if it declines too, host-1 is next
+//! ```
+//!
+//! The numbers give the order of the declines without a clock. Work goes to a member that has not
+//! declined it, or else to the one that declined first. So all work always has a worker. A decline
+//! expires, because otherwise one outage would leave the division uneven forever.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tokio::task::coop::consume_budget;
+use tokio::time::{Instant, sleep_until};
+use tracing::warn;
+
+use super::assignment::rendezvous_score;
+use crate::core::clock::now;
+use crate::core::keep_alive::KeepAliveNode;
+use crate::core::znode_cache::{Snapshot, ZnodeCache};
+
+/// After this number of failures, another member gets the work.
+pub(super) const FAILURES_BEFORE_HANDOVER: u32 = 3;
+
+/// The most declines that wait for the next write of the member's znode.
+pub(super) const WAITING_DECLINES_MAX: usize = 1000;
+
+const DECLINE_LIFETIME: Duration = Duration::from_secs(600);
+
+/// The data of a member's znode.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct MemberRecord {
+    /// The number of each decline, by the name of the work.
+    declined: BTreeMap<String, u32>,
+}
+
+/// The numbers of all declines, by the name of the work and the id of the member.
+#[derive(Debug, Default)]
+pub(super) struct Declines(BTreeMap<String, BTreeMap<String, u32>>);
+
+impl Declines {
+    pub(super) async fn from_members(members: &Snapshot) -> Self {
+        let mut declines = Self::default();
+        for member in members.iter() {
+            // A member has no record until it declines something.
+            let record: MemberRecord = serde_json::from_slice(member.data()).unwrap_or_default();
+            for (work, number) in record.declined {
+                let numbers = declines.0.entry(work).or_default();
+                numbers.insert(member.name().to_owned(), number);
+                consume_budget().await;
+            }
+        }
+        declines
+    }
+
+    /// Chooses among the members that have not declined the work, or have declined it first. If
+    /// `preferred` is one of them, it gets the work.
+    pub(super) fn choose_member<'a>(
+        &self,
+        work: &str,
+        preferred: &str,
+        members: impl Iterator<Item = &'a str>,
+    ) -> Option<&'a str> {
+        let numbers = self.0.get(work);
+        members.min_by_key(|member| {
+            let number = numbers.and_then(|numbers| numbers.get(*member));
+            (number, *member != preferred, rendezvous_score(work, member))
+        })
+    }
+
+    /// The number of the last decline of this work, or zero.
+    pub(super) fn last_number(&self, work: &str) -> u32 {
+        let numbers = self.0.get(work).into_iter().flat_map(BTreeMap::values);
+        numbers.copied().max().unwrap_or(0)
+    }
+}
+
+/// Counts the failures of one task or item on this member.
+#[derive(Debug)]
+pub(super) struct FailureCounter {
+    work: String,
+    failures: u32,
+    /// How often members had declined the work when this member got it.
+    pub(super) earlier_declines: u32,
+    publisher: mpsc::Sender<String>,
+}
+
+impl FailureCounter {
+    pub(super) fn new(work: &str, declines: &Declines, publisher: mpsc::Sender<String>) -> Self {
+        Self {
+            work: work.to_owned(),
+            failures: 0,
+            earlier_declines: declines.last_number(work),
+            publisher,
+        }
+    }
+
+    /// Counts a failure, and declines the work if it has failed often enough.
+    pub(super) async fn on_failure(&mut self) {
+        self.failures += 1;
+        if self.failures == FAILURES_BEFORE_HANDOVER {
+            self.failures = 0;
+            // The publisher ends only when the member leaves, which also hands over the work.
+            let _is_member = self.publisher.send(self.work.clone()).await;
+        }
+    }
+}
+
+/// Keeps the declines in the member's znode current. `failed_work` yields the names to decline.
+pub(super) async fn publish_declines(
+    mut failed_work: mpsc::Receiver<String>,
+    member_node: Arc<KeepAliveNode>,
+    members: ZnodeCache,
+) {
+    let path = member_node.path();
+    let mut record = MemberRecord::default();
+    let mut expiries = BTreeMap::<String, Instant>::new();
+    loop {
+        let mut names = Vec::new();
+        let next_expiry = expiries.values().min().copied();
+        tokio::select! {
+            biased;
+            count = failed_work.recv_many(&mut names, WAITING_DECLINES_MAX) => if count == 0 {
+                return;
+            },
+            () = sleep_until(next_expiry.unwrap_or_else(now)), if next_expiry.is_some() => {}
+        }
+
+        let declines = Declines::from_members(&members.snapshot()).await;
+        for work in names {
+            warn!(
+                path,
+                work, "the work keeps failing; offering it to other members"
+            );
+            let number = declines.last_number(&work).saturating_add(1);
+            record.declined.insert(work.clone(), number);
+            expiries.insert(work, now() + DECLINE_LIFETIME);
+        }
+        expiries.retain(|_, expiry| *expiry > now());
+        record
+            .declined
+            .retain(|work, _| expiries.contains_key(work));
+
+        let json = serde_json::to_vec(&record).expect("a map with text keys is valid JSON");
+        let written = member_node.set_data(json.into()).await;
+        if let Err(error) = written {
+            warn!(path, %error, "cannot offer failing work to other members");
+        }
+    }
+}
