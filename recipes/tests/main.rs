@@ -16,6 +16,7 @@ mod locks;
 mod missing_operations;
 mod mutex;
 mod queue;
+mod quota;
 mod retry;
 mod tasks;
 mod value;

@@ -502,7 +502,7 @@ async fn consumers_with_overlapping_batches_take_each_item_once() {
 
 const IDLE_CONSUMERS_DIR: &str = "/.zk-markers/idle|q";
 
-/// Options with which clients stay in a line until it is their turn, however slow the machine is.
+/// Options with which clients stay in a line until they are first, however slow the machine is.
 fn without_line_timeout() -> QueueOptions {
     QueueOptions::default().line_wait_max(Duration::from_secs(3600))
 }
@@ -522,9 +522,9 @@ async fn wait_for_line_length(zk: &Client, length: i32) {
     or_timeout(async { while is_shorter().await {} }).await;
 }
 
-/// Returns a consumer that has lost the race for an item and waits at this place of the line.
+/// Returns a consumer that has lost the race for an item and waits at this position of the line.
 /// Nobody polls the consumer.
-async fn idle_consumer(client: &ProxiedClient, place: i32) -> Items {
+async fn idle_consumer(client: &ProxiedClient, position: i32) -> Items {
     let queue = Queue::with_options(&client.zk, "/q", without_line_timeout());
     let _race = client
         .proxy
@@ -532,7 +532,7 @@ async fn idle_consumer(client: &ProxiedClient, place: i32) -> Items {
     let mut items = queue.items();
     tokio::select! {
         item = items.next() => panic!("{item:?}"),
-        () = wait_for_line_length(&client.zk, place) => items,
+        () = wait_for_line_length(&client.zk, position) => items,
     }
 }
 
@@ -591,7 +591,7 @@ async fn an_idle_consumer_gets_the_item_that_those_before_it_do_not_take() {
 }
 
 #[tokio::test]
-async fn a_free_place_wakes_one_of_the_waiting_producers() {
+async fn free_room_wakes_one_of_the_waiting_producers() {
     let (server, zk) = start_with_client().await;
     let options = without_line_timeout().items_max(1);
     let queue = Queue::with_options(&zk, "/q", options.clone());
@@ -641,7 +641,7 @@ async fn a_consumer_behind_a_paused_consumer_gets_an_item() {
 }
 
 #[tokio::test]
-async fn a_producer_behind_a_large_put_that_is_not_polled_gets_a_free_place() {
+async fn a_producer_behind_a_large_put_that_is_not_polled_gets_free_room() {
     let (_server, [client]) = start_with_proxied_clients().await;
     let queue = Queue::with_options(&client.zk, "/q", QueueOptions::default().items_max(2));
     queue.put_all(["1", "2"]).await.unwrap();
@@ -657,7 +657,7 @@ async fn a_producer_behind_a_large_put_that_is_not_polled_gets_a_free_place() {
 }
 
 #[tokio::test]
-async fn a_producer_that_may_not_join_the_line_gets_a_free_place() {
+async fn a_producer_that_may_not_join_the_line_gets_free_room() {
     let (_server, zk) = start_with_client().await;
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(1));
     queue.put("1").await.unwrap();
@@ -934,7 +934,7 @@ async fn an_acknowledgement_spares_a_new_item_with_the_same_name() {
     let second = next_delivery(&mut deliveries).await;
     assert_eq!(second.data(), b"2");
 
-    // This time, the event and the first attempt are lost with the connection.
+    // This time, the comparison is lost with the connection.
     let isolated = client.isolate();
     let ack = tokio::spawn(second.ack());
     replace_queue(&zk, "3").await;
@@ -943,7 +943,18 @@ async fn an_acknowledgement_spares_a_new_item_with_the_same_name() {
     or_timeout(states.next()).await;
     drop(isolated);
     assert_term_lost(&or_timeout(ack).await.unwrap());
-    assert_eq!(next_delivery(&mut deliveries).await.data(), b"3");
+    let third = next_delivery(&mut deliveries).await;
+    assert_eq!(third.data(), b"3");
+
+    // This time, the comparison succeeds and the transaction is lost.
+    let lost = client.proxy.drop_request(OpCode::MULTI);
+    let ack = tokio::spawn(third.ack());
+    or_timeout(lost.wait_until_triggered()).await;
+    let isolated = client.isolate();
+    replace_queue(&zk, "4").await;
+    drop(isolated);
+    assert_term_lost(&or_timeout(ack).await.unwrap());
+    assert_eq!(next_delivery(&mut deliveries).await.data(), b"4");
 }
 
 #[tokio::test]

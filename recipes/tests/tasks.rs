@@ -689,7 +689,7 @@ async fn a_member_gets_its_task_after_many_lost_connections() {
 /// Each request of `pause` is delayed in turn, while another client removes the task and publishes
 /// another one, whose znode has the same version.
 #[tokio::test]
-async fn a_late_pause_does_not_restore_a_removed_task() {
+async fn a_late_pause_does_not_recreate_a_removed_task() {
     let (_server, zk, client) = start_direct_and_proxied().await;
     let (own, other) = (TaskPool::new(&client.zk, "/p"), TaskPool::new(&zk, "/p"));
     for steps in 0.. {
@@ -799,6 +799,32 @@ async fn a_forbidden_item_stops_no_other_item_and_is_tried_again() {
     .await;
     zk.set_acl("/p/locks/a", [Acl::open()]).await.unwrap();
     assert_eq!(next_partition(&mut member).await.item(), "a");
+}
+
+#[tokio::test]
+async fn a_failing_item_moves_alone_and_returns_when_the_decline_expires() {
+    let server = start_server_on_real_clock().await;
+    let ProxiedClient { zk, proxy: _proxy } = ProxiedClient::connect(&server).await;
+    let mut first = partitioner(&zk).join("host-1");
+    let mut of_first = take_partitions(&mut first, 6).await;
+    let mut second = partitioner(&zk).join("host-2");
+    drop_recalled_partitions(&mut of_first, 3).await;
+    let of_second = take_partitions(&mut second, 3).await;
+
+    let (item, failed) = of_first.pop_first().unwrap();
+    drop(failed);
+    for _ in 0..2 {
+        assert_eq!(next_partition(&mut first).await.item(), item);
+    }
+    let moved = next_partition(&mut second).await;
+    assert_eq!(moved.item(), item);
+
+    skip_time(Duration::from_secs(600));
+    assert_eq!(or_timeout(moved.lost()).await.reason, LossReason::Recalled);
+    drop(moved);
+    assert_eq!(next_partition(&mut first).await.item(), item);
+    let mut healthy = of_first.values().chain(of_second.values());
+    assert!(healthy.all(|partition| partition.is_held()));
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ fn every_recipe_follows_every_rule_on_apaches_server() {
     let settings = ServerSettings::new(directory.path())
         .set("forceSync", "no")
         .set("maxSessionTimeout", &timeout_ms)
+        .with_system_property("zookeeper.enforceQuota", "true")
         .with_system_property("znode.container.checkIntervalMs", &timeout_ms);
     let server = ServerProcess::start(ServerKind::Apache, &settings);
     suite::check_all_recipes(server.address(), 1);

@@ -36,6 +36,7 @@ pub(crate) async fn start_server() -> TestServer {
     let server = TestServer::start_with(|config| {
         config.core.session_timeout_max = LONG_SESSION_TIMEOUT;
         config.core.extended_types = true;
+        config.core.enforce_quota = true;
     });
     server.await.unwrap()
 }

@@ -23,6 +23,7 @@ async fn check_all_recipes(stride: usize) {
         config.core.tick = Duration::from_secs(2);
         config.core.session_timeout_max = suite::SESSION_TIMEOUT;
         config.core.extended_types = true;
+        config.core.enforce_quota = true;
         config.core.reaper.check_interval = suite::SESSION_TIMEOUT;
     });
     let server = server.await.unwrap();

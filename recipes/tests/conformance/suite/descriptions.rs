@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use futures::channel::mpsc;
+use futures::stream::LocalBoxStream;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use zk_client::async_trait;
 use zk_recipes::cache::Snapshot;
@@ -13,7 +14,7 @@ use zk_recipes::discovery::{ProviderOptions, Record, RecordType, RoundRobin};
 use zk_recipes::election::Role;
 use zk_recipes::group::{Agent, FleetEvent, FleetOptions};
 use zk_recipes::queue::{QueueFormat, QueueOptions};
-use zk_recipes::tasks::{CommitOptions, Task, WorkOptions};
+use zk_recipes::tasks::{CommitOptions, Standby, Task, WorkOptions};
 use zk_recipes::value::IdOptions;
 use zk_recipes::*;
 
@@ -355,6 +356,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
             },
             read_port,
         )
+        .with_removal(async |actor: Actor| Ok(registry(&actor).remove("web", actor.name()).await?))
         .with_json_edits()
     }),
     ("Provider", || {
@@ -399,19 +401,14 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
         .with_background_task()
     }),
     ("TaskPool worker", || {
-        Holder::from_stream(|actor| {
-            pool(actor).join(actor.name()).and_then(async |guard| {
-                guard.save("position").await?;
-                Ok(ResourceGuard::new(guard.name().to_owned(), guard))
-            })
-        })
-        .with_jobs(async |actor: Actor| {
-            for job in actor.jobs {
-                pool(&actor).publish(job, &Task::new("")).await?;
-            }
-            Ok(())
-        })
-        .with_background_task()
+        Holder::from_stream(task_guards)
+            .with_jobs(async |actor: Actor| publish_jobs(&actor, Standby::Cold).await)
+            .with_background_task()
+    }),
+    ("TaskPool standby", || {
+        Holder::from_stream(task_guards)
+            .with_jobs(async |actor: Actor| publish_jobs(&actor, Standby::Warm).await)
+            .with_background_task()
     }),
     ("TaskPool publish", || {
         Writer::new(
@@ -427,6 +424,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
                     .and_then(|task| Some(parse(task.data.as_bytes())? + u16::from(task.paused))))
             },
         )
+        .with_removal(async |actor: Actor| Ok(pool(&actor).remove(actor.name()).await?))
         .with_json_edits()
     }),
     ("TimeLease", || {
@@ -645,6 +643,23 @@ fn work_options(actor: &Actor) -> WorkOptions {
 
 pub(super) fn pool(actor: &Actor) -> TaskPool {
     TaskPool::with_options(&actor.zk, &actor.path, work_options(actor))
+}
+
+fn task_guards(actor: &Actor) -> LocalBoxStream<'static, zk_recipes::Result<ResourceGuard>> {
+    let guards = pool(actor).join(actor.name()).and_then(async |guard| {
+        guard.save("position").await?;
+        Ok(ResourceGuard::new(guard.name().to_owned(), guard))
+    });
+    guards.boxed_local()
+}
+
+async fn publish_jobs(actor: &Actor, standby: Standby) -> Result<()> {
+    for job in actor.jobs {
+        pool(actor)
+            .publish(job, &Task::new("").standby(standby))
+            .await?;
+    }
+    Ok(())
 }
 
 /// The id of a holder is data, so any text is valid.

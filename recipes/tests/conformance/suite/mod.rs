@@ -14,6 +14,7 @@
 
 mod descriptions;
 mod families;
+mod full_quota;
 mod large_directory;
 mod network;
 mod outages;
@@ -66,6 +67,8 @@ const RULES: &[(&str, Rule)] = &[
     ("foreign", rules::foreign_data_stays),
     ("pause", rules::failed_work_returns_after_a_pause),
     ("stall", large_directory::many_entries_block_no_thread),
+    ("move", rules::failing_work_is_offered_to_others),
+    ("quota", full_quota::freeing_space_needs_no_space),
     ("growth", rules::znodes_and_costs_are_limited),
     ("watch", rules::recipes_share_a_session),
 ];

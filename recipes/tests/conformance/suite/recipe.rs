@@ -52,6 +52,11 @@ pub(crate) trait Recipe {
         None
     }
 
+    /// Removes what `start` has stored. See [`RecipeProperties::removes_data`].
+    async fn remove_data(&mut self, _: &Actors, _: FullQuota) -> Result<()> {
+        Ok(())
+    }
+
     /// Adds `count` entries, or makes `count` calls at once, after `start`.
     async fn add_load(&mut self, _: &Actors, _count: usize) -> Result<()> {
         Ok(())
@@ -68,8 +73,17 @@ pub(crate) struct RecipeProperties {
     pub(crate) offers_jobs: bool,
     /// The term ends at a fixed time, and not with the session.
     pub(crate) outlives_session: bool,
+    /// `start` stores data that outlives the session, and the recipe has a call that removes it.
+    pub(crate) removes_data: bool,
     /// `work` changes one field of a JSON object.
     pub(crate) edits_json: bool,
+}
+
+/// The resource of which a quota allows no more.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FullQuota {
+    Znodes,
+    Bytes,
 }
 
 /// Two users of one recipe. Faults hit only the subject.

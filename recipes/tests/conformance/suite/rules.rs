@@ -363,6 +363,50 @@ pub(super) fn failed_work_returns_after_a_pause(cell: &mut TableCell) -> Result<
     })
 }
 
+/// A job that always fails on one client moves to the other one, and stays there. It moves back if
+/// it begins to fail there instead.
+pub(super) fn failing_work_is_offered_to_others(cell: &mut TableCell) -> Result<Verdict> {
+    if !(cell.describe)().properties().offers_jobs {
+        return Ok(Empty("the calls offer no work that can fail and return"));
+    }
+    cell.check(async |mut run| {
+        run.steps(&[Prepare]).await?;
+        sleep(SETTLE_TIME).await;
+        let mut failing = run.recipe.guards(&run.actors.subject).unwrap();
+        let mut healthy = run.recipe.guards(&run.actors.peer).unwrap();
+
+        // The healthy client may have the job from the start, so the first round proves nothing.
+        for round in 0..4 {
+            let fail = async {
+                loop {
+                    if let Err(error) = next_guard(&mut failing).await {
+                        return error;
+                    }
+                }
+            };
+            let work = async {
+                // Until the job has moved, the failing client may still get it back.
+                loop {
+                    let guard = next_guard(&mut healthy).await?;
+                    let worked = guard.term.run(sleep(Duration::from_secs(60))).await;
+                    if worked.is_ok() {
+                        return anyhow::Ok(());
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                error = fail => return Err(error),
+                worked = timeout(WAIT_MAX, work) => {
+                    worked.with_context(|| format!("the job does not move in round {round}"))??;
+                }
+            }
+            std::mem::swap(&mut failing, &mut healthy);
+        }
+        Ok(())
+    })
+}
+
 /// The number of znodes stops growing, a burst leaves few znodes, and other entries do not make a
 /// change more expensive.
 pub(super) fn znodes_and_costs_are_limited(cell: &mut TableCell) -> Result<Verdict> {

@@ -200,7 +200,7 @@ pub(super) fn run_in_chroot(cell: &mut TableCell) -> Result<Verdict> {
     Ok(Passed)
 }
 
-fn move_to_chroot(run: &mut TestRun, chroot: &str, path: &str) -> Result<()> {
+pub(super) fn move_to_chroot(run: &mut TestRun, chroot: &str, path: &str) -> Result<()> {
     for actor in run.both_actors() {
         (actor.zk, actor.path) = (actor.zk.chroot(chroot)?, path.to_owned());
     }

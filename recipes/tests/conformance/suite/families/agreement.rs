@@ -13,7 +13,7 @@ use zk_recipes::barrier::BarrierGuard;
 use zk_recipes::tasks::{CommitOptions, Decision};
 use zk_recipes::{Barrier, DoubleBarrier, Term, TwoPhaseCommit};
 
-use super::super::recipe::{Actor, Actors, Recipe, RecipeProperties};
+use super::super::recipe::{Actor, Actors, FullQuota, Recipe, RecipeProperties};
 use super::super::run::WAIT_MAX;
 use super::{DELAY, WriteCount};
 
@@ -65,7 +65,16 @@ impl Recipe for BarrierRound {
     }
 
     fn properties(&self) -> RecipeProperties {
-        RecipeProperties::default()
+        RecipeProperties {
+            removes_data: true,
+            ..RecipeProperties::default()
+        }
+    }
+
+    async fn remove_data(&mut self, actors: &Actors, _: FullQuota) -> Result<()> {
+        barrier(&actors.subject).remove().await?;
+        self.is_set = Some(false);
+        Ok(())
     }
 }
 

@@ -4,10 +4,11 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::time::{sleep, timeout};
-use zk_client::async_trait;
+use zk_client::{ErrorKind, async_trait};
 use zk_recipes::queue::{Deliveries, Items};
 
-use super::super::recipe::{Actor, Actors, Recipe, RecipeProperties};
+use super::super::recipe::{Actor, Actors, FullQuota, Recipe, RecipeProperties};
+use super::super::run::recipe_error;
 use super::{ActorValueFn, DELAY, ValueFunction, WriteCount};
 
 pub(crate) enum Consumer {
@@ -104,7 +105,24 @@ impl Recipe for QueueUser {
     }
 
     fn properties(&self) -> RecipeProperties {
-        RecipeProperties::default()
+        RecipeProperties {
+            removes_data: true,
+            ..RecipeProperties::default()
+        }
+    }
+
+    async fn remove_data(&mut self, actors: &Actors, quota: FullQuota) -> Result<()> {
+        let mut consumer = (self.consume)(&actors.subject);
+        let removed = self.removals.remove_item(&mut consumer).await;
+        if quota == FullQuota::Bytes || matches!(consumer, Consumer::Items(_)) {
+            return removed;
+        }
+
+        // Only a claim excludes other consumers, and it is a znode. The stream must report that.
+        let error = removed.err().context("a delivery has no claim")?;
+        let kind = recipe_error(&error).and_then(zk_recipes::Error::kind);
+        ensure!(kind == Some(&ErrorKind::QuotaExceeded), "{error:#}");
+        Ok(())
     }
 
     /// The burst goes to another queue, because its items have no order.

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use zk_client::async_trait;
 
-use super::super::recipe::{Actor, Actors, Recipe, RecipeProperties};
+use super::super::recipe::{Actor, Actors, FullQuota, Recipe, RecipeProperties};
 use super::{ActorFn, ActorValueFn, Function, ValueFunction, WriteCount};
 
 /// Promise: each call counts exactly once, and no number is given twice.
@@ -63,6 +63,7 @@ pub(crate) struct Writer {
     create: ValueFunction<()>,
     update: ValueFunction<()>,
     read: Function<Option<u16>>,
+    remove: Option<Function<()>>,
     properties: RecipeProperties,
     /// Each write stores the next number, so this is also the range of the possible values.
     writes: WriteCount,
@@ -78,9 +79,16 @@ impl Writer {
             create: create.boxed(),
             update: update.boxed(),
             read: read.boxed(),
+            remove: None,
             properties: RecipeProperties::default(),
             writes: WriteCount::default(),
         })
+    }
+
+    pub(crate) fn with_removal(mut self: Box<Self>, remove: impl ActorFn<()>) -> Box<Self> {
+        self.remove = Some(remove.boxed());
+        self.properties.removes_data = true;
+        self
     }
 
     pub(crate) fn with_json_edits(mut self: Box<Self>) -> Box<Self> {
@@ -117,5 +125,13 @@ impl Recipe for Writer {
 
     fn properties(&self) -> RecipeProperties {
         self.properties
+    }
+
+    async fn remove_data(&mut self, actors: &Actors, _: FullQuota) -> Result<()> {
+        if let Some(remove) = &self.remove {
+            remove(&actors.subject).await?;
+            self.writes = WriteCount::default();
+        }
+        Ok(())
     }
 }

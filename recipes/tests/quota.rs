@@ -1,0 +1,134 @@
+//! Full hard quotas. The conformance suite checks the removal and the release of each recipe; these
+//! tests cover the calls that it does not make.
+#![expect(clippy::unwrap_used, reason = "a test")]
+
+use std::time::Duration;
+
+use zk_client::{Client, ErrorKind, Handle, Outcome};
+use zk_recipes::queue::Delivery;
+use zk_recipes::tasks::{Task, WorkOptions};
+use zk_recipes::{ConfigStore, Queue, TaskPool};
+use zk_testkit::{OpCode, TestServer};
+
+use crate::common::{ProxiedClient, or_timeout, start_direct_and_proxied, start_with_client};
+
+/// Sets a hard quota that allows `room` more znodes than `path` has now.
+async fn limit_znodes(zk: &Client, path: &str, room: usize) {
+    let directory = format!("/zookeeper/quota{path}");
+    let limits = format!("{directory}/zookeeper_limits");
+    let stats = format!("{directory}/zookeeper_stats");
+    zk.ensure(&limits).await.unwrap();
+    zk.ensure(&stats).await.unwrap();
+
+    let usage = zk.get(stats).await.unwrap().data;
+    let mut fields = str::from_utf8(&usage).unwrap().split(['=', ',']);
+    let limit = fields.nth(1).unwrap().parse::<usize>().unwrap() + room;
+    let text = format!("count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit={limit}");
+    zk.set(limits, text).await.unwrap();
+}
+
+/// Connects a client whose chroot is `/app`.
+async fn connect_tenant(server: &TestServer) -> Handle {
+    server.client().await.unwrap().chroot("/app").unwrap()
+}
+
+#[tokio::test]
+async fn deliveries_empty_a_queue_whose_own_quota_is_full() {
+    let (server, zk) = start_with_client().await;
+    let producer = Queue::new(&zk, "/app/q");
+    producer.put("1").await.unwrap();
+    limit_znodes(&zk, "/app/q", 0).await;
+    producer.put("2").await.unwrap_err();
+
+    let mut deliveries = Queue::new(&connect_tenant(&server).await, "/q").deliveries();
+    let delivery = or_timeout(deliveries.next()).await.unwrap().unwrap();
+    delivery.ack().await.unwrap();
+    producer.put("2").await.unwrap();
+}
+
+#[tokio::test]
+async fn batches_of_deliveries_begin_as_soon_as_one_claim_fits() {
+    let (server, zk) = start_with_client().await;
+    let producer = Queue::new(&zk, "/app/q");
+    producer.put_all(["job"; 30]).await.unwrap();
+    limit_znodes(&zk, "/app", 0).await;
+
+    let mut batches = Queue::new(&connect_tenant(&server).await, "/q").delivery_batches(20);
+    let error = or_timeout(batches.next()).await.unwrap().unwrap_err();
+    assert_eq!(error.kind(), Some(&ErrorKind::QuotaExceeded));
+
+    // A claim, its marker, an idempotency key, and the two directories.
+    limit_znodes(&zk, "/app", 5).await;
+    let mut acknowledged = 0;
+    while acknowledged < 30 {
+        let batch = or_timeout(batches.next()).await.unwrap().unwrap();
+        acknowledged += batch.len();
+        Delivery::ack_all(batch).await.unwrap();
+    }
+    assert_eq!(producer.len().await, Ok(0));
+}
+
+#[tokio::test]
+async fn a_consumer_without_a_key_reports_a_lost_reply() {
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    Queue::new(&zk, "/app/q").put_all(["1", "2"]).await.unwrap();
+    limit_znodes(&zk, "/app", 0).await;
+
+    let _lost = client.proxy.drop_reply(OpCode::MULTI);
+    let mut items = Queue::new(&client.zk.chroot("/app").unwrap(), "/q").items();
+    let error = or_timeout(items.next()).await.unwrap().unwrap_err();
+    assert_eq!(error.outcome(), Outcome::Unknown);
+    assert_eq!(or_timeout(items.next()).await.unwrap().unwrap(), "2");
+}
+
+#[tokio::test]
+async fn a_dropped_stream_waits_for_room_to_put_an_item_back() {
+    let (server, zk) = start_with_client().await;
+    let two_items = b"\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
+    zk.ensure("/q").await.unwrap();
+    zk.create("/q/queue-", two_items)
+        .sequential()
+        .await
+        .unwrap();
+    let client = ProxiedClient::connect(&server).await;
+    let mut items = Queue::new(&client.zk, "/q").items();
+    assert_eq!(or_timeout(items.next()).await.unwrap().unwrap(), "a");
+
+    limit_znodes(&zk, "/q", 0).await;
+    let first_attempt = client.proxy.wait_for_request(OpCode::MULTI);
+    drop(items);
+    or_timeout(first_attempt).await;
+    client.wait_for_replies().await;
+
+    limit_znodes(&zk, "/q", 1).await;
+    let mut items = Queue::new(&zk, "/q").items();
+    assert_eq!(or_timeout(items.next()).await.unwrap().unwrap(), "b");
+}
+
+#[tokio::test]
+async fn a_worker_records_a_deletion_on_a_full_quota() {
+    let (server, zk) = start_with_client().await;
+    let publisher = TaskPool::new(&zk, "/app/pool");
+    publisher.publish("clean", &Task::new("")).await.unwrap();
+    zk.create("/app/old", "").await.unwrap();
+
+    let tenant = connect_tenant(&server).await;
+    let options = WorkOptions::default().settle(Duration::ZERO);
+    let mut tasks = TaskPool::with_options(&tenant, "/pool", options).join("host-1");
+    let task = or_timeout(tasks.next()).await.unwrap().unwrap();
+    limit_znodes(&zk, "/app", 0).await;
+    task.record(tenant.txn().delete("/old"), "1").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_staged_value_is_withdrawn_on_a_full_quota() {
+    let (server, zk) = start_with_client().await;
+    let store = ConfigStore::<u32>::new(&zk, "/app/config");
+    store.publish(&1).await.unwrap();
+    store.stage(&2, 0.5).await.unwrap();
+    limit_znodes(&zk, "/app", 0).await;
+
+    let store = ConfigStore::<u32>::new(&connect_tenant(&server).await, "/config");
+    store.withdraw().await.unwrap();
+    zk.create("/app/other", "").await.unwrap();
+}
