@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# The environment and the functions that .ci/run and .ci/release share. They source this file in the
+# The environment and the functions that the scripts in .ci share. They source this file in the
 # root of the repository.
 
 python=$PWD/target/ci/python
 tools=$PWD/target/ci/tools
 export ZK_TESTS_PYTHON=$python/bin/python
+# shellcheck disable=SC2034 # the scripts check-packages and check-dependencies use it
+published_crates=(zk-proto zk-tls zk-sasl zk-client zk-recipes zk-server-core zk-storage zk-startup zk-console
+    zk-server zk-command zk-testkit-macros zk-testkit)
 # Both make a build slower, and nobody edits or debugs here.
 export CARGO_INCREMENTAL=0
 export CARGO_PROFILE_RELEASE_DEBUG=false

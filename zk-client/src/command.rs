@@ -28,6 +28,18 @@ pub(crate) struct ReplySender {
     pub(crate) timer: Option<RequestTimer>,
 }
 
+impl ReplySender {
+    /// For a request that counts neither in the limit nor in the metrics.
+    pub(crate) fn unmetered(result_sender: oneshot::Sender<Result<Reply>>) -> Self {
+        Self {
+            result_sender,
+            cost: 0,
+            span: Span::none(),
+            timer: None,
+        }
+    }
+}
+
 /// The receiver of watch events.
 pub(crate) enum EventSender {
     Once(oneshot::Sender<WatchItem>),
@@ -36,6 +48,7 @@ pub(crate) enum EventSender {
 
 /// A command from a handle to the client's task.
 pub(crate) enum DriverCommand {
+    /// Send a request. `event_sender` receives the events of its watch.
     Submit {
         submission: SubmittedRequest<ReplySender>,
         event_sender: Option<EventSender>,
@@ -44,21 +57,25 @@ pub(crate) enum DriverCommand {
     /// Extend the validity of the session with this generation.
     AddLease(u64),
     RemoveLease(u64),
+    /// Delete a znode in the background, also across lost connections.
     Cleanup {
         target: CleanupTarget,
         generation: Option<u64>,
         result_sender: Option<oneshot::Sender<Result<Reply>>>,
     },
+    /// Prove an identity, now and on every later connection.
     Auth {
         scheme: String,
         auth: Bytes,
         result_sender: oneshot::Sender<Result<Reply>>,
     },
     SetCredentials(Box<AnyCredentials>),
+    /// Wait up to `drain` for unfinished work, and then close the session.
     Close {
         drain: Duration,
         result_sender: oneshot::Sender<CloseReport>,
     },
+    /// Like `Close`, but leave the session open for another client.
     Detach {
         drain: Duration,
         result_sender: oneshot::Sender<Option<SessionToken>>,
@@ -132,7 +149,7 @@ mod tests {
         drop_receiver_while_sending(2_000);
     }
 
-    /// Lets the task end between the steps with which a handle sends a command.
+    /// Lets the task end while a handle is sending a command.
     fn drop_receiver_while_sending(rounds: u32) {
         for _ in 0..rounds {
             let (commands, inbox) = mpsc::unbounded_channel();
@@ -142,13 +159,13 @@ mod tests {
                     let mut answers = Vec::new();
                     loop {
                         let (result_sender, answer) = oneshot::channel();
-                        let (scheme, auth) = (String::new(), Bytes::new());
                         let command = DriverCommand::Auth {
-                            scheme,
-                            auth,
+                            scheme: String::new(),
+                            auth: Bytes::new(),
                             result_sender,
                         };
-                        if commands.send(command).is_err() {
+                        let sent = commands.send(command);
+                        if sent.is_err() {
                             return answers;
                         }
                         answers.push(answer);

@@ -87,10 +87,13 @@ pub struct ClientConfig {
     pub extensions: bool,
     /// Identities to prove on every connection. Default: none.
     pub auth: Vec<Credentials>,
-    /// The files and rules of TLS. The client reads the files again before each connection.
-    /// Default: `None`, which means no TLS.
+    /// TLS with PEM files; see [`ClientBuilder::tls`](crate::ClientBuilder::tls). Default: `None`.
     #[cfg(feature = "tls")]
     pub tls: Option<zk_tls::TlsConfig>,
+    /// TLS with Java's stores and rules, instead of `tls`; see
+    /// [`ClientBuilder::java_tls`](crate::ClientBuilder::java_tls). Default: `None`.
+    #[cfg(feature = "java-tls")]
+    pub java_tls: Option<zk_tls::TlsConfig>,
     /// The SASL login that the client makes on every connection, before any other request.
     /// Default: `None`.
     #[cfg(feature = "sasl")]
@@ -118,6 +121,8 @@ impl Default for ClientConfig {
             auth: Vec::new(),
             #[cfg(feature = "tls")]
             tls: None,
+            #[cfg(feature = "java-tls")]
+            java_tls: None,
             #[cfg(feature = "sasl")]
             sasl: None,
         }
@@ -195,6 +200,7 @@ impl From<zk_sasl::ClientLogin> for AnyCredentials {
 pub(crate) struct ValidatedConfig {
     pub(crate) config: ClientConfig,
     pub(crate) servers: ConnectString,
+    /// The scheme and the proof of each identity, from the configuration and from the builder.
     pub(crate) auths: Vec<(String, Bytes)>,
     pub(crate) default_acl: Vec<Acl>,
     pub(crate) resume: Option<SessionToken>,

@@ -53,8 +53,8 @@ pub enum ErrorKind {
     /// The text is not a valid list of servers.
     #[error(transparent)]
     InvalidConnectString(#[from] ConnectStringError),
-    /// A key store, a trust store or a keytab cannot be used. The text names the file and the
-    /// remedy.
+    /// The settings of TLS or a keytab cannot be used, or TLS has no crypto provider. The text
+    /// names the cause and the remedy.
     #[error("{0}")]
     InvalidCredentials(String),
     /// An argument, or a combination of arguments, is not valid.
@@ -231,6 +231,7 @@ impl PartialEq<ErrorKind> for &ErrorKind {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Error(Box<ErrorDetails>);
 
+/// The fields of an [`Error`]. They are boxed, so that a `Result` stays small.
 #[derive(Clone, PartialEq, Eq)]
 struct ErrorDetails {
     op: OpCode,

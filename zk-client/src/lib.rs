@@ -29,8 +29,12 @@
 //! | Feature | Adds |
 //! |---|---|
 //! | `blocking` | `Wait`, to use the client without `async`: `zk.get("/a").wait()?` |
+//! | `java-tls` | `ClientBuilder::java_tls`: TLS with Java's stores and rules for certificates |
+//! | `kerberos` | SASL with Kerberos |
 //! | `metrics` | the metrics [below](#metrics), through the crate `metrics` |
+//! | `sasl` | `ClientBuilder::sasl` with DIGEST-MD5 |
 //! | `srv` | SRV records in connect strings: `dns-srv://example.com`, `_zk._tcp.example.com` |
+//! | `tls` | `ClientBuilder::tls` for PEM files, and `ClientBuilder::rustls_config` |
 //!
 //! # Metrics
 //!
@@ -43,12 +47,6 @@
 //! | `zk_client_reconnects_total` | counter | | reconnections in the same session |
 //! | `zk_client_sessions_ended_total` | counter | `reason` | ended sessions |
 //! | `zk_client_watch_gaps_total` | counter | `cause` | each [`WatchEvent::Gap`] of a stream |
-//!
-//! # TLS and SASL
-//!
-//! The feature `tls` adds `ClientBuilder::tls`, and the feature `sasl` adds `ClientBuilder::sasl`
-//! with DIGEST-MD5. The feature `kerberos` adds that mechanism. Both settings are also fields of
-//! [`ClientConfig`]. All operations and recipes work unchanged.
 //!
 //! # Logs
 //!
@@ -130,7 +128,7 @@ pub use {
 #[cfg(feature = "sasl")]
 pub use zk_sasl::{ClientLogin, KerberosLogin};
 #[cfg(feature = "tls")]
-pub use zk_tls::{StoreFile, TlsConfig};
+pub use zk_tls::{StoreFile, TlsConfig, rustls};
 
 // The values of ZooKeeper's data model. No other type of `zk-proto` appears in the interface.
 pub use zk_proto::{

@@ -2,35 +2,15 @@
 //! only one test.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+mod captured_log;
 mod fake;
 
-use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
+use captured_log::CapturedLog;
 use fake::{FIRST_SESSION_ID, FakeServer, empty_data_response};
 use tracing_subscriber::fmt::format::FmtSpan;
 use zk_client::{ErrorCode, OpCode};
-
-/// The captured log.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct CapturedLog(Arc<Mutex<Vec<u8>>>);
-
-impl CapturedLog {
-    pub(crate) fn read(&self) -> String {
-        String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
-    }
-}
-
-impl io::Write for CapturedLog {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
 
 #[tokio::test(start_paused = true)]
 async fn requests_create_spans_and_failures_log_warnings() {

@@ -359,7 +359,7 @@ fn print_greeting(servers: &[RunningServer], data: &Path, tls: Option<&Generated
             format!(" --tls-ca {ca} --tls-cert {own}"),
             format!(", use_ssl=True, ca='{ca}', certfile='{own}', keyfile='{own}'"),
             format!(
-                "builder().servers(\"{list}\").tls(zk_client::TlsConfig::default()\
+                "builder().servers(\"{list}\").java_tls(zk_client::TlsConfig::default()\
                  .trust_store(\"{ca}\").key_store(\"{own}\")).connect()"
             ),
         ],

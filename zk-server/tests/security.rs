@@ -129,7 +129,7 @@ async fn http_get(address: SocketAddr, tls: Option<TlsConfig>, path: &str, heade
 async fn the_secure_port_serves_only_clients_with_a_valid_certificate() {
     let (_dir, server, plain) = start(TLS_LINES).await;
     let secure = client(server.secure_addr().unwrap());
-    let valid = secure.clone().tls(tls(Some("client.pem")));
+    let valid = secure.clone().java_tls(tls(Some("client.pem")));
     assert_eq!(identities(valid).await, ["x509:CN=client"]);
     let mut misnamed = tls(Some("client.pem"));
     misnamed.server_name = Some("zk9".into());
@@ -141,11 +141,11 @@ async fn the_secure_port_serves_only_clients_with_a_valid_certificate() {
         (misnamed, "wrong name"),
         (distrusting, "add its CA to the trust store"),
     ] {
-        assert_contains(&refusal(secure.clone().tls(config)).await, cause);
+        assert_contains(&refusal(secure.clone().java_tls(config)).await, cause);
     }
     assert_contains(&refusal(secure).await, "expects TLS on this port");
     assert_contains(
-        &refusal(client(plain).tls(tls(None))).await,
+        &refusal(client(plain).java_tls(tls(None))).await,
         "may not speak TLS",
     );
     let metrics = send_four_letter_word(plain, "mntr").await;
@@ -160,11 +160,15 @@ async fn a_unified_port_serves_clients_with_and_without_tls() {
     ))
     .await;
     assert!(identities(client(port)).await.is_empty());
-    assert!(identities(client(port).tls(tls(None))).await.is_empty());
-    let valid = client(port).tls(tls(Some("client.pem")));
+    assert!(
+        identities(client(port).java_tls(tls(None)))
+            .await
+            .is_empty()
+    );
+    let valid = client(port).java_tls(tls(Some("client.pem")));
     assert_eq!(identities(valid).await, ["x509:CN=client"]);
     assert_contains(
-        &refusal(client(port).tls(tls(Some("expired.pem")))).await,
+        &refusal(client(port).java_tls(tls(Some("expired.pem")))).await,
         "expired",
     );
     assert_eq!(exchange(port, Some(tls(None)), b"ruok").await, "imok");
@@ -173,7 +177,7 @@ async fn a_unified_port_serves_clients_with_and_without_tls() {
 #[tokio::test]
 async fn long_messages_pass_tls_in_both_directions() {
     let (_dir, server, _) = start(TLS_LINES).await;
-    let builder = client(server.secure_addr().unwrap()).tls(tls(Some("client.pem")));
+    let builder = client(server.secure_addr().unwrap()).java_tls(tls(Some("client.pem")));
     let (zk, data) = (builder.connect().await.unwrap(), vec![7; 1_000_000]);
     zk.create("/long", data.clone()).await.unwrap();
     let reads: Vec<_> = (0..20).map(|_| zk.get("/long").submit()).collect();
@@ -221,12 +225,12 @@ async fn the_server_reloads_its_stores_and_keeps_them_while_a_file_is_broken() {
         shows("tls_reload_failed\t1").await
     })
     .await;
-    let old = secure.clone().tls(tls(Some("client.pem")));
+    let old = secure.clone().java_tls(tls(Some("client.pem")));
     let connected = old.clone().connect().await.unwrap();
     fs::copy(golden("other-ca.pem"), &ca).unwrap();
     wait_until("a reload", async || shows("tls_reload_failed\t0").await).await;
     assert_eq!(
-        identities(secure.tls(tls(Some("other-client.pem"))))
+        identities(secure.java_tls(tls(Some("other-client.pem"))))
             .await
             .len(),
         1

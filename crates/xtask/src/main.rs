@@ -2,6 +2,7 @@
 #![expect(clippy::print_stdout, reason = "a command line prints")]
 #![expect(clippy::disallowed_methods, reason = "reads clocks and writes files")]
 
+mod api;
 mod cargo;
 mod dist;
 mod soak;
@@ -28,6 +29,12 @@ enum Task {
         /// Arguments for `cargo nextest run`, such as a part of a test's name or `--no-capture`.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
+    },
+    /// Fails if the public API of client or recipes differs from their files public-api.txt.
+    Api {
+        /// Write the present API into these files.
+        #[arg(long)]
+        record: bool,
     },
     /// Builds a tarball and a Debian package for this machine into target/dist.
     Dist,
@@ -73,6 +80,7 @@ fn main() -> ExitCode {
 fn run_task(task: Task) -> Result<()> {
     match task {
         Task::Test { suite, arguments } => suites::run_suite(suite, &arguments),
+        Task::Api { record } => api::check_api(record),
         Task::Dist => dist::build_dist(),
         Task::Soak { duration, seed } => soak::run_campaigns(duration, seed),
         Task::Bench { profile, arguments } => {

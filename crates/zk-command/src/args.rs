@@ -122,7 +122,7 @@ impl GlobalOptions {
 
     /// Opens connections with the TLS settings of a client.
     pub(crate) fn connector(&self) -> Result<Connector, CliError> {
-        Connector::new(self.client_config()?.tls)
+        Connector::new(self.client_config()?.java_tls)
     }
 
     /// The servers and the path below which to work.

@@ -74,8 +74,8 @@ impl ClientProperties {
         static WARNINGS: Once = Once::new();
         config.sasl = self.take_login(jaas)?;
         let is_secure = self.take_parsed("zookeeper.client.secure")?;
-        if is_secure == Some(true) || config.tls.is_some() {
-            config.tls = Some(self.take_tls()?);
+        if is_secure == Some(true) || config.java_tls.is_some() {
+            config.java_tls = Some(self.take_tls()?);
         }
         if let Some(timeout_ms) = self.take_parsed::<u32>("zookeeper.request.timeout")? {
             let timeout = Duration::from_millis(timeout_ms.into());
@@ -259,7 +259,7 @@ mod tests {
         assert_eq!(config.request_timeout, Some(Duration::from_millis(1500)));
         assert_eq!(config.reply_bytes_max, 4096);
         assert_eq!(config.request_bytes_max, 0xf_ffff);
-        assert_eq!(config.tls, None);
+        assert_eq!(config.java_tls, None);
         let config = config_from_text("jute.maxbuffer=0x400000").unwrap();
         assert_eq!(config.request_bytes_max, 4 << 20);
         let config = config_from_text("zookeeper.request.timeout: 0").unwrap();
@@ -274,7 +274,7 @@ mod tests {
         let expected = TlsConfig::default()
             .key_store(key_store)
             .trust_store("ca.pem");
-        assert_eq!(config_from_text(text).unwrap().tls, Some(expected));
+        assert_eq!(config_from_text(text).unwrap().java_tls, Some(expected));
     }
 
     #[test]

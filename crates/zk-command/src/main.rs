@@ -233,7 +233,7 @@ fn run_bench(options: &GlobalOptions, args: &BenchArgs) -> Result {
         read_only: options.read_only,
         auth: options.auth.clone(),
         sasl: config.sasl,
-        connector: security::Connector::new(config.tls)?,
+        connector: security::Connector::new(config.java_tls)?,
     };
     let report = bench::run(args, target, &root, &bar);
     bar.finish_and_clear();

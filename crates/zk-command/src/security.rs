@@ -58,10 +58,10 @@ impl SecurityOptions {
         }
         let has_file = self.tls_ca.is_some() || self.tls_cert.is_some();
         if self.tls || has_file || self.tls_server_name.is_some() {
-            config.tls = Some(TlsConfig::default());
+            config.java_tls = Some(TlsConfig::default());
         }
         properties.apply(self.jaas.as_deref(), config)?;
-        if let Some(tls) = &mut config.tls {
+        if let Some(tls) = &mut config.java_tls {
             let password = std::env::var(TLS_PASSWORD_VARIABLE).unwrap_or_default();
             let store = |path: &PathBuf| StoreFile::new(path).password(&password);
             if let Some(path) = &self.tls_ca {

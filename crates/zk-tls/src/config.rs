@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 /// The files and rules of one side of a TLS connection.
 ///
+/// A client's setting `tls` takes only unencrypted PEM files. Its setting `java_tls` and the server
+/// also take PKCS12, JKS, encrypted keys, and revocation lists in DER or of version 1.
+///
 /// ```
 /// use zk_tls::{StoreFile, TlsConfig};
 /// let config = TlsConfig::default()
@@ -23,14 +26,14 @@ pub struct TlsConfig {
     /// The trusted CAs and certificates. Without it, a client trusts the CAs of the system, and a
     /// server trusts no client.
     pub trust_store: Option<StoreFile>,
-    /// Revocation lists in PEM, or one in DER. If this is set, each CA in a peer's chain must have
-    /// a current list.
+    /// Revocation lists. If this is set, each CA in a peer's chain must have a current list.
     pub crl_file: Option<PathBuf>,
     /// The allowed versions, `TLSv1.2` and `TLSv1.3`. An empty list allows both.
     pub protocols: Vec<String>,
     /// The allowed cipher suites, with Java's names. An empty list allows all that rustls has.
     pub cipher_suites: Vec<String>,
-    /// Whether a client checks that the certificate names the server's host. Default: `true`.
+    /// Whether a client checks that the certificate names the server's host. Only `java_tls` accepts
+    /// `false`. Default: `true`.
     pub verifies_host_name: bool,
     /// The name that a client expects from all servers, instead of the host that it connects to.
     pub server_name: Option<String>,
@@ -66,7 +69,7 @@ impl TlsConfig {
     }
 }
 
-/// A key store or trust store in PEM, PKCS12 or JKS. The content decides the format.
+/// A key store or trust store. The content decides the format; see [`TlsConfig`].
 ///
 /// ```
 /// let store = zk_tls::StoreFile::new("tls.crt").key_file("tls.key");

@@ -24,8 +24,10 @@ pub enum TlsError {
 
 impl TlsError {
     pub(crate) fn file(path: &Path, problem: impl std::fmt::Display) -> Self {
-        let (path, problem) = (path.to_owned(), problem.to_string());
-        Self::File { path, problem }
+        Self::File {
+            path: path.to_owned(),
+            problem: problem.to_string(),
+        }
     }
 }
 
@@ -63,18 +65,29 @@ pub(crate) fn describe_problem(problem: &CertificateError) -> String {
             let expected = expected.to_str();
             return format!("has the wrong name: it names {presented:?}, expected {expected}");
         }
-        CertificateError::Other(other) => return other.0.to_string(),
-        CertificateError::Expired => "has expired",
-        CertificateError::NotValidYet => "is not valid yet: check the clocks",
+        // Our verifier puts a text into an `io::Error`. That of rustls has only a code.
+        CertificateError::Other(other) if other.0.is::<io::Error>() => return other.0.to_string(),
+        CertificateError::Other(other) => {
+            return format!("breaks a rule of rustls ({other}): replace it, or try java_tls");
+        }
+        CertificateError::NotValidForName => "has the wrong name",
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired",
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            "is not valid yet: check the clocks"
+        }
         CertificateError::UnknownIssuer => "has an unknown CA: add its CA to the trust store",
         CertificateError::BadSignature => "does not fit the key or the CA that has signed",
         CertificateError::Revoked => "is revoked",
-        CertificateError::UnknownRevocationStatus => "has a CA without a current revocation list",
-        CertificateError::InvalidPurpose => {
+        CertificateError::UnknownRevocationStatus
+        | CertificateError::ExpiredRevocationListContext { .. } => {
+            "has a CA without a current revocation list"
+        }
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
             "is not for this use: it needs digitalSignature, and serverAuth or clientAuth"
         }
         CertificateError::UnhandledCriticalExtension => "has an unknown critical extension",
-        _ => "is malformed",
+        CertificateError::BadEncoding => "is malformed",
+        other => return format!("is refused: {other}"),
     }
     .to_owned()
 }

@@ -1,43 +1,41 @@
-//! TLS with the files that work with Apache ZooKeeper.
+//! TLS for ZooKeeper's clients and servers, on rustls.
 //!
-//! ```text
-//! TlsConfig ── files ── store ── own keys, trusted certificates ── TlsContext ── connect, accept
-//!                                                   └── verify ──────┘
-//! ```
+//! | Type | Files | Verifier | Crypto provider |
+//! |---|---|---|---|
+//! | [`ClientTls`] | PEM | that of rustls | that of the application |
+//! | `TlsContext`, with the feature `java` | PEM, PKCS12, JKS | ours, with Java's rules | aws-lc |
 //!
 //! This crate knows stores, certificates and handshakes. It does not know ZooKeeper's protocols.
-//! rustls does the handshake. Its verifier does not fit the certificates of operators, so this
-//! crate has its own: `docs/adr/0021-tls-and-sasl.md` has the reasons.
+//! `docs/adr/0021-tls-and-sasl.md` explains why there are two verifiers.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use zk_tls::{StoreFile, TlsConfig, TlsContext};
-//! let config = TlsConfig::default().trust_store(StoreFile::new("ca.pem"));
+//! use zk_tls::{ClientTls, TlsConfig};
+//! let tls = ClientTls::load_pem(TlsConfig::default().trust_store("ca.pem"))?;
 //! let socket = tokio::net::TcpStream::connect("zk1:2281").await?;
-//! let stream = TlsContext::load(config)?.connect("zk1", socket).await?;
+//! let stream = tls.connect("zk1", socket).await?;
 //! # Ok(()) }
 //! ```
 
-mod certificate;
+mod client;
 mod config;
-mod context;
-mod der;
 mod error;
+mod files;
 #[cfg(feature = "generate")]
 mod generate;
-mod own_keys;
+mod handshake;
+#[cfg(feature = "java")]
+mod java;
+mod pem_files;
 mod protocols;
-mod store;
-mod stream;
-mod subject;
-mod verify;
 
-pub use certificate::CertificateInfo;
+pub use client::ClientTls;
 pub use config::{ClientAuth, StoreFile, TlsConfig};
-pub use context::TlsContext;
 pub use error::{TlsError, explain};
 #[cfg(feature = "generate")]
 pub use generate::GeneratedFiles;
+#[cfg(feature = "java")]
+pub use java::{CertificateInfo, MaybeTlsStream, TlsContext};
+pub use rustls;
 pub use rustls::pki_types::CertificateDer;
-pub use stream::MaybeTlsStream;
 pub use tokio_rustls::TlsStream;

@@ -1,6 +1,6 @@
 //! The versions and cipher suites that the settings allow.
 
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::CryptoProvider;
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
@@ -8,9 +8,12 @@ use crate::{TlsConfig, TlsError};
 
 /// Keeps the cipher suites that the settings list, for the versions that they list. Java has more
 /// of both, so unknown names are only an error if nothing is left.
-pub(crate) fn select_cipher_suites(config: &TlsConfig) -> Result<CryptoProvider, TlsError> {
-    let allows = |list: &[String], name: &str| list.is_empty() || list.iter().any(|it| it == name);
-    let mut provider = aws_lc_rs::default_provider();
+pub(crate) fn select_cipher_suites(
+    mut provider: CryptoProvider,
+    config: &TlsConfig,
+) -> Result<CryptoProvider, TlsError> {
+    let allows =
+        |list: &[String], name: &str| list.is_empty() || list.iter().any(|listed| listed == name);
     let all: Vec<_> = provider.cipher_suites.iter().map(java_name).collect();
     provider.cipher_suites.retain(|suite| {
         let is_tls13 = suite.tls13().is_some();

@@ -6,6 +6,7 @@ mod certificates;
 mod forged;
 mod handshakes;
 mod mutations;
+mod pem_client;
 mod reload;
 mod stores;
 mod support;

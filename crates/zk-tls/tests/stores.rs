@@ -17,6 +17,13 @@ async fn each_key_store_shows_a_valid_chain() {
         "aes-256.p12",
         "aes-128.p12",
         "legacy.p12",
+        "mac-sha224.p12",
+        "mac-sha384.p12",
+        "mac-sha512.p12",
+        "mac-sha512-224.p12",
+        "mac-sha512-256.p12",
+        "one-iteration.p12",
+        "only-mac.p12",
         "key-last",
         "leaf-last",
         "crlf",
@@ -29,6 +36,7 @@ async fn each_key_store_shows_a_valid_chain() {
         "ed25519",
     ];
     let others = [
+        store("long-password.p12").password("a pässword that is longer than one block"),
         StoreFile::new(golden("empty-password.p12")),
         StoreFile::new(golden("unprotected.p12")),
         StoreFile::new(golden("server")),
@@ -84,6 +92,7 @@ fn an_error_names_the_file_and_never_the_password() {
         "server.jks",
         "aes-256.p12",
         "legacy.p12",
+        "only-mac.p12",
         "pbes2",
         "pbe-3des",
     ] {
@@ -91,6 +100,7 @@ fn an_error_names_the_file_and_never_the_password() {
     }
     for (name, expected) in [
         ("own-password.jks", "keytool -keypasswd"),
+        ("costly.p12", "1000001 iterations"),
         ("rsa-1024", "RSA of 2048 bits"),
         ("rsa-pss", "is not supported"),
         ("ca", "no private key"),

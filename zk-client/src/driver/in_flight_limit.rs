@@ -8,6 +8,7 @@ use crate::session::estimate_request_bytes;
 /// The limits for unanswered requests, in bytes. Each request counts with its length, but with at
 /// least `cost_min` bytes, so that the number of requests is limited too.
 pub(crate) struct InFlightLimit {
+    /// One permit for each free byte.
     permits: Semaphore,
     cost_min: u32,
     cost_max: u32,
@@ -30,6 +31,7 @@ impl InFlightLimit {
         size.clamp(self.cost_min, self.cost_max)
     }
 
+    /// Takes space without waiting. Returns whether the request may be sent.
     pub(crate) fn try_acquire(&self, cost: u32) -> bool {
         match self.permits.try_acquire_many(cost) {
             Ok(permit) => {

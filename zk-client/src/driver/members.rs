@@ -3,12 +3,11 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
-use tracing::Span;
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer};
 use zk_proto::{Request, Response};
 
 use crate::command::{DriverCommand, EventSender, ReplySender};
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use crate::net::connect_string::HostPort;
 use crate::session::{Reply, SubmittedRequest, WatcherId};
 
@@ -19,8 +18,9 @@ pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
 pub(crate) enum MembershipUpdate {
     /// The servers with their client ports, and the future of the next change.
     Servers(Vec<HostPort>, BoxFuture<'static, Self>),
+    /// The client must read the configuration again.
     Changed,
-    /// The configuration is not available.
+    /// The client stops following the members, and keeps the servers that it knows.
     Unavailable,
 }
 
@@ -35,51 +35,58 @@ pub(crate) fn membership_request(
         watch: true,
     };
     let submission = SubmittedRequest {
-        token: ReplySender {
-            result_sender,
-            cost: 0,
-            span: Span::none(),
-            timer: None,
-        },
+        token: ReplySender::unmetered(result_sender),
         request,
         pinned_generation: None,
         timeout: None,
         watcher: Some(WatcherId::INTERNAL),
         cost: 0,
     };
+    let command = DriverCommand::Submit {
+        submission,
+        event_sender: Some(EventSender::Once(event_sender)),
+    };
+
     let changed = event.map(|event| match event {
         Ok(Ok(_)) => MembershipUpdate::Changed,
         Ok(Err(_)) | Err(_) => MembershipUpdate::Unavailable,
     });
-    let known =
-        reply.map(
-            move |reply| match reply.ok().and_then(|it| parse_members(it, uses_tls)) {
-                Some(servers) => MembershipUpdate::Servers(servers, changed.boxed()),
-                None => MembershipUpdate::Unavailable,
-            },
-        );
-    let event_sender = Some(EventSender::Once(event_sender));
-    (
-        DriverCommand::Submit {
-            submission,
-            event_sender,
-        },
-        known.boxed(),
-    )
+    let update = async move {
+        let members = match reply.await {
+            Ok(Ok(reply)) => parse_members(reply, uses_tls),
+            Ok(Err(error)) if error.kind() != ErrorKind::Closed => Err(error.to_string()),
+            Ok(Err(_)) | Err(_) => return MembershipUpdate::Unavailable,
+        };
+        match members {
+            Ok(servers) => MembershipUpdate::Servers(servers, changed.boxed()),
+            Err(reason) => {
+                tracing::warn!(
+                    target: "zk_client", %reason,
+                    "cannot follow the members in {CONFIG_PATH}; keeping the known servers"
+                );
+                MembershipUpdate::Unavailable
+            }
+        }
+    };
+    (command, update.boxed())
 }
 
-/// Returns the client ports of all members. Returns `None` if one of them has no client port.
-fn parse_members(reply: Result<Reply>, uses_tls: bool) -> Option<Vec<HostPort>> {
-    let Response::Data(Some(text), _) = reply.ok()?.response else {
-        return None;
+/// Returns the client ports of all members. The error is a text for the operator.
+fn parse_members(reply: Reply, uses_tls: bool) -> Result<Vec<HostPort>, String> {
+    let Response::Data(Some(data), _) = reply.response else {
+        return Err("the znode has no data".to_owned());
     };
-    let config = std::str::from_utf8(&text).ok()?.parse::<EnsembleConfig>();
-    config
-        .ok()?
-        .servers()
-        .values()
-        .map(|server| client_address(server, uses_tls))
-        .collect()
+    let config = String::from_utf8_lossy(&data).parse::<EnsembleConfig>();
+    let config = config.map_err(|error| error.to_string())?;
+
+    let mut members = Vec::new();
+    for (id, server) in config.servers() {
+        match client_address(server, uses_tls) {
+            Some(address) => members.push(address),
+            None => return Err(format!("server.{id} lists no port for this client")),
+        }
+    }
+    Ok(members)
 }
 
 fn client_address(server: &EnsembleServer, uses_tls: bool) -> Option<HostPort> {
@@ -102,7 +109,7 @@ mod tests {
             xid: Xid(1),
             zxid: Zxid(1),
         };
-        let servers = parse_members(Ok(reply), false)?;
+        let servers = parse_members(reply, false).ok()?;
         Some(servers.iter().map(ToString::to_string).collect())
     }
 

@@ -5,18 +5,17 @@
     reason = "the shell of the session reads the clock and opens sockets"
 )]
 
+mod connection;
 pub(crate) mod in_flight_limit;
 pub(crate) mod members;
 pub(crate) mod session_info;
 pub(crate) mod state_stream;
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -24,33 +23,28 @@ use hashbrown::HashMap;
 use rand::RngExt;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, Sleep};
-use tracing::Span;
-use zk_proto::{Zxid, split_frame};
+use zk_proto::Zxid;
 
 use crate::command::{CommandReceiver, DriverCommand, EventSender, ReplySender};
 use crate::config::{AnyCredentials, ValidatedConfig};
+use crate::driver::connection::{
+    DialFuture, DialProgress, LookupResult, ServerConnection, wait_until_ready,
+};
 use crate::driver::in_flight_limit::InFlightLimit;
 use crate::driver::members::MembershipUpdate;
 use crate::driver::session_info::SessionInfo;
 use crate::driver::state_stream::StateChange;
 use crate::error::{ErrorKind, Result};
 use crate::metrics;
-use crate::net::connect_string::HostPort;
-use crate::net::dial::{Dialer, connect, find_writable_server, lookup_timeout_error, resolve};
-use crate::net::host_list::{ConnectStep, HostList, ServerAddress};
-use crate::net::security::explain;
-use crate::net::transport::ServerStream;
+use crate::net::dial::{Dialer, find_writable_server};
+use crate::net::host_list::{HostList, ServerAddress};
 use crate::session::token::SessionToken;
 use crate::session::{Reply, Session, SessionAction, SessionConfig, WatcherId};
 use crate::state::{CloseReport, SessionEnd, State};
-use crate::watch::event::WatchEnd;
+use crate::watch::event::{WatchEnd, WatchItem};
 
 /// The maximal number of commands that the task takes at once.
 const COMMANDS_PER_BATCH_MAX: usize = 1024;
-
-/// The minimal free space in the read buffer. If there is less, this much is added.
-const READ_BUFFER_FREE_BYTES_MIN: usize = 4 << 10;
-const READ_BUFFER_GROWTH_BYTES: usize = 64 << 10;
 
 /// How long a dropped client may continue with requests and deletions that it has started.
 const DRAIN_TIMEOUT_ON_DROP: Duration = Duration::from_secs(5);
@@ -58,16 +52,10 @@ const DRAIN_TIMEOUT_ON_DROP: Duration = Duration::from_secs(5);
 /// The number of state changes that a slow reader can miss before it loses the oldest one.
 const UNREAD_STATE_CHANGES_MAX: usize = 64;
 
-/// The maximal number of lookups in progress. At the limit, an attempt waits for these.
-const LOOKUPS_MAX: usize = 64;
-
 /// The longest time for which the task sets its timer.
 const TIMER_WAIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The first bytes with which a TLS server refuses a client.
-const TLS_ALERT_START: [u8; 2] = [0x15, 0x03];
-
-/// A running task.
+/// The channels between the handles and a running task.
 pub(crate) struct DriverChannels {
     pub(crate) commands: mpsc::UnboundedSender<DriverCommand>,
     pub(crate) in_flight_limit: Arc<InFlightLimit>,
@@ -100,6 +88,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         auths: settings.auths,
         resume: settings.resume,
     });
+
     let (commands, inbox) = mpsc::unbounded_channel();
     let in_flight_limit = Arc::new(InFlightLimit::new(
         config.in_flight_max,
@@ -112,6 +101,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
     let (first_out, first_session) = oneshot::channel();
     let (failure_out, last_connect_error) = watch::channel("no attempt was made".to_owned());
     let weak_changes = state_changes.downgrade();
+
     let driver = Driver {
         inbox: CommandReceiver(inbox),
         session,
@@ -140,6 +130,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         detach_waiters: Vec::new(),
     };
     tokio::spawn(driver.run());
+
     DriverChannels {
         commands,
         in_flight_limit,
@@ -151,16 +142,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
     }
 }
 
-type LookupResult = (HostPort, io::Result<Vec<SocketAddr>>);
-type DialFuture = BoxFuture<'static, io::Result<DialProgress>>;
-
-/// A step on the way to a connection.
-enum DialProgress {
-    /// The attempt stops waiting for the addresses of its server.
-    LookupTimedOut(io::Error),
-    Connected(Box<ServerConnection>, ServerAddress),
-}
-
+/// The state of the task. `connection.rs` has the methods that open, read and write connections.
 struct Driver {
     inbox: CommandReceiver,
     session: Session<ReplySender>,
@@ -170,6 +152,7 @@ struct Driver {
     dialer: Dialer,
     reply_bytes_max: usize,
     connection: Option<ServerConnection>,
+    /// The present attempt to connect, until it has a connection.
     pending_dial: Option<DialFuture>,
     /// The lookups in progress, including those of earlier attempts.
     lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,
@@ -183,12 +166,17 @@ struct Driver {
     /// The length of requests whose callers have stopped waiting, but which have no reply yet.
     timed_out_cost: usize,
     event_senders: HashMap<WatcherId, EventSender>,
+    /// The open session.
     session_info: Option<Arc<SessionInfo>>,
+
+    // The other ends of the `DriverChannels`.
     sessions: watch::Sender<Arc<SessionInfo>>,
     state: watch::Sender<State>,
     state_changes: broadcast::Sender<StateChange>,
     first_session: Option<oneshot::Sender<Result<(), ErrorKind>>>,
     last_connect_error: watch::Sender<String>,
+
+    // The callers that wait until the client has stopped.
     close_waiters: Vec<oneshot::Sender<CloseReport>>,
     detach_waiters: Vec<oneshot::Sender<Option<SessionToken>>>,
 }
@@ -213,25 +201,14 @@ impl Drop for Driver {
             }
         }
         self.in_flight_limit.close();
-        if let Some(connection) = self.connection.take()
-            && let Some(output) = self.session.take_closing_output()
-            && let Err(error) = connection.stream.write_and_close(output)
-        {
-            tracing::debug!(target: "zk_client", %error, "cannot close the session");
-        }
-    }
-}
 
-struct ServerConnection {
-    stream: ServerStream,
-    input: BytesMut,
-    /// `None` without SASL, and after the login.
-    #[cfg(feature = "sasl")]
-    login: Option<crate::net::login::PendingLogin>,
+        self.close_session_without_waiting();
+    }
 }
 
 /// Why the task woke up.
 enum WakeReason {
+    /// The number of received commands. Zero means that all handles were dropped.
     Commands(usize),
     SocketReady,
     LookupFinished(LookupResult),
@@ -255,6 +232,7 @@ impl Driver {
             }
             self.write(now);
             self.reset_timer(now, &mut timer);
+
             let writing = !self.session.output_buffer().is_empty();
             let inbox = &mut self.inbox.0;
             let wake = tokio::select! {
@@ -275,6 +253,7 @@ impl Driver {
                 }
                 () = timer.as_mut() => WakeReason::Deadline,
             };
+
             let now = self.now();
             match wake {
                 WakeReason::Commands(0) => {
@@ -319,22 +298,16 @@ impl Driver {
     /// Sets the timer only if the deadline is earlier. Most deadlines move back, and a timer that
     /// is too early costs only one iteration. A deadline may exceed the range of the clock.
     fn reset_timer(&self, now: Duration, timer: &mut Pin<Box<Sleep>>) {
-        let deadline = self.session.next_deadline();
-        let deadline = deadline.map(|at| self.clock_origin + at.min(now + TIMER_WAIT_MAX));
-        if let Some(deadline) = deadline
-            && (timer.is_elapsed() || deadline < timer.deadline())
-        {
+        let Some(deadline) = self.session.next_deadline() else {
+            return;
+        };
+        let deadline = self.clock_origin + deadline.min(now + TIMER_WAIT_MAX);
+        if timer.is_elapsed() || deadline < timer.deadline() {
             timer.as_mut().reset(deadline);
         }
     }
 
     fn on_command(&mut self, now: Duration, command: DriverCommand) {
-        let reply_sender = |result_sender| ReplySender {
-            result_sender,
-            cost: 0,
-            span: Span::none(),
-            timer: None,
-        };
         match command {
             DriverCommand::Submit {
                 submission,
@@ -359,7 +332,7 @@ impl Driver {
                 now,
                 target,
                 generation,
-                result_sender.map(reply_sender),
+                result_sender.map(ReplySender::unmetered),
             ),
             DriverCommand::Auth {
                 scheme,
@@ -367,7 +340,7 @@ impl Driver {
                 result_sender,
             } => {
                 self.session
-                    .add_auth(now, scheme, auth, reply_sender(result_sender));
+                    .add_auth(now, scheme, auth, ReplySender::unmetered(result_sender));
             }
             DriverCommand::SetCredentials(credentials) => match *credentials {
                 AnyCredentials::Auth(identity) => {
@@ -375,7 +348,7 @@ impl Driver {
                         .replace_identity(identity.scheme, identity.auth.into());
                 }
                 #[cfg(feature = "sasl")]
-                AnyCredentials::Sasl(login) => self.dialer.security.set_login(login),
+                AnyCredentials::Sasl(login) => self.dialer.login = Some(login),
             },
             DriverCommand::Close {
                 drain,
@@ -396,7 +369,7 @@ impl Driver {
 
     /// Performs the actions of the session.
     fn perform_actions(&mut self, now: Duration) {
-        let mut freed = 0;
+        let mut completed_cost = 0;
         while let Some(action) = self.session.next_action() {
             match action {
                 SessionAction::Connect {
@@ -414,7 +387,7 @@ impl Driver {
                     self.pending_dial = None;
                 }
                 SessionAction::CompleteRequest { token, result } => {
-                    freed += token.cost as usize;
+                    completed_cost += token.cost as usize;
                     self.complete_request(token, result);
                 }
                 SessionAction::NotifyWatcher {
@@ -422,23 +395,7 @@ impl Driver {
                     item,
                     notified_zxid,
                     last,
-                } => match self.event_senders.get(&watcher) {
-                    Some(EventSender::Stream(queue)) => {
-                        queue.push(item, notified_zxid);
-                        if last {
-                            self.event_senders.remove(&watcher);
-                        }
-                    }
-                    Some(EventSender::Once(_)) => {
-                        if let Some(EventSender::Once(event_sender)) =
-                            self.event_senders.remove(&watcher)
-                        {
-                            // The watcher may have been dropped.
-                            let _ignored = event_sender.send(item);
-                        }
-                    }
-                    None => {}
-                },
+                } => self.notify_watcher(watcher, item, notified_zxid, last),
                 SessionAction::SessionOpened {
                     generation,
                     id,
@@ -450,19 +407,9 @@ impl Driver {
                     self.publish_valid_until();
                     self.sessions.send_replace(session_info);
                 }
-                SessionAction::SessionEnded { end } => {
-                    if let Some(session_info) = self.session_info.take() {
-                        if !matches!(end, SessionEnd::Closed | SessionEnd::Detached) {
-                            let session = session_info.id;
-                            tracing::warn!(target: "zk_client", %session, %end, "session ended");
-                        }
-                        metrics::count_session_end(end);
-                        session_info.shorten_validity(now);
-                        session_info.set_end_reason(end);
-                    }
-                }
+                SessionAction::SessionEnded { end } => self.on_session_ended(now, end),
                 SessionAction::StateChanged(to) => self.change_state(to),
-                SessionAction::CredentialsRefused { reason } => self.report_refusal(now, &reason),
+                SessionAction::CredentialsRefused { reason } => self.report_refusal(&reason),
                 SessionAction::FirstLoginFailed => {
                     self.report_first_session(Err(ErrorKind::AuthFailed));
                 }
@@ -496,16 +443,52 @@ impl Driver {
                 }
             }
         }
+
         if self.session.is_ready() {
             self.report_first_session(Ok(()));
         }
+        self.release_in_flight_cost(completed_cost);
+        self.publish_valid_until();
+    }
+
+    /// Frees the space of completed requests. A request that has timed out is complete for its
+    /// caller, but keeps its space until the reply arrives.
+    fn release_in_flight_cost(&mut self, completed_cost: usize) {
         let timed_out_cost = self.session.timed_out_request_cost();
-        freed += std::mem::replace(&mut self.timed_out_cost, timed_out_cost);
-        freed -= timed_out_cost;
+        let freed = completed_cost + self.timed_out_cost - timed_out_cost;
+        self.timed_out_cost = timed_out_cost;
         if freed > 0 {
             self.in_flight_limit.release(freed);
         }
-        self.publish_valid_until();
+    }
+
+    fn notify_watcher(&mut self, watcher: WatcherId, item: WatchItem, zxid: Zxid, is_last: bool) {
+        if let Some(EventSender::Stream(queue)) = self.event_senders.get(&watcher) {
+            queue.push(item, zxid);
+            if is_last {
+                self.event_senders.remove(&watcher);
+            }
+            return;
+        }
+
+        let removed = self.event_senders.remove(&watcher);
+        if let Some(EventSender::Once(event_sender)) = removed {
+            // The watcher may have been dropped.
+            let _ignored = event_sender.send(item);
+        }
+    }
+
+    fn on_session_ended(&mut self, now: Duration, end: SessionEnd) {
+        let Some(session_info) = self.session_info.take() else {
+            return;
+        };
+        if !matches!(end, SessionEnd::Closed | SessionEnd::Detached) {
+            let session = session_info.id;
+            tracing::warn!(target: "zk_client", %session, %end, "session ended");
+        }
+        metrics::count_session_end(end);
+        session_info.shorten_validity(now);
+        session_info.set_end_reason(end);
     }
 
     /// Logs a warning, once, if every server was tried and none could be reached.
@@ -513,9 +496,10 @@ impl Driver {
         let Some(connect_attempts) = self.connect_attempts else {
             return;
         };
-        let servers = self.session.assumed_server_count();
-        self.connect_attempts = (connect_attempts < servers).then_some(connect_attempts + 1);
-        if self.connect_attempts.is_none() {
+        if connect_attempts < self.session.assumed_server_count() {
+            self.connect_attempts = Some(connect_attempts + 1);
+        } else {
+            self.connect_attempts = None;
             let reason = self.last_connect_error.borrow().clone();
             tracing::warn!(
                 target: "zk_client", %reason,
@@ -524,23 +508,7 @@ impl Driver {
         }
     }
 
-    /// Logs a warning, once for each server, that it refuses the client's credentials.
-    fn report_refusal(&mut self, now: Duration, reason: &str) {
-        let is_first = self.hosts.on_refused(now);
-        let Some(server) = self.hosts.last_server() else {
-            return;
-        };
-        self.last_connect_error
-            .send_replace(format!("{server}: {reason}"));
-        if is_first {
-            tracing::warn!(
-                target: "zk_client::login", %server, %reason,
-                "the login failed; trying again: check the credentials on the client and on this \
-                 server"
-            );
-        }
-    }
-
+    /// Records the result in the metrics and the span, and sends it to the caller.
     fn complete_request(&self, reply_sender: ReplySender, result: Result<Reply>) {
         let ReplySender {
             result_sender,
@@ -570,6 +538,7 @@ impl Driver {
         let _ignored = result_sender.send(result.map_err(|error| error.with_server(server)));
     }
 
+    /// Ends the wait of `connect`. Later calls do nothing.
     fn report_first_session(&mut self, answer: Result<(), ErrorKind>) {
         if let Some(first_session) = self.first_session.take() {
             // The builder may have been dropped.
@@ -592,13 +561,19 @@ impl Driver {
         if from == State::Suspended && matches!(to, State::Connected { .. }) {
             metrics::count_reconnect();
         }
-        self.writable_server_search = (to == State::Connected { read_only: true })
-            .then(|| find_writable_server(self.hosts.names(), self.dialer.clone()).boxed());
+
+        self.writable_server_search = match to {
+            State::Connected { read_only: true } => {
+                Some(find_writable_server(self.hosts.names(), self.dialer.clone()).boxed())
+            }
+            _ => None,
+        };
         let is_connected = matches!(to, State::Connected { .. });
         if is_connected {
             self.hosts.on_accepted();
             self.connect_attempts = Some(0);
         }
+
         let server = self.hosts.last_address();
         tracing::debug!(target: "zk_client", ?from, ?to, ?server, "state");
         // There may be no reader.
@@ -626,191 +601,13 @@ impl Driver {
     }
 
     fn read_membership(&mut self, now: Duration) -> BoxFuture<'static, MembershipUpdate> {
-        let (request, members) = members::membership_request(self.dialer.security.has_tls());
+        let (request, members) = members::membership_request(self.dialer.has_tls());
         self.on_command(now, request);
         members
     }
-
-    /// Connects to the next address. If there is none left, looks up the next server.
-    fn dial(&mut self, time_limit: Duration) {
-        self.connection = None;
-        self.pending_dial = Some(match self.hosts.next_step() {
-            ConnectStep::Dial(server) => dial_server(server, self.dialer.clone(), time_limit),
-            ConnectStep::Resolve(host) => self.start_lookup(host, time_limit / 2),
-        });
-    }
-
-    /// Looks up a server. The attempt waits for the answer for at most `wait`, but the lookup
-    /// continues. Otherwise the client could never connect with a slow name service.
-    fn start_lookup(&mut self, host: HostPort, wait: Duration) -> DialFuture {
-        let timed_out = DialProgress::LookupTimedOut(lookup_timeout_error(&host));
-        if self.lookups.len() < LOOKUPS_MAX {
-            let lookup = resolve(host.clone(), self.dialer.clone());
-            self.lookups.push(lookup.map(|found| (host, found)).boxed());
-        }
-        tokio::time::sleep(wait).map(|()| Ok(timed_out)).boxed()
-    }
-
-    /// Continues an attempt that waits for this name, or that has no address at all. Otherwise,
-    /// keeps the addresses for a later attempt.
-    fn on_lookup_finished(&mut self, now: Duration, (host, found): LookupResult) {
-        let is_waiting = self.pending_dial.is_some() && !self.hosts.is_dialing();
-        if let Ok(addresses) = &found {
-            if is_waiting {
-                self.hosts.replace_unresolved(&host);
-            }
-            self.hosts.set_addresses(&host, addresses);
-        }
-        if is_waiting && self.hosts.is_current(&host) {
-            self.continue_after_lookup(now, found.err());
-        } else if let Err(error) = found {
-            tracing::debug!(target: "zk_client", %error, "a late lookup failed");
-        }
-    }
-
-    fn on_dial_progress(&mut self, now: Duration, result: io::Result<DialProgress>) {
-        self.pending_dial = None;
-        match result {
-            Ok(DialProgress::LookupTimedOut(error)) => self.continue_after_lookup(now, Some(error)),
-            Ok(DialProgress::Connected(connection, server)) => {
-                self.last_connect_error.send_replace(format!(
-                    "{} accepts connections but does not open a session",
-                    server.address
-                ));
-                self.hosts.on_connected(server);
-                self.connection = Some(*connection);
-                self.session.on_connected(now);
-            }
-            Err(error) => self.on_connection_lost(now, &error),
-        }
-    }
-
-    /// Uses the last known addresses if the lookup has failed. A failing name service must not end
-    /// the session.
-    fn continue_after_lookup(&mut self, now: Duration, error: Option<io::Error>) {
-        self.pending_dial = None;
-        let has_addresses = self.hosts.queue_addresses();
-        if let Some(error) = error {
-            if !has_addresses {
-                return self.on_connection_lost(now, &error);
-            }
-            tracing::debug!(target: "zk_client", %error, "using the last addresses");
-        }
-        let time_limit = self
-            .session
-            .set_server_count(now, self.hosts.address_count());
-        self.dial(time_limit);
-    }
-
-    fn on_connection_lost(&mut self, now: Duration, error: &io::Error) {
-        let server = self.hosts.last_address();
-        tracing::debug!(target: "zk_client", %error, ?server, "no connection");
-        self.last_connect_error.send_replace(error.to_string());
-        self.connection = None;
-        if error.kind() == io::ErrorKind::TimedOut {
-            self.session.count_timed_out_attempt();
-        } else {
-            self.hosts.on_answered();
-        }
-        self.session.on_connection_lost(now);
-    }
-
-    fn write(&mut self, now: Duration) {
-        while let Some(connection) = &mut self.connection
-            && !self.session.output_buffer().is_empty()
-        {
-            match connection.stream.try_write(self.session.output_buffer()) {
-                Ok(written) => self.session.output_buffer().advance(written),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Err(error) => {
-                    self.on_connection_lost(now, &error);
-                    self.perform_actions(now);
-                }
-            }
-        }
-    }
-
-    fn read(&mut self, now: Duration) {
-        let Some(ServerConnection { stream, input, .. }) = &mut self.connection else {
-            return;
-        };
-        if input.capacity() - input.len() < READ_BUFFER_FREE_BYTES_MIN {
-            input.reserve(READ_BUFFER_GROWTH_BYTES);
-        }
-        match stream.try_read(input) {
-            Ok(0) => {
-                let error = "the server closed the connection";
-                let error = io::Error::new(io::ErrorKind::UnexpectedEof, error);
-                self.on_connection_lost(now, &error);
-            }
-            Ok(_) => self.handle_frames(now),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(error) => self.on_connection_lost(now, &explain(error)),
-        }
-    }
-
-    fn handle_frames(&mut self, now: Duration) {
-        while let Some(ServerConnection { input, .. }) = &mut self.connection {
-            let error = match split_frame(input, self.reply_bytes_max) {
-                Ok(Some(frame)) => {
-                    self.on_frame(now, &frame);
-                    continue;
-                }
-                Ok(None) => return,
-                Err(_) if input.starts_with(&TLS_ALERT_START) => {
-                    "the server expects TLS on this port, and the client has sent plain text".into()
-                }
-                Err(error) => error.to_string(),
-            };
-            self.last_connect_error.send_replace(error);
-            return self.session.on_protocol_violation(now);
-        }
-    }
-
-    fn on_frame(&mut self, now: Duration, frame: &Bytes) {
-        #[cfg(feature = "sasl")]
-        if let Some(connection) = &mut self.connection
-            && let Some(login) = &mut connection.login
-        {
-            match login.on_frame(frame, self.session.output_buffer()) {
-                Ok(None) => {}
-                Ok(Some(frames)) => {
-                    connection.login = None;
-                    frames.iter().for_each(|it| self.session.on_frame(now, it));
-                }
-                Err(reason) => {
-                    self.connection = None;
-                    self.session.on_credentials_refused(now, reason);
-                }
-            }
-            return;
-        }
-        self.session.on_frame(now, frame);
-    }
 }
 
-fn dial_server(server: ServerAddress, dialer: Dialer, time_limit: Duration) -> DialFuture {
-    let connecting = async move {
-        let connection = ServerConnection {
-            stream: connect(&server, &dialer, time_limit).await?,
-            input: BytesMut::new(),
-            #[cfg(feature = "sasl")]
-            login: dialer.security.begin_login(&server.host).await?,
-        };
-        Ok(DialProgress::Connected(Box::new(connection), server))
-    };
-    connecting.boxed()
-}
-
-/// Waits until the connection can be read or, if `writing` is set, written.
-async fn wait_until_ready(connection: Option<&mut ServerConnection>, writing: bool) {
-    match connection {
-        Some(connection) => connection.stream.ready(writing).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits for the present step, if there is one.
+/// Waits for the future, or for ever if there is none.
 async fn await_if_some<T>(future: Option<&mut BoxFuture<'static, T>>) -> T {
     match future {
         Some(future) => future.await,

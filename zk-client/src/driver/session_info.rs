@@ -23,6 +23,7 @@ pub(crate) struct SessionInfo {
     /// `watch` does not guarantee.
     renewal_wait_lock: Mutex<()>,
     end: OnceLock<SessionEnd>,
+    /// The task cancels this after it has set `end`.
     ended: CancellationToken,
     markers: std::sync::Mutex<SessionMarkers>,
 }
@@ -69,8 +70,11 @@ impl SessionInfo {
     }
 
     pub(crate) fn set_valid_until(&self, since_origin: Duration) {
-        self.valid_until
-            .send_if_modified(|until| std::mem::replace(until, since_origin) != since_origin);
+        self.valid_until.send_if_modified(|until| {
+            let has_changed = *until != since_origin;
+            *until = since_origin;
+            has_changed
+        });
     }
 
     /// A session that has ended is not valid any more.
@@ -85,7 +89,7 @@ impl SessionInfo {
 
     /// Waits until the end of the validity is in the future.
     pub(crate) async fn wait_for_renewal(&self, now: impl Fn() -> Instant) {
-        let _turn = self.renewal_wait_lock.lock().await;
+        let _first_waiter = self.renewal_wait_lock.lock().await;
         let mut valid_until = self.valid_until.subscribe();
         // The channel cannot be closed, because this session owns its sender.
         let _renewed = valid_until

@@ -12,8 +12,8 @@ use crate::codec::IntoData;
 use crate::config::{ClientConfig, ValidatedConfig};
 use crate::error::{Error, ErrorKind, Result};
 use crate::net::dial::Dialer;
+use crate::net::problem_log::ProblemLog;
 use crate::net::resolve::{Resolve, SystemResolver};
-use crate::net::security::ConnectionSecurity;
 use crate::net::transport::Connect;
 use crate::random::RandomSource;
 use crate::session::token::SessionToken;
@@ -43,6 +43,8 @@ pub struct ClientBuilder {
     resolver: Option<Arc<dyn Resolve>>,
     connector: Option<Arc<dyn Connect>>,
     random: RandomSource,
+    #[cfg(feature = "tls")]
+    rustls_config: Option<Arc<zk_tls::rustls::ClientConfig>>,
 }
 
 /// Bytes that `Debug` hides.
@@ -162,12 +164,17 @@ impl ClientBuilder {
         self
     }
 
-    /// Connects with TLS. [`TlsConfig::default`](crate::TlsConfig::default) trusts the CAs of the
-    /// system, and shows no certificate.
+    /// Connects with TLS, using PEM files. [`TlsConfig::default`](crate::TlsConfig::default) trusts
+    /// the CAs of the system, and shows no certificate. The client reads the files again before
+    /// each connection.
+    ///
+    /// Install a crypto provider of rustls first. Otherwise [`connect`](Self::connect) fails.
     ///
     /// ```no_run
     /// # use zk_client::*;
     /// # async fn example() -> Result<()> {
+    /// let provider = rustls::crypto::aws_lc_rs::default_provider();
+    /// provider.install_default().expect("no other provider is installed");
     /// let tls = TlsConfig::default().trust_store("ca.pem").key_store("app.pem");
     /// let zk = Client::builder().servers("zk1:2281").tls(tls).connect().await?;
     /// # Ok(()) }
@@ -175,6 +182,24 @@ impl ClientBuilder {
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: zk_tls::TlsConfig) -> Self {
         self.config.tls = Some(tls);
+        self
+    }
+
+    /// Connects with the application's own configuration of rustls, instead of [`tls`](Self::tls).
+    /// The name that rustls verifies is the server's host in [`servers`](Self::servers).
+    #[cfg(feature = "tls")]
+    pub fn rustls_config(mut self, config: impl Into<Arc<zk_tls::rustls::ClientConfig>>) -> Self {
+        self.rustls_config = Some(config.into());
+        self
+    }
+
+    /// Connects with TLS as Java's client does, instead of [`tls`](Self::tls). The stores can also
+    /// be in PKCS12 or JKS, and keys can be encrypted. The client also accepts certificates of
+    /// version 1, with a host only in the CN, or with `CA:TRUE`. It always uses aws-lc, so it needs
+    /// no installed crypto provider.
+    #[cfg(feature = "java-tls")]
+    pub fn java_tls(mut self, tls: zk_tls::TlsConfig) -> Self {
+        self.config.java_tls = Some(tls);
         self
     }
 
@@ -234,7 +259,7 @@ impl ClientBuilder {
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidConnectString`] or [`ErrorKind::BadArguments`] if a setting is invalid
-    /// - [`ErrorKind::InvalidCredentials`] if a store or a keytab cannot be used
+    /// - [`ErrorKind::InvalidCredentials`] if the settings of TLS or a keytab cannot be used
     /// - [`ErrorKind::Unreachable`] if no server opened a session within
     ///   [`ClientConfig::connect_timeout`]. Its text names the last cause, such as an expired
     ///   certificate
@@ -244,7 +269,7 @@ impl ClientBuilder {
     /// # Cancel safety
     /// If you drop the future, the client closes its session.
     pub async fn connect(self) -> Result<Client> {
-        let (client, connected) = Client::start(self.load_settings().await?);
+        let (client, connected) = Client::start(self.validate().await.map_err(to_connect_error)?);
         connected.await?;
         Ok(client)
     }
@@ -266,88 +291,89 @@ impl ClientBuilder {
     /// # Errors
     /// As [`connect`](Self::connect), if a setting is invalid or credentials cannot be loaded.
     pub async fn connect_in_background(self) -> Result<Client> {
-        let (client, _connected) = Client::start(self.load_settings().await?);
+        let (client, _connected) = Client::start(self.validate().await.map_err(to_connect_error)?);
         Ok(client)
     }
 
-    /// Checks the settings, and reads the files with the credentials.
-    async fn load_settings(self) -> Result<ValidatedConfig> {
-        let mut settings = self.into_settings()?;
-        let invalid = |text| {
-            Error::not_applied(
-                OpCode::CREATE_SESSION,
-                None,
-                ErrorKind::InvalidCredentials(text),
-            )
-        };
-        let security = ConnectionSecurity::load(&settings.config).await;
-        settings.dialer.security = security.map_err(invalid)?;
-        Ok(settings)
-    }
-
-    fn into_settings(self) -> Result<ValidatedConfig> {
-        let refuse = |kind| Error::not_applied(OpCode::CREATE_SESSION, None, kind);
+    /// Checks the settings, and reads the files that they name.
+    async fn validate(self) -> Result<ValidatedConfig, ErrorKind> {
         let config = self.config;
-        let servers = config
-            .servers
-            .parse()
-            .map_err(|error| refuse(ErrorKind::InvalidConnectString(error)))?;
-        let timeout_ms_max = u128::from(i32::MAX.unsigned_abs());
-        if config.session_timeout.is_zero() || config.session_timeout.as_millis() > timeout_ms_max {
-            return Err(refuse(ErrorKind::BadArguments(
-                "session timeout out of range",
-            )));
+        let servers = config.servers.parse()?;
+        check_ranges(&config).map_err(ErrorKind::BadArguments)?;
+        #[cfg(feature = "sasl")]
+        if let Some(login) = &config.sasl {
+            crate::net::login::check_login(login)?;
         }
-        if config.disconnect_timeout == Some(Duration::ZERO) {
-            return Err(refuse(ErrorKind::BadArguments(
-                "disconnect timeout out of range",
-            )));
+
+        let mut auths = Vec::new();
+        for credentials in config.auth.clone() {
+            auths.push((credentials.scheme, Bytes::from(credentials.auth)));
         }
-        let bounds = [
-            config.in_flight_max,
-            config.in_flight_bytes_max,
-            config.request_bytes_max,
-            config.reply_bytes_max,
-            config.watch_events_max,
-        ];
-        let permits = config.in_flight_bytes_max.max(config.in_flight_max);
-        if bounds.contains(&0) || permits > u32::MAX as usize >> 3 {
-            return Err(refuse(ErrorKind::BadArguments("a bound is out of range")));
+        for (scheme, RedactedBytes(auth)) in self.auths {
+            auths.push((scheme, auth));
         }
-        if config.backoff_min.is_zero() || config.backoff_min > config.backoff_max {
-            return Err(refuse(ErrorKind::BadArguments("backoff out of range")));
-        }
-        let configured = config.auth.iter().map(|credentials| {
-            (
-                credentials.scheme.clone(),
-                Bytes::from(credentials.auth.clone()),
-            )
-        });
-        let auths = configured
-            .chain(
-                self.auths
-                    .into_iter()
-                    .map(|(scheme, auth)| (scheme, auth.0)),
-            )
-            .collect();
+
+        let dialer = Dialer {
+            resolver: self.resolver.unwrap_or_else(|| Arc::new(SystemResolver)),
+            connector: self.connector,
+            random: self.random,
+            problems: ProblemLog::default(),
+            #[cfg(feature = "tls")]
+            tls: crate::net::tls::load_tls(&config, self.rustls_config).await?,
+            #[cfg(feature = "sasl")]
+            login: config.sasl.clone(),
+        };
         Ok(ValidatedConfig {
-            auths,
+            config,
             servers,
+            auths,
             default_acl: self.default_acl.unwrap_or_else(|| vec![Acl::open()]),
             resume: self.resume,
-            dialer: Dialer {
-                resolver: self.resolver.unwrap_or_else(|| Arc::new(SystemResolver)),
-                connector: self.connector,
-                random: self.random,
-                security: ConnectionSecurity::default(),
-            },
-            config,
+            dialer,
         })
     }
 }
 
+fn to_connect_error(kind: ErrorKind) -> Error {
+    Error::not_applied(OpCode::CREATE_SESSION, None, kind)
+}
+
+/// The error names the first setting that is out of its range.
+fn check_ranges(config: &ClientConfig) -> Result<(), &'static str> {
+    // The handshake has the timeout as a signed 32-bit number.
+    let fits_handshake = i32::try_from(config.session_timeout.as_millis()).is_ok();
+    if config.session_timeout.is_zero() || !fits_handshake {
+        return Err("session timeout out of range");
+    }
+    if config.disconnect_timeout == Some(Duration::ZERO) {
+        return Err("disconnect timeout out of range");
+    }
+
+    let bounds = [
+        config.in_flight_max,
+        config.in_flight_bytes_max,
+        config.request_bytes_max,
+        config.reply_bytes_max,
+        config.watch_events_max,
+    ];
+    let permits = config.in_flight_bytes_max.max(config.in_flight_max);
+    if bounds.contains(&0) || permits > SEMAPHORE_PERMITS_MAX {
+        return Err("a bound is out of range");
+    }
+
+    if config.backoff_min.is_zero() || config.backoff_min > config.backoff_max {
+        return Err("backoff out of range");
+    }
+    Ok(())
+}
+
+/// The limit of tokio's semaphore on a 32-bit machine.
+const SEMAPHORE_PERMITS_MAX: usize = u32::MAX as usize >> 3;
+
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
 
     #[test]
@@ -356,12 +382,11 @@ mod tests {
             let mut config = ClientConfig::default();
             change(&mut config);
             let error = ClientBuilder::from_config(config)
-                .into_settings()
+                .validate()
+                .now_or_never()
+                .unwrap()
                 .unwrap_err();
-            assert!(
-                matches!(error.kind(), ErrorKind::BadArguments(_)),
-                "{error}"
-            );
+            assert!(matches!(error, ErrorKind::BadArguments(_)), "{error}");
         };
         refused(|config| config.session_timeout = Duration::ZERO);
         refused(|config| config.session_timeout = Duration::from_secs(1 << 32));

@@ -74,6 +74,7 @@ pub(crate) struct SharedClientState {
 #[derive(Clone)]
 pub struct Handle(Arc<HandleInner>);
 
+/// The client of a handle, and the settings in which its handles can differ.
 #[derive(Clone)]
 struct HandleInner {
     shared: Arc<SharedClientState>,
@@ -117,6 +118,7 @@ impl Handle {
         &self.0.acl
     }
 
+    /// The time limit of a request. That of the retry policy replaces that of the handle.
     pub(crate) fn timeout(&self) -> Option<Duration> {
         self.retry_policy().time_limit.unwrap_or(self.0.timeout)
     }
@@ -130,12 +132,8 @@ impl Handle {
     }
 
     pub(crate) fn next_watcher_id(&self) -> WatcherId {
-        WatcherId(
-            self.0
-                .shared
-                .next_watcher_id
-                .fetch_add(1, Ordering::Relaxed),
-        )
+        let counter = &self.0.shared.next_watcher_id;
+        WatcherId(counter.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The path that is the root of all paths in this handle. It is `/` for the whole tree.
@@ -156,6 +154,7 @@ impl Handle {
         }
     }
 
+    /// Like `prepend_chroot`, for a path that the caller has checked.
     pub(crate) fn prepend_chroot_unchecked(&self, path: String) -> String {
         match &self.0.chroot {
             None => path,
@@ -242,7 +241,10 @@ impl Handle {
 
     /// Returns a handle that does not repeat requests, for callers that do this themselves.
     pub(crate) fn without_retry(&self) -> Self {
-        self.clone_with(|inner| (inner.timeout, inner.retry_policy) = (self.timeout(), None))
+        self.clone_with(|inner| {
+            inner.timeout = self.timeout();
+            inner.retry_policy = None;
+        })
     }
 
     /// The newest session, with the root of this handle. It may have ended. Before the first
@@ -279,9 +281,10 @@ impl Handle {
                 | SessionEnd::HistoryLost
                 | SessionEnd::NotOpened => {}
             }
+
             let generation = session.generation();
             let newer = |info: &Arc<SessionInfo>| info.generation > generation;
-            let _turn = self.0.shared.next_session_wait_lock.lock().await;
+            let _first_waiter = self.0.shared.next_session_wait_lock.lock().await;
             if sessions.wait_for(newer).await.is_err() {
                 return refuse(ErrorKind::Closed);
             }
@@ -314,16 +317,10 @@ impl Handle {
 
 impl fmt::Debug for Handle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let pinned_generation = self.pinned_session().map(|session| session.generation);
         f.debug_struct("Handle")
             .field("root", &self.root())
-            .field(
-                "pinned_generation",
-                &self
-                    .0
-                    .pinned_session
-                    .as_ref()
-                    .map(|pinned_session| pinned_session.generation),
-            )
+            .field("pinned_generation", &pinned_generation)
             .finish_non_exhaustive()
     }
 }
@@ -392,6 +389,7 @@ impl Client {
         let backoff = (settings.config.backoff_min, settings.config.backoff_max);
         let acl = settings.default_acl.clone().into();
         let random = settings.dialer.random.clone();
+
         let channels = driver::start(settings);
         let shared = SharedClientState {
             commands: channels.commands,
@@ -480,11 +478,9 @@ impl Client {
     pub fn set_credentials(&self, credentials: impl Into<AnyCredentials>) -> Result<()> {
         let credentials = credentials.into();
         #[cfg(feature = "sasl")]
-        if let AnyCredentials::Sasl(login) = &credentials
-            && let Err(error) = login.check()
-        {
-            let kind = ErrorKind::InvalidCredentials(error.to_string());
-            return Err(Error::not_applied(OpCode::SASL, None, kind));
+        if let AnyCredentials::Sasl(login) = &credentials {
+            crate::net::login::check_login(login)
+                .map_err(|kind| Error::not_applied(OpCode::SASL, None, kind))?;
         }
         self.send(DriverCommand::SetCredentials(Box::new(credentials)));
         Ok(())
@@ -523,11 +519,12 @@ impl Client {
             drain,
             result_sender,
         });
-        let end = || {
-            let end = self.session().end().unwrap_or(SessionEnd::Closed);
-            Error::not_applied(OpCode::CLOSE_SESSION, None, ErrorKind::SessionEnded(end))
-        };
-        token.await.ok().flatten().ok_or_else(end)
+        if let Ok(Some(token)) = token.await {
+            return Ok(token);
+        }
+        let end = self.session().end().unwrap_or(SessionEnd::Closed);
+        let kind = ErrorKind::SessionEnded(end);
+        Err(Error::not_applied(OpCode::CLOSE_SESSION, None, kind))
     }
 }
 

@@ -124,8 +124,12 @@ impl FromStr for ConnectString {
     }
 }
 
+/// Splits the text at its first slash into the servers and the root.
 fn split_chroot(text: &str) -> Result<(&str, String), PathError> {
-    let (servers, chroot) = text.find('/').map_or((text, "/"), |at| text.split_at(at));
+    let (servers, chroot) = match text.find('/') {
+        Some(slash) => text.split_at(slash),
+        None => (text, "/"),
+    };
     Ok((servers, Path::parse(chroot)?.as_str().to_owned()))
 }
 
@@ -140,6 +144,7 @@ fn parse_srv_name(name: &str) -> Result<HostPort, ConnectStringError> {
     Ok(HostPort { host, port: 0 })
 }
 
+/// Parses `host` or `[address]`, each with an optional `:port`.
 fn parse_server(text: &str) -> Result<HostPort, ConnectStringError> {
     let bad = || ConnectStringError::BadServer(text.to_owned());
     let (host, port) = if let Some(rest) = text.strip_prefix('[') {
@@ -159,6 +164,7 @@ fn parse_server(text: &str) -> Result<HostPort, ConnectStringError> {
     if host.is_empty() {
         return Err(bad());
     }
+
     let port = match port {
         None => DEFAULT_PORT,
         Some(port) => match port.parse() {
@@ -174,8 +180,11 @@ fn parse_server(text: &str) -> Result<HostPort, ConnectStringError> {
 
 impl fmt::Display for ConnectString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, host) in self.hosts.iter().enumerate() {
-            write!(f, "{}{host}", if i == 0 { "" } else { "," })?;
+        for (index, host) in self.hosts.iter().enumerate() {
+            if index > 0 {
+                f.write_str(",")?;
+            }
+            write!(f, "{host}")?;
         }
         if self.chroot != "/" {
             f.write_str(&self.chroot)?;

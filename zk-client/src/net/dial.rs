@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::net::connect_string::HostPort;
 use crate::net::host_list::ServerAddress;
+use crate::net::problem_log::{ConnectProblem, ProblemLog};
 use crate::net::resolve::Resolve;
-use crate::net::security::ConnectionSecurity;
 use crate::net::transport::{Connect, PolledTransport, ServerStream};
 use crate::random::RandomSource;
 
@@ -38,26 +38,36 @@ pub(crate) struct Dialer {
     /// `None` for TCP.
     pub(crate) connector: Option<Arc<dyn Connect>>,
     pub(crate) random: RandomSource,
-    pub(crate) security: ConnectionSecurity,
+    pub(crate) problems: ProblemLog,
+    #[cfg(feature = "tls")]
+    pub(crate) tls: Option<zk_tls::ClientTls>,
+    #[cfg(feature = "sasl")]
+    pub(crate) login: Option<zk_sasl::ClientLogin>,
+}
+
+impl Dialer {
+    pub(crate) const fn has_tls(&self) -> bool {
+        #[cfg(feature = "tls")]
+        return self.tls.is_some();
+        #[cfg(not(feature = "tls"))]
+        false
+    }
 }
 
 /// Looks up the addresses of a name and returns them in random order. There is at least one.
 pub(crate) async fn resolve(host: HostPort, dialer: Dialer) -> io::Result<Vec<SocketAddr>> {
     let resolved = timeout(LOOKUP_TIMEOUT, dialer.resolver.resolve(&host)).await;
-    let found = resolved
-        .map_err(|_| lookup_timeout_error(&host))?
-        .and_then(|found| {
-            let none = io::Error::new(io::ErrorKind::NotFound, "no address");
-            if found.is_empty() {
-                Err(none)
-            } else {
-                Ok(found)
-            }
-        });
-    let describe = |error: io::Error| io::Error::new(error.kind(), format!("{host}: {error}"));
-    let mut addresses = found.map_err(describe)?;
-    dialer.random.with_rng(|random| addresses.shuffle(random));
-    Ok(addresses)
+    let error = match resolved {
+        Ok(Ok(mut addresses)) if !addresses.is_empty() => {
+            dialer.random.with_rng(|random| addresses.shuffle(random));
+            return Ok(addresses);
+        }
+        Ok(Ok(_)) => io::Error::new(io::ErrorKind::NotFound, format!("{host}: no address")),
+        Ok(Err(error)) => io::Error::new(error.kind(), format!("{host}: {error}")),
+        Err(_elapsed) => lookup_timeout_error(&host),
+    };
+    dialer.problems.report(ConnectProblem::Lookup(host), &error);
+    Err(error)
 }
 
 pub(crate) fn lookup_timeout_error(host: &HostPort) -> io::Error {
@@ -72,26 +82,31 @@ pub(crate) async fn connect(
     dialer: &Dialer,
     time_limit: Duration,
 ) -> io::Result<ServerStream> {
-    let (host, address) = (&server.host, server.address);
+    let address = server.address;
     let describe = |error: io::Error| io::Error::new(error.kind(), format!("{address}: {error}"));
-    let late = || {
-        io::Error::new(
-            io::ErrorKind::TimedOut,
-            format!("{address} does not answer"),
-        )
+
+    let Ok(opened) = timeout(time_limit / 2, open_stream(address, dialer)).await else {
+        let message = format!("{address} does not answer");
+        return Err(io::Error::new(io::ErrorKind::TimedOut, message));
     };
-    let connecting = async {
-        let Some(connector) = &dialer.connector else {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            return Ok(ServerStream::Tcp(stream));
-        };
+    let stream = opened.map_err(describe)?;
+
+    #[cfg(feature = "tls")]
+    if let Some(tls) = &dialer.tls {
+        let secured = super::tls::add_tls(stream, tls, server, &dialer.problems).await;
+        return secured.map_err(describe);
+    }
+    Ok(stream)
+}
+
+async fn open_stream(address: SocketAddr, dialer: &Dialer) -> io::Result<ServerStream> {
+    if let Some(connector) = &dialer.connector {
         let stream = connector.connect(address).await?;
-        Ok(ServerStream::Custom(PolledTransport::new(stream)))
-    };
-    let connected = timeout(time_limit / 2, connecting).await;
-    let stream = connected.map_err(|_| late())?.map_err(describe)?;
-    dialer.security.secure(stream, host).await.map_err(describe)
+        return Ok(ServerStream::Custom(PolledTransport::new(stream)));
+    }
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    Ok(ServerStream::Tcp(stream))
 }
 
 /// Checks one server after the other, with growing waits, until one accepts writes.
@@ -114,6 +129,7 @@ pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -
     }
 }
 
+/// Sends the four-letter word `isro`, which needs no session.
 async fn is_server_writable(server: &ServerAddress, dialer: &Dialer) -> io::Result<bool> {
     let stream = connect(server, dialer, WRITABLE_CHECK_TIMEOUT).await?;
     let mut stream = stream.into_transport();

@@ -1,21 +1,17 @@
 //! Chooses the server for the next attempt to connect. This module does no I/O: the caller looks up
 //! names, opens connections, and reports the results.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use rand::seq::SliceRandom;
 
 use crate::net::connect_string::HostPort;
 use crate::random::RandomSource;
 
-/// Refusals of one server count as one incident unless this much time lies between two of them.
-const REFUSAL_INCIDENT_GAP: Duration = Duration::from_secs(10 * 60);
-
 /// An address, and the name under which the client has found it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct ServerAddress {
     /// TLS and Kerberos check this name.
     pub(crate) host: String,
@@ -35,22 +31,22 @@ impl fmt::Display for ServerAddress {
     }
 }
 
-/// The next step of an attempt to connect.
+/// What an attempt to connect does next.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ConnectStep {
+pub(crate) enum ConnectAction {
     Dial(ServerAddress),
     /// Look up the name, then call [`HostList::queue_addresses`].
     Resolve(HostPort),
 }
 
-/// The servers of a client. It tries the names in turn, and all addresses of each name.
+/// The servers of a client. It tries one name after the other, and all addresses of each name.
 #[derive(Debug)]
 pub(crate) struct HostList {
     /// The names in the client's configuration. There is at least one.
     configured: Vec<HostPort>,
     /// The names in random order, and the last known addresses of each.
     hosts: Vec<(HostPort, Vec<SocketAddr>)>,
-    /// The index of the name that has its turn.
+    /// The index of the name whose addresses the client is trying.
     current: usize,
     /// The servers to try before the next lookup. The next one is at the end.
     untried: Vec<ServerAddress>,
@@ -60,8 +56,6 @@ pub(crate) struct HostList {
     silent: BTreeSet<SocketAddr>,
     /// The server of the present or the last connection.
     last_server: Option<ServerAddress>,
-    /// When each address last refused the client's credentials.
-    refused_at: BTreeMap<SocketAddr, Duration>,
 }
 
 impl HostList {
@@ -74,17 +68,19 @@ impl HostList {
             unanswered: None,
             silent: BTreeSet::new(),
             last_server: None,
-            refused_at: BTreeMap::new(),
         }
     }
 
     /// Uses the members of the ensemble. The configured names stay, because the names of the
     /// members may have no meaning in the client's network.
-    pub(crate) fn set_members(&mut self, mut members: Vec<HostPort>, random: &RandomSource) {
-        members.extend(self.configured.iter().cloned());
-        let mut seen = BTreeSet::new();
-        members.retain(|member| seen.insert(member.to_string()));
-        self.hosts = shuffle_hosts(members, random);
+    pub(crate) fn set_members(&mut self, members: Vec<HostPort>, random: &RandomSource) {
+        let mut names = Vec::new();
+        for name in members.into_iter().chain(self.configured.clone()) {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        self.hosts = shuffle_hosts(names, random);
         self.current = 0;
     }
 
@@ -111,24 +107,27 @@ impl HostList {
         self.untried.push(server);
     }
 
-    /// Takes the next address. If there is none left, the next name gets its turn.
-    pub(crate) fn next_step(&mut self) -> ConnectStep {
-        self.silent.extend(self.unanswered.take());
+    /// Takes the next address. If there is none left, the next name becomes the current one.
+    pub(crate) fn next_action(&mut self) -> ConnectAction {
+        if let Some(address) = self.unanswered.take() {
+            self.silent.insert(address);
+        }
+
         if let Some(server) = self.untried.pop() {
             self.unanswered = Some(server.address);
-            return ConnectStep::Dial(server);
+            return ConnectAction::Dial(server);
         }
         self.current = (self.current + 1) % self.hosts.len();
         let (name, _) = self.hosts.get(self.current).expect("the index is in range");
-        ConnectStep::Resolve(name.clone())
+        ConnectAction::Resolve(name.clone())
     }
 
-    /// Whether the last step has an address that has neither accepted nor refused the client.
+    /// Whether the last attempt has an address that has neither accepted nor refused the client.
     pub(crate) const fn is_dialing(&self) -> bool {
         self.unanswered.is_some()
     }
 
-    /// Whether `name` has its turn.
+    /// Whether the client is trying the addresses of `name`.
     pub(crate) fn is_current(&self, name: &HostPort) -> bool {
         let current = self.hosts.get(self.current);
         current.is_some_and(|(current, _)| current == name)
@@ -143,7 +142,7 @@ impl HostList {
         self.silent.retain(is_known);
     }
 
-    /// Gives the turn to `name` if the current name has no known address.
+    /// Continues with `name` if the current name has no known address.
     pub(crate) fn replace_unresolved(&mut self, name: &HostPort) {
         let current = self.hosts.get(self.current);
         if current.is_some_and(|(_, known)| known.is_empty())
@@ -164,10 +163,9 @@ impl HostList {
         // Each attempt at a silent address uses up a part of the lease, so these come late. The
         // address of the last connection comes at the end, because its server has just failed.
         self.untried.sort_by_key(|server| {
-            (
-                Some(server.address) != last_address,
-                !self.silent.contains(&server.address),
-            )
+            let is_last = Some(server.address) == last_address;
+            let is_silent = self.silent.contains(&server.address);
+            (!is_last, !is_silent)
         });
         !self.untried.is_empty()
     }
@@ -190,20 +188,9 @@ impl HostList {
         self.untried.clear();
         self.on_answered();
     }
-
-    /// Records that the last server has refused the credentials. Returns whether this refusal is
-    /// the first one of an incident at this server.
-    pub(crate) fn on_refused(&mut self, now: Duration) -> bool {
-        self.on_answered();
-        self.refused_at
-            .retain(|_, at| now < *at + REFUSAL_INCIDENT_GAP);
-        let Some(address) = self.last_address() else {
-            return false;
-        };
-        self.refused_at.insert(address, now).is_none()
-    }
 }
 
+/// Returns the names in random order, without known addresses.
 fn shuffle_hosts(
     mut names: Vec<HostPort>,
     random: &RandomSource,
@@ -233,9 +220,9 @@ mod tests {
     /// Returns the server of the next attempt. A lookup finds `addresses`.
     fn next_server(hosts: &mut HostList, addresses: &[SocketAddr]) -> ServerAddress {
         loop {
-            match hosts.next_step() {
-                ConnectStep::Dial(server) => return server,
-                ConnectStep::Resolve(name) => {
+            match hosts.next_action() {
+                ConnectAction::Dial(server) => return server,
+                ConnectAction::Resolve(name) => {
                     hosts.set_addresses(&name, addresses);
                     assert!(hosts.queue_addresses());
                 }
@@ -276,17 +263,5 @@ mod tests {
         hosts.on_accepted();
         let [_, second, third] = [(); 3].map(|()| next_server(&mut hosts, &addresses));
         assert_eq!((second, third), (silent, last));
-    }
-
-    #[test]
-    fn each_server_has_one_first_refusal_in_an_incident() {
-        let mut hosts = host_list(&["zk"]);
-        let mut refuse = |last, now| {
-            hosts.on_connected(ServerAddress::new(&name("zk"), address(last)));
-            hosts.on_refused(now)
-        };
-        let firsts = [1, 2, 1, 2].map(|last| refuse(last, Duration::ZERO));
-        assert_eq!(firsts, [true, true, false, false]);
-        assert!(refuse(1, REFUSAL_INCIDENT_GAP));
     }
 }

@@ -5,8 +5,10 @@ pub(crate) mod dial;
 pub(crate) mod host_list;
 #[cfg(feature = "sasl")]
 pub(crate) mod login;
+pub(crate) mod problem_log;
 pub(crate) mod resolve;
-pub(crate) mod security;
 #[cfg(feature = "srv")]
 mod srv;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
 pub(crate) mod transport;

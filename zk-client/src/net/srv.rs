@@ -19,12 +19,16 @@ pub(super) async fn resolve_srv(name: &str) -> io::Result<Vec<SocketAddr>> {
 /// other servers still work.
 async fn resolve_srv_with(resolver: &TokioResolver, name: &str) -> io::Result<Vec<SocketAddr>> {
     let records = resolver.srv_lookup(name).await.map_err(io::Error::other)?;
-    let services = (records.answers().iter()).filter_map(|record| match &record.data {
-        RData::SRV(service) => Some((service.target.clone(), service.port)),
-        _ => None,
-    });
+    let services = records
+        .answers()
+        .iter()
+        .filter_map(|record| match &record.data {
+            RData::SRV(service) => Some((service.target.clone(), service.port)),
+            _ => None,
+        });
     let (hosts, ports): (Vec<_>, Vec<_>) = services.unzip();
     let found = join_all(hosts.into_iter().map(|host| resolver.lookup_ip(host))).await;
+
     let mut addresses = Vec::new();
     for (found, port) in found.into_iter().zip(ports) {
         match found {

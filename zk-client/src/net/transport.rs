@@ -108,9 +108,12 @@ impl ServerStream {
             }
         };
         write_until_full(&mut output, |bytes| socket.write(bytes))?;
+
         // Closing a socket with unread input resets the connection, and the server may then miss
         // the last bytes. The process may exit next, so read the present input now.
         discard_input(&socket);
+
+        // A thread writes the rest, and reads until the server closes the connection.
         socket.set_nonblocking(false)?;
         socket.set_read_timeout(Some(LINGER_TIMEOUT))?;
         socket.set_write_timeout(Some(LINGER_TIMEOUT))?;
@@ -161,9 +164,11 @@ pub(crate) struct PolledTransport {
     wake_flag: Arc<WakeFlag>,
     /// The waker for these polls.
     waker: Waker,
+    /// Whether the stream has passed on all written bytes. TLS keeps them in a buffer.
     is_flushed: bool,
 }
 
+/// Records that the stream may be ready, and passes the wake-up on to the task that owns it.
 struct WakeFlag {
     is_woken: AtomicBool,
     owner_waker: AtomicWaker,
@@ -213,16 +218,17 @@ impl PolledTransport {
         if !self.is_flushed {
             let mut context = Context::from_waker(&self.waker);
             // The next read reports an error of the stream.
-            self.is_flushed = Pin::new(&mut self.stream)
-                .poll_flush(&mut context)
-                .is_ready();
+            let flushed = Pin::new(&mut self.stream).poll_flush(&mut context);
+            self.is_flushed = flushed.is_ready();
         }
     }
 
+    /// Waits until the stream has woken its waker.
     async fn ready(&mut self) {
         poll_fn(|context| {
             self.wake_flag.owner_waker.register(context.waker());
-            if self.wake_flag.is_woken.swap(false, Ordering::Acquire) {
+            let was_woken = self.wake_flag.is_woken.swap(false, Ordering::Acquire);
+            if was_woken {
                 Poll::Ready(())
             } else {
                 Poll::Pending

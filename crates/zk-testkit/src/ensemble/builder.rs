@@ -179,7 +179,8 @@ fn secure(dir: &Path, server: &mut Config, client: &mut ClientConfig) -> Result<
     server.sasl.peers = Some(ServerLogin::digest_md5([("server", "server-password")]));
     server.sasl.own_login = Some(ClientLogin::digest_md5("server", "server-password"));
     server.sasl.requires_peer_login = true;
-    client.tls = Some(files.client_config());
+    // Unlike `tls`, this works whether or not the test has installed a crypto provider.
+    client.java_tls = Some(files.client_config());
     client.sasl = Some(ClientLogin::digest_md5("client", "client-password"));
     Ok(())
 }

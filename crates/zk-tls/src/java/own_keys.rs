@@ -10,9 +10,9 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use crate::CertificateInfo;
-use crate::certificate::parse_certificate;
-use crate::store::StoreEntries;
-use crate::verify::{is_signed_by, to_seconds};
+use crate::java::certificate::parse_certificate;
+use crate::java::store::StoreEntries;
+use crate::java::verify::{is_signed_by, to_seconds};
 
 const UNSUPPORTED_KEY: &str = "the type of its key is not supported: create a key with RSA of 2048 \
     bits or more, P-256, P-384, P-521 or Ed25519";

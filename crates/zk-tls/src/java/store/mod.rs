@@ -3,13 +3,14 @@
 //! The name of a file says nothing: `keytool` writes PKCS12 also into files that end in `.jks`.
 
 mod jks;
+mod password;
 mod pem;
 mod pkcs12;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::certificate::parse_certificate;
-use crate::der::SEQUENCE;
+use crate::java::certificate::parse_certificate;
+use crate::java::der::SEQUENCE;
 pub(crate) use pem::parse_blocks;
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];

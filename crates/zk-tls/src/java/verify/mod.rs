@@ -16,7 +16,7 @@ use rustls::{CertificateError, OtherError};
 use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
 
 use crate::CertificateInfo;
-use crate::certificate::parse_certificate;
+use crate::java::certificate::parse_certificate;
 pub(crate) use handshake::{ClientVerifier, ServerVerifier};
 pub(crate) use revocation::RevocationList;
 

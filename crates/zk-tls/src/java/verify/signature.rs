@@ -9,7 +9,7 @@ use x509_parser::prelude::X509Certificate;
 use x509_parser::public_key::PublicKey;
 
 use super::other_problem;
-use crate::der::{SEQUENCE, encode_value, split_value};
+use crate::java::der::{SEQUENCE, encode_value, split_value};
 
 const BIT_STRING: u8 = 0x03;
 const RSA_BITS_MIN: usize = 2048;

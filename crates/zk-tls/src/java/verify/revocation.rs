@@ -7,7 +7,7 @@ use x509_parser::num_bigint::BigUint;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
 use super::signature::check_signed_value;
-use crate::store::parse_blocks;
+use crate::java::store::parse_blocks;
 
 #[derive(Debug)]
 pub(crate) struct RevocationList {

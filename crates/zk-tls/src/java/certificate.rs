@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use rustls::CertificateError;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
-use crate::subject::{format_subject, is_well_formed};
+use crate::java::subject::{format_subject, is_well_formed};
 
 /// The names and dates of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]

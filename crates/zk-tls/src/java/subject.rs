@@ -4,7 +4,7 @@
 use x509_parser::asn1_rs::{Class, Tag, ToDer as _};
 use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName, X509Name};
 
-use crate::der::{SEQUENCE, encode_value};
+use crate::java::der::{SEQUENCE, encode_value};
 
 const SET: u8 = 0x31;
 const KEYWORDS: [(&str, &str); 9] = [

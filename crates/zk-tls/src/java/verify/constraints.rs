@@ -8,8 +8,8 @@ use x509_parser::prelude::{GeneralName, GeneralSubtree, NameConstraints, X509Cer
 
 use super::{other_problem, well_formed};
 use crate::CertificateInfo;
-use crate::certificate::matches_host;
-use crate::subject::format_subject;
+use crate::java::certificate::matches_host;
+use crate::java::subject::format_subject;
 
 /// The most comparisons of a name with a constraint, for one certificate and one CA.
 const COMPARISONS_MAX: usize = 4096;

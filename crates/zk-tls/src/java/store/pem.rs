@@ -2,7 +2,8 @@
 
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
 
-use super::{CertificateRole, StoreEntries, pkcs12};
+use super::password::try_password;
+use super::{CertificateRole, StoreEntries};
 
 const BEGIN: &[u8] = b"-----BEGIN ";
 const CANNOT_DECRYPT: &str = "the password of the key is wrong, or its cipher is not supported; \
@@ -21,7 +22,9 @@ pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> R
                 continue;
             }
             _ if block.headers().get("DEK-Info").is_some() => None,
-            "ENCRYPTED PRIVATE KEY" => pkcs12::decrypt_key(&der, password),
+            "ENCRYPTED PRIVATE KEY" => {
+                try_password(password, |password| password.decrypt_key(&der)).ok()
+            }
             "PRIVATE KEY" => Some(PrivatePkcs8KeyDer::from(der).into()),
             "RSA PRIVATE KEY" => Some(PrivatePkcs1KeyDer::from(der).into()),
             "EC PRIVATE KEY" => Some(PrivateSec1KeyDer::from(der).into()),

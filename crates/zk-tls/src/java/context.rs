@@ -1,34 +1,33 @@
 //! The loaded files of one side, and its handshakes.
-#![expect(clippy::disallowed_methods, reason = "the stores are read here")]
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use std::{fmt, fs, io};
+use std::{fmt, io};
 
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, sink};
 use tokio::time::timeout;
-use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use crate::error::describe_problem;
-use crate::own_keys::OwnKeys;
+use crate::files::FileContents;
+use crate::java::own_keys::OwnKeys;
+use crate::java::store::StoreEntries;
+use crate::java::verify::{ClientVerifier, PeerRole, RevocationList, ServerVerifier, TrustStore};
 use crate::protocols::{select_cipher_suites, versions_of};
-use crate::store::StoreEntries;
-use crate::verify::{ClientVerifier, PeerRole, RevocationList, ServerVerifier, TrustStore};
-use crate::{CertificateInfo, ClientAuth, StoreFile, TlsConfig, TlsError, explain};
+use crate::{CertificateInfo, ClientAuth, StoreFile, TlsConfig, TlsError, explain, handshake};
 
 /// How long a refused client has to read the alert that names the reason.
 const ALERT_TIMEOUT: Duration = Duration::from_secs(1);
 const NOTHING_TRUSTED: &str = "it has no trusted certificate. In PKCS12, only entries with Java's \
     attribute count, which openssl does not write: use the CA's PEM file, or keytool -importcert";
 
-/// Makes handshakes with the files of a [`TlsConfig`].
+/// Makes handshakes with the files of a [`TlsConfig`], by Java's rules.
 ///
 /// Sessions are never resumed, so each connection is checked against the current files.
 pub struct TlsContext {
@@ -36,8 +35,6 @@ pub struct TlsContext {
     provider: Arc<CryptoProvider>,
     stores: Mutex<Arc<LoadedStores>>,
 }
-
-type FileContents = BTreeMap<PathBuf, Vec<u8>>;
 
 struct LoadedStores {
     contents: FileContents,
@@ -52,9 +49,11 @@ impl TlsContext {
     /// # Errors
     /// [`TlsError`] names the file or the setting, and the remedy.
     pub fn load(config: TlsConfig) -> Result<Self, TlsError> {
+        let provider = select_cipher_suites(aws_lc_rs::default_provider(), &config)?;
+        let stores = parse_files(&config, FileContents::read(&config)?)?;
         Ok(Self {
-            provider: Arc::new(select_cipher_suites(&config)?),
-            stores: Mutex::new(Arc::new(parse_files(&config, read_files(&config)?)?)),
+            provider: Arc::new(provider),
+            stores: Mutex::new(Arc::new(stores)),
             config,
         })
     }
@@ -66,7 +65,7 @@ impl TlsContext {
     /// As [`load`](Self::load), and if an invalid own certificate would replace a valid one. The
     /// context then keeps the old content of all files.
     pub fn reload(&self) -> Result<bool, TlsError> {
-        let contents = read_files(&self.config)?;
+        let contents = FileContents::read(&self.config)?;
         if contents == self.stores().contents {
             return Ok(false);
         }
@@ -131,16 +130,7 @@ impl TlsContext {
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_client_cert_resolver(Arc::<OwnKeys>::clone(&self.stores().keys));
         config.resumption = Resumption::disabled();
-        let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let connector = TlsConnector::from(Arc::new(config));
-        match connector.connect(host, stream).await {
-            Ok(stream) => Ok(stream.into()),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(explain(error)),
-            Err(error) => {
-                let text = format!("{error}: the server may not speak TLS on this port");
-                Err(io::Error::new(error.kind(), text))
-            }
-        }
+        handshake::connect(Arc::new(config), host, stream).await
     }
 
     /// Makes a server's handshake.
@@ -269,19 +259,6 @@ impl fmt::Debug for TlsContext {
     }
 }
 
-fn read_files(config: &TlsConfig) -> Result<FileContents, TlsError> {
-    let mut paths: Vec<&PathBuf> = config.crl_file.iter().collect();
-    for store in config.key_store.iter().chain(&config.trust_store) {
-        paths.push(&store.path);
-        paths.extend(store.key_file.iter().chain(&store.password_file));
-    }
-    let read = |path: &PathBuf| match fs::read(path) {
-        Ok(content) => Ok((path.clone(), content)),
-        Err(error) => Err(TlsError::file(path, error)),
-    };
-    paths.into_iter().map(read).collect()
-}
-
 fn parse_files(config: &TlsConfig, contents: FileContents) -> Result<LoadedStores, TlsError> {
     let keys = match &config.key_store {
         Some(store) => OwnKeys::new(parse_store(store, &contents)?)
@@ -295,7 +272,7 @@ fn parse_files(config: &TlsConfig, contents: FileContents) -> Result<LoadedStore
         None => rustls_native_certs::load_native_certs().certs,
     };
     let parse_lists = |path: &PathBuf| {
-        let lists = RevocationList::parse_all(content_of(&contents, path));
+        let lists = RevocationList::parse_all(contents.get(path));
         lists.map(Arc::from).map_err(|it| TlsError::file(path, it))
     };
     let revocation_lists = config.crl_file.as_ref().map(parse_lists).transpose()?;
@@ -308,14 +285,14 @@ fn parse_files(config: &TlsConfig, contents: FileContents) -> Result<LoadedStore
 }
 
 fn parse_store(store: &StoreFile, contents: &FileContents) -> Result<StoreEntries, TlsError> {
-    let from_file = (store.password_file.as_ref()).map(|path| content_of(contents, path));
+    let from_file = (store.password_file.as_ref()).map(|path| contents.get(path));
     let from_file = from_file.map(String::from_utf8_lossy);
     let password = from_file.as_deref().map_or(&*store.password, |text| {
         let without_break = text.strip_suffix("\r\n").or(text.strip_suffix('\n'));
         without_break.unwrap_or(text)
     });
     let parse = |path: &Path| {
-        let entries = StoreEntries::parse(content_of(contents, path), password);
+        let entries = StoreEntries::parse(contents.get(path), password);
         entries.map_err(|problem| TlsError::file(path, problem))
     };
     let mut entries = parse(&store.path)?;
@@ -323,8 +300,4 @@ fn parse_store(store: &StoreFile, contents: &FileContents) -> Result<StoreEntrie
         entries.keys.extend(parse(path)?.keys);
     }
     Ok(entries)
-}
-
-fn content_of<'a>(contents: &'a FileContents, path: &Path) -> &'a [u8] {
-    contents.get(path).expect("all files have been read")
 }

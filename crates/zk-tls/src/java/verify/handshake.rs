@@ -10,7 +10,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use super::signature::{ALGORITHMS, check_signature};
 use super::{PeerRole, TrustStore};
-use crate::certificate::parse_certificate;
+use crate::java::certificate::parse_certificate;
 use crate::{CertificateInfo, ClientAuth};
 
 /// With a larger trust store, a server does not list its CAs. Java limits the size of that message.

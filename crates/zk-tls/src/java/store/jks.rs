@@ -13,7 +13,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::{Digest as _, Sha1};
 
 use super::{CertificateRole, StoreEntries, WRONG_PASSWORD};
-use crate::der::split_value;
+use crate::java::der::split_value;
 
 const PHRASE: &[u8] = b"Mighty Aphrodite";
 const HASH_BYTES: usize = 20;

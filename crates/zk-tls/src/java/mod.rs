@@ -1,0 +1,19 @@
+//! TLS with the stores and certificates that work with Apache ZooKeeper.
+//!
+//! ```text
+//! TlsConfig ── files ── store ── own keys, trusted certificates ── TlsContext ── connect, accept
+//!                                                   └── verify ──────┘
+//! ```
+
+mod certificate;
+mod context;
+mod der;
+mod own_keys;
+mod store;
+mod stream;
+mod subject;
+mod verify;
+
+pub use certificate::CertificateInfo;
+pub use context::TlsContext;
+pub use stream::MaybeTlsStream;

@@ -1,0 +1,76 @@
+//! Adds TLS to a connection.
+
+use std::io;
+use std::sync::Arc;
+
+use tokio::task::spawn_blocking;
+use zk_tls::{ClientTls, TlsError, rustls};
+
+use super::host_list::ServerAddress;
+use super::problem_log::{ConnectProblem, ProblemLog};
+use super::transport::{PolledTransport, ServerStream};
+use crate::config::ClientConfig;
+use crate::error::ErrorKind;
+
+/// Loads the one kind of TLS that the settings choose. Returns `None` for plain text.
+pub(crate) async fn load_tls(
+    config: &ClientConfig,
+    rustls_config: Option<Arc<rustls::ClientConfig>>,
+) -> Result<Option<ClientTls>, ErrorKind> {
+    let choices = [
+        rustls_config.is_some(),
+        config.tls.is_some(),
+        #[cfg(feature = "java-tls")]
+        config.java_tls.is_some(),
+    ];
+    if choices.iter().filter(|is_chosen| **is_chosen).count() > 1 {
+        let text = "set only one of tls, java_tls and rustls_config";
+        return Err(ErrorKind::BadArguments(text));
+    }
+
+    if let Some(files) = config.tls.clone() {
+        return load_files(|| ClientTls::load_pem(files)).await.map(Some);
+    }
+    #[cfg(feature = "java-tls")]
+    if let Some(files) = config.java_tls.clone() {
+        return load_files(|| ClientTls::load_java(files)).await.map(Some);
+    }
+    Ok(rustls_config.map(ClientTls::from_rustls))
+}
+
+/// Runs `load` on a thread that may block.
+async fn load_files(
+    load: impl FnOnce() -> Result<ClientTls, TlsError> + Send + 'static,
+) -> Result<ClientTls, ErrorKind> {
+    match spawn_blocking(load).await {
+        Ok(Ok(tls)) => Ok(tls),
+        Ok(Err(error)) => Err(ErrorKind::InvalidCredentials(error.to_string())),
+        Err(error) => Err(ErrorKind::InvalidCredentials(error.to_string())),
+    }
+}
+
+/// Makes the handshake with the present content of the files, so that renewed certificates count.
+pub(super) async fn add_tls(
+    stream: ServerStream,
+    tls: &ClientTls,
+    server: &ServerAddress,
+    problems: &ProblemLog,
+) -> io::Result<ServerStream> {
+    let shared_tls = tls.clone();
+    let reloaded = spawn_blocking(move || shared_tls.reload()).await?;
+    if let Err(error) = reloaded {
+        problems.report(ConnectProblem::TlsFiles, &error);
+    }
+
+    match tls.connect(&server.host, stream.into_transport()).await {
+        Ok(stream) => Ok(ServerStream::Custom(PolledTransport::new(Box::new(stream)))),
+        Err(error) => {
+            let problem = match error.kind() {
+                io::ErrorKind::InvalidData => ConnectProblem::Tls(server.clone()),
+                _ => ConnectProblem::Protocol(server.clone()),
+            };
+            problems.report(problem, &error);
+            Err(error)
+        }
+    }
+}
