@@ -285,3 +285,18 @@ async fn slow_lookups_find_a_server_and_follow_it_when_it_moves() {
         assert_eq!(handshake.session_id, client.unwrap().session().id());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_connects_in_the_background_outlasts_refused_identities() {
+    let fake = FakeServer::start();
+    let builder = fake.client_builder().auth("digest", "user:password");
+    let zk = builder.connect_in_background().await.unwrap();
+    // These are more refusals than `connect` accepts.
+    for _ in 0..10 {
+        let mut connection = fake.accept(FIRST_SESSION_ID).await;
+        connection
+            .reject_request(OpCode::AUTH, zk_client::ErrorCode::AUTH_FAILED)
+            .await;
+    }
+    assert_ne!(zk.state(), zk_client::State::Closed);
+}

@@ -269,7 +269,8 @@ impl ClientBuilder {
     /// # Cancel safety
     /// If you drop the future, the client closes its session.
     pub async fn connect(self) -> Result<Client> {
-        let (client, connected) = Client::start(self.validate().await.map_err(to_connect_error)?);
+        let settings = self.validate().await.map_err(to_connect_error)?;
+        let (client, connected) = Client::start(settings);
         connected.await?;
         Ok(client)
     }
@@ -291,7 +292,8 @@ impl ClientBuilder {
     /// # Errors
     /// As [`connect`](Self::connect), if a setting is invalid or credentials cannot be loaded.
     pub async fn connect_in_background(self) -> Result<Client> {
-        let (client, _connected) = Client::start(self.validate().await.map_err(to_connect_error)?);
+        let settings = self.validate().await.map_err(to_connect_error)?;
+        let (client, _connected) = Client::start(settings);
         Ok(client)
     }
 

@@ -2,8 +2,7 @@
 //!
 //! One server can have a wrong password file, and passwords change while clients run. So a refusal
 //! only ends the connection. The client tries the other servers with growing waits, until one
-//! accepts it. Only a client that no server has ever accepted gives up, so that its caller gets an
-//! error for a wrong password.
+//! accepts it. Only `connect` gives up, so that its caller gets an error for a wrong password.
 
 use std::time::Duration;
 
@@ -14,9 +13,8 @@ use super::connection::SEND_TRIES_MAX;
 use super::unsupported_ops::UnsupportedOpAction;
 use super::{ConnectionPhase, Session, SessionAction};
 use crate::error::ErrorKind;
-use crate::state::SessionEnd;
 
-/// A new client gives up after this many refusals for each server. One is too few, because a load
+/// `connect` gives up after this many refusals for each server. One is too few, because a load
 /// balancer can choose the same server several times.
 const FIRST_REFUSALS_PER_SERVER_MAX: u32 = 2;
 
@@ -43,7 +41,7 @@ impl<T> Session<T> {
         let refusals_max = self.assumed_server_count() * FIRST_REFUSALS_PER_SERVER_MAX;
         if self.first_refusals >= Some(refusals_max) {
             self.actions.push_back(SessionAction::FirstLoginFailed);
-            self.stop_client(SessionEnd::Closed, false);
+            self.first_refusals = None;
         }
         self.advance_closing(now);
     }

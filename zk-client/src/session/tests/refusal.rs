@@ -35,18 +35,17 @@ fn a_refused_client_stops_resuming_its_expired_session() {
 }
 
 #[test]
-fn a_new_client_stops_after_every_server_has_refused_it_twice() {
+fn a_new_client_reports_failure_after_every_server_has_refused_it_twice() {
+    let is_failure = |action: &_| matches!(action, SessionAction::FirstLoginFailed);
     for (server_count, refusals) in [(1, 6), (3, 6), (5, 10)] {
         let mut harness = SessionHarness::with_config(|config| config.server_count = server_count);
         for _ in 0..refusals {
-            assert!(!harness.session.is_stopped());
-            harness.take_actions();
+            assert!(!harness.take_actions().iter().any(is_failure));
             harness.connect();
             refuse_login(&mut harness);
         }
-        let mut actions = harness.take_actions().into_iter();
-        assert!(actions.any(|action| matches!(action, SessionAction::FirstLoginFailed)));
-        assert!(harness.session.is_stopped());
+        assert!(harness.take_actions().iter().any(is_failure));
+        assert!(!harness.session.is_stopped());
     }
 }
 
