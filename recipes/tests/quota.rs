@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use zk_client::{Client, ErrorKind, Handle, Outcome};
+use zk_client::{Client, ErrorKind, Outcome};
 use zk_recipes::queue::Delivery;
 use zk_recipes::tasks::{Task, WorkOptions};
 use zk_recipes::{ConfigStore, Queue, TaskPool};
@@ -28,7 +28,7 @@ async fn limit_znodes(zk: &Client, path: &str, room: usize) {
 }
 
 /// Connects a client whose chroot is `/app`.
-async fn connect_tenant(server: &TestServer) -> Handle {
+async fn connect_tenant(server: &TestServer) -> Client {
     server.client().await.unwrap().chroot("/app").unwrap()
 }
 
