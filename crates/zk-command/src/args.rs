@@ -73,7 +73,7 @@ pub(crate) struct GlobalOptions {
         value_name = "LIST"
     )]
     pub(crate) server: String,
-    /// Print JSON, one document per line, instead of text
+    /// Print JSON, one document per line. Zxids and session ids are text, such as "0x1f"
     #[arg(long, global = true)]
     pub(crate) json: bool,
     /// The session timeout, such as 10s. It also limits the wait for a server and for each reply. A

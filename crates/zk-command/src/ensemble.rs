@@ -17,7 +17,7 @@ use zk_proto::quorum::Address;
 
 use crate::args::GlobalOptions;
 use crate::error::{CliError, Result, print_notice};
-use crate::output::{Printable, Printer};
+use crate::output::{HexId, Printable, Printer};
 use crate::probe::{TLS_ALERT_START, TLS_EXPECTED};
 use crate::security::Connector;
 
@@ -136,10 +136,7 @@ fn serialize_zxid<S: serde::Serializer>(
     zxid: &Option<Zxid>,
     serializer: S,
 ) -> std::result::Result<S::Ok, S::Error> {
-    match zxid {
-        Some(zxid) => serializer.collect_str(zxid),
-        None => serializer.serialize_none(),
-    }
+    zxid.map(|zxid| HexId(zxid.0)).serialize(serializer)
 }
 
 /// Calculates how many transactions each server lacks. If a leader has not created a transaction

@@ -15,7 +15,7 @@ use zk_storage::{RealFileSystem, RestorePoint, StoredHistory};
 
 use crate::args::parse_znode_path;
 use crate::error::{CliError, Result};
-use crate::output::{Printer, TextOrJson};
+use crate::output::{HexId, Printer, TextOrJson};
 
 /// Two deletions of a session belong to one `deleteall` if they are at most this far apart.
 const DELETEALL_PAUSE_MS_MAX: i64 = 10_000;
@@ -94,9 +94,9 @@ impl Deletion {
                 "deleted": path,
                 "only_descendants": !self.includes_top,
                 "time": time,
-                "zxid": zxid.to_string(),
-                "session": session.to_string(),
-                "to_zxid": self.zxid_before.map(|zxid| zxid.to_string()),
+                "zxid": HexId(zxid.0),
+                "session": HexId(session.0),
+                "to_zxid": self.zxid_before.map(|zxid| HexId(zxid.0)),
             }),
         }
     }
@@ -194,7 +194,7 @@ fn describe_point(name: &str, RestorePoint { zxid, time_ms }: RestorePoint) -> T
     let time = format_time(time_ms);
     TextOrJson {
         text: format!("{name} state: {time}, zxid {zxid}"),
-        json: json!({ "state": name, "time": time, "zxid": zxid.to_string() }),
+        json: json!({ "state": name, "time": time, "zxid": HexId(zxid.0) }),
     }
 }
 

@@ -24,7 +24,7 @@ use zk_storage::RealFileSystem;
 
 use crate::args::GlobalOptions;
 use crate::error::{CliError, Result, print_notice, usage_error};
-use crate::output::{Printer, TextOrJson, start_spinner};
+use crate::output::{HexId, Printer, TextOrJson, start_spinner};
 use crate::session::CliSession;
 pub(crate) use file::PendingFile;
 
@@ -170,7 +170,7 @@ pub(crate) fn print_summary(options: &GlobalOptions, file: &Path, backup: &Backu
         json: json!({
             "file": file.to_string_lossy(),
             "znodes": znodes,
-            "zxid": zxid.to_string(),
+            "zxid": HexId(zxid.0),
             "inconsistent": backup.is_inconsistent(),
         }),
     })?)

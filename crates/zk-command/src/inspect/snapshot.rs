@@ -13,7 +13,7 @@ use zk_storage::{
 use super::{damaged_file_error, unreadable_file_error};
 use crate::args::SnapshotArgs;
 use crate::error::CliError;
-use crate::output::{AclEntry, DataEncoding, JsonStat, Printable, Printer, TextOrJson};
+use crate::output::{AclEntry, DataEncoding, HexId, JsonStat, Printable, Printer, TextOrJson};
 use crate::verbs::dump::DumpLine;
 
 /// Prints every session and znode, and reports whether the file is complete and intact.
@@ -69,7 +69,7 @@ impl SnapshotPrinter<'_> {
                 let (id, timeout_ms) = (session.id, session.timeout_ms);
                 Ok(self.out.print(&TextOrJson {
                     text: format!("session {id} timeout {timeout_ms} ms"),
-                    json: serde_json::json!({ "session": id.0, "timeout_ms": timeout_ms }),
+                    json: serde_json::json!({ "session": HexId(id.0), "timeout_ms": timeout_ms }),
                 })?)
             }
             SnapshotPart::Acl(id, acl) => {
@@ -139,21 +139,22 @@ struct SnapshotSummary {
     data_bytes: u64,
     sessions: u64,
     acls: u64,
+    /// Text, because a digest can exceed 2^53.
     #[serde(skip_serializing_if = "Option::is_none")]
-    digest: Option<u64>,
+    digest: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    digest_zxid: Option<i64>,
+    digest_zxid: Option<HexId>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    last_zxid: Option<i64>,
+    last_zxid: Option<HexId>,
 }
 
 impl SnapshotSummary {
     fn set_trailer(&mut self, trailer: SnapshotTrailer) {
         if let Some((zxid, digest)) = trailer.digest {
-            self.digest_zxid = Some(zxid.0);
-            self.digest = Some(digest.tree_digest);
+            self.digest_zxid = Some(HexId(zxid.0));
+            self.digest = Some(digest.tree_digest.to_string());
         }
-        self.last_zxid = trailer.last_zxid.map(|zxid| zxid.0);
+        self.last_zxid = trailer.last_zxid.map(|zxid| HexId(zxid.0));
     }
 }
 
@@ -164,11 +165,11 @@ impl Printable for SnapshotSummary {
             "{} znodes with {} bytes of data, {} sessions, {} ACLs",
             self.znodes, self.data_bytes, self.sessions, self.acls
         )?;
-        if let (Some(digest), Some(zxid)) = (self.digest, self.digest_zxid) {
-            write!(out, ", digest {digest} at zxid {zxid:#x}")?;
+        if let (Some(digest), Some(zxid)) = (&self.digest, self.digest_zxid) {
+            write!(out, ", digest {digest} at zxid {zxid}")?;
         }
         if let Some(zxid) = self.last_zxid {
-            write!(out, ", last zxid {zxid:#x}")?;
+            write!(out, ", last zxid {zxid}")?;
         }
         writeln!(out)
     }

@@ -10,7 +10,7 @@ use zk_storage::{RealFileSystem, TxnLogItem, TxnLogReader};
 use super::{damaged_file_error, unreadable_file_error};
 use crate::args::TxnlogArgs;
 use crate::error::Result;
-use crate::output::{AclEntry, JsonData, Printable, Printer, format_date};
+use crate::output::{AclEntry, HexId, JsonData, Printable, Printer, format_date};
 
 /// Prints every transaction, and reports whether the file is intact.
 pub(crate) fn print(args: &TxnlogArgs, out: Printer) -> Result {
@@ -69,15 +69,15 @@ pub(crate) fn print(args: &TxnlogArgs, out: Printer) -> Result {
 #[derive(Debug, Default, Serialize)]
 struct TxnLogSummary {
     transactions: u64,
-    first_zxid: Option<i64>,
-    last_zxid: Option<i64>,
+    first_zxid: Option<HexId>,
+    last_zxid: Option<HexId>,
     bytes: u64,
     zeros: u64,
 }
 
 impl TxnLogSummary {
     fn count_txn(&mut self, record: &TxnRecord) {
-        let zxid = record.header.zxid.0;
+        let zxid = HexId(record.header.zxid.0);
         self.transactions += 1;
         self.first_zxid.get_or_insert(zxid);
         self.last_zxid = Some(zxid);
@@ -88,7 +88,7 @@ impl Printable for TxnLogSummary {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         write!(out, "{} transactions", self.transactions)?;
         if let (Some(first), Some(last)) = (self.first_zxid, self.last_zxid) {
-            write!(out, ", zxid {first:#x} to {last:#x}")?;
+            write!(out, ", zxid {first} to {last}")?;
         }
         writeln!(out, ", {} bytes and {} zeros", self.bytes, self.zeros)
     }
@@ -98,14 +98,15 @@ impl Printable for TxnLogSummary {
 #[derive(Debug, Serialize)]
 struct TxnLine {
     offset: u64,
-    zxid: i64,
+    zxid: HexId,
     time: i64,
-    session: i64,
+    session: HexId,
     cxid: i32,
     op: &'static str,
     txn: Value,
+    /// Text, because a digest can exceed 2^53.
     #[serde(skip_serializing_if = "Option::is_none")]
-    digest: Option<u64>,
+    digest: Option<String>,
     #[serde(skip)]
     text: String,
 }
@@ -116,13 +117,13 @@ impl TxnLine {
         let (txn, text) = describe_txn(header.op, &record.txn);
         Self {
             offset,
-            zxid: header.zxid.0,
+            zxid: HexId(header.zxid.0),
             time: header.time_ms,
-            session: header.session.0,
+            session: HexId(header.session.0),
             cxid: header.cxid.0,
             op: header.op.name(),
             txn,
-            digest: record.digest.map(|digest| digest.tree_digest),
+            digest: record.digest.map(|digest| digest.tree_digest.to_string()),
             text,
         }
     }
@@ -132,14 +133,14 @@ impl Printable for TxnLine {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         write!(
             out,
-            "{} session {:#x} cxid {:#x} zxid {:#x} {}",
+            "{} session {} cxid {:#x} zxid {} {}",
             format_date(self.time),
             self.session,
             self.cxid,
             self.zxid,
             self.text
         )?;
-        match self.digest {
+        match &self.digest {
             Some(digest) => writeln!(out, " digest {digest}"),
             None => writeln!(out),
         }

@@ -26,7 +26,7 @@ use zk_proto::quorum::EnsembleConfig;
 
 use crate::args::{GlobalOptions, parse_duration};
 use crate::error::{CliError, Result};
-use crate::output::{Printer, TextOrJson};
+use crate::output::{HexId, Printer, TextOrJson};
 use crate::session::CliSession;
 use change::{JoiningServer, MemberChange, count_spare_voters};
 use readiness::{VoterStates, find_outages, query_voters};
@@ -217,7 +217,7 @@ fn print_result(
     Ok(out.print(&TextOrJson {
         json: json!({
             "config": config.to_string(),
-            "version": config.version().0,
+            "version": HexId(config.version().0),
             "voters": voters,
             "spare_voters": spare_voters,
         }),

@@ -7,7 +7,7 @@ use zk_client::WatchEvent;
 use zk_proto::{Acl, Stat, StatPersisted, Zxid};
 
 use super::date::format_date;
-use super::{DataEncoding, JsonData, Printable};
+use super::{DataEncoding, HexId, JsonData, Printable};
 use crate::acl::format_perms;
 
 /// A Stat in JSON, with the field names of Apache ZooKeeper. Snapshots do not contain the number of
@@ -15,36 +15,36 @@ use crate::acl::format_perms;
 #[derive(Debug, Clone, Copy, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct JsonStat {
-    czxid: i64,
-    mzxid: i64,
+    czxid: HexId,
+    mzxid: HexId,
     ctime: i64,
     mtime: i64,
     version: i32,
     cversion: i32,
     aversion: i32,
-    ephemeral_owner: i64,
+    ephemeral_owner: HexId,
     #[serde(skip_serializing_if = "Option::is_none")]
     data_length: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     num_children: Option<i32>,
-    pzxid: i64,
+    pzxid: HexId,
 }
 
 /// Copies the fields of a Stat. Clients and snapshots have different types for it.
 macro_rules! to_json_stat {
     ($stat:ident, $data_length:expr, $num_children:expr) => {
         JsonStat {
-            czxid: $stat.czxid.0,
-            mzxid: $stat.mzxid.0,
+            czxid: HexId($stat.czxid.0),
+            mzxid: HexId($stat.mzxid.0),
             ctime: $stat.ctime,
             mtime: $stat.mtime,
             version: $stat.version,
             cversion: $stat.cversion,
             aversion: $stat.aversion,
-            ephemeral_owner: $stat.ephemeral_owner,
+            ephemeral_owner: HexId($stat.ephemeral_owner),
             data_length: $data_length,
             num_children: $num_children,
-            pzxid: $stat.pzxid.0,
+            pzxid: HexId($stat.pzxid.0),
         }
     };
 }
@@ -64,15 +64,15 @@ impl JsonStat {
 
     /// Writes the same lines as zkCli.
     pub(crate) fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "cZxid = {:#x}", self.czxid)?;
+        writeln!(out, "cZxid = {}", self.czxid)?;
         writeln!(out, "ctime = {}", format_date(self.ctime))?;
-        writeln!(out, "mZxid = {:#x}", self.mzxid)?;
+        writeln!(out, "mZxid = {}", self.mzxid)?;
         writeln!(out, "mtime = {}", format_date(self.mtime))?;
-        writeln!(out, "pZxid = {:#x}", self.pzxid)?;
+        writeln!(out, "pZxid = {}", self.pzxid)?;
         writeln!(out, "cversion = {}", self.cversion)?;
         writeln!(out, "dataVersion = {}", self.version)?;
         writeln!(out, "aclVersion = {}", self.aversion)?;
-        writeln!(out, "ephemeralOwner = {:#x}", self.ephemeral_owner)?;
+        writeln!(out, "ephemeralOwner = {}", self.ephemeral_owner)?;
         match self.data_length {
             Some(length) => writeln!(out, "dataLength = {length}")?,
             None => writeln!(out, "no data")?,
@@ -272,7 +272,7 @@ pub(crate) struct EventOutput {
     #[serde(skip_serializing_if = "Option::is_none")]
     path: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    zxid: Option<i64>,
+    zxid: Option<HexId>,
     /// Why events may be missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     cause: Option<String>,
@@ -298,7 +298,7 @@ impl EventOutput {
         Self {
             event: name,
             path: event.path().map(str::to_owned),
-            zxid: zxid.map(|Zxid(zxid)| zxid),
+            zxid: zxid.map(|Zxid(zxid)| HexId(zxid)),
             cause: cause.map(|cause| format!("{cause:?}")),
             reason: cause.map(ToString::to_string),
         }
@@ -308,7 +308,7 @@ impl EventOutput {
 impl Printable for EventOutput {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         // Servers before 3.9 do not report the transaction. Apache's client of 3.9 then prints -1.
-        let zxid = self.zxid.unwrap_or(-1);
+        let zxid = self.zxid.map_or(-1, |HexId(zxid)| zxid);
         match (&self.path, &self.reason) {
             (_, Some(reason)) => writeln!(
                 out,

@@ -3,6 +3,7 @@
 mod answers;
 mod data;
 mod date;
+mod id;
 mod spinner;
 
 use std::io::{self, Write};
@@ -15,6 +16,7 @@ pub(crate) use answers::{
 };
 pub(crate) use data::{DataEncoding, JsonData, decode_base64};
 pub(crate) use date::format_date;
+pub(crate) use id::HexId;
 pub(crate) use spinner::start_spinner;
 
 /// An answer that can be printed.

@@ -15,7 +15,7 @@ use super::RestoreArgs;
 use crate::args::GlobalOptions;
 use crate::backup::with_spinner;
 use crate::error::{Result, print_notice};
-use crate::output::{Printer, TextOrJson};
+use crate::output::{HexId, Printer, TextOrJson};
 
 /// Prints only the ticket to standard output, so that a script can pass it on.
 pub(super) fn restore(
@@ -54,8 +54,8 @@ pub(super) fn restore(
         json: json!({
             "ticket": ticket.to_string(),
             "history_id": ticket.id.to_string(),
-            "source_zxid": source_zxid.to_string(),
-            "first_zxid": first_zxid.to_string(),
+            "source_zxid": HexId(source_zxid.0),
+            "first_zxid": HexId(first_zxid.0),
         }),
     })?)
 }

@@ -6,7 +6,7 @@ use zk_proto::WatcherType;
 use crate::args::Verb;
 use crate::error::{CliError, Result, usage_error};
 use crate::member::CONFIG_PATH;
-use crate::output::{DataEncoding, NodeOutput, Printer, TextOrJson};
+use crate::output::{DataEncoding, HexId, NodeOutput, Printer, TextOrJson};
 use crate::session::CliSession;
 
 pub(super) async fn print_membership(
@@ -101,7 +101,7 @@ pub(super) async fn reconfigure(session: &CliSession, out: Printer, verb: Verb) 
     }
     let node = reconfig.await?;
     let config = String::from_utf8_lossy(&node.data).into_owned();
-    let json = serde_json::json!({ "config": config, "version": node.stat.mzxid.0 });
+    let json = serde_json::json!({ "config": config, "version": HexId(node.stat.mzxid.0) });
     let text = format!("Committed new configuration:\n{config}");
     out.print(&TextOrJson { json, text })?;
     if stat {

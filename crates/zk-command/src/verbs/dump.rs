@@ -496,7 +496,7 @@ mod tests {
             let error = DumpLine::parse(line).unwrap_err().to_string();
             assert!(error.contains(expected), "{line}: {error}");
         }
-        assert_eq!(DumpLine::parse(r#"{"session":1}"#).unwrap(), None);
+        assert_eq!(DumpLine::parse(r#"{"session":"0x1"}"#).unwrap(), None);
     }
 
     #[test]

@@ -31,10 +31,10 @@ async fn all_transactions_of_a_log_are_printed() {
     let lines = run_zk_on_file(&["--json", "txnlog"], &file).await.json();
     let (summary, txns) = lines.split_last().unwrap();
     assert_eq!(summary["transactions"], txns.len());
-    assert_eq!(summary["first_zxid"], 1);
-    assert_eq!(summary["last_zxid"], 0xb4);
+    assert_eq!(summary["first_zxid"], "0x1");
+    assert_eq!(summary["last_zxid"], "0xb4");
     for (zxid, txn) in (1..).zip(txns) {
-        assert_eq!(txn["zxid"], zxid);
+        assert_eq!(txn["zxid"], format!("{zxid:#x}"));
     }
     let text = run_zk_on_file(&["txnlog"], &file).await;
     for op in [

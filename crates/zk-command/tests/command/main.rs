@@ -54,6 +54,7 @@ impl ZkOutput {
         let lines = self.out.lines();
         lines
             .map(|line| serde_json::from_str(line).unwrap())
+            .inspect(assert_ids_are_text)
             .collect()
     }
 
@@ -164,4 +165,19 @@ async fn the_commands_in_the_readme_work() {
     assert!(text.starts_with("Created /a\nhello\n"), "{text}");
     // The watch in the background may print its event later.
     assert!(text.lines().any(|line| line == "alone"), "{text}");
+}
+
+/// Checks that a document has no zxid or session id as a number, which JavaScript could round.
+fn assert_ids_are_text(document: &Value) {
+    match document {
+        Value::Array(items) => items.iter().for_each(assert_ids_are_text),
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                let is_id = name.ends_with("zxid") || name == "session" || name == "ephemeralOwner";
+                assert!(!(is_id && value.is_number()), "{name} in {document}");
+                assert_ids_are_text(value);
+            }
+        }
+        _ => {}
+    }
 }

@@ -167,7 +167,19 @@ async fn a_stat_has_the_field_names_of_zkcli() {
     assert_eq!(stat["path"], "/a");
     assert_eq!(stat["stat"]["version"], 1);
     assert_eq!(stat["stat"]["dataLength"], 5);
-    assert_eq!(stat["stat"]["ephemeralOwner"], 0);
+    assert_eq!(stat["stat"]["ephemeralOwner"], "0x0");
+}
+
+#[tokio::test]
+async fn json_has_the_exact_zxid_and_session_id_as_text() {
+    let server = TestServer::start().await.unwrap();
+    let client = server.client().await.unwrap();
+    client.create("/a", "").ephemeral().await.unwrap();
+    let stat = client.get("/a").await.unwrap().stat;
+
+    let printed = &run_zk(&server, "--json stat /a").await.json()[0]["stat"];
+    assert_eq!(printed["czxid"], stat.czxid.to_string());
+    assert_eq!(printed["ephemeralOwner"], client.session().id().to_string());
 }
 
 #[tokio::test]
