@@ -48,15 +48,14 @@ pub(super) struct AbandonedSession {
 impl<T> Session<T> {
     /// Ends the session locally, and remembers to close it at the servers.
     pub(super) fn abandon_session(&mut self, now: Duration) {
-        let open = self
-            .open_session
-            .as_ref()
-            .filter(|_| !self.config.read_only);
-        self.abandoned_session = open.map(|open| AbandonedSession {
-            id: open.id,
-            password: open.password.clone(),
-            close_tries: 0,
-        });
+        self.abandoned_session = match &self.open_session {
+            Some(open) if !self.config.read_only => Some(AbandonedSession {
+                id: open.id,
+                password: open.password.clone(),
+                close_tries: 0,
+            }),
+            _ => None,
+        };
         self.end_session(now, SessionEnd::ExpiredLocally);
     }
 
@@ -87,6 +86,7 @@ impl<T> Session<T> {
         if response.timeout_ms <= 0 || response.session_id != abandoned_session.id {
             return self.on_abandoned_session_closed(now);
         }
+
         // Some servers accept closeSession only from a client that has proved an identity.
         self.identities.write_requests(&mut self.output);
         // Use the next xid, because an earlier request of the session may still be in progress, and
@@ -119,6 +119,7 @@ impl<T> Session<T> {
         if header.xid != xid {
             return;
         }
+
         // The server of the next session must have deleted the old znodes.
         self.seen_history.last_zxid = self.seen_history.last_zxid.max(header.zxid);
         match header.err {

@@ -8,6 +8,7 @@ pub(super) struct ReconnectBackoff {
     /// Number of lost connections and failed attempts to connect since a connection was last
     /// stable.
     failures: u32,
+    /// The wait before the latest attempt.
     last_wait: Duration,
     random_state: u64,
 }

@@ -20,6 +20,7 @@ const CLOSE_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The client is closing or detaching.
 #[derive(Debug)]
 pub(super) struct CloseProgress {
+    /// When the client stops waiting for replies.
     pub(super) deadline: Duration,
     /// Whether another client will resume the session, so that it must not be closed.
     detach: bool,
@@ -74,49 +75,57 @@ impl<T> Session<T> {
         if self.is_stopped() {
             return;
         }
-        let late = closing.deadline <= now;
-        let (detach, is_close_sent) = (closing.detach, closing.is_close_sent);
-        let connected = matches!(self.phase, ConnectionPhase::Established(_));
-        if is_close_sent {
-            if late || !connected {
+
+        let is_late = closing.deadline <= now;
+        let is_connected = matches!(self.phase, ConnectionPhase::Established(_));
+        if closing.is_close_sent {
+            if is_late || !is_connected {
                 self.stop_client(SessionEnd::Closed, false);
             }
-        } else if !late && self.is_draining(detach) {
-            // Wait for requests and deletions. If the session ends now, they continue in the next
-            // one.
-        } else if !late && self.is_closing_abandoned_session() {
-            // A server that resumes the old session restarts its timeout. Wait for closeSession,
-            // because the old znodes would otherwise stay for that long.
-        } else if self.open_session.is_none() {
+            return;
+        }
+
+        // Wait for requests and deletions. If the session ends now, they continue in the next one.
+        if !is_late && self.is_draining(closing.detach) {
+            return;
+        }
+        // A server that resumes the old session restarts its timeout. Wait for closeSession,
+        // because the old znodes would otherwise stay for that long.
+        if !is_late && self.is_closing_abandoned_session() {
+            return;
+        }
+
+        if self.open_session.is_none() {
             self.stop_client(SessionEnd::Closed, false);
-        } else if detach {
+        } else if closing.detach {
             self.stop_client(SessionEnd::Detached, false);
-        } else if connected {
-            if let Some(closing) = &mut self.closing {
-                closing.is_close_sent = true;
-                closing.deadline = closing
-                    .deadline
-                    .max(now)
-                    .saturating_add(CLOSE_REPLY_TIMEOUT);
-            }
-            self.send(
-                now,
-                PendingRequest::internal(RequestOrigin::Close, Request::CloseSession),
-            );
-        } else if late {
+        } else if is_connected {
+            self.send_close_session(now);
+        } else if is_late {
             self.stop_client(SessionEnd::Closed, false);
         }
+    }
+
+    /// Sends closeSession, and extends the deadline for its reply.
+    fn send_close_session(&mut self, now: Duration) {
+        if let Some(closing) = &mut self.closing {
+            closing.is_close_sent = true;
+            let drain_end = closing.deadline.max(now);
+            closing.deadline = drain_end.saturating_add(CLOSE_REPLY_TIMEOUT);
+        }
+        let entry = PendingRequest::internal(RequestOrigin::Close, Request::CloseSession);
+        self.send(now, entry);
     }
 
     /// Whether the client must still wait before it can end. The server answers all earlier
     /// requests before closeSession, so only a detached client waits for sent requests.
     fn is_draining(&self, detach: bool) -> bool {
-        let begun = if detach {
+        let awaited_requests = if detach {
             self.waiting_caller_count()
         } else {
             self.unsent_requests.len()
         };
-        begun > 0 || self.cleanups.has_unrefused()
+        awaited_requests > 0 || self.cleanups.has_unrefused()
     }
 
     /// Number of requests whose callers are still waiting.
@@ -146,11 +155,13 @@ impl<T> Session<T> {
     /// Ends the session but keeps the connection.
     pub(super) fn mark_session_ended(&mut self, end: SessionEnd) {
         self.last_session_end = end;
-        if self.open_session.take().is_none() {
+        let ended_session = self.open_session.take();
+        if ended_session.is_none() {
             // The session from the configuration has expired. The caller asked to resume it, so the
             // client does not open another one.
             return self.stop_client(end, false);
         }
+
         let generation = self.generation;
         self.actions.push_back(SessionAction::SessionEnded { end });
         self.set_state(State::Connecting);
@@ -188,6 +199,7 @@ impl<T> Session<T> {
             requests_failed: self.waiting_caller_count(),
             cleanups_left: self.cleanups.len(),
         };
+
         let phase = std::mem::replace(&mut self.phase, ConnectionPhase::Stopped);
         if let ConnectionPhase::Established(connection) = phase {
             for mut entry in connection.into_requests() {
@@ -206,6 +218,7 @@ impl<T> Session<T> {
         }
         self.end_watchers(None, end);
         self.end_cleanups(None, end);
+
         let open = self.open_session.take();
         if open.is_some() {
             self.actions.push_back(SessionAction::SessionEnded { end });
@@ -213,6 +226,7 @@ impl<T> Session<T> {
         self.last_session_end = end;
         self.set_state(State::Closed);
         self.actions.push_back(SessionAction::Disconnect);
+
         let token = open.filter(|_| end == SessionEnd::Detached).map(|open| {
             SessionToken::new(
                 open.id,

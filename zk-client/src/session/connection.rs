@@ -25,11 +25,15 @@ use crate::watch::event::{GapCause, WatchEvent};
 /// itself may be the reason why each connection is lost.
 pub(super) const SEND_TRIES_MAX: u32 = 4;
 
+/// The length at the start of a frame does not count towards the limit of a request.
+const LENGTH_PREFIX_BYTES: usize = 4;
+
 /// The state of the present connection.
 #[derive(Debug)]
 pub(super) struct EstablishedConnection<T> {
     /// Whether the server has granted the extensions.
     pub(super) has_extensions: bool,
+    /// The requests without a reply, oldest first. A server answers in this order.
     in_flight: VecDeque<InFlightRequest<T>>,
     /// When the client sent each ping that has no reply yet.
     pings_in_flight: VecDeque<Duration>,
@@ -49,6 +53,7 @@ pub(super) struct EstablishedConnection<T> {
     pub(super) leader_round_trip: Duration,
 }
 
+/// A request that was sent and has no reply yet.
 #[derive(Debug)]
 struct InFlightRequest<T> {
     xid: Xid,
@@ -61,10 +66,15 @@ struct InFlightRequest<T> {
 pub(super) struct PendingRequest<T> {
     pub(super) origin: RequestOrigin<T>,
     pub(super) request: Request,
+    /// The generation of the session with which the request fails, if it is pinned.
     pub(super) pinned_generation: Option<u64>,
+    /// The watcher whose watch the request sets.
     pub(super) watcher: Option<super::WatcherId>,
+    /// When the caller gets a timeout.
     pub(super) deadline: Option<Duration>,
+    /// How often the client has sent the request without a result.
     pub(super) tries: u32,
+    /// The request's share of the limit for requests in flight.
     pub(super) cost: u32,
     /// Set if the server of the present connection lacks the operation or requires a login, and so
     /// has not applied the request.
@@ -76,15 +86,20 @@ pub(super) struct PendingRequest<T> {
 pub(super) enum RequestOrigin<T> {
     /// A caller. `None` after its time limit has passed.
     User(Option<T>),
+    /// A deletion in the background.
     Cleanup(CleanupRequestId),
+    /// The session itself, which resends its watches.
     SetWatches,
+    /// The session itself, which removes a watch.
     Unwatch,
     /// The session itself, to extend its validity.
     RenewValidity,
+    /// The session itself, which closes.
     Close,
 }
 
 impl<T> PendingRequest<T> {
+    /// A request of the session itself, without a caller or a time limit.
     pub(super) fn internal(origin: RequestOrigin<T>, request: Request) -> Self {
         Self {
             origin,
@@ -156,14 +171,15 @@ impl<T> EstablishedConnection<T> {
 
     /// Since when the server has sent nothing, although a request waits for its reply.
     pub(super) fn silent_since(&self) -> Option<Duration> {
-        Some(self.in_flight.front()?.sent.max(self.last_received))
+        let oldest = self.in_flight.front()?;
+        Some(oldest.sent.max(self.last_received))
     }
 
     /// The request with this number, and how many earlier requests have no reply yet.
     pub(super) fn find_by_xid(&mut self, xid: Xid) -> Option<(usize, &mut PendingRequest<T>)> {
         let mut flights = self.in_flight.iter_mut().enumerate();
-        let (place, flight) = flights.find(|(_, flight)| flight.xid == xid)?;
-        Some((place, &mut flight.entry))
+        let (position, flight) = flights.find(|(_, flight)| flight.xid == xid)?;
+        Some((position, &mut flight.entry))
     }
 
     pub(super) fn requests_mut(
@@ -192,11 +208,11 @@ pub(super) fn take_xid(next: &mut i32) -> Xid {
 impl<T> Session<T> {
     /// The requests in flight, and those that wait for a connection.
     pub(super) fn unanswered_requests(&self) -> impl Iterator<Item = &PendingRequest<T>> {
-        let connected = match &self.phase {
+        let in_flight = match &self.phase {
             ConnectionPhase::Established(connection) => Some(connection.requests()),
             _ => None,
         };
-        connected.into_iter().flatten().chain(&self.unsent_requests)
+        in_flight.into_iter().flatten().chain(&self.unsent_requests)
     }
 
     /// Sends a request if there is a connection. Otherwise, the request waits for the next one.
@@ -226,19 +242,19 @@ impl<T> Session<T> {
             | RequestOrigin::RenewValidity
             | RequestOrigin::Close => take_xid(&mut self.next_xid),
         };
-        let before = self.output.len();
-        let merged = entry
-            .watcher
-            .and_then(|watcher| self.watches.merge_request(watcher, &entry.request));
+
+        let frame_start = self.output.len();
+        let merged = match entry.watcher {
+            Some(watcher) => self.watches.merge_request(watcher, &entry.request),
+            None => None,
+        };
         let request = merged.as_ref().unwrap_or(&entry.request);
         write_request(&mut self.output, xid, request);
-        let (bytes, max) = (
-            self.output.len() - before - 4,
-            self.config.request_bytes_max,
-        );
+        let bytes = self.output.len() - frame_start - LENGTH_PREFIX_BYTES;
+        let max = self.config.request_bytes_max;
         // The server would close the connection, and all other requests would lose their replies.
         if bytes > max && entry.has_caller() {
-            self.output.truncate(before);
+            self.output.truncate(frame_start);
             let kind = ErrorKind::RequestTooLong { bytes, max };
             return self.fail_request(&mut entry, kind, Outcome::NotApplied);
         }
@@ -308,10 +324,11 @@ impl<T> Session<T> {
                 last: false,
             });
         }
-        for chunk in self
+
+        let chunks = self
             .watches
-            .set_watches_requests(since, SET_WATCHES_BYTES_MAX)
-        {
+            .set_watches_requests(since, SET_WATCHES_BYTES_MAX);
+        for chunk in chunks {
             if let ConnectionPhase::Established(connection) = &mut self.phase {
                 connection.set_watches_in_flight += 1;
             }
@@ -340,6 +357,7 @@ impl<T> Session<T> {
             connection.last_received = now;
         }
         self.seen_history.last_zxid = self.seen_history.last_zxid.max(header.zxid);
+
         match header.xid {
             Xid::NOTIFICATION => match WatcherEvent::decode(&mut reader) {
                 Ok(event) if event.state == KeeperState::Disconnected => {
@@ -359,25 +377,33 @@ impl<T> Session<T> {
         }
     }
 
+    /// Passes an event to the watchers of its path, and a derived event to those of the parent.
     fn on_event(&mut self, now: Duration, zxid: Zxid, event: &WatcherEvent) {
         // Servers before 3.9 send −1 as the zxid of an event.
         let zxid = Some(zxid).filter(|zxid| zxid.0 > 0);
         let watchers = self.watches.fire(event.event, &event.path);
-        let implied = self
+        self.notify_watchers(watchers, event.event, &event.path, zxid);
+        self.remove_unneeded_watch(now, &event.path);
+
+        let derived = self
             .watches
             .fire_parent_child_watches(event.event, &event.path);
-        let parent = implied.as_ref().map(|(parent, _)| *parent);
-        let watchers = watchers
-            .into_iter()
-            .map(|watcher| (watcher, event.event, event.path.as_str()));
-        let implied = implied.into_iter().flat_map(|(parent, watchers)| {
-            let children = EventType::NodeChildrenChanged;
-            watchers
-                .into_iter()
-                .map(move |watcher| (watcher, children, parent))
-        });
-        for ((watcher, last), event, path) in watchers.chain(implied) {
-            if let Some(event) = WatchEvent::new(event, path.to_owned(), zxid) {
+        if let Some((parent, watchers)) = derived {
+            self.notify_watchers(watchers, EventType::NodeChildrenChanged, parent, zxid);
+            self.remove_unneeded_watch(now, parent);
+        }
+    }
+
+    /// Passes an event to watchers. The flag of each watcher is true if this is its last event.
+    fn notify_watchers(
+        &mut self,
+        watchers: Vec<(super::WatcherId, bool)>,
+        event_type: EventType,
+        path: &str,
+        zxid: Option<Zxid>,
+    ) {
+        for (watcher, last) in watchers {
+            if let Some(event) = WatchEvent::new(event_type, path.to_owned(), zxid) {
                 self.actions.push_back(SessionAction::NotifyWatcher {
                     watcher,
                     item: Ok(event),
@@ -386,23 +412,25 @@ impl<T> Session<T> {
                 });
             }
         }
-        self.remove_unneeded_watch(now, Some(&event.path));
-        self.remove_unneeded_watch(now, parent);
     }
 
-    fn remove_unneeded_watch(&mut self, now: Duration, path: Option<&str>) {
-        if let Some(request) = path.and_then(|path| self.watches.remove_unneeded_watch(path)) {
+    /// Removes the server's persistent watch of a path that has no watcher left.
+    fn remove_unneeded_watch(&mut self, now: Duration, path: &str) {
+        let unwatch = self.watches.remove_unneeded_watch(path);
+        if let Some(request) = unwatch {
             self.send_unwatch(now, request);
         }
     }
 
     fn on_ping_reply(&mut self, now: Duration, zxid: Zxid) {
-        if let ConnectionPhase::Established(connection) = &mut self.phase
-            && let Some(sent) = connection.pings_in_flight.pop_front()
-        {
-            self.record_round_trip(now, sent, ReplySource::Server);
-            self.advance_notified_zxid(zxid);
-        }
+        let ConnectionPhase::Established(connection) = &mut self.phase else {
+            return;
+        };
+        let Some(sent) = connection.pings_in_flight.pop_front() else {
+            return;
+        };
+        self.record_round_trip(now, sent, ReplySource::Server);
+        self.advance_notified_zxid(zxid);
     }
 
     fn on_auth_reply(&mut self, now: Duration, err: ErrorCode) {
@@ -413,8 +441,12 @@ impl<T> Session<T> {
             return self.on_protocol_violation(now);
         };
         self.record_round_trip(now, sent, ReplySource::Server);
-        let identity = self.identities.by_id.get_mut(&id);
-        match identity.and_then(|identity| identity.waiter.take()) {
+
+        let waiter = match self.identities.by_id.get_mut(&id) {
+            Some(identity) => identity.waiter.take(),
+            None => None,
+        };
+        match waiter {
             Some(waiter) if err.is_ok() => {
                 let reply = Reply {
                     response: Response::Empty,
@@ -452,6 +484,7 @@ impl<T> Session<T> {
             connection.in_flight.push_front(flight);
             return self.on_protocol_violation(now);
         }
+
         let InFlightRequest {
             sent, mut entry, ..
         } = flight;
@@ -462,7 +495,7 @@ impl<T> Session<T> {
         if matches!(entry.origin, RequestOrigin::User(None)) {
             connection.timed_out_cost -= entry.cost as usize;
         }
-        let by = if header.err.is_ok() && is_answered_by_leader(&entry.request) {
+        let source = if header.err.is_ok() && is_answered_by_leader(&entry.request) {
             connection.last_renewal_sent = connection.last_renewal_sent.max(sent);
             connection.leader_round_trip = now.saturating_sub(sent);
             self.allow_failovers_if_prompt(now.saturating_sub(sent));
@@ -470,7 +503,7 @@ impl<T> Session<T> {
         } else {
             ReplySource::Server
         };
-        self.record_round_trip(now, sent, by);
+        self.record_round_trip(now, sent, source);
         self.advance_notified_zxid(header.zxid);
         let result = if header.err.is_ok() {
             match Response::decode(entry.request.op(), &mut reader) {
@@ -484,12 +517,10 @@ impl<T> Session<T> {
         } else {
             Err(header.err)
         };
+
         match &entry.origin {
             RequestOrigin::User(_) => self.on_user_reply(now, entry, header, result),
-            RequestOrigin::Cleanup(step) => {
-                let step = *step;
-                self.on_cleanup_reply(now, step, result);
-            }
+            RequestOrigin::Cleanup(id) => self.on_cleanup_reply(now, *id, result),
             // Without its watches, the connection is useless.
             RequestOrigin::SetWatches if result.is_err() => self.on_protocol_violation(now),
             // The watch may have fired before the request to remove it.
@@ -508,15 +539,20 @@ impl<T> Session<T> {
         header: ReplyHeader,
         result: Result<Response, ErrorCode>,
     ) {
-        let absent =
+        let is_node_missing =
             matches!(entry.request, Request::Exists { .. }) && result == Err(ErrorCode::NO_NODE);
-        let result = if absent { Ok(Response::Empty) } else { result };
+        let result = if is_node_missing {
+            Ok(Response::Empty)
+        } else {
+            result
+        };
         match result {
             Ok(response) => {
-                if let Some(watcher) = entry.watcher
-                    && let Some(unwatch) = self.watches.confirm_watch(watcher, absent)
-                {
-                    self.send_unwatch(now, unwatch);
+                if let Some(watcher) = entry.watcher {
+                    let unwatch = self.watches.confirm_watch(watcher, is_node_missing);
+                    if let Some(request) = unwatch {
+                        self.send_unwatch(now, request);
+                    }
                 }
                 if let RequestOrigin::User(Some(token)) = entry.origin {
                     let reply = Reply {
@@ -555,7 +591,9 @@ impl<T> Session<T> {
                 };
                 let kind = refusal_kind(&entry.request, code);
                 self.fail_request_at_zxid(header.zxid, &mut entry, kind, outcome);
-                self.remove_unneeded_watch(now, entry.request.path());
+                if let Some(path) = entry.request.path() {
+                    self.remove_unneeded_watch(now, path);
+                }
                 if code == ErrorCode::SESSION_EXPIRED {
                     self.end_session(now, SessionEnd::Expired);
                 }
@@ -563,11 +601,11 @@ impl<T> Session<T> {
         }
     }
 
-    fn record_round_trip(&mut self, received: Duration, sent: Duration, by: ReplySource) {
+    fn record_round_trip(&mut self, received: Duration, sent: Duration, source: ReplySource) {
         if let Some(open) = &mut self.open_session {
             open.last_answered_sent_at = open.last_answered_sent_at.max(sent);
             let answer = RoundTrip { sent, received };
-            open.validity.on_reply(answer, by, open.timeout);
+            open.validity.on_reply(answer, source, open.timeout);
         }
     }
 
@@ -592,7 +630,7 @@ impl<T> Session<T> {
         self.fail_request_at_zxid(Zxid::ZERO, entry, kind, outcome);
     }
 
-    /// Like [`fail`](Self::fail), for a request that a server rejected in a reply with this zxid.
+    /// Like [`Self::fail_request`], for a request that a server rejected in a reply with this zxid.
     fn fail_request_at_zxid(
         &mut self,
         zxid: Zxid,
@@ -603,31 +641,36 @@ impl<T> Session<T> {
         if let Some(watcher) = entry.watcher {
             self.watches.remove_watcher(watcher);
         }
-        if let RequestOrigin::User(token) = &mut entry.origin
-            && let Some(token) = token.take()
-        {
-            let path = entry.request.path().map(str::to_owned);
-            let session = self
-                .open_session
-                .as_ref()
-                .map_or(SessionId(0), |open| open.id);
-            let mut frame = BytesMut::new();
-            if kind == ErrorKind::ConnectionLoss {
-                entry.request.encode(&mut frame);
-            }
-            let error =
-                Error::new(entry.request.op(), path, kind, outcome).with_request_bytes(frame.len());
-            self.push_result(token, Err(error.with_session(session).with_zxid(zxid)));
+
+        let RequestOrigin::User(caller) = &mut entry.origin else {
+            return;
+        };
+        let Some(token) = caller.take() else {
+            return;
+        };
+        let path = entry.request.path().map(str::to_owned);
+        let session = self
+            .open_session
+            .as_ref()
+            .map_or(SessionId(0), |open| open.id);
+        let mut frame = BytesMut::new();
+        if kind == ErrorKind::ConnectionLoss {
+            entry.request.encode(&mut frame);
         }
+        let error =
+            Error::new(entry.request.op(), path, kind, outcome).with_request_bytes(frame.len());
+        self.push_result(token, Err(error.with_session(session).with_zxid(zxid)));
     }
 
     /// Handles the loss of the connection. The client sends reads again on the next one, before
     /// all waiting requests. Other unanswered requests fail, and their outcome is unknown.
     pub(super) fn reset_connection(&mut self, now: Duration, repeat: ResendPolicy) {
-        let until = now.saturating_add(self.next_reconnect_wait(now));
-        self.refusals
-            .count_attempt(now, matches!(self.phase, ConnectionPhase::Handshake { .. }));
+        let wait = self.next_reconnect_wait(now);
+        let until = now.saturating_add(wait);
+        let is_refused = matches!(self.phase, ConnectionPhase::Handshake { .. });
+        self.refusals.count_attempt(now, is_refused);
         self.refusals.is_history_check_due = false;
+
         let phase = std::mem::replace(&mut self.phase, ConnectionPhase::BackingOff { until });
         self.output.clear();
         if let Some(open) = &mut self.open_session {
@@ -635,14 +678,15 @@ impl<T> Session<T> {
         }
         self.interrupt_cleanups();
         self.set_state_disconnected();
+
         let ConnectionPhase::Established(connection) = phase else {
             return;
         };
-        let mut again = Vec::new();
+        let mut to_resend = Vec::new();
         for mut entry in connection.into_requests() {
             if let Some(if_unsupported) = entry.if_unsupported.take() {
                 match if_unsupported {
-                    UnsupportedOpAction::Resend => again.push(entry),
+                    UnsupportedOpAction::Resend => to_resend.push(entry),
                     UnsupportedOpAction::Fail(kind) => {
                         self.fail_request_at_zxid(
                             self.seen_history.last_zxid,
@@ -660,13 +704,13 @@ impl<T> Session<T> {
                 && entry.tries < SEND_TRIES_MAX
                 && is_repeatable(&entry.request);
             if repeatable {
-                again.push(entry);
+                to_resend.push(entry);
             } else {
                 let outcome = entry.outcome_without_reply();
                 self.fail_request(&mut entry, ErrorKind::ConnectionLoss, outcome);
             }
         }
-        for entry in again.into_iter().rev() {
+        for entry in to_resend.into_iter().rev() {
             self.unsent_requests.push_front(entry);
         }
     }

@@ -48,6 +48,7 @@ const CLOSE_XID: Xid = Xid(2);
 /// A connection that checks the history.
 #[derive(Debug)]
 pub(super) struct HistoryCheck {
+    /// When the client gives up the check.
     pub(super) deadline: Duration,
     /// Whether the server has opened a session.
     is_session_open: bool,
@@ -136,6 +137,7 @@ impl<T> Session<T> {
             check.is_session_open = true;
             return self.send_history_requests();
         }
+
         let Ok(header) = ReplyHeader::decode(&mut reader) else {
             return self.on_protocol_violation(now);
         };
@@ -160,9 +162,8 @@ impl<T> Session<T> {
             data: None,
             version: IMPOSSIBLE_VERSION,
         };
-        for (xid, request) in [(WRITE_XID, write), (CLOSE_XID, Request::CloseSession)] {
-            write_request(&mut self.output, xid, &request);
-        }
+        write_request(&mut self.output, WRITE_XID, &write);
+        write_request(&mut self.output, CLOSE_XID, &Request::CloseSession);
     }
 
     /// Ends the check, because it has its result or the connection was lost. Reports a lost
@@ -200,6 +201,7 @@ impl<T> Session<T> {
         self.refusals.reset();
         self.actions
             .push_back(SessionAction::HistoryLost { seen, newest });
+
         let is_resuming = self.generation == 0 && self.config.resume.is_some();
         if self.open_session.is_some() || is_resuming {
             self.mark_session_ended(SessionEnd::HistoryLost);

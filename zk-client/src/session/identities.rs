@@ -7,6 +7,7 @@ use zk_proto::{Auth, Request, Xid};
 
 use super::request::write_request;
 
+/// The identities from the configuration, and those that callers have added.
 #[derive(Debug)]
 pub(super) struct Identities<T> {
     /// The ids grow in the order in which the identities were added.
@@ -14,6 +15,7 @@ pub(super) struct Identities<T> {
     next_id: u64,
 }
 
+/// A scheme with its proof, such as `digest` with a user and a password.
 #[derive(Debug)]
 pub(super) struct Identity<T> {
     /// The request that proves the identity.
@@ -49,6 +51,7 @@ impl<T> Identities<T> {
                 return *id;
             }
         }
+
         let id = self.next_id;
         self.next_id += 1;
         self.by_id.insert(id, Identity { request, waiter });
@@ -59,8 +62,8 @@ impl<T> Identities<T> {
     /// waits for the result stays.
     pub(super) fn replace(&mut self, scheme: String, auth: Bytes) {
         self.by_id.retain(|_, known| {
-            known.waiter.is_some()
-                || !matches!(&known.request, Request::Auth(known) if known.scheme == scheme)
+            let has_scheme = matches!(&known.request, Request::Auth(auth) if auth.scheme == scheme);
+            known.waiter.is_some() || !has_scheme
         });
         self.add(scheme, auth, None);
     }

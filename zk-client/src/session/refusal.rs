@@ -37,9 +37,13 @@ impl<T> Session<T> {
         self.drop_connection(now);
         // The server has accepted the handshake, so it has all transactions that the client saw.
         self.refusals.reset();
+
         self.first_refusals = self.first_refusals.map(|count| count + 1);
         let refusals_max = self.assumed_server_count() * FIRST_REFUSALS_PER_SERVER_MAX;
-        if self.first_refusals >= Some(refusals_max) {
+        if self
+            .first_refusals
+            .is_some_and(|count| count >= refusals_max)
+        {
             self.actions.push_back(SessionAction::FirstLoginFailed);
             self.first_refusals = None;
         }

@@ -15,7 +15,6 @@
 
 use std::time::Duration;
 
-use super::connection::PendingRequest;
 use super::history_check::HistoryCheck;
 use super::{ConnectionPhase, ResendPolicy, Session, SessionAction};
 use crate::error::{ErrorKind, Outcome};
@@ -84,7 +83,7 @@ fn local_expiry_timeout(timeout: Duration) -> Duration {
 impl<T> Session<T> {
     /// Call [`on_tick`](Self::on_tick) at this time or earlier. Earlier calls are harmless.
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
-        let of_phase = match &self.phase {
+        let phase_deadline = match &self.phase {
             ConnectionPhase::Stopped => return None,
             ConnectionPhase::BackingOff { until } => *until,
             ConnectionPhase::Connecting { deadline }
@@ -95,12 +94,12 @@ impl<T> Session<T> {
                 let timeout = self.failover_timeout();
                 let ping = connection.last_sent + ping_interval(timeout);
                 let renewal = self.next_renewal_at().unwrap_or(ping);
-                ping.min(renewal)
-                    .min(connection.last_received + read_timeout(timeout))
+                let silence_limit = connection.last_received + read_timeout(timeout);
+                ping.min(renewal).min(silence_limit)
             }
         };
         let deadlines = [
-            Some(of_phase),
+            Some(phase_deadline),
             self.local_expiry_at(),
             self.lease_failover_at(),
             self.earliest_request_deadline,
@@ -144,7 +143,10 @@ impl<T> Session<T> {
                 let timeout = self.failover_timeout();
                 if connection.last_received + read_timeout(timeout) <= now {
                     self.drop_connection(now);
-                } else if self.lease_failover_at().is_some_and(|at| at <= now) {
+                } else if self
+                    .lease_failover_at()
+                    .is_some_and(|failover| failover <= now)
+                {
                     self.lease_failovers += 1;
                     self.drop_connection(now);
                 } else if self.next_renewal_at().is_some_and(|renewal| renewal <= now) {
@@ -160,6 +162,7 @@ impl<T> Session<T> {
             | ConnectionPhase::ClosingAbandonedSession { .. }
             | ConnectionPhase::Stopped => {}
         }
+
         self.retry_cleanups(now);
         self.advance_closing(now);
     }
@@ -184,26 +187,28 @@ impl<T> Session<T> {
     /// When the client must contact the leader again to extend the validity of the session. `None`
     /// without a lease.
     fn next_renewal_at(&self) -> Option<Duration> {
-        let (ConnectionPhase::Established(connection), Some(open)) =
-            (&self.phase, &self.open_session)
-        else {
+        let ConnectionPhase::Established(connection) = &self.phase else {
             return None;
         };
-        (open.leases > 0).then(|| connection.last_renewal_sent + renewal_interval(open.timeout))
+        let open = self.open_session.as_ref()?;
+        if open.leases == 0 {
+            return None;
+        }
+        Some(connection.last_renewal_sent + renewal_interval(open.timeout))
     }
 
     /// When the holder of a lease leaves a silent server for another one. A new connection or a
     /// write can leave less validity than regular renewals do. The client then leaves earlier,
     /// unless the leader is known to be slow.
     fn lease_failover_at(&self) -> Option<Duration> {
-        let (ConnectionPhase::Established(connection), Some(open)) =
-            (&self.phase, &self.open_session)
-        else {
+        let ConnectionPhase::Established(connection) = &self.phase else {
             return None;
         };
+        let open = self.open_session.as_ref()?;
         if open.leases == 0 || self.lease_failovers >= LEASE_FAILOVERS_MAX {
             return None;
         }
+
         let silent_since = connection.silent_since()?;
         let wait_min = lease_reply_timeout_min(open.timeout).max(connection.leader_round_trip * 2);
         let validity = open.validity.valid_until().saturating_sub(silent_since);
@@ -257,7 +262,7 @@ impl<T> Session<T> {
         self.address_count().max(ASSUMED_SERVERS_MIN)
     }
 
-    /// Reports that a step of an attempt to connect has reached its time limit.
+    /// Reports that a part of an attempt to connect has reached its time limit.
     pub(crate) fn count_timed_out_attempt(&mut self) {
         if !matches!(self.phase, ConnectionPhase::Established(_)) {
             self.timed_out_attempts = self.timed_out_attempts.saturating_add(1);
@@ -278,12 +283,14 @@ impl<T> Session<T> {
         if self.open_session.is_some() {
             first = first.min(resume_timeout(timeout));
         }
+
         let doublings = self.timed_out_attempts.saturating_sub(SHORT_ATTEMPTS - 1);
         let factor = 2_u32.saturating_pow(doublings);
         let grown = first.max(CONNECT_TIMEOUT_MIN).saturating_mul(factor);
         let mut limit = grown.min(read_timeout(self.timeout()));
         if let Some(left) = self.lease_time_left(now) {
-            limit = limit.min((left / 3).max(lease_connect_timeout_min(timeout)));
+            let lease_limit = lease_connect_timeout_min(timeout).max(left / 3);
+            limit = limit.min(lease_limit);
         }
         limit.max(CONNECT_TIMEOUT_MIN)
     }
@@ -295,16 +302,20 @@ impl<T> Session<T> {
     /// connection because of one request or the watches. The client would otherwise reconnect to it
     /// without any wait.
     pub(super) fn next_reconnect_wait(&mut self, now: Duration) -> Duration {
-        let (min, mut max) = (self.config.backoff_min, self.config.backoff_max);
+        let min = self.config.backoff_min;
+        let mut max = self.config.backoff_max;
         if let ConnectionPhase::Established(connection) = &self.phase
             && connection.stable_duration() >= self.backoff.last_wait().max(min)
         {
             self.backoff.reset();
         }
+
         // Do not wait so long that a lease or a session ends which the client could still keep.
         if self.open_session.is_some() {
             let left = self.lease_time_left(now).unwrap_or(Duration::MAX);
-            max = max.min((left.min(self.failover_timeout()) / 8).max(min));
+            let time_to_reconnect = left.min(self.failover_timeout());
+            let affordable_wait = min.max(time_to_reconnect / 8);
+            max = max.min(affordable_wait);
         }
         self.backoff.count_failure(self.address_count(), min, max)
     }
@@ -313,33 +324,35 @@ impl<T> Session<T> {
     /// due: `earliest_request_deadline` is never later than the first deadline, and each search
     /// makes it exact.
     fn expire_requests(&mut self, now: Duration) {
-        if self
-            .earliest_request_deadline
-            .is_none_or(|earliest_request_deadline| now < earliest_request_deadline)
-        {
+        let is_due = |deadline: Option<Duration>| deadline.is_some_and(|deadline| deadline <= now);
+        if !is_due(self.earliest_request_deadline) {
             return;
         }
-        let due = |deadline: Option<Duration>| deadline.is_some_and(|deadline| deadline <= now);
+
         for mut entry in std::mem::take(&mut self.unsent_requests) {
-            if due(entry.deadline) {
+            if is_due(entry.deadline) {
                 self.fail_request(&mut entry, ErrorKind::Timeout, Outcome::NotApplied);
             } else {
                 self.unsent_requests.push_back(entry);
             }
         }
+
         let mut late = Vec::new();
         if let ConnectionPhase::Established(connection) = &mut self.phase {
-            let entries = connection
-                .requests_mut()
-                .filter(|entry| due(entry.deadline));
-            late.extend(entries.map(PendingRequest::detach_caller));
-            connection.timed_out_cost +=
-                late.iter().map(|entry| entry.cost as usize).sum::<usize>();
+            for entry in connection.requests_mut() {
+                if is_due(entry.deadline) {
+                    late.push(entry.detach_caller());
+                }
+            }
+            for entry in &late {
+                connection.timed_out_cost += entry.cost as usize;
+            }
         }
         for mut entry in late {
             let outcome = entry.outcome_without_reply();
             self.fail_request(&mut entry, ErrorKind::Timeout, outcome);
         }
+
         self.earliest_request_deadline = self
             .unanswered_requests()
             .filter_map(|entry| entry.deadline)

@@ -24,6 +24,7 @@ use zk_proto::{SessionId, Zxid};
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionToken {
     id: i64,
+    /// The password of the session, in Base64.
     password: String,
     #[serde(with = "humantime_serde")]
     timeout: Duration,

@@ -34,6 +34,7 @@ fn round_trip_sample_interval(timeout: Duration) -> Duration {
 pub(super) enum ReplySource {
     /// The server of the connection, which may not have contacted the leader.
     Server,
+    /// The leader, to which that server has forwarded the request.
     Leader,
 }
 
@@ -86,27 +87,28 @@ impl SessionValidity {
     }
 
     /// Extends the validity after an answer.
-    pub(super) fn on_reply(&mut self, answer: RoundTrip, by: ReplySource, timeout: Duration) {
-        if let Some(disconnect) = self.disconnect.as_mut().filter(|it| it.is_connected) {
+    pub(super) fn on_reply(&mut self, answer: RoundTrip, source: ReplySource, timeout: Duration) {
+        if let Some(disconnect) = &mut self.disconnect
+            && disconnect.is_connected
+        {
             disconnect.last_answered_sent_at = disconnect.last_answered_sent_at.max(answer.sent);
         }
+
         let is_reported =
             |before: &RoundTrip| before.received + leader_report_delay(timeout) <= answer.sent;
         while self.round_trips.get(1).is_some_and(is_reported) {
             self.round_trips.pop_front();
         }
-        if by == ReplySource::Leader
-            && let Some(reported) = self
-                .round_trips
-                .front()
-                .filter(|before| is_reported(before))
+        if source == ReplySource::Leader
+            && let Some(reported) = self.round_trips.front()
+            && is_reported(reported)
         {
             self.valid_until = self.valid_until.max(reported.sent + timeout);
         }
+
+        let interval = round_trip_sample_interval(timeout);
         let newest = self.round_trips.back();
-        if newest
-            .is_none_or(|newest| newest.sent + round_trip_sample_interval(timeout) <= answer.sent)
-        {
+        if newest.is_none_or(|newest| newest.sent + interval <= answer.sent) {
             self.round_trips.push_back(answer);
         }
     }
@@ -129,8 +131,10 @@ impl SessionValidity {
 
     /// The servers keep the session at least until this time.
     pub(super) fn valid_until(&self) -> Duration {
-        self.disconnect.map_or(self.valid_until, |disconnect| {
-            (self.valid_until).min(disconnect.last_answered_sent_at + disconnect.timeout)
-        })
+        let Some(disconnect) = self.disconnect else {
+            return self.valid_until;
+        };
+        let earliest_expiry = disconnect.last_answered_sent_at + disconnect.timeout;
+        self.valid_until.min(earliest_expiry)
     }
 }

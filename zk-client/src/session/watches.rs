@@ -58,6 +58,7 @@ impl WatchKind {
     }
 }
 
+/// Whether the server has a watcher's watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum WatchStatus {
     /// The request that sets the watch has no reply yet.
@@ -68,6 +69,7 @@ enum WatchStatus {
     Abandoned,
 }
 
+/// One receiver of events. The watchers of a path share the watch at the server.
 #[derive(Debug)]
 struct Watcher {
     path: String,
@@ -79,11 +81,33 @@ struct Watcher {
     pinned_generation: Option<u64>,
 }
 
+impl Watcher {
+    fn is_confirmed(&self) -> bool {
+        matches!(self.status, WatchStatus::Confirmed { .. })
+    }
+
+    /// The list in which the client resends this watch.
+    fn set_watches_list(&self) -> SetWatchesList {
+        let waits_for_creation = self.status
+            == WatchStatus::Confirmed {
+                is_node_missing: true,
+            };
+        match self.watch_kind {
+            WatchKind::Data if waits_for_creation => SetWatchesList::Exist,
+            WatchKind::Data => SetWatchesList::Data,
+            WatchKind::Child => SetWatchesList::Child,
+            WatchKind::Persistent => SetWatchesList::Persistent,
+            WatchKind::Recursive => SetWatchesList::Recursive,
+        }
+    }
+}
+
 /// All watchers of a client.
 #[derive(Debug, Default)]
 pub(super) struct WatcherTable {
     by_id: BTreeMap<WatcherId, Watcher>,
     by_path: BTreeMap<String, BTreeSet<WatcherId>>,
+    /// Number of recursive watchers. Without them, an event needs no search of its ancestors.
     recursive_count: usize,
     /// The widest persistent or recursive watch that the server has for each path.
     server_watches: BTreeMap<String, WatchKind>,
@@ -97,10 +121,13 @@ impl WatcherTable {
         request: &Request,
         pinned_generation: Option<u64>,
     ) {
-        let (Some(watch_kind), Some(path)) = (WatchKind::of_request(request), request.path())
-        else {
+        let Some(watch_kind) = WatchKind::of_request(request) else {
             return;
         };
+        let Some(path) = request.path() else {
+            return;
+        };
+
         let path = path.to_owned();
         self.by_path.entry(path.clone()).or_default().insert(id);
         self.recursive_count += usize::from(watch_kind == WatchKind::Recursive);
@@ -120,7 +147,8 @@ impl WatcherTable {
     /// Records that the request of a watcher is being sent. Returns the request to send instead, if
     /// the path has a wider watch or an earlier request is about to set one.
     pub(super) fn merge_request(&mut self, id: WatcherId, request: &Request) -> Option<Request> {
-        let (watch_kind, path) = (WatchKind::of_request(request)?, request.path()?);
+        let watch_kind = WatchKind::of_request(request)?;
+        let path = request.path()?;
         let merged_kind = self
             .watchers_at(path)
             .filter(|(_, other)| other.watch_kind.is_persistent())
@@ -131,7 +159,9 @@ impl WatcherTable {
         if merged_kind == watch_kind {
             return None;
         }
-        let (path, watch) = (path.to_owned(), false);
+
+        let path = path.to_owned();
+        let watch = false;
         Some(match request {
             Request::AddWatch(_) => {
                 let mode = AddWatchMode::PersistentRecursive.to_raw();
@@ -199,8 +229,7 @@ impl WatcherTable {
             return None;
         }
         self.server_watches.remove(&watcher.path);
-        let (path, kind) = (watcher.path, WatcherType::Any.to_raw());
-        Some(Request::RemoveWatches { path, kind })
+        Some(unwatch_request(watcher.path))
     }
 
     /// Removes a watcher from the index of paths.
@@ -234,30 +263,32 @@ impl WatcherTable {
             (EventType::NodeDeleted, WatchKind::Data | WatchKind::Child) => true,
             (_, WatchKind::Persistent | WatchKind::Recursive) => true,
         };
-        let is_confirmed =
-            |watcher: &Watcher| matches!(watcher.status, WatchStatus::Confirmed { .. });
+
         let mut watchers = self
             .watchers_at(path)
-            .filter(|(_, watcher)| is_confirmed(watcher) && concerns(watcher.watch_kind))
+            .filter(|(_, watcher)| watcher.is_confirmed() && concerns(watcher.watch_kind))
             .map(|(id, watcher)| (id, !watcher.watch_kind.is_persistent()))
             .collect::<Vec<_>>();
         if self.recursive_count > 0 && concerns(WatchKind::Recursive) {
             for ancestor in ancestors(path) {
-                watchers.extend(
-                    self.watchers_at(ancestor)
-                        .filter(|(_, watcher)| {
-                            is_confirmed(watcher) && watcher.watch_kind == WatchKind::Recursive
-                        })
-                        .map(|(id, _)| (id, false)),
-                );
+                for (id, watcher) in self.watchers_at(ancestor) {
+                    if watcher.is_confirmed() && watcher.watch_kind == WatchKind::Recursive {
+                        watchers.push((id, false));
+                    }
+                }
             }
         }
-        for (id, last) in &watchers {
-            if *last {
-                self.remove_watcher(*id);
-            }
-        }
+        self.remove_finished_watchers(&watchers);
         watchers
+    }
+
+    /// Removes the watchers that have received their last event.
+    fn remove_finished_watchers(&mut self, fired: &[(WatcherId, bool)]) {
+        for &(id, is_last) in fired {
+            if is_last {
+                self.remove_watcher(id);
+            }
+        }
     }
 
     /// A recursive watch on a parent reports a created or deleted child, but not the changed list
@@ -275,14 +306,12 @@ impl WatcherTable {
             .filter(|parent| self.has_recursive_watch(parent))?;
         let waiting = self.watchers_at(parent).filter(|(_, watcher)| {
             matches!(watcher.watch_kind, WatchKind::Child | WatchKind::Persistent)
-                && matches!(watcher.status, WatchStatus::Confirmed { .. })
+                && watcher.is_confirmed()
         });
         let watchers = waiting
             .map(|(id, watcher)| (id, !watcher.watch_kind.is_persistent()))
             .collect::<Vec<_>>();
-        for (id, _) in watchers.iter().filter(|(_, last)| *last) {
-            self.remove_watcher(*id);
-        }
+        self.remove_finished_watchers(&watchers);
         Some((parent, watchers))
     }
 
@@ -293,11 +322,11 @@ impl WatcherTable {
     /// Returns the request that removes an unneeded persistent watch, after the last one-shot
     /// watcher that used it.
     pub(super) fn remove_unneeded_watch(&mut self, path: &str) -> Option<Request> {
-        if self.by_path.contains_key(path) || self.server_watches.remove(path).is_none() {
+        if self.by_path.contains_key(path) || !self.server_watches.contains_key(path) {
             return None;
         }
-        let (path, kind) = (path.to_owned(), WatcherType::Any.to_raw());
-        Some(Request::RemoveWatches { path, kind })
+        self.server_watches.remove(path);
+        Some(unwatch_request(path.to_owned()))
     }
 
     /// The persistent watchers, which have missed all events while there was no connection.
@@ -312,7 +341,7 @@ impl WatcherTable {
     fn confirmed_watchers(&self) -> impl Iterator<Item = (WatcherId, &Watcher)> {
         self.by_id
             .iter()
-            .filter(|(_, watcher)| matches!(watcher.status, WatchStatus::Confirmed { .. }))
+            .filter(|(_, watcher)| watcher.is_confirmed())
             .map(|(id, watcher)| (*id, watcher))
     }
 
@@ -328,7 +357,7 @@ impl WatcherTable {
         for watcher in self.by_id.values_mut() {
             watcher.merged_kind = None;
             let kind = watcher.watch_kind;
-            if kind.is_persistent() && matches!(watcher.status, WatchStatus::Confirmed { .. }) {
+            if kind.is_persistent() && watcher.is_confirmed() {
                 let widest = self
                     .server_watches
                     .entry(watcher.path.clone())
@@ -336,19 +365,20 @@ impl WatcherTable {
                 *widest = kind.max(*widest);
             }
         }
-        let persistent = !self.server_watches.is_empty();
-        let empty = || SetWatches {
+
+        let has_persistent = !self.server_watches.is_empty();
+        let empty_chunk = || SetWatches {
             relative_zxid,
-            persistent: persistent.then(Default::default),
+            persistent: has_persistent.then(Default::default),
             ..SetWatches::default()
         };
         let mut chunks = Vec::new();
-        let mut chunk = empty();
+        let mut chunk = empty_chunk();
         let mut bytes = 0;
         for (list, path) in self.watches_to_resend() {
             let path_bytes = path.len() + 4;
             if bytes > 0 && bytes + path_bytes > bytes_max {
-                chunks.push(std::mem::replace(&mut chunk, empty()));
+                chunks.push(std::mem::replace(&mut chunk, empty_chunk()));
                 bytes = 0;
             }
             bytes += path_bytes;
@@ -373,21 +403,7 @@ impl WatcherTable {
     /// Every watch that the server must have, without duplicates.
     fn watches_to_resend(&self) -> BTreeSet<(SetWatchesList, &str)> {
         self.confirmed_watchers()
-            .map(|(_, watcher)| {
-                let list = match (watcher.watch_kind, watcher.status) {
-                    (
-                        WatchKind::Data,
-                        WatchStatus::Confirmed {
-                            is_node_missing: true,
-                        },
-                    ) => SetWatchesList::Exist,
-                    (WatchKind::Data, _) => SetWatchesList::Data,
-                    (WatchKind::Child, _) => SetWatchesList::Child,
-                    (WatchKind::Persistent, _) => SetWatchesList::Persistent,
-                    (WatchKind::Recursive, _) => SetWatchesList::Recursive,
-                };
-                (list, watcher.path.as_str())
-            })
+            .map(|(_, watcher)| (watcher.set_watches_list(), watcher.path.as_str()))
             .collect()
     }
 
@@ -414,6 +430,12 @@ enum SetWatchesList {
     Child,
     Persistent,
     Recursive,
+}
+
+/// The request that removes all kinds of watches from a path.
+fn unwatch_request(path: String) -> Request {
+    let kind = WatcherType::Any.to_raw();
+    Request::RemoveWatches { path, kind }
 }
 
 /// The paths above `path`, from its parent up to the root.
@@ -447,7 +469,8 @@ mod tests {
     }
 
     fn remove_all_watches_request(path: &str) -> Option<Request> {
-        let (path, kind) = (path.to_owned(), WatcherType::Any.to_raw());
+        let path = path.to_owned();
+        let kind = WatcherType::Any.to_raw();
         Some(Request::RemoveWatches { path, kind })
     }
 

@@ -40,7 +40,7 @@ impl LeaseHolder {
             timeout,
             attempts: 0,
         };
-        holder.step(|_| Answers);
+        holder.advance_once(|_| Answers);
         holder.harness.session.add_lease(1);
         assert!(holder.stays_valid(age, |_, _| Answers));
         holder.attempts = 0;
@@ -60,12 +60,12 @@ impl LeaseHolder {
                 return false;
             }
             let elapsed = self.harness.now - start;
-            self.step(|connection| server(elapsed, connection));
+            self.advance_once(|connection| server(elapsed, connection));
         }
         true
     }
 
-    fn step(&mut self, server: impl Fn(u32) -> ServerBehavior) {
+    fn advance_once(&mut self, server: impl Fn(u32) -> ServerBehavior) {
         let harness = &mut self.harness;
         harness.tick(STEP);
         if harness.take_actions().iter().any(is_connect) {
@@ -166,7 +166,7 @@ fn a_lease_survives_a_frozen_server_soon_after_a_handshake_or_a_write() {
         assert!(holder.stays_valid(timeout, frozen_server(2)), "{age:?}");
         let mut holder = LeaseHolder::new(timeout, 1, age);
         holder.harness.submit(1, set_data_request("/a"));
-        holder.step(|_| Answers);
+        holder.advance_once(|_| Answers);
         assert!(holder.stays_valid(timeout, frozen_server(1)), "{age:?}");
     }
 }

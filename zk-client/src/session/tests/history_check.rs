@@ -71,7 +71,8 @@ fn a_lost_history_leads_to_a_new_session_and_a_gap() {
     assert_eq!(harness.now, before);
     assert_handshake(&handshake, SessionId(0), Zxid(3));
     harness.grant_session(8);
-    let (since, cause) = (Zxid(0), GapCause::HistoryLost);
+    let since = Zxid(0);
+    let cause = GapCause::HistoryLost;
     let gap = WatchEvent::Gap { since, cause };
     assert_eq!(harness.take_watch_items(), [(2, Ok(gap))]);
     // With zxid zero, the server sends an event for every one-shot watch whose znode exists or was

@@ -177,7 +177,9 @@ impl SessionHarness {
         state: KeeperState,
         path: &str,
     ) {
-        let (xid, zxid, err) = (Xid::NOTIFICATION, Zxid(zxid), ErrorCode::OK);
+        let xid = Xid::NOTIFICATION;
+        let zxid = Zxid(zxid);
+        let err = ErrorCode::OK;
         let path = path.to_owned();
         self.receive_frame(|out| {
             ReplyHeader { xid, zxid, err }.encode(out);
@@ -381,7 +383,8 @@ fn a_request_above_the_length_limit_is_not_sent() {
     harness.submit(3, get_data_request("/b"));
     harness.expect_requests(&[get_data_request("/a"), get_data_request("/b")]);
     let done = harness.take_results();
-    let (bytes, max) = (8 + 4 + path.len() + 1, 1_000);
+    let bytes = 8 + 4 + path.len() + 1;
+    let max = 1_000;
     let too_long = ErrorKind::RequestTooLong { bytes, max };
     assert_failed(&done[0].1, &too_long, Outcome::NotApplied);
     assert_eq!(done.len(), 1);
@@ -763,10 +766,10 @@ fn a_session_without_a_server_expires_locally_and_is_closed_later() {
     harness.lose_connection();
     harness.submit_pinned(1, set_data_request("/pinned"));
     harness.submit(2, set_data_request("/free"));
-    let mut turns = 0;
+    let mut rounds = 0;
     let (end, actions) = loop {
-        turns += 1;
-        assert!(turns < 1000, "the session never ends");
+        rounds += 1;
+        assert!(rounds < 1000, "the session never ends");
         harness.tick_to_deadline();
         let actions = harness.take_actions();
         if actions.iter().any(is_connect) {
@@ -878,7 +881,8 @@ fn an_event_or_a_temporary_error_does_not_confirm_the_end_of_an_old_session() {
 #[test]
 fn the_client_proves_its_identities_before_it_closes_an_old_session() {
     let mut harness = locally_expired_session();
-    let (scheme, auth) = ("digest".to_owned(), Bytes::from_static(b"user:password"));
+    let scheme = "digest".to_owned();
+    let auth = Bytes::from_static(b"user:password");
     harness.session.add_auth(harness.now, scheme, auth, 1);
     harness.open_connection(7);
     let sent = harness.take_requests();
@@ -1027,7 +1031,8 @@ fn after_a_silent_server_there_is_time_to_try_another() {
 fn an_identity_added_twice_is_proved_once_on_later_connections() {
     let mut harness = SessionHarness::connected();
     for token in [1, 2] {
-        let (scheme, auth) = ("digest".to_owned(), Bytes::from_static(b"a:b"));
+        let scheme = "digest".to_owned();
+        let auth = Bytes::from_static(b"a:b");
         harness.session.add_auth(harness.now, scheme, auth, token);
         assert_eq!(harness.take_requests().len(), 1);
         harness.reply(Xid::AUTH, 1, Ok(&Response::Empty));
@@ -1131,7 +1136,8 @@ fn every_connection_starts_with_the_identities() {
 #[test]
 fn the_client_forgets_an_added_identity_that_the_server_rejects() {
     let mut harness = SessionHarness::connected();
-    let (session, now) = (&mut harness.session, harness.now);
+    let session = &mut harness.session;
+    let now = harness.now;
     session.add_auth(now, "a".to_owned(), Bytes::new(), 1);
     session.add_auth(now, "b".to_owned(), Bytes::new(), 2);
     harness.reply(Xid::AUTH, 0, Ok(&Response::Empty));
