@@ -60,7 +60,7 @@ async fn assert_exits_successfully(mut child: Child) {
 #[tokio::test]
 async fn a_worker_takes_over_from_a_master_that_is_killed_or_paused() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_master_election"), &[]);
-    for step in [
+    for text in [
         "is the master",
         "kill -KILL",
         "is the master",
@@ -70,7 +70,7 @@ async fn a_worker_takes_over_from_a_master_that_is_killed_or_paused() {
         "late write refused",
         "counted none twice",
     ] {
-        read_until(&mut lines, step).await;
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }
@@ -78,7 +78,7 @@ async fn a_worker_takes_over_from_a_master_that_is_killed_or_paused() {
 #[tokio::test]
 async fn a_service_keeps_its_last_valid_settings_until_the_publisher_rolls_back() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_config_center"), &[]);
-    for step in [
+    for text in [
         "service   uses 4 workers",
         "service   uses 8 workers",
         "published 0 workers",
@@ -89,7 +89,7 @@ async fn a_service_keeps_its_last_valid_settings_until_the_publisher_rolls_back(
         "published revision 0 again",
         "service   uses 4 workers",
     ] {
-        read_until(&mut lines, step).await;
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }
@@ -97,14 +97,14 @@ async fn a_service_keeps_its_last_valid_settings_until_the_publisher_rolls_back(
 #[tokio::test]
 async fn each_ticket_is_sold_once_although_a_lock_holder_hangs() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_distributed_lock"), &[]);
-    for step in [
+    for text in [
         "clerk-1   has the lock",
         "sold ticket 1",
         "kill -CONT",
         "clerk-1   cannot sell ticket 1",
         "sold once",
     ] {
-        read_until(&mut lines, step).await;
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }
@@ -137,13 +137,13 @@ async fn a_transfer_is_done_once_although_its_reply_is_lost() {
 #[tokio::test]
 async fn each_image_is_resized_although_a_worker_is_killed_and_a_job_is_invalid() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_work_queue"), &[]);
-    for step in [
+    for text in [
         "kill -KILL",
         "puts image e back",
         "has resized image e",
         "All images are resized",
     ] {
-        read_until(&mut lines, step).await;
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }
@@ -151,7 +151,7 @@ async fn each_image_is_resized_although_a_worker_is_killed_and_a_job_is_invalid(
 #[tokio::test]
 async fn a_shop_that_hangs_gets_another_worker_number() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_naming"), &[]);
-    for step in [
+    for text in [
         "has worker number",
         "has the id",
         "kill -STOP",
@@ -160,7 +160,7 @@ async fn a_shop_that_hangs_gets_another_worker_number() {
         "has worker number",
         "have their own number and id",
     ] {
-        read_until(&mut lines, step).await;
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }
@@ -168,7 +168,7 @@ async fn a_shop_that_hangs_gets_another_worker_number() {
 #[tokio::test]
 async fn a_table_distinguishes_crashed_agents_from_stopped_ones() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_cluster_management"), &[]);
-    for step in [
+    for text in [
         "host-3     Online",
         "kill -KILL",
         "host-2     Crashed",
@@ -177,7 +177,7 @@ async fn a_table_distinguishes_crashed_agents_from_stopped_ones() {
         "start",
         "host-2     Online",
     ] {
-        read_until(&mut lines, step).await;
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }
@@ -191,12 +191,12 @@ async fn dns_answers_contain_only_working_hosts() {
         let record = format!(" 0 {weight} 80 host-{host}.web.example.com.");
         assert!(records.contains(&record), "{record} is not in {records}");
     }
-    for step in [
+    for text in [
         "fails its health check",
         "kill -KILL",
         "web.example.com A: 192.0.2.3",
     ] {
-        read_until(&mut lines, step).await;
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }
@@ -204,8 +204,8 @@ async fn dns_answers_contain_only_working_hosts() {
 #[tokio::test]
 async fn an_embedded_ensemble_keeps_its_data() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_embedded"), &[]);
-    for step in ["this is start 1", "is stopped", "this is start 2"] {
-        read_until(&mut lines, step).await;
+    for text in ["this is start 1", "is stopped", "this is start 2"] {
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }
@@ -213,13 +213,29 @@ async fn an_embedded_ensemble_keeps_its_data() {
 #[tokio::test]
 async fn the_bus_copies_each_row_once_although_cores_are_killed() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_replication_bus"), &[]);
-    for step in [
+    for text in [
         "kill -KILL",
         "kill -KILL",
         "Both databases have the same",
         "Both databases have the same",
     ] {
-        read_until(&mut lines, step).await;
+        read_until(&mut lines, text).await;
+    }
+    assert_exits_successfully(child).await;
+}
+
+#[tokio::test]
+async fn a_web_service_hands_over_when_it_is_terminated() {
+    let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_web_service"), &[]);
+    for text in [
+        "web-1     leads",
+        "web-1 answers: Welcome, Ada!",
+        "kill -TERM",
+        "web-2     leads",
+        "web-2 answers: Ahoy, Ada!",
+        "web-2     has stopped",
+    ] {
+        read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
 }

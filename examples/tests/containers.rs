@@ -1,0 +1,6 @@
+//! The tests that need Docker. They are one program, so the dependencies are linked only once.
+
+#[path = "../container_test/main.rs"]
+mod container_test;
+#[path = "../web_service/test.rs"]
+mod web_service;
