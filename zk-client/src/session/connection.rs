@@ -471,9 +471,13 @@ impl<T> Session<T> {
 
     /// Assigns a reply to its request, and passes it on.
     fn on_reply(&mut self, now: Duration, header: ReplyHeader, mut reader: Reader<'_>) {
-        if header.err == ErrorCode::UNIMPLEMENTED && self.on_unimplemented(now, header.xid) {
-            return;
+        if header.err == ErrorCode::UNIMPLEMENTED {
+            let is_handled = self.on_unimplemented(now, header.xid);
+            if is_handled {
+                return;
+            }
         }
+
         let ConnectionPhase::Established(connection) = &mut self.phase else {
             return;
         };
