@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use zk_client::{Acl, Client, ErrorKind, Id, Perms};
 use zk_recipes::cache::{CacheOptions, Change, Changes, Snapshot};
 use zk_recipes::{ChildrenCache, Error, NodeCache, TreeCache};
-use zk_testkit::{ErrorCode, OpCode, TestServer};
+use zk_testkit::{OpCode, TestServer};
 
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{

@@ -9,10 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures::future::poll_immediate;
 use tokio::time::{advance, sleep};
-use zk_proto::OpCode;
+use zk_proto::{OpCode, Request};
 use zk_recipes::simulation::take_znode_visits;
 
 use super::Verdict::{self, Empty, Passed};
+use super::network::Role;
 use super::run::LifecycleStep::{Prepare, Start, Stop};
 use super::run::{SETTLE_TIME, TableCell, TestRun};
 
@@ -26,13 +27,9 @@ const VISITS_WITHOUT_YIELD_MAX: u64 = 500;
 /// with one deletion, it receives only a small part of the names.
 pub(super) fn many_entries_block_no_thread(cell: &mut TableCell) -> Result<Verdict> {
     cell.run(async |mut run| {
-        run.steps(&[Prepare]).await?;
-        let _earlier_visits = take_znode_visits();
-        run.steps(&[Start]).await?;
-        let has_cache = take_znode_visits() > 0;
-        let is_entry = |path: &String| path.ends_with("/peer") || path.ends_with("/subject");
-        let Some(entry) = run.paths().into_iter().find(is_entry).filter(|_| has_cache) else {
-            return Ok(Empty("the calls cache no directory of named entries"));
+        run.steps(&[Prepare, Start]).await?;
+        let Some(entry) = find_followed_entry(&run) else {
+            return Ok(Empty("the calls follow no directory of named entries"));
         };
         let data = run.admin.get(&entry).await?.data;
         run.steps(&[Stop]).await?;
@@ -69,6 +66,23 @@ pub(super) fn many_entries_block_no_thread(cell: &mut TableCell) -> Result<Verdi
     })
 }
 
+/// Finds a znode that has the name of an actor, and is below a persistent watch of the subject.
+fn find_followed_entry(run: &TestRun) -> Option<String> {
+    let mut watched_prefixes = Vec::new();
+    for (role, request, _) in &run.network.state().log {
+        if let (Role::Subject, Request::AddWatch(watch)) = (role, request) {
+            watched_prefixes.push(format!("{}/", watch.path));
+        }
+    }
+    run.paths().into_iter().find(|path| {
+        let is_entry = path.ends_with("/peer") || path.ends_with("/subject");
+        is_entry
+            && watched_prefixes
+                .iter()
+                .any(|prefix| path.starts_with(prefix))
+    })
+}
+
 async fn delete_during_outage(run: &TestRun, paths: Vec<String>) -> Result<()> {
     let mut deletions = run.admin.txn();
     for path in paths {
@@ -88,6 +102,7 @@ async fn expect_yields(action: impl Future<Output = Result<()>>) -> Result<()> {
         sleep(SETTLE_TIME).await;
         anyhow::Ok(())
     });
+    let _earlier_visits = take_znode_visits();
     let mut all_visits = 0;
     while poll_immediate(&mut work).await.transpose()?.is_none() {
         // This also yields once to all other tasks.
