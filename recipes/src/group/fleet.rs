@@ -318,7 +318,8 @@ named_stream! {
     /// # use zk_recipes::{group::*, *};
     /// # zk_testkit::run_example(async |zk, _| {
     /// let fleet = Fleet::new(&zk, "/fleet");
-    /// let (agent, mut events) = (fleet.join("host-1", "serving"), fleet.events());
+    /// let agent = fleet.join("host-1", "serving");
+    /// let mut events = fleet.events();
     /// assert!(matches!(events.next().await.unwrap()?, FleetEvent::Online { .. }));
     /// agent.leave().await?;
     /// assert!(matches!(events.next().await.unwrap()?, FleetEvent::Offline { .. }));

@@ -121,7 +121,8 @@ guard! {
     /// ```
     /// # zk_testkit::run_example(async |zk, _| {
     /// let worker = zk_recipes::WorkerIds::new(&zk, "/ids/workers").acquire().await?;
-    /// let (ms, count) = (1_000, 0);
+    /// let ms = 1_000;
+    /// let count = 0;
     /// let snowflake = worker.is_held().then(|| ms << 22 | u64::from(worker.id()) << 12 | count);
     /// # Ok(()) });
     /// ```

@@ -435,7 +435,8 @@ mod tests {
 
     #[test]
     fn a_writer_sorts_before_the_reader_with_the_same_number() {
-        let (read, write) = ("__READ__0000000003", "__WRIT__0000000003");
+        let read = "__READ__0000000003";
+        let write = "__WRIT__0000000003";
         let queue = ContenderQueue::new([read, write]);
         assert_eq!(queue.position(write), Position::First);
         assert_eq!(queue.position(read), Position::Behind(write));
@@ -478,7 +479,8 @@ mod tests {
     #[test]
     fn after_the_last_sequence_number_the_czxid_determines_the_order() {
         let last = |hex| format!("_c_{}-lock-2147483647", UUID.replace('0', hex));
-        let (first, second) = (last("f"), last("a"));
+        let first = last("f");
+        let second = last("a");
         let overflown = "lock--2147483648";
         let mut queue = ContenderQueue::new([overflown, &second, &first, "lock-2147483646"]);
         assert!(!queue.is_certain());
