@@ -40,7 +40,8 @@ async fn deliveries_empty_a_queue_whose_own_quota_is_full() {
     limit_znodes(&zk, "/app/q", 0).await;
     producer.put("2").await.unwrap_err();
 
-    let mut deliveries = Queue::new(&connect_tenant(&server).await, "/q").deliveries();
+    let tenant = connect_tenant(&server).await;
+    let mut deliveries = Queue::new(&tenant, "/q").deliveries();
     let delivery = or_timeout(deliveries.next()).await.unwrap().unwrap();
     delivery.ack().await.unwrap();
     producer.put("2").await.unwrap();
@@ -53,7 +54,8 @@ async fn batches_of_deliveries_begin_as_soon_as_one_claim_fits() {
     producer.put_all(["job"; 30]).await.unwrap();
     limit_znodes(&zk, "/app", 0).await;
 
-    let mut batches = Queue::new(&connect_tenant(&server).await, "/q").delivery_batches(20);
+    let tenant = connect_tenant(&server).await;
+    let mut batches = Queue::new(&tenant, "/q").delivery_batches(20);
     let error = or_timeout(batches.next()).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), Some(&ErrorKind::QuotaExceeded));
 
@@ -128,7 +130,8 @@ async fn a_staged_value_is_withdrawn_on_a_full_quota() {
     store.stage(&2, 0.5).await.unwrap();
     limit_znodes(&zk, "/app", 0).await;
 
-    let store = ConfigStore::<u32>::new(&connect_tenant(&server).await, "/config");
+    let tenant = connect_tenant(&server).await;
+    let store = ConfigStore::<u32>::new(&tenant, "/config");
     store.withdraw().await.unwrap();
     zk.create("/app/other", "").await.unwrap();
 }
