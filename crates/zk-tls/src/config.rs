@@ -32,8 +32,8 @@ pub struct TlsConfig {
     pub protocols: Vec<String>,
     /// The allowed cipher suites, with Java's names. An empty list allows all that rustls has.
     pub cipher_suites: Vec<String>,
-    /// Whether a client checks that the certificate names the server's host. Only `java_tls` accepts
-    /// `false`. Default: `true`.
+    /// Whether a client checks that the certificate names the server's host. Only `java_tls`
+    /// accepts `false`. Default: `true`.
     pub verifies_host_name: bool,
     /// The name that a client expects from all servers, instead of the host that it connects to.
     pub server_name: Option<String>,

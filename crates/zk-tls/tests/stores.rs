@@ -68,6 +68,12 @@ async fn each_trust_store_trusts_only_its_ca() {
 }
 
 #[test]
+fn an_empty_password_may_lack_its_terminating_zero() {
+    let context = load(config("server").trust_store(golden("trust-no-password.p12")));
+    assert_eq!(context.verify_client(&chain("client")), Ok(()));
+}
+
+#[test]
 fn a_password_file_loses_one_final_line_break() {
     for (text, expected) in [
         ("secret", ACCEPTED),
