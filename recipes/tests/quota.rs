@@ -7,7 +7,7 @@ use std::time::Duration;
 use zk_client::{Client, ErrorKind, Outcome};
 use zk_recipes::queue::Delivery;
 use zk_recipes::tasks::{Task, WorkOptions};
-use zk_recipes::{ConfigStore, Queue, TaskPool};
+use zk_recipes::{ConfigStore, Queue, TaskPool, TwoPhaseCommit};
 use zk_testkit::{OpCode, TestServer};
 
 use crate::common::{ProxiedClient, or_timeout, start_direct_and_proxied, start_with_client};
@@ -134,4 +134,18 @@ async fn a_staged_value_is_withdrawn_on_a_full_quota() {
     let store = ConfigStore::<u32>::new(&tenant, "/config");
     store.withdraw().await.unwrap();
     zk.create("/app/other", "").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_site_finishes_a_proposal_on_a_full_quota() {
+    let (server, zk) = start_with_client().await;
+    let proposer = TwoPhaseCommit::new(&zk, "/app/commit");
+    let _proposing = tokio::spawn(async move { proposer.propose("change", ["site"]).await });
+    zk.ensure("/app").await.unwrap();
+
+    let tenant = connect_tenant(&server).await;
+    let mut proposals = TwoPhaseCommit::new(&tenant, "/commit").join("site");
+    let proposal = or_timeout(proposals.next()).await.unwrap().unwrap();
+    limit_znodes(&zk, "/app", 0).await;
+    proposal.done().await.unwrap();
 }

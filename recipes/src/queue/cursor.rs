@@ -119,7 +119,7 @@ impl ShardCursor {
         let backoff = TaskBackoff::new(&queue.zk, &queue.path);
         stream::unfold((self, decode, backoff, None), move |state| async move {
             let (mut cursor, decode, mut backoff, last_error) = state;
-            if let Some(error) = last_error {
+            if let Some(error) = last_error.filter(needs_pause) {
                 // The application has received the error that ends the stream.
                 backoff.pause(error).await.ok()?;
             }
@@ -359,6 +359,13 @@ fn is_harmless(error: &Error) -> bool {
     let is_temporary = error.is_transient() || error.session_end().is_some();
     let may_have_removed = cause.op() == OpCode::MULTI && cause.outcome() != Outcome::NotApplied;
     is_temporary && !may_have_removed
+}
+
+/// A removal without an idempotency key fails after a single lost reply. The backoff would take it
+/// for the cause of many lost connections, and would stop the consumer for a minute.
+fn needs_pause(error: &Error) -> bool {
+    !matches!(error, Error::Client(cause)
+        if cause.op() == OpCode::MULTI && cause.kind() == ErrorKind::ConnectionLoss)
 }
 
 /// Continues the panic of a task, or returns the error for a task that its runtime has dropped.

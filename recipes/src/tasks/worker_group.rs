@@ -102,7 +102,7 @@ impl WorkerGroup {
         self.members.is_stale() || !self.member_node.is_present()
     }
 
-    /// Waits until a member is added, changed or removed. Fails if this client is no longer a member.
+    /// Waits until the members change. Fails if this client is no longer a member.
     pub(super) async fn changed(&mut self) -> Result<()> {
         tokio::select! {
             biased;

@@ -14,7 +14,7 @@ pub(super) fn freeing_space_needs_no_space(cell: &mut TableCell) -> Result<Verdi
     for quota in [FullQuota::Znodes, FullQuota::Bytes] {
         let frees_space = cell.run(async |run| free_space(run, quota).await);
         if !frees_space.with_context(|| format!("without room for {quota:?}"))? {
-            return Ok(Empty("the calls delete no znode"));
+            return Ok(Empty("the first call leaves nothing to release or remove"));
         }
     }
     Ok(Passed)
