@@ -28,6 +28,8 @@ const VISITS_WITHOUT_YIELD_MAX: u64 = 500;
 pub(super) fn many_entries_block_no_thread(cell: &mut TableCell) -> Result<Verdict> {
     cell.run(async |mut run| {
         run.steps(&[Prepare, Start]).await?;
+        // Short-lived znodes, such as the votes on a proposal, are no entries.
+        sleep(SETTLE_TIME).await;
         let Some(entry) = find_followed_entry(&run) else {
             return Ok(Empty("the calls follow no directory of named entries"));
         };
