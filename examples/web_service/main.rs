@@ -1,6 +1,7 @@
 //! A web service elects a leader, follows a configuration, registers itself, and shuts down
 //! cleanly. See `README.md`.
 #![expect(clippy::print_stdout, reason = "shows what happens")]
+#![expect(clippy::disallowed_methods, reason = "opens sockets")]
 
 mod http;
 mod service;

@@ -74,7 +74,10 @@ pub(crate) async fn run(servers: &str, id: &str) -> anyhow::Result<()> {
     }
     stop_http.cancel();
     let drained = timeout(REQUESTS_WAIT, http).await;
-    zk.close(ZOOKEEPER_WAIT).await;
+    let report = zk.close(ZOOKEEPER_WAIT).await;
+    if !report.session_closed {
+        println!("no server has confirmed the end of the session");
+    }
 
     let served = drained.context("some HTTP requests have not finished")?;
     served.context("the HTTP server has panicked")??;

@@ -1,5 +1,6 @@
 //! The web service keeps answering while servers in containers fail, and loses no request when it
 //! stops.
+#![expect(clippy::disallowed_methods, reason = "opens sockets")]
 
 mod http;
 

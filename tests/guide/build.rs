@@ -90,7 +90,8 @@ fn add_test(page: &str, code: &str) -> String {
         return format!("compile_error!(\"an example in {page} has no function\");");
     };
 
-    let mut code = code.to_owned();
+    // A subscriber receives the logs of all tests, which should appear only after a failure.
+    let mut code = code.replace("fmt().init()", "fmt().with_test_writer().init()");
     let call = if code.contains("async fn main()") {
         code = code.replace("#[tokio::main]", "");
         code = code.replace("fn main()", "fn main(test_server: &str)");

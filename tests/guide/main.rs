@@ -8,8 +8,8 @@ use tokio::time::{sleep, timeout};
 use zk_client::{Client, ErrorKind};
 
 #[expect(
-    unused,
-    clippy::restriction,
+    dead_code,
+    unused_variables,
     reason = "examples omit their application"
 )]
 mod examples {
@@ -67,7 +67,7 @@ impl Effect {
                 Ok(node) if String::from_utf8_lossy(&node.data).contains(self.text) => {
                     return Ok(());
                 }
-                Err(error) if error.kind() != &ErrorKind::NoNode => return Err(error),
+                Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),
                 _ => sleep(Duration::from_millis(10)).await,
             }
         }
