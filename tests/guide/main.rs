@@ -10,6 +10,8 @@ use zk_client::{Client, ErrorKind};
 #[expect(
     dead_code,
     unused_variables,
+    clippy::print_stdout,
+    clippy::indexing_slicing,
     reason = "examples omit their application"
 )]
 mod examples {
