@@ -192,7 +192,7 @@ fn a_copy_of_the_data_does_not_start_with_the_members_of_the_original() {
     original.stop(1);
     let mut copy = Ensemble::start(&settings);
     copy.stop(1);
-    copy.restore_data(1, &original.data_dir(1).join("version-2"));
+    copy.replace_data(1, &original.data_dir(1).join("version-2"));
     copy.spawn(1);
     assert_eq!(copy.wait_for_exit(1, WAIT_MAX), Some(3));
     assert!(copy.output(1).contains("an ensemble with other addresses"));

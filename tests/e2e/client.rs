@@ -269,29 +269,29 @@ pub(crate) async fn check_merged_watches(kind: ServerKind) {
         let mut one_shots = vec![data.await.unwrap().1, children.await.unwrap().1];
         let mut node = node.unwrap().await.unwrap();
         let mut tree = Some(tree.unwrap().await.unwrap());
-        for step in ["/first", "/second", "/reconnected", "/alone"] {
-            if step == "/reconnected" {
+        for znode in ["/first", "/second", "/reconnected", "/alone"] {
+            if znode == "/reconnected" {
                 proxy.cut_connections();
                 for stream in tree.iter_mut().chain([&mut node]) {
                     assert!(matches!(next_event(stream).await, WatchEvent::Gap { .. }));
                 }
-            } else if step == "/alone" {
+            } else if znode == "/alone" {
                 tree = None;
             }
             zk.txn()
-                .create(step, "")
-                .set(step, "1")
+                .create(znode, "")
+                .set(znode, "1")
                 .set("/", "1")
                 .await
                 .unwrap();
             let event = next_event(&mut node).await;
             assert!(
                 matches!(event, WatchEvent::Children { .. }),
-                "{order}{step}"
+                "{order}{znode}"
             );
             assert_changed(&next_event(&mut node).await, "/");
             if let Some(tree) = &mut tree {
-                for path in [step, step, "/"] {
+                for path in [znode, znode, "/"] {
                     assert_eq!(next_event(tree).await.path(), Some(path));
                 }
             }

@@ -204,7 +204,7 @@ impl FaultCampaign {
             FollowerDiskFull => self.fill_disk(follower, load),
             LeaderDiskBroken => self.break_disk(leader, load),
             FollowerDiskBroken => self.break_disk(follower, load),
-            FollowerWithOldData => self.restore_old_data(follower, load),
+            FollowerWithOldData => self.put_back_old_data(follower, load),
             FollowerDiskWiped => {
                 self.ensemble.kill(follower);
                 self.ensemble.wipe_data(follower);
@@ -288,7 +288,7 @@ impl FaultCampaign {
 
     /// Gives a member an old copy of its data, as from a backup. The copy lacks writes that the
     /// member has acknowledged since.
-    fn restore_old_data(&mut self, sid: u8, load: &WriteLoad) {
+    fn put_back_old_data(&mut self, sid: u8, load: &WriteLoad) {
         let copy = tempfile::tempdir().unwrap();
         self.ensemble.kill(sid);
         self.ensemble.back_up_data(sid, copy.path());
@@ -297,7 +297,7 @@ impl FaultCampaign {
         self.ensemble.kill(sid);
         let left = self.ensemble.running_sids();
         self.assert_quorum_serves(&left, load);
-        self.ensemble.restore_data(sid, copy.path());
+        self.ensemble.replace_data(sid, copy.path());
         self.ensemble.spawn(sid);
     }
 

@@ -20,7 +20,7 @@ fn a_member_with_the_volume_of_another_ensemble_stops_and_keeps_it() {
     for path in ["/a", "/b", "/theirs"] {
         write_and_kill(&mut other, &[2, 3], path);
     }
-    ensemble.restore_data(3, &other.data_dir(3).join("version-2"));
+    ensemble.replace_data(3, &other.data_dir(3).join("version-2"));
 
     ensemble.spawn_each(&[3, 1, 2]);
     assert_eq!(
@@ -35,7 +35,7 @@ fn a_member_with_the_volume_of_another_ensemble_stops_and_keeps_it() {
     ensemble.wait_until_serving(&[1, 2], WAIT_MAX);
     assert!(has_znode(&ensemble, 1, "/ours") && !has_znode(&ensemble, 1, "/theirs"));
 
-    other.restore_data(3, &ensemble.data_dir(3).join("version-2"));
+    other.replace_data(3, &ensemble.data_dir(3).join("version-2"));
     write_and_kill(&mut other, &[2, 3], "/theirs/child");
     ensemble.wipe_data(3);
     ensemble.spawn(3);

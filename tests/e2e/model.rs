@@ -16,11 +16,11 @@ use crate::common::WAIT_MAX;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(60);
 const SEEDS: std::ops::Range<u64> = 0..6;
 const CLIENT_COUNT: usize = 7;
-const WORKLOAD_TURNS: usize = 200;
-/// The number of turns after which a client connects again, and after which one begins another
+const WORKLOAD_ROUNDS: usize = 200;
+/// The number of rounds after which a client connects again, and after which one begins another
 /// session.
-const TURNS_PER_RECONNECT: usize = 5;
-const TURNS_PER_SESSION_CLOSE: usize = 23;
+const ROUNDS_PER_RECONNECT: usize = 5;
+const ROUNDS_PER_SESSION_CLOSE: usize = 23;
 
 /// The simulator's clients, each with a connection.
 struct ConnectedClients {
@@ -78,17 +78,17 @@ impl ConnectedClients {
         for client in 0..CLIENT_COUNT {
             self.connect(client, None);
         }
-        for turn in 0..WORKLOAD_TURNS {
+        for round in 0..WORKLOAD_ROUNDS {
             self.exchange_requests(RealClients::draw_writes);
             self.exchange_requests(RealClients::draw_reads);
-            let client = turn % CLIENT_COUNT;
-            if turn % TURNS_PER_SESSION_CLOSE == 0 {
+            let client = round % CLIENT_COUNT;
+            if round % ROUNDS_PER_SESSION_CLOSE == 0 {
                 let request = self.judged.close_session(client);
                 self.send(client, &[request]);
                 self.receive(client, 1);
                 self.connections.remove(client);
                 self.connect(client, None);
-            } else if turn % TURNS_PER_RECONNECT == 0 {
+            } else if round % ROUNDS_PER_RECONNECT == 0 {
                 let before = self.connections.remove(client);
                 self.connect(client, Some(&before));
             }

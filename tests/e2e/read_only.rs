@@ -200,7 +200,7 @@ fn create_znodes(client: &mut RawClient) {
     }
 }
 
-/// A request to restore a watch on the data of `path`. The server must send the events since
+/// A request to resend a watch on the data of `path`. The server must send the events since
 /// `seen`.
 fn set_watches_request(path: &str, seen: Zxid) -> Request {
     Request::SetWatches(SetWatches {

@@ -87,7 +87,7 @@ pub(crate) fn ensemble_with_lost_write() -> Ensemble {
     ensemble.stop(3);
     for (sid, old) in &old_disks {
         ensemble.kill(*sid);
-        ensemble.restore_data(*sid, old);
+        ensemble.replace_data(*sid, old);
     }
     ensemble.spawn_each(&[1, 2]);
     ensemble.wait_until_serving(&[1, 2], WAIT_MAX);

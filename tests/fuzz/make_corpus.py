@@ -105,10 +105,10 @@ def directory_file(file: pathlib.Path, sealed: int) -> bytes:
 
 
 def requests() -> None:
-    """The requests of recorded conversations for the target `tree`, and all kinds of steps for `damaged_log`."""
+    """The requests of recorded conversations for the target `tree`, and all kinds of actions for `damaged_log`."""
     create, delete, get, set_data, multi, close = (1, 15, 19, 20), 2, (3, 4), 5, 14, -11
     for file in sorted((GOLDEN / "client-port").glob("*.txt")):
-        steps, paths = b"", {}
+        actions, paths = b"", {}
         for line in file.read_text(encoding="utf-8").splitlines():
             mark, _, digits = line.partition(" ")
             frame = bytes.fromhex(digits) if mark == ">" else b""
@@ -128,17 +128,17 @@ def requests() -> None:
                 else 77
             )
             kind = 3 if op == multi else create.index(op) if op in create else 1
-            steps += bytes([what * 3, number, kind, 0])
-            steps += b"".join(bytes([i, number, 1]) for i in range(3)) if op == multi else b""
-        seed("tree", b"\0" + steps)
-        seed("tree", b"\1" + steps)
+            actions += bytes([what * 3, number, kind, 0])
+            actions += b"".join(bytes([i, number, 1]) for i in range(3)) if op == multi else b""
+        seed("tree", b"\0" + actions)
+        seed("tree", b"\1" + actions)
     # Batches, a new log, a snapshot, a sync of the mark, a power cut and a restart. Each kind of damage follows.
-    steps = b"\0\2\1\0" + b"\3" + b"\1\4\2\0" + b"\4" + b"\0\1\0\5" + b"\5" + b"\6\4\3\3\0\x55\xaa" + b"\7" + b"\0\4\0\0"
+    actions = b"\0\2\1\0" + b"\3" + b"\1\4\2\0" + b"\4" + b"\0\1\0\5" + b"\5" + b"\6\4\3\3\0\x55\xaa" + b"\7" + b"\0\4\0\0"
     for power in (0, 1):
         for damage in range(5):
             for log, at in ((0, 17), (1, 30), (1, 900)):
                 end = struct.pack(">BIBIB", power, log, damage, at, 5)
-                seed("damaged_log", end + steps)
+                seed("damaged_log", end + actions)
 
 
 def configurations() -> None:

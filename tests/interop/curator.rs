@@ -75,11 +75,11 @@ fn curators_mutex_and_ours_exclude_each_other() {
     }
     assert_eq!(held.len(), 2 * LOCK_ROUNDS);
     held.sort_unstable();
-    for (turn, (before, after, ..)) in held.iter().enumerate() {
-        let turn = i32::try_from(turn).unwrap();
+    for (round, (before, after, ..)) in held.iter().enumerate() {
+        let round = i32::try_from(round).unwrap();
         assert_eq!(
             (*before, *after),
-            (turn, turn + 1),
+            (round, round + 1),
             "two clients hold the lock at once: {held:?}"
         );
     }

@@ -39,13 +39,18 @@ fn random_requests_are_answered_alike() {
     let ours = start(ServerKind::Ours, &folders[0]);
     let apache = start(ServerKind::Apache, &folders[1]);
     for seed in SEEDS {
-        let steps = generate_batches(seed);
-        let requests: usize = steps.iter().map(|step| step.requests.len()).sum();
+        let batches = generate_batches(seed);
+        let requests: usize = batches.iter().map(|batch| batch.requests.len()).sum();
         println!("seed {seed}: {requests} requests");
         assert!(requests > 2_000);
-        let [ours, apache] = [&ours, &apache].map(|server| run_batches(server.address(), &steps));
+        let [ours, apache] = [&ours, &apache].map(|server| run_batches(server.address(), &batches));
         for (at, (ours, apache)) in ours.iter().zip(&apache).enumerate() {
-            assert_eq!(ours, apache, "seed {seed}, step {at}: {:#?}", steps.get(at));
+            assert_eq!(
+                ours,
+                apache,
+                "seed {seed}, batch {at}: {:#?}",
+                batches.get(at)
+            );
         }
         assert_eq!(ours.len(), apache.len());
     }
@@ -59,7 +64,7 @@ struct RequestBatch {
     then: ActionAfterBatch,
 }
 
-/// The end of a step: how the session continues after the replies.
+/// The end of a batch: how the session continues after the replies.
 #[derive(Debug, PartialEq, Eq)]
 enum ActionAfterBatch {
     Stay,
@@ -67,9 +72,9 @@ enum ActionAfterBatch {
     CloseSession,
 }
 
-/// Runs the steps with new sessions. Returns everything that the sessions have received in each
-/// step.
-fn run_batches(address: SocketAddr, steps: &[RequestBatch]) -> Vec<Vec<String>> {
+/// Runs the batches with new sessions. Returns everything that the sessions have received in each
+/// batch.
+fn run_batches(address: SocketAddr, batches: &[RequestBatch]) -> Vec<Vec<String>> {
     let mut names = SessionNames::default();
     let mut xid = 1;
     let fresh = [0; 16];
@@ -85,10 +90,10 @@ fn run_batches(address: SocketAddr, steps: &[RequestBatch]) -> Vec<Vec<String>> 
         .map(|_| open(&mut names, SessionId(0), &fresh))
         .collect();
     let mut seen = Vec::new();
-    for step in steps {
-        let (wire, session) = &mut sessions[step.session];
-        wire.send_from_xid(xid, &step.requests).unwrap();
-        let last = xid + i32::try_from(step.requests.len()).unwrap() - 1;
+    for batch in batches {
+        let (wire, session) = &mut sessions[batch.session];
+        wire.send_from_xid(xid, &batch.requests).unwrap();
+        let last = xid + i32::try_from(batch.requests.len()).unwrap() - 1;
         xid = last + 1;
         let mut lines = Vec::new();
         let mut events = Vec::new();
@@ -107,20 +112,20 @@ fn run_batches(address: SocketAddr, steps: &[RequestBatch]) -> Vec<Vec<String>> 
                         break;
                     }
                 }
-                _ => panic!("{step:?}: {received:?} after {lines:#?}"),
+                _ => panic!("{batch:?}: {received:?} after {lines:#?}"),
             }
         }
-        match step.then {
+        match batch.then {
             ActionAfterBatch::Stay => {}
             ActionAfterBatch::Resume => {
                 let (id, password) = (session.session_id, session.password.clone());
-                sessions[step.session] = open(&mut names, id, &password);
+                sessions[batch.session] = open(&mut names, id, &password);
             }
             ActionAfterBatch::CloseSession => {
                 wire.send_from_xid(xid, &[Request::CloseSession]).unwrap();
                 xid += 1;
                 while wire.receive_message().unwrap() != ServerMessage::Closed {}
-                sessions[step.session] = open(&mut names, SessionId(0), &fresh);
+                sessions[batch.session] = open(&mut names, SessionId(0), &fresh);
             }
         }
         seen.push(lines);
@@ -132,13 +137,13 @@ fn run_batches(address: SocketAddr, steps: &[RequestBatch]) -> Vec<Vec<String>> 
     seen
 }
 
-/// The steps for a seed: first the znodes below five roots, then random requests.
+/// The batches for a seed: first the znodes below five roots, then random requests.
 fn generate_batches(seed: u64) -> Vec<RequestBatch> {
     let mut random = RequestGenerator {
         rng: StdRng::seed_from_u64(seed),
         root: format!("/{seed}"),
     };
-    let mut steps = vec![RequestBatch {
+    let mut batches = vec![RequestBatch {
         session: 0,
         requests: random.setup_requests(),
         then: ActionAfterBatch::Stay,
@@ -146,7 +151,7 @@ fn generate_batches(seed: u64) -> Vec<RequestBatch> {
     for _ in 0..BATCH_COUNT {
         let count = *random.choose_from(&[1, 1, 1, 2, 3, 8]);
         let requests = (0..count).map(|_| random.random_request()).collect();
-        steps.push(RequestBatch {
+        batches.push(RequestBatch {
             session: random.rng.random_range(0..SESSION_COUNT),
             requests,
             then: match random.rng.random_range(0..60) {
@@ -156,7 +161,7 @@ fn generate_batches(seed: u64) -> Vec<RequestBatch> {
             },
         });
     }
-    steps
+    batches
 }
 
 /// A source of requests.

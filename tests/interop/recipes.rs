@@ -400,8 +400,8 @@ async fn wait_for_next_holder(waiting: &mut PendingRequests) -> usize {
     let answers = waiting
         .iter_mut()
         .map(|(_, request)| Box::pin(request.wait_until_done()));
-    let place = select_all(answers).await.1;
-    waiting.remove(place).0
+    let position = select_all(answers).await.1;
+    waiting.remove(position).0
 }
 
 async fn wait_until_all_done(waiting: PendingRequests) {

@@ -67,7 +67,7 @@ fn run_on_both_servers<T>(script: &str, talk: impl Fn(SocketAddr, &str) -> T) ->
     })
 }
 
-/// The output of zkCli. Events come from another thread, so their place among the other lines is
+/// The output of zkCli. Events come from another thread, so their position among the other lines is
 /// random.
 #[derive(Debug)]
 struct ZkCliOutput {

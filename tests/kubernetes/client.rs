@@ -92,11 +92,11 @@ impl<'a> WritingClient<'a> {
             .collect()
     }
 
-    /// Runs a step. Then checks the sessions, and that every server has all acknowledged writes.
+    /// Runs an action. Then checks the sessions, and that every server has all acknowledged writes.
     /// Returns the longest time without a write.
-    pub(super) fn write_during(&self, step: impl FnOnce()) -> SignedDuration {
+    pub(super) fn write_during(&self, action: impl FnOnce()) -> SignedDuration {
         let before = self.writes().len();
-        step();
+        action();
         let writes = self.wait_for_writes(self.writes().len());
         for pod in self.namespace.server_pods() {
             assert_has_writes(self.namespace, &pod, &writes);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use crate::common::run_program;
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
-const STEP_TIMEOUT: Duration = Duration::from_secs(300);
+const ACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Polls once a second, because each call of kubectl costs the cluster some work.
 pub(super) fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
-    zk_tests::wait_until(what, STEP_TIMEOUT, || {
+    zk_tests::wait_until(what, ACTION_TIMEOUT, || {
         std::thread::sleep(Duration::from_secs(1));
         is_true()
     });
@@ -81,7 +81,9 @@ impl TestNamespace {
     /// Waits until exactly these servers run with the current template, are ready, and are members.
     pub(super) fn wait_for_members(&self, ids: &[u8]) {
         for set in self.kubectl("get statefulsets --output name").lines() {
-            self.kubectl(&format!("rollout status {set} --timeout {STEP_TIMEOUT:?}"));
+            self.kubectl(&format!(
+                "rollout status {set} --timeout {ACTION_TIMEOUT:?}"
+            ));
         }
         wait_until("surplus pods have ended", || {
             self.server_pods().len() == ids.len()

@@ -1,4 +1,4 @@
-//! The Helm chart in the cluster of `KUBECONFIG`. No step may lose an acknowledged write, end a
+//! The Helm chart in the cluster of `KUBECONFIG`. No action may lose an acknowledged write, end a
 //! session, or stop writes for more than 5 s.
 #![expect(
     clippy::unwrap_used,
@@ -52,23 +52,23 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     namespace.wait_for_members(&[1]);
     namespace.helm("test zookeeper");
 
-    println!("| Step | Longest pause of writes |\n|---|---:|");
+    println!("| Action | Longest pause of writes |\n|---|---:|");
     let client = WritingClient::start(namespace, false);
     let upgrade = |client: &WritingClient<'_>, values: &str, members: &[u8]| {
-        check_step(client, values, || namespace.upgrade(values, members));
+        check_action(client, values, || namespace.upgrade(values, members));
     };
     upgrade(&client, "replicas=3", THREE);
     upgrade(&client, "replicas=5,observers=1", &[1, 2, 3, 4, 5, 101]);
     upgrade(&client, "replicas=3,observers=0", THREE);
     upgrade(&client, "metrics.enabled=true,backup.enabled=true", THREE);
-    check_step(&client, "drain the leader's node", || {
+    check_action(&client, "drain the leader's node", || {
         drain_leader(namespace)
     });
-    check_step(&client, "replace the volume of pod 0", || {
+    check_action(&client, "replace the volume of pod 0", || {
         replace_first_volume(namespace)
     });
 
-    check_step(&client, "remove a member by hand", || {
+    check_action(&client, "remove a member by hand", || {
         let (pod, removed) = match &*namespace.leader_pod() {
             "zookeeper-2" => ("zookeeper-2", 1),
             _ => ("zookeeper-0", 3),
@@ -109,8 +109,8 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     }
 }
 
-fn check_step(client: &WritingClient<'_>, name: &str, step: impl FnOnce()) {
-    let pause = client.write_during(step);
+fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {
+    let pause = client.write_during(action);
     println!("| {name} | {:.1} s |", pause.as_secs_f64());
     assert!(
         pause <= PAUSE_MAX,

@@ -7,7 +7,7 @@ use zk_proto::{MultiResult, Response, ServerMessage, SessionId, Stat};
 pub struct SessionNames(Vec<SessionId>);
 
 impl SessionNames {
-    /// Notes a session. Its name is its place in the order in which sessions appeared.
+    /// Notes a session. Its name is its position in the order in which sessions appeared.
     pub fn insert(&mut self, session: SessionId) {
         if session != SessionId(0) && !self.0.contains(&session) {
             self.0.push(session);

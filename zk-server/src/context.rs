@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::lifecycle::status::ServerStatus;
 use crate::limits::fair_mutex::FairMutex;
 use crate::limits::memory::{MemoryBudget, MemoryReservation};
-use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
+use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
 use crate::messages::{CoreQuery, ToCore};
 use crate::metrics::recent::RecentMetrics;
 use crate::monitoring::quota_log::QuotaRefusals;
@@ -52,7 +52,7 @@ pub(crate) struct ServerContext {
     pub(crate) short_lists: FairMutex,
     pub(crate) snapshot_limits: SnapshotLimits,
     /// HTTP bodies and answers to four-letter words, by their bytes.
-    buffers: Arc<PlacePool>,
+    buffers: Arc<SlotPool>,
     /// The ordinary client port and the secure one.
     pub(crate) client_ports: [Arc<ClientPort>; 2],
     pub(crate) security: Arc<Security>,
@@ -84,7 +84,7 @@ impl ServerContext {
             ConnectionRegistry::new(limits.connections_per_address_max, limits.connections_max);
         let memory = MemoryBudget::new(limits.memory_bytes_max);
         Self {
-            buffers: PlacePool::new("a quarter of limits.memoryBytes", memory.limit_bytes() / 4),
+            buffers: SlotPool::new("a quarter of limits.memoryBytes", memory.limit_bytes() / 4),
             memory,
             client_ports: ClientPort::both(&config.client_port),
             security: Arc::default(),
@@ -135,11 +135,11 @@ impl ServerContext {
     /// Charges an HTTP body or the answer to a four-letter word until the result is dropped.
     pub(crate) fn charge_buffer(
         &self,
-        client: &Arc<PlaceOwner>,
+        client: &Arc<SlotHolder>,
         bytes: usize,
-    ) -> (PlaceGuard, MemoryReservation) {
-        let place = self.buffers.take(Arc::clone(client), bytes);
-        (place, self.memory.reserve(bytes))
+    ) -> (SlotGuard, MemoryReservation) {
+        let slot = self.buffers.take(Arc::clone(client), bytes);
+        (slot, self.memory.reserve(bytes))
     }
 
     /// Resets all counters. `counters` are the core's current counters, because the core never

@@ -33,7 +33,7 @@ use zk_tls::{CertificateDer, MaybeTlsStream};
 
 use crate::context::ServerContext;
 use crate::limits::fair_mutex::FairMutex;
-use crate::limits::places::{PlaceOwner, PlacePool};
+use crate::limits::slots::{SlotHolder, SlotPool};
 use crate::net;
 use crate::security::{PortTls, accept_with};
 
@@ -58,21 +58,22 @@ pub(crate) async fn serve(
     routes: Router,
     idle_timeout: Duration,
 ) {
-    let places = PlacePool::new("connections of an HTTP port", CONNECTIONS_MAX);
-    let (mut connections, turns) = (JoinSet::new(), Arc::new(FairMutex::default()));
+    let slots = SlotPool::new("connections of an HTTP port", CONNECTIONS_MAX);
+    let (mut connections, fair_mutex) = (JoinSet::new(), Arc::new(FairMutex::default()));
     loop {
-        let (stream, peer, place) = net::accept(&listener, &places, |_| false).await;
+        let (stream, peer, slot) = net::accept(&listener, &slots, |_| false).await;
         while connections.try_join_next().is_some() {}
-        let (routes, turns, tls) = (routes.clone(), Arc::clone(&turns), tls.clone());
+        let (routes, fair_mutex, tls) = (routes.clone(), Arc::clone(&fair_mutex), tls.clone());
         connections.spawn(async move {
-            let client = &place.owner;
+            let client = &slot.owner;
             let serving = async {
                 let handshake = accept_with(tls.as_ref(), stream, client);
                 let stream = timeout(idle_timeout, handshake).await??;
                 if let Some(tls) = tls.as_ref().filter(|_| !stream.is_tls()) {
                     tls.count_plain_http();
                 }
-                let served = serve_connection(stream, peer, client, &turns, &routes, idle_timeout);
+                let served =
+                    serve_connection(stream, peer, client, &fair_mutex, &routes, idle_timeout);
                 served.await.map_err(io::Error::other)
             };
             if let Some(Err(error)) = client.displaced.run_until_cancelled(serving).await {
@@ -85,8 +86,8 @@ pub(crate) async fn serve(
 async fn serve_connection(
     stream: MaybeTlsStream,
     peer: SocketAddr,
-    client: &Arc<PlaceOwner>,
-    turns: &FairMutex,
+    client: &Arc<SlotHolder>,
+    fair_mutex: &FairMutex,
     routes: &Router,
     idle_timeout: Duration,
 ) -> Result<(), hyper::Error> {
@@ -97,9 +98,9 @@ async fn serve_connection(
     stream.set_timeout(Some(idle_timeout));
     let service = service_fn(|mut request: Request<hyper::body::Incoming>| async move {
         // All other tasks run between two requests, even if each connection sends thousands.
-        let turn = turns.lock(client.address).await;
+        let permit = fair_mutex.lock(client.address).await;
         yield_now().await;
-        drop(turn);
+        drop(permit);
         request.extensions_mut().insert(Arc::clone(client));
         let Some(chain) = chain else {
             return handle_request(routes.clone(), peer, request.map(Body::new)).await;
@@ -122,7 +123,7 @@ async fn serve_connection(
 /// memory.
 pub(crate) async fn charge_answer(
     State(server): State<Arc<ServerContext>>,
-    Extension(client): Extension<Arc<PlaceOwner>>,
+    Extension(client): Extension<Arc<SlotHolder>>,
     request: Request,
     next: Next,
 ) -> Response {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use zk_proto::ConnectRequest;
 use zk_server_core::{ConnId, Core, IncomingRequest};
 
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 
 /// Maximum number of messages that wait for the loop. When it is reached, senders wait.
 pub(crate) const MESSAGES_WAITING_MAX: usize = 4096;
-/// Maximum number of queries that wait for the loop. Each turn answers one.
+/// Maximum number of queries that wait for the loop. Each iteration answers one.
 pub(crate) const QUERIES_WAITING_MAX: usize = 16;
 
 /// A message from a connection to the loop.
@@ -18,7 +18,7 @@ pub(crate) enum ToCore {
     /// A handshake. This is the first message of a connection.
     Connect {
         /// The connection.
-        link: Arc<ClientLink>,
+        handle: Arc<ConnectionHandle>,
         /// The handshake.
         request: ConnectRequest,
     },

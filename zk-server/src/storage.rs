@@ -394,7 +394,7 @@ impl LogThread {
             };
             if batch.is_err() || self.files_checked_at.elapsed() >= FILE_CHECK_INTERVAL {
                 self.take_committed_zxid();
-                self.worker.check_needed_files().map_err(DataError::Log)?;
+                self.worker.check_recovery_files().map_err(DataError::Log)?;
                 self.files_checked_at = Instant::now();
             }
             match batch {

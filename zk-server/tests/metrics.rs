@@ -94,7 +94,7 @@ const LEADER_METRIC_RANGES: &[(&str, f64, f64)] = &[
     ("write_per_namespace_sum{key=\"e\"}", 2.0, 2.0),
 ];
 const WRITE_COUNT: f64 = 50.0;
-/// The loop counts its steps after it has sent the replies, so its stats can be behind.
+/// The loop counts its phases after it has sent the replies, so its stats can be behind.
 const COUNTED_WRITES_MIN: f64 = WRITE_COUNT - 5.0;
 
 /// The alert rules for Prometheus. Each metric in them is followed by its job.

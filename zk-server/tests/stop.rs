@@ -249,7 +249,7 @@ async fn an_idle_connection_does_not_delay_the_stop() {
     silent.wait_for_close().await.unwrap();
 }
 
-/// There are more clients than the loop serves in one turn, and they never pause.
+/// There are more clients than the loop serves in one iteration, and they never pause.
 #[tokio::test]
 async fn busy_clients_do_not_delay_the_stop() {
     const CLIENTS: usize = 400;

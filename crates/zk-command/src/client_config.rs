@@ -235,8 +235,8 @@ fn check_krb5_conf(named: Option<PropertyValue>) -> Result {
     ))
 }
 
-fn usage(place: impl Display, message: impl Display) -> CliError {
-    CliError::Usage(format!("{place}: {message}"))
+fn usage(location: impl Display, message: impl Display) -> CliError {
+    CliError::Usage(format!("{location}: {message}"))
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 //! `zk lock`, `rwlock`, `semaphore`, `elect` and `barrier join`: run a command while zk holds a
-//! lock, a permit, the leadership or a place in a barrier.
+//! lock, a permit, the leadership or its part in a barrier.
 //!
 //! ```text
 //! wait ──► held ──► command runs ──► it ends ─────────────────────────► release

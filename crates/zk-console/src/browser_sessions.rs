@@ -31,7 +31,7 @@ use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Client, Connect, Handle, RetryPolicy, Transport, async_trait};
 
 use crate::error::{ApiError, Result};
-use crate::{ConsoleState, HostServer, SessionPlace};
+use crate::{BrowserSlot, ConsoleState, HostServer};
 
 const COOKIE_NAME: &str = "zk-console";
 /// A session keeps the name and the password.
@@ -60,7 +60,7 @@ struct BrowserSession {
     user: Option<String>,
     client: Client,
     ends_at: Instant,
-    place: SessionPlace,
+    slot: BrowserSlot,
     _expiry_task: AbortOnDropHandle<()>,
 }
 
@@ -94,15 +94,15 @@ impl BrowserSessions {
         }
         let client = builder.connect().await?;
         let handle = client.with_retry(RetryPolicy::default());
-        let place = self.server.admit_session(key.browser);
+        let slot = self.server.admit_session(key.browser);
         // The task must find the session, even if it starts at once.
         let mut sessions = self.lock();
-        let end = end_when_idle(Arc::downgrade(self), key.clone(), place.displaced.clone());
+        let end = end_when_idle(Arc::downgrade(self), key.clone(), slot.displaced.clone());
         let session = BrowserSession {
             user: login.map(|login| login.user),
             client,
             ends_at: Instant::now() + IDLE_TIMEOUT,
-            place,
+            slot,
             _expiry_task: AbortOnDropHandle::new(tokio::spawn(end)),
         };
         sessions.insert(key, session);
@@ -113,7 +113,7 @@ impl BrowserSessions {
         let mut sessions = self.lock();
         let session = sessions.get_mut(key)?;
         session.ends_at = Instant::now() + IDLE_TIMEOUT;
-        (session.place.touch)();
+        (session.slot.touch)();
         Some((
             session.client.with_retry(RetryPolicy::default()),
             session.user.clone(),

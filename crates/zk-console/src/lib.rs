@@ -63,8 +63,8 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
     /// address.
     fn connect(&self, browser: IpAddr) -> BoxFuture<'static, io::Result<TcpStream>>;
 
-    /// Gives a browser a place for a session. Another session may have to make room.
-    fn admit_session(&self, browser: IpAddr) -> SessionPlace;
+    /// Gives a browser a slot for a session. Another session may have to make room.
+    fn admit_session(&self, browser: IpAddr) -> BrowserSlot;
 
     /// Whether this browser may send changes.
     fn is_writable(&self, browser: IpAddr) -> bool;
@@ -93,8 +93,8 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
     -> BoxFuture<'_, String>;
 }
 
-/// The place of a browser's session, which becomes free when this value is dropped.
-pub struct SessionPlace {
+/// The slot of a browser's session, which becomes free when this value is dropped.
+pub struct BrowserSlot {
     /// Cancelled when the session must make room for another.
     pub displaced: CancellationToken,
     /// Records that the session is not idle.

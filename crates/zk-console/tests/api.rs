@@ -48,9 +48,9 @@ impl zk_console::HostServer for StandaloneHost {
         TcpStream::connect(self.1).boxed()
     }
 
-    fn admit_session(&self, _: IpAddr) -> zk_console::SessionPlace {
+    fn admit_session(&self, _: IpAddr) -> zk_console::BrowserSlot {
         let (displaced, touch) = (Default::default(), Box::new(|| ()));
-        zk_console::SessionPlace { displaced, touch }
+        zk_console::BrowserSlot { displaced, touch }
     }
 
     fn is_writable(&self, _: IpAddr) -> bool {

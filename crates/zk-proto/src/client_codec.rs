@@ -118,7 +118,7 @@ impl ClientCodec {
     pub fn push_frame(&mut self, content: &Bytes) {
         write_frame(&mut self.output, |out| out.extend_from_slice(content));
         if !core::mem::replace(&mut self.has_handshake, true) {
-            self.unanswered.push_back(HANDSHAKE_MARKER);
+            self.unanswered.push_back(HANDSHAKE_HEADER);
         } else if let Ok(header) = RequestHeader::decode(&mut Reader::new(content)) {
             self.unanswered.push_back(header);
         }
@@ -206,7 +206,7 @@ impl ClientCodec {
     fn try_decode(&mut self, frame: &Bytes) -> Result<ServerMessage, ReplyError> {
         let reader = &mut Reader::new(frame);
         let oldest_op = self.unanswered.front().map(|request| request.op);
-        if oldest_op == Some(HANDSHAKE_MARKER.op) && frame.len() > REPLY_HEADER_BYTES {
+        if oldest_op == Some(HANDSHAKE_HEADER.op) && frame.len() > REPLY_HEADER_BYTES {
             self.unanswered.pop_front();
             return Ok(ServerMessage::Session(ConnectResponse::decode(reader)?));
         }
@@ -252,7 +252,7 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 const REPLY_HEADER_BYTES: usize = 16;
 const STAT_BYTES: usize = 68;
 /// Represents the handshake among the unanswered requests.
-const HANDSHAKE_MARKER: RequestHeader = RequestHeader {
+const HANDSHAKE_HEADER: RequestHeader = RequestHeader {
     xid: Xid(0),
     op: OpCode::CREATE_SESSION,
 };

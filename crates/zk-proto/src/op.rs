@@ -70,7 +70,7 @@ ops! {
     MULTI_READ = 22, "multiRead";
     /// Authenticate.
     AUTH = 100, "auth";
-    /// Restore watches after a reconnect, without persistent ones.
+    /// Resend watches after a reconnect, without persistent ones.
     SET_WATCHES = 101, "setWatches";
     /// Exchange a SASL token.
     SASL = 102, "sasl";
@@ -78,7 +78,7 @@ ops! {
     GET_EPHEMERALS = 103, "getEphemerals";
     /// Get the number of a znode's descendants.
     GET_ALL_CHILDREN_NUMBER = 104, "getAllChildrenNumber";
-    /// Restore watches after a reconnect, including persistent ones.
+    /// Resend watches after a reconnect, including persistent ones.
     SET_WATCHES2 = 105, "setWatches2";
     /// Add a persistent watch.
     ADD_WATCH = 106, "addWatch";

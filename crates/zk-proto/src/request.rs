@@ -343,7 +343,7 @@ pub struct Auth {
     pub auth: Bytes,
 }
 
-/// Watches to restore after a reconnect. Layout: long relativeZxid, vectors of strings data, exist,
+/// Watches to resend after a reconnect. Layout: long relativeZxid, vectors of strings data, exist,
 /// child and, for setWatches2, persistent and persistentRecursive.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SetWatches {

@@ -258,10 +258,10 @@ prop_compose! {
     }
 }
 
-/// Decodes the packets of a stream that arrives in pieces of `step` bytes.
-fn decode_in_chunks<P: Packet>(stream: &[u8], step: usize) -> Vec<P> {
+/// Decodes the packets of a stream that arrives in pieces of `piece_bytes` bytes.
+fn decode_in_chunks<P: Packet>(stream: &[u8], piece_bytes: usize) -> Vec<P> {
     let (mut input, mut packets) = (BytesMut::new(), Vec::new());
-    for piece in stream.chunks(step) {
+    for piece in stream.chunks(piece_bytes) {
         input.extend_from_slice(piece);
         while let Some(packet) = split_packet(&mut input, PACKET_BYTES_MAX).unwrap() {
             packets.push(packet);
@@ -270,34 +270,39 @@ fn decode_in_chunks<P: Packet>(stream: &[u8], step: usize) -> Vec<P> {
     packets
 }
 
-/// Checks a stream of `packets` that arrives in pieces of `step` bytes, and one that ends at `cut`.
-fn check_stream<P: Packet + PartialEq + std::fmt::Debug>(packets: &[P], step: usize, cut: usize) {
+/// Checks a stream of `packets` that arrives in pieces of `piece_bytes` bytes, and one that ends at
+/// `cut`.
+fn check_stream<P: Packet + PartialEq + std::fmt::Debug>(
+    packets: &[P],
+    piece_bytes: usize,
+    cut: usize,
+) {
     let mut stream = BytesMut::new();
     let mut ends = Vec::new();
     for packet in packets {
         packet.encode(&mut stream);
         ends.push(stream.len());
     }
-    assert_eq!(decode_in_chunks::<P>(&stream, step), packets);
+    assert_eq!(decode_in_chunks::<P>(&stream, piece_bytes), packets);
     let cut = cut % (stream.len() + 1);
     let whole = ends.iter().filter(|end| **end <= cut).count();
-    let decoded = decode_in_chunks::<P>(stream.get(..cut).unwrap(), step);
+    let decoded = decode_in_chunks::<P>(stream.get(..cut).unwrap(), piece_bytes);
     assert_eq!(decoded, packets.get(..whole).unwrap());
 }
 
 proptest! {
     #[test]
     fn leader_packets_round_trip(
-        packets in vec(any_leader_packet(), 1..6), step in 1_usize..50, cut: usize
+        packets in vec(any_leader_packet(), 1..6), piece_bytes in 1_usize..50, cut: usize
     ) {
-        check_stream(&packets, step, cut);
+        check_stream(&packets, piece_bytes, cut);
     }
 
     #[test]
     fn learner_packets_round_trip(
-        packets in vec(any_learner_packet(), 1..6), step in 1_usize..50, cut: usize
+        packets in vec(any_learner_packet(), 1..6), piece_bytes in 1_usize..50, cut: usize
     ) {
-        check_stream(&packets, step, cut);
+        check_stream(&packets, piece_bytes, cut);
     }
 
     #[test]

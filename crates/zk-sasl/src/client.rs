@@ -75,7 +75,7 @@ impl ClientLogin {
     }
 
     /// Begins a login to the server at `host`, and returns the first token. With Kerberos, this
-    /// blocks while it waits for the KDC. The later steps do not block.
+    /// blocks while it waits for the KDC. The later calls do not block.
     ///
     /// # Errors
     /// If there is no ticket for the server.
@@ -121,14 +121,14 @@ impl ClientExchange {
     ///
     /// # Errors
     /// If the token is invalid. The login has then failed.
-    pub fn step(&mut self, token: Option<&[u8]>) -> Result<Option<Vec<u8>>, SaslError> {
+    pub fn evaluate(&mut self, token: Option<&[u8]>) -> Result<Option<Vec<u8>>, SaslError> {
         let required = token.ok_or_else(|| {
             SaslError::new("the server has ended the login: it has no SASL, or refuses this user")
         });
         match &mut self.0 {
-            ClientMechanism::DigestMd5(client) => client.step(required?),
+            ClientMechanism::DigestMd5(client) => client.evaluate(required?),
             ClientMechanism::Kerberos(client) if client.is_complete() => Ok(None),
-            ClientMechanism::Kerberos(client) => client.step(required?).map(Some),
+            ClientMechanism::Kerberos(client) => client.evaluate(required?).map(Some),
         }
     }
 }

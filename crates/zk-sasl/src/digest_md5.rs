@@ -16,7 +16,7 @@ use md5::{Digest as _, Md5};
 use subtle::ConstantTimeEq as _;
 
 use crate::directives::{Directives, quote};
-use crate::{SaslError, SaslService, ServerStep};
+use crate::{SaslError, SaslService, ServerAnswer};
 
 const NONCE_COUNT: &str = "00000001";
 const CLIENT_METHOD: &str = "AUTHENTICATE";
@@ -48,7 +48,7 @@ impl DigestClient {
         }
     }
 
-    pub(crate) fn step(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, SaslError> {
+    pub(crate) fn evaluate(&mut self, token: &[u8]) -> Result<Option<Vec<u8>>, SaslError> {
         let directives = Directives::parse(token)?;
         if let Some(expected) = &self.expected_proof {
             let is_proved = is_equal(directives.required("rspauth")?, expected);
@@ -97,7 +97,7 @@ impl DigestServer {
         format!("realm=\"{realm}\",nonce=\"{nonce}\",charset=utf-8,algorithm=md5-sess").into()
     }
 
-    pub(crate) fn check_response(self, token: &[u8]) -> Result<ServerStep, SaslError> {
+    pub(crate) fn check_response(self, token: &[u8]) -> Result<ServerAnswer, SaslError> {
         let (directives, (realm, uri)) = (Directives::parse(token)?, names_of(self.service));
         let (user, given_uri) = (
             directives.required("username")?,
@@ -136,7 +136,7 @@ impl DigestServer {
             let text = format!("the user {user:?} is unknown, or the password is wrong");
             return Err(SaslError::new(text));
         }
-        Ok(ServerStep {
+        Ok(ServerAnswer {
             token: Some(format!("rspauth={}", inputs.proof(SERVER_METHOD)).into()),
             name: Some(user.to_owned()),
         })
@@ -201,9 +201,9 @@ mod tests {
             users: Arc::new([("alice".into(), "wonderland".into())].into()),
             nonce: "bm9uY2U=".into(),
         };
-        let step = server.check_response(response.as_ref())?;
-        assert_eq!(step.name.as_deref(), Some("alice"));
-        Ok(String::from_utf8(step.token.unwrap()).unwrap())
+        let answer = server.check_response(response.as_ref())?;
+        assert_eq!(answer.name.as_deref(), Some("alice"));
+        Ok(String::from_utf8(answer.token.unwrap()).unwrap())
     }
 
     #[test]
@@ -264,10 +264,10 @@ mod tests {
     #[test]
     fn a_client_refuses_a_server_without_the_password() {
         let mut client = DigestClient::new(SaslService::Quorum, "zk", "secret");
-        client.step(b"nonce=1").unwrap();
+        client.evaluate(b"nonce=1").unwrap();
         assert!(
             client
-                .step(b"rspauth=6548b4702a9946c1cc347f93d0d5e3a3")
+                .evaluate(b"rspauth=6548b4702a9946c1cc347f93d0d5e3a3")
                 .is_err()
         );
     }
@@ -275,9 +275,9 @@ mod tests {
     #[test]
     fn an_unknown_user_has_no_empty_password() {
         let mut server = ServerLogin::digest_md5([("bob", "")]).begin(SaslService::Clients);
-        let challenge = server.step(&[]).unwrap().token.unwrap();
-        let response = DigestClient::new(SaslService::Clients, "eve", "").step(&challenge);
-        assert!(server.step(&response.unwrap().unwrap()).is_err());
+        let challenge = server.evaluate(&[]).unwrap().token.unwrap();
+        let response = DigestClient::new(SaslService::Clients, "eve", "").evaluate(&challenge);
+        assert!(server.evaluate(&response.unwrap().unwrap()).is_err());
     }
 
     proptest! {
@@ -286,11 +286,11 @@ mod tests {
             let service = SaslService::Clients;
             let mut server = ServerLogin::digest_md5([(&user, &password)]).begin(service);
             let (mut client, first) = ClientLogin::digest_md5(&user, password).begin(service, "")?;
-            let response = client.step(server.step(&first)?.token.as_deref())?.unwrap();
-            let last = server.step(&response)?;
+            let response = client.evaluate(server.evaluate(&first)?.token.as_deref())?.unwrap();
+            let last = server.evaluate(&response)?;
             prop_assert_eq!(last.name, Some(user));
-            prop_assert_eq!(client.step(last.token.as_deref())?, None);
-            prop_assert!(server.step(&response).is_err() && server.step(&first).is_err());
+            prop_assert_eq!(client.evaluate(last.token.as_deref())?, None);
+            prop_assert!(server.evaluate(&response).is_err() && server.evaluate(&first).is_err());
         }
 
         #[test]

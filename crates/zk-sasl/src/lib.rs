@@ -9,11 +9,11 @@
 //! let mut server = server.begin(SaslService::Clients);
 //! let client = ClientLogin::digest_md5("bob", "secret");
 //! let (mut client, first) = client.begin(SaslService::Clients, "zk1")?;
-//! let challenge = server.step(&first)?;
-//! let response = client.step(challenge.token.as_deref())?.unwrap();
-//! let last = server.step(&response)?;
+//! let challenge = server.evaluate(&first)?;
+//! let response = client.evaluate(challenge.token.as_deref())?.unwrap();
+//! let last = server.evaluate(&response)?;
 //! assert_eq!(last.name.as_deref(), Some("bob"));
-//! assert_eq!(client.step(last.token.as_deref())?, None);
+//! assert_eq!(client.evaluate(last.token.as_deref())?, None);
 //! # Ok::<(), zk_sasl::SaslError>(())
 //! ```
 
@@ -32,7 +32,7 @@ pub use jaas::{JaasError, JaasFile};
 pub use kerberos::default_realm;
 pub use principal::Principal;
 pub use rules::NameRules;
-pub use server::{ServerExchange, ServerLogin, ServerStep};
+pub use server::{ServerAnswer, ServerExchange, ServerLogin};
 
 /// The longest token. A Kerberos ticket of Active Directory can have 48,000 bytes.
 pub const TOKEN_BYTES_MAX: usize = 64 << 10;

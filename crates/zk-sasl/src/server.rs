@@ -72,14 +72,14 @@ enum ServerStage {
 
 /// The server's answer to a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ServerStep {
+pub struct ServerAnswer {
     /// The token for the client.
     pub token: Option<Vec<u8>>,
-    /// The user or the whole principal that the client has proved. Only the last step has it.
+    /// The user or the whole principal that the client has proved. Only the last answer has it.
     pub name: Option<String>,
 }
 
-impl ServerStep {
+impl ServerAnswer {
     pub(crate) fn challenge(token: Vec<u8>) -> Self {
         let (token, name) = (Some(token), None);
         Self { token, name }
@@ -91,7 +91,7 @@ impl ServerExchange {
     ///
     /// # Errors
     /// If the login has failed. The text is for the server's log, and not for the client.
-    pub fn step(&mut self, token: &[u8]) -> Result<ServerStep, SaslError> {
+    pub fn evaluate(&mut self, token: &[u8]) -> Result<ServerAnswer, SaslError> {
         let stage = std::mem::replace(&mut self.0, ServerStage::Ended);
         if token.len() > TOKEN_BYTES_MAX {
             return Err(SaslError::new("the token is too long"));
@@ -101,7 +101,7 @@ impl ServerExchange {
                 let server = DigestServer::new(service, users);
                 let challenge = server.challenge();
                 self.0 = ServerStage::DigestMd5(server);
-                return Ok(ServerStep::challenge(challenge));
+                return Ok(ServerAnswer::challenge(challenge));
             }
             ServerStage::DigestMd5(server) => return server.check_response(token),
             ServerStage::New(ServerLogin::Kerberos { principal, keytab }, _) => {
@@ -110,11 +110,11 @@ impl ServerExchange {
             ServerStage::Kerberos(server) => server,
             ServerStage::Ended => return Err(SaslError::new("a connection has only one login")),
         };
-        let step = kerberos.step(token)?;
-        if step.name.is_none() {
+        let answer = kerberos.evaluate(token)?;
+        if answer.name.is_none() {
             self.0 = ServerStage::Kerberos(kerberos);
         }
-        Ok(step)
+        Ok(answer)
     }
 }
 

@@ -47,7 +47,7 @@ pub enum LearnerPort {
 pub struct IncomingRequest {
     /// The xid and the type of the request.
     pub header: RequestHeader,
-    /// The request, or the decoding error. The answer to a bad frame also keeps its place in the
+    /// The request, or the decoding error. The answer to a bad frame also keeps its position in the
     /// session's order.
     pub request: Result<Request, DecodeError>,
     /// The result of a request that the caller has processed itself. Without one, the core answers
@@ -95,7 +95,7 @@ pub enum Input {
         request: ConnectRequest,
     },
     /// Requests of one connection, in the order in which the client sent them. They wait for the
-    /// connection's turn in a later [`Input::Tick`].
+    /// connection's slice in a later [`Input::Tick`].
     Requests {
         /// The connection.
         conn: ConnId,

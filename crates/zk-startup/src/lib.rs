@@ -17,7 +17,7 @@ mod manuals;
 mod snapshot;
 mod start;
 mod storage;
-mod tree_restorer;
+mod tree_recovery;
 
 pub use config::{Config, ConfigError};
 pub use error::DataError;
@@ -32,4 +32,4 @@ pub use start::{
 pub use storage::{
     FinishedJob, ServerJob, ServerJobOutcome, ServerStorageHost, finish_job, push_storage_job,
 };
-pub use tree_restorer::{RecoveryObserver, TreeRestorer};
+pub use tree_recovery::{RecoveryObserver, TreeRecovery};

@@ -24,7 +24,7 @@ use zk_storage::{
 
 use crate::backup::generate_history_id;
 use crate::config::{Config, Membership, MembershipFiles};
-use crate::tree_restorer::complete_state;
+use crate::tree_recovery::complete_state;
 use crate::{DataError, RecoveryObserver, ServerStorageHost, write_snapshot};
 
 /// Minimum time for which a member without a leader waits before it serves reads (`QuorumPeer.run`,
@@ -143,15 +143,15 @@ impl<'a> LockedDirectories<'a> {
         let config = self.config;
         let mut host = ServerStorageHost::new(config, entropy.hash_seed);
         host.membership = open_membership_files(config, self.file_system)?;
-        let mut restorer = host.new_restorer();
+        let mut sink = host.new_sink();
         let can_copy_data = config.membership.as_ref().is_some_and(has_other_voters);
         let recovered = if can_copy_data {
-            let recovered = self.storage.recover_or_set_aside(&mut restorer);
+            let recovered = self.storage.recover_or_set_aside(&mut sink);
             recovered.map_err(member_error)?
         } else {
-            self.storage.recover(&mut restorer)?
+            self.storage.recover(&mut sink)?
         };
-        let (mut state, observer) = host.finish_restore(restorer)?;
+        let (mut state, observer) = host.finish_recovery(sink)?;
         complete_state(&mut state, &recovered.report);
         let is_data_missing = recovered.report.from == RecoveredFrom::UnexpectedlyEmpty;
         let (member, epochs) = match &config.membership {

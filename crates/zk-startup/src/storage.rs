@@ -15,8 +15,8 @@ use zk_server_core::{Effect, EpochUpdate, Input, QuorumEffect, QuorumInput, Snap
 use zk_storage::{JobOutcome, RecoveryReport, SnapshotStore, StorageJob, WorkerHost};
 
 use crate::config::MembershipFiles;
-use crate::tree_restorer::complete_state;
-use crate::{Config, DataError, RecoveryObserver, TreeRestorer};
+use crate::tree_recovery::complete_state;
+use crate::{Config, DataError, RecoveryObserver, TreeRecovery};
 
 /// A job of a server's storage worker.
 pub type ServerJob = StorageJob<SnapshotView>;
@@ -135,17 +135,17 @@ impl<O> ServerStorageHost<O> {
 }
 
 impl<O: RecoveryObserver> WorkerHost for ServerStorageHost<O> {
-    type Restorer = TreeRestorer<O>;
+    type Sink = TreeRecovery<O>;
     type State = (RecoveredState, O);
     type View = SnapshotView;
     type Error = DataError;
 
-    fn new_restorer(&self) -> TreeRestorer<O> {
-        TreeRestorer::new(self.options, self.accepts_holes)
+    fn new_sink(&self) -> TreeRecovery<O> {
+        TreeRecovery::new(self.options, self.accepts_holes)
     }
 
-    fn finish_restore(&self, restorer: TreeRestorer<O>) -> Result<Self::State, DataError> {
-        restorer.finish()
+    fn finish_recovery(&self, sink: TreeRecovery<O>) -> Result<Self::State, DataError> {
+        sink.finish()
     }
 
     fn store_membership(

@@ -10,7 +10,8 @@ pub struct StorageConfig {
     pub data_dir: PathBuf,
     /// `dataLogDir`: logs are in its subdirectory `version-2`. Usually the same as `data_dir`.
     pub data_log_dir: PathBuf,
-    /// `preAllocSize`, in bytes: the log file grows in steps of this size. Zero turns this off.
+    /// `preAllocSize`, in bytes: the log file grows in increments of this size. Zero turns this
+    /// off.
     pub pre_alloc_bytes: u64,
     /// `txnLogSizeLimitInKb`, in bytes: the writer starts another log when the current one is
     /// longer.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::disk_space::{SpaceUser, retry_if_full};
 use crate::error::IoContext;
-use crate::needed_files::NeededFiles;
+use crate::recovery_files::RecoveryFiles;
 use crate::repair::PendingRepair;
 use crate::space_reclaimer::LogPaddingTrimmer;
 use crate::{FileSystem, IoError, IoOp, OpenError, SetAsideStore, StorageConfig, atomic, names};
@@ -19,7 +19,7 @@ pub(crate) struct DataDirectories {
     pub(crate) config: StorageConfig,
     pub(crate) snap_dir: PathBuf,
     pub(crate) log_dir: PathBuf,
-    pub(crate) needed_files: NeededFiles,
+    pub(crate) recovery_files: RecoveryFiles,
     pub(crate) ended_log: LogPaddingTrimmer,
     /// Every reader of logs holds a clone, from before it lists the logs. While there is a clone,
     /// [`SpaceReclaimer`](crate::SpaceReclaimer) does not shorten purged files.
@@ -64,7 +64,7 @@ impl DataDirectories {
             config,
             snap_dir,
             log_dir,
-            needed_files: NeededFiles::default(),
+            recovery_files: RecoveryFiles::default(),
             ended_log: LogPaddingTrimmer::default(),
             log_readers: Arc::default(),
             has_snapshot: AtomicBool::new(false),

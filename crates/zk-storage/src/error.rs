@@ -131,8 +131,8 @@ pub enum OpenError {
     Io(#[from] IoError),
 }
 
-/// Why the receiver of the restored state rejects a part of it.
-pub type RestoreError = Box<dyn std::error::Error + Send + Sync>;
+/// Why the receiver of the recovered state rejects a part of it.
+pub type SinkError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why recovery failed. Logs and snapshots are unchanged, unless the file system failed.
 #[derive(Debug, thiserror::Error)]
@@ -235,7 +235,7 @@ pub enum RecoverError {
         /// Why the transaction cannot be decoded.
         source: DecodeError,
     },
-    /// The receiver of the restored state rejected a transaction.
+    /// The receiver of the recovered state rejected a transaction.
     #[error("txn log {}, offset {offset}, zxid {zxid}: {source}", path.display())]
     TxnRejected {
         /// The log.
@@ -245,7 +245,7 @@ pub enum RecoverError {
         /// The transaction.
         zxid: Zxid,
         /// Why the receiver rejected it.
-        source: RestoreError,
+        source: SinkError,
     },
     /// A crash interrupted a change of the history, and the file that describes the change is
     /// unreadable.

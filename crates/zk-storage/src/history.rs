@@ -107,19 +107,19 @@ impl HistoryReader {
             .filter(|&&zxid| zxid <= from)
             .max()
             .copied();
-        while let Some(step) = txns.next_txn()? {
-            if step.zxid > from {
-                txns.first_txn = Some(step);
+        while let Some(located) = txns.next_txn()? {
+            if located.zxid > from {
+                txns.first_txn = Some(located);
                 break;
             }
-            newest = newest.max(Some(step.zxid));
-            if step.zxid == from {
-                txns.requested_record = Some(step.entry.body);
+            newest = newest.max(Some(located.zxid));
+            if located.zxid == from {
+                txns.requested_record = Some(located.entry.body);
             }
         }
         // A leader proposes its transactions in order. If the next one in this log is the successor
         // of `from`, the learner has everything before it.
-        let first = txns.first_txn.as_ref().map(|step| step.zxid);
+        let first = txns.first_txn.as_ref().map(|located| located.zxid);
         txns.start = match newest {
             _ if first == Some(from.next()) => from,
             Some(newest) => newest,
@@ -250,32 +250,34 @@ impl TxnCursor {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while batch.is_empty() || bytes < bytes_max {
-            let step = match self.first_txn.take() {
-                Some(step) => step,
+            let located = match self.first_txn.take() {
+                Some(located) => located,
                 None => match self.next_txn()? {
-                    Some(step) => step,
+                    Some(located) => located,
                     None => break,
                 },
             };
             let last = self.sequence.last_zxid();
-            match self.sequence.push_if_next(step.zxid, &step.entry) {
+            match self.sequence.push_if_next(located.zxid, &located.entry) {
                 // The first transaction of an epoch can follow any zxid. Recovery has not read the
                 // logs before its snapshot, so one of them may be lost or cut without notice.
-                TxnOrder::Next if step.zxid != last.next() && !self.epoch_ends.contains(&last) => {
+                TxnOrder::Next
+                    if located.zxid != last.next() && !self.epoch_ends.contains(&last) =>
+                {
                     return Err(HistoryError::UnknownEpochEnd { last });
                 }
                 TxnOrder::Next => {}
                 TxnOrder::Duplicate => continue,
-                TxnOrder::Conflict => return Err(self.reader.conflict_error(&step).into()),
+                TxnOrder::Conflict => return Err(self.reader.conflict_error(&located).into()),
                 TxnOrder::AfterGap => {
                     return Err(HistoryError::Gap {
                         after: last,
-                        next: step.zxid,
+                        next: located.zxid,
                     });
                 }
             }
-            bytes += step.entry.body.len();
-            batch.push((step.zxid, step.entry.body));
+            bytes += located.entry.body.len();
+            batch.push((located.zxid, located.entry.body));
         }
         if batch.is_empty() && self.sequence.last_zxid() < self.flushed {
             return Err(HistoryError::Gap {
@@ -294,7 +296,7 @@ impl TxnCursor {
         if self.is_done {
             return Ok(None);
         }
-        let step = self
+        let located = self
             .reader
             .next(&*self.dirs.fs)
             .map_err(|error| match error {
@@ -303,8 +305,10 @@ impl TxnCursor {
                 }
                 error => error.into(),
             })?;
-        let step = step.filter(|step| step.zxid <= self.flushed);
-        self.is_done = step.as_ref().is_none_or(|step| step.zxid == self.flushed);
-        Ok(step)
+        let located = located.filter(|located| located.zxid <= self.flushed);
+        self.is_done = located
+            .as_ref()
+            .is_none_or(|located| located.zxid == self.flushed);
+        Ok(located)
     }
 }

@@ -20,10 +20,13 @@ use crate::{EpochError, IoError, IoOp, OpenError, atomic, names};
 pub(crate) const TAG_FILE_BYTES_MAX: usize = 64 * (Lineage::ENTRIES_MAX + 1);
 
 pub(crate) fn read_status(dirs: &DataDirectories) -> Result<HistoryStatus, EpochError> {
-    let marker = dirs.snap_dir.join(names::INCOMPLETE_FILE);
+    let flag_file = dirs.snap_dir.join(names::INCOMPLETE_FILE);
     Ok(HistoryStatus {
         tag: read_tag(dirs)?,
-        is_incomplete: dirs.fs.exists(&marker).context(IoOp::Exists, &marker)?,
+        is_incomplete: dirs
+            .fs
+            .exists(&flag_file)
+            .context(IoOp::Exists, &flag_file)?,
     })
 }
 

@@ -2,8 +2,8 @@
 //!
 //! This crate decides what survives a crash: which bytes are written in which order, when they are
 //! on disk, and how a restart reads the state back. It does not interpret transactions. Recovery
-//! passes sessions, ACLs, znodes and transactions to a [`Restore`]. A snapshot reads them from a
-//! [`SnapshotSource`]. `docs/contributors/formats.md` shows the layout of the files.
+//! passes sessions, ACLs, znodes and transactions to a [`RecoverySink`]. A snapshot reads them from
+//! a [`SnapshotSource`]. `docs/contributors/formats.md` shows the layout of the files.
 //!
 //! [`Storage::open`] locks the directories for this process. [`Storage::recover`] then reads the
 //! newest valid snapshot and the logs after it. Only this call returns the [`LogWriter`] and the
@@ -40,9 +40,9 @@ mod history_files;
 mod intent;
 mod log;
 mod names;
-mod needed_files;
 mod purge;
 mod recover;
+mod recovery_files;
 mod recovery_sync;
 mod repair;
 mod restore_target;
@@ -61,7 +61,7 @@ pub use disk_space::VolumeReport;
 pub use epochs::{EpochFiles, Epochs};
 pub use error::{
     EpochError, HistoryError, InstallError, IoError, IoOp, LogError, OpenError, RecoverError,
-    RestoreError, SnapshotError, TruncateError,
+    SinkError, SnapshotError, TruncateError,
 };
 #[cfg(any(test, feature = "simulated-disk"))]
 pub use fs::memory;
@@ -71,7 +71,7 @@ pub use fs::{
 pub use history::{HistoryReader, HistorySize, LogReadLimits, TxnCursor};
 pub use log::{LogWriter, TxnLogItem, TxnLogReader};
 pub use purge::{ExternalPurge, PurgeError};
-pub use recover::{RecoveredFrom, RecoveryReport, Restore, SkippedSnapshot, TornTail};
+pub use recover::{RecoveredFrom, RecoveryReport, RecoverySink, SkippedSnapshot, TornTail};
 pub use restore_target::RestoreTarget;
 pub use set_aside::{SetAsideCopy, SetAsideKind, SetAsideStore};
 pub use snapshot::{

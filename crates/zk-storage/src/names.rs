@@ -17,7 +17,7 @@ pub(crate) const LOCK_FILE: &str = "lock";
 /// The flushed mark: see [`crate::log::flushed_mark`].
 pub(crate) const FLUSHED_MARK_FILE: &str = "flushed";
 /// This file in the snapshot directory records that the logs have a directory of their own.
-pub(crate) const SEPARATE_LOGS_MARKER_FILE: &str = "separate-logs";
+pub(crate) const SEPARATE_LOGS_FILE: &str = "separate-logs";
 /// Describes an unfinished change of the history: see [`crate::intent`].
 pub(crate) const INTENT_FILE: &str = "intent";
 /// See [`crate::epochs`].

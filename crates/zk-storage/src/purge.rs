@@ -199,7 +199,7 @@ impl ObsoleteFiles {
 
     /// Each snapshot with the files that it needs in addition to those of the next snapshot, newest
     /// first.
-    pub(crate) fn steps_back(
+    pub(crate) fn snapshots_with_own_files(
         &self,
     ) -> impl Iterator<Item = (Zxid, impl Iterator<Item = &DataFile>)> {
         let mut remaining_logs = &self.logs[..];

@@ -1,17 +1,17 @@
 //! Recovery: reads the state back from the snapshots and the transaction logs when a server starts.
 //!
-//! Recovery restores the newest readable snapshot. Then it replays the logs, from the log that
+//! Recovery reads the newest readable snapshot. Then it replays the logs, from the log that
 //! holds the first transaction after the snapshot. No transaction may be missing. Each one must be
 //! the successor of the one before, the first of a newer epoch, or a repetition of an earlier one.
 //! Learners of Apache's server write such repetitions. Apache's server also skips some zxids.
 //! Recovery accepts a skipped zxid only if the receiver of the state
-//! [detects missing transactions](Restore::detects_missing_txns), and if Apache's server may have
-//! written that part of the log.
+//! [detects missing transactions](RecoverySink::detects_missing_txns), and if Apache's server
+//! may have written that part of the log.
 //!
 //! A crash can interrupt the write of the newest batch. The part that is left in the log is a
 //! [tear](crate::log::scan). No transaction in it was acknowledged, so recovery can drop it. Other
 //! unreadable bytes are damage: they may have been an acknowledged transaction, so recovery fails.
-//! The place of the first unreadable entry decides between the two:
+//! The position of the first unreadable entry decides between the two:
 //!
 //! | log | unreadable entry | verdict |
 //! |---|---|---|
@@ -57,7 +57,7 @@ use crate::names::DataFile;
 use crate::recovery_sync::{NewestLogEnd, sync_recovered_files};
 use crate::snapshot::{SnapshotReadError, looks_finished, read_snapshot};
 use crate::{
-    FileSystem, IoError, IoOp, OpenMode, RecoverError, RestoreError, SetAsideCopy, SnapshotFile,
+    FileSystem, IoError, IoOp, OpenMode, RecoverError, SetAsideCopy, SinkError, SnapshotFile,
     SnapshotPart, SnapshotTrailer, atomic, names,
 };
 
@@ -71,7 +71,7 @@ const SNAPSHOTS_TRIED_MAX: usize = 100;
 /// `snapshot_done`, and passes the transactions in zxid order. If a snapshot turns out to be
 /// unreadable, recovery calls `begin` again and continues with an older snapshot. If there is no
 /// snapshot, the transactions follow `begin`.
-pub trait Restore {
+pub trait RecoverySink {
     /// Discards everything that was received before.
     fn begin(&mut self);
 
@@ -80,19 +80,19 @@ pub trait Restore {
     /// # Errors
     /// An error rejects the snapshot, and recovery tries an older one. The same applies to all
     /// methods up to `snapshot_done`.
-    fn restore_session(&mut self, session: SnapshotSession) -> Result<(), RestoreError>;
+    fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError>;
 
     /// Receives an ACL and the number by which znodes refer to it.
     ///
     /// # Errors
     /// An error rejects the snapshot.
-    fn restore_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), RestoreError>;
+    fn add_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), SinkError>;
 
     /// Receives a znode. Its parent came before it.
     ///
     /// # Errors
     /// An error rejects the snapshot.
-    fn restore_node(&mut self, node: SnapshotNode<'_>) -> Result<(), RestoreError>;
+    fn add_node(&mut self, node: SnapshotNode<'_>) -> Result<(), SinkError>;
 
     /// Ends the snapshot: it is complete, and its checksums match.
     ///
@@ -102,7 +102,7 @@ pub trait Restore {
     ///
     /// # Errors
     /// An error rejects the snapshot.
-    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), RestoreError>;
+    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError>;
 
     /// Receives a transaction after the snapshot.
     ///
@@ -111,7 +111,7 @@ pub trait Restore {
     ///
     /// # Errors
     /// An error ends the recovery.
-    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), RestoreError>;
+    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError>;
 
     /// Whether [`replay_txn`](Self::replay_txn) detects missing transactions, for example by the
     /// digest of the tree.
@@ -201,11 +201,11 @@ pub struct TornTail {
     pub bytes: u64,
 }
 
-/// Restores the state into `restorer` and prepares the directories for new transactions. Returns
+/// Recovers the state into `sink` and prepares the directories for new transactions. Returns
 /// the mark file, in which the log writer records its progress.
 pub(crate) fn recover(
     dirs: &DataDirectories,
-    restorer: &mut impl Restore,
+    sink: &mut impl RecoverySink,
 ) -> Result<(RecoveryReport, MarkFile), RecoverError> {
     let fs = &*dirs.fs;
     let snapshots = names::list_snapshots(fs, &dirs.snap_dir)?;
@@ -215,7 +215,7 @@ pub(crate) fn recover(
         zxid: base,
         skipped_snapshots,
         unreadable_snapshots,
-    } = restore_snapshot(dirs, snapshots, &logs, restorer)?;
+    } = recover_snapshot(dirs, snapshots, &logs, sink)?;
     let (mut mark_file, marked) = open_flushed_mark(dirs, logs.is_empty())?;
     let ReplayedLogs {
         last,
@@ -231,7 +231,7 @@ pub(crate) fn recover(
         &mut logs,
         marked.mark(),
         &mut mark_file.milestones,
-        restorer,
+        sink,
     )?;
 
     let snapshot = match &from {
@@ -268,7 +268,7 @@ pub(crate) fn recover(
         mark_file.sync()?;
     }
     mark_file.truncate_milestones(last)?;
-    record_needed_files(dirs, &from, &logs, log_end, last);
+    record_recovery_files(dirs, &from, &logs, log_end, last);
     let mut torn_tail = None;
     for log in unfinished {
         let path = &log.file.path;
@@ -303,7 +303,7 @@ pub(crate) struct ReplayedLogs {
     unfinished: Vec<UnfinishedLog>,
 }
 
-/// Passes all transactions after `base` to `restorer`, and checks that none is missing. This
+/// Passes all transactions after `base` to `sink`, and checks that none is missing. This
 /// changes no file. It leaves only the replayed logs in `logs`, and updates the `milestones`.
 pub(crate) fn replay_logs(
     dirs: &DataDirectories,
@@ -312,7 +312,7 @@ pub(crate) fn replay_logs(
     logs: &mut Vec<DataFile>,
     flushed: Option<FlushedMark>,
     milestones: &mut HistoryMilestones,
-    restorer: &mut impl Restore,
+    sink: &mut impl RecoverySink,
 ) -> Result<ReplayedLogs, RecoverError> {
     // The snapshot contains every transaction up to `base`, so the logs may lack them.
     let mark = flushed.filter(|mark| mark.zxid > base);
@@ -334,7 +334,7 @@ pub(crate) fn replay_logs(
     reached.extend(continued);
     reached.extend(unreadable_snapshots.iter().map(|file| file.zxid));
     let mut replay = LogReplay {
-        restorer,
+        sink,
         history: TxnSequence::new(base, reached),
         txns: 0,
         log_bytes: 0,
@@ -390,7 +390,7 @@ pub(crate) fn replay_logs(
     milestones.gapless_after = gapless_after.unwrap_or(replay.last_gap_end);
     milestones.epoch_ends.retain(|&end| end < base);
     // A recorded end would hide the loss from the next start.
-    if !replay.restorer.lacks_txns() {
+    if !replay.sink.lacks_txns() {
         milestones.epoch_ends.extend(replay.epoch_ends);
     }
     Ok(ReplayedLogs {
@@ -404,20 +404,20 @@ pub(crate) fn replay_logs(
 }
 
 /// Notes the files that recovery has read. It has cut the newest of `logs` at `log_end`.
-pub(crate) fn record_needed_files(
+pub(crate) fn record_recovery_files(
     dirs: &DataDirectories,
     from: &RecoveredFrom,
     logs: &[DataFile],
     mut log_end: Option<NewestLogEnd>,
     last: Zxid,
 ) {
-    dirs.needed_files.reset(match from.clone() {
+    dirs.recovery_files.reset(match from.clone() {
         RecoveredFrom::Snapshot { path, zxid, bytes } => Some(SnapshotFile { path, zxid, bytes }),
         RecoveredFrom::Empty | RecoveredFrom::UnexpectedlyEmpty => None,
     });
     for log in logs.iter().rev() {
         let bytes = log_end.take().map_or(log.bytes, |end| end.offset);
-        dirs.needed_files.add_log(log.path.clone(), bytes, last);
+        dirs.recovery_files.add_log(log.path.clone(), bytes, last);
     }
 }
 
@@ -432,7 +432,7 @@ fn open_flushed_mark(
 ) -> Result<(MarkFile, MarkStatus), RecoverError> {
     let (fs, log_dir) = (&*dirs.fs, &dirs.log_dir);
     let exists = |path: &Path| fs.exists(path).context(IoOp::Exists, path);
-    let path = dirs.snap_dir.join(names::SEPARATE_LOGS_MARKER_FILE);
+    let path = dirs.snap_dir.join(names::SEPARATE_LOGS_FILE);
     let is_recorded = exists(&path)?;
     if is_recorded && has_no_logs && !exists(&log_dir.join(names::FLUSHED_MARK_FILE))? {
         let log_dir = log_dir.clone();
@@ -458,13 +458,13 @@ pub(crate) struct ReplayBase {
     pub(crate) unreadable_snapshots: Vec<DataFile>,
 }
 
-/// Restores the newest readable snapshot into `into`. Without any snapshot, the base is an empty
+/// Recovers the newest readable snapshot into `into`. Without any snapshot, the base is an empty
 /// tree. If there are logs, `snapshot.trust.empty` must allow that.
-pub(crate) fn restore_snapshot(
+pub(crate) fn recover_snapshot(
     dirs: &DataDirectories,
     snapshots: Vec<DataFile>,
     logs: &[DataFile],
-    into: &mut impl Restore,
+    into: &mut impl RecoverySink,
 ) -> Result<ReplayBase, RecoverError> {
     let (mut skipped, mut unreadable_snapshots) = (Vec::new(), Vec::new());
     for snapshot in snapshots.into_iter().rev().take(SNAPSHOTS_TRIED_MAX) {
@@ -472,7 +472,7 @@ pub(crate) fn restore_snapshot(
         let result = match looks_finished(&*dirs.fs, &snapshot.path, snapshot.bytes) {
             Ok(false) => Err("the file is incomplete".to_owned()),
             Ok(true) => {
-                let result = try_restore_snapshot(dirs, &snapshot, into);
+                let result = try_recover_snapshot(dirs, &snapshot, into);
                 if result.is_err() {
                     unreadable_snapshots.push(snapshot.clone());
                 }
@@ -525,19 +525,19 @@ pub(crate) fn restore_snapshot(
 
 /// Passes one snapshot to `into`. Rejects a snapshot whose content ends before the zxid in its
 /// name, because recovery would then skip the transactions in between.
-fn try_restore_snapshot(
+fn try_recover_snapshot(
     dirs: &DataDirectories,
     snapshot: &DataFile,
-    into: &mut impl Restore,
+    into: &mut impl RecoverySink,
 ) -> Result<(), SnapshotReadError> {
     let invalid = |what: String| SnapshotReadError::Invalid {
         offset: snapshot.bytes,
         what,
     };
     let trailer = read_snapshot(&*dirs.fs, &snapshot.path, |_, part| match part {
-        SnapshotPart::Session(session) => into.restore_session(session),
-        SnapshotPart::Acl(id, acl) => into.restore_acl(id, acl),
-        SnapshotPart::Node(node) => into.restore_node(node),
+        SnapshotPart::Session(session) => into.add_session(session),
+        SnapshotPart::Acl(id, acl) => into.add_acl(id, acl),
+        SnapshotPart::Node(node) => into.add_node(node),
     })?;
     if let Some(last) = trailer.last_zxid.filter(|&last| last < snapshot.zxid) {
         return Err(invalid(format!(
@@ -620,7 +620,7 @@ struct LogEnd {
 /// Replays one log. `later` are the logs after it, and the last of them has a complete entry.
 /// `continuation` is an unfinished log after all of these: see [`find_continuation_log`]. Returns
 /// where the content ends.
-fn replay_log<R: Restore>(
+fn replay_log<R: RecoverySink>(
     dirs: &DataDirectories,
     log: &DataFile,
     later: &[DataFile],
@@ -840,7 +840,7 @@ impl LogRemainder {
 
 /// Applies the transactions of the logs in order.
 struct LogReplay<'a, R> {
-    restorer: &'a mut R,
+    sink: &'a mut R,
     /// The transactions after the snapshot. It detects gaps and repetitions.
     history: TxnSequence,
     txns: u64,
@@ -857,8 +857,8 @@ struct LogReplay<'a, R> {
     last_gap_end: Zxid,
 }
 
-impl<R: Restore> LogReplay<'_, R> {
-    /// Applies an entry, unless its transaction was already restored. Returns its zxid.
+impl<R: RecoverySink> LogReplay<'_, R> {
+    /// Applies an entry, unless its transaction was already recovered. Returns its zxid.
     fn apply_entry(&mut self, log: &DataFile, entry: &ScannedEntry) -> Result<Zxid, RecoverError> {
         self.last_entry_offset = entry.offset;
         let zxid = checked_entry_zxid(log, entry)?;
@@ -868,7 +868,7 @@ impl<R: Restore> LogReplay<'_, R> {
             TxnOrder::Duplicate => return Ok(zxid),
             TxnOrder::Conflict => return Err(conflict_error(log, zxid)),
             TxnOrder::AfterGap
-                if self.restorer.detects_missing_txns()
+                if self.sink.detects_missing_txns()
                     && self.gapless_after.is_none_or(|after| zxid <= after)
                     && self.history.push_after_gap(zxid, entry) =>
             {
@@ -885,9 +885,9 @@ impl<R: Restore> LogReplay<'_, R> {
         let record = self.decode(log, entry.offset, &entry.body)?;
         let begins_epoch = zxid.epoch() > previous.epoch();
         if begins_epoch && !self.recorded_epoch_ends.contains(&previous) {
-            self.restorer.on_possible_gap();
+            self.sink.on_possible_gap();
         }
-        self.restorer
+        self.sink
             .replay_txn(&record)
             .map_err(|source| RecoverError::TxnRejected {
                 path: log.path.clone(),

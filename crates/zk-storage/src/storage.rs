@@ -8,7 +8,7 @@ use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
 use crate::{
     EpochFiles, FileSystem, HistoryReader, IoError, LogError, LogWriter, OpenError, RecoverError,
-    RecoveryReport, Restore, SetAsideStore, SnapshotInstall, SnapshotStore, SpaceReclaimer,
+    RecoveryReport, RecoverySink, SetAsideStore, SnapshotInstall, SnapshotStore, SpaceReclaimer,
     StorageConfig, TruncateError, disk_space, history_files, intent, names, recover, repair,
     truncate,
 };
@@ -122,12 +122,12 @@ impl Storage {
     pub fn receive_snapshot(
         self,
         zxid: Zxid,
-        into: &mut impl Restore,
+        into: &mut impl RecoverySink,
     ) -> Result<SnapshotInstall, RecoverError> {
         SnapshotInstall::begin(self.dirs, zxid, into)
     }
 
-    /// Restores the state from the newest readable snapshot and all transactions after it.
+    /// Recovers the state from the newest readable snapshot and all transactions after it.
     ///
     /// If a crash interrupted a change of the history, this first completes the change. After
     /// reading, it removes what crashes left behind: a torn tail of the newest log, space allocated
@@ -137,7 +137,7 @@ impl Storage {
     /// # Errors
     /// [`RecoverError`] if data cannot be read that may have been acknowledged. Logs and snapshots
     /// are unchanged, unless the file system failed.
-    pub fn recover(self, into: &mut impl Restore) -> Result<RecoveredStorage, RecoverError> {
+    pub fn recover(self, into: &mut impl RecoverySink) -> Result<RecoveredStorage, RecoverError> {
         intent::complete_interrupted_change(&self.dirs)?;
         let (report, mark) = recover::recover(&self.dirs, into)?;
         Ok(RecoveredStorage::new(self.dirs, mark, report))
@@ -155,7 +155,7 @@ impl Storage {
     /// a temporary failure.
     pub fn recover_or_set_aside(
         self,
-        into: &mut impl Restore,
+        into: &mut impl RecoverySink,
     ) -> Result<RecoveredStorage, RecoverError> {
         repair::recover_or_set_aside(&self.dirs, into)
     }

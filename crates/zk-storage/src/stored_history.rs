@@ -12,10 +12,10 @@ use crate::error::IoContext;
 use crate::log::flushed_mark::read_mark_unless_copied;
 use crate::log::sequence::{first_txn_time_ms, oldest_needed_log};
 use crate::names::DataFile;
-use crate::recover::{replay_logs, restore_snapshot};
+use crate::recover::{recover_snapshot, replay_logs};
 use crate::snapshot::looks_finished;
 use crate::{
-    FileSystem, IoError, IoOp, RecoverError, Restore, StorageConfig, TxnLogItem, TxnLogReader,
+    FileSystem, IoError, IoOp, RecoverError, RecoverySink, StorageConfig, TxnLogItem, TxnLogReader,
     names,
 };
 
@@ -201,7 +201,7 @@ impl StoredHistory {
     pub fn read(
         &self,
         snapshot_zxid_max: Zxid,
-        into: &mut impl Restore,
+        into: &mut impl RecoverySink,
     ) -> Result<(), StoredHistoryError> {
         if self
             .dirs
@@ -214,7 +214,7 @@ impl StoredHistory {
         if snapshots.is_empty() {
             return Err(StoredHistoryError::NoSnapshot(self.dirs.snap_dir.clone()));
         }
-        let base = restore_snapshot(&self.dirs, snapshots, &[], into)?;
+        let base = recover_snapshot(&self.dirs, snapshots, &[], into)?;
         self.replay(base.zxid, base.unreadable_snapshots, into)
     }
 
@@ -222,7 +222,11 @@ impl StoredHistory {
     ///
     /// # Errors
     /// As for [`read`](Self::read).
-    pub fn read_logs(&self, base: Zxid, into: &mut impl Restore) -> Result<(), StoredHistoryError> {
+    pub fn read_logs(
+        &self,
+        base: Zxid,
+        into: &mut impl RecoverySink,
+    ) -> Result<(), StoredHistoryError> {
         self.replay(base, Vec::new(), into)
     }
 
@@ -251,7 +255,7 @@ impl StoredHistory {
         &self,
         base: Zxid,
         unreadable_snapshots: Vec<DataFile>,
-        into: &mut impl Restore,
+        into: &mut impl RecoverySink,
     ) -> Result<(), StoredHistoryError> {
         let (fs, log_dir) = (&*self.dirs.fs, &self.dirs.log_dir);
         // The mark comes first. A running server then has all marked transactions in these logs.

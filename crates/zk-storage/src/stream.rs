@@ -337,10 +337,10 @@ mod tests {
     fn assert_stream_matches(fs: &dyn FileSystem, path: &Path, content: &[u8]) {
         let mut stream = ByteStream::open_snapshot(fs, path).unwrap();
         let mut at = 0;
-        let mut step = 1;
+        let mut piece_bytes = 1;
         while at < content.len() {
-            step = (step * 7 + 3) % 70_001;
-            let length = step.min(content.len() - at);
+            piece_bytes = (piece_bytes * 7 + 3) % 70_001;
+            let length = piece_bytes.min(content.len() - at);
             assert!(stream.fill(length).unwrap());
             assert_eq!(stream.window()[..length], content[at..at + length]);
             stream.advance(length);

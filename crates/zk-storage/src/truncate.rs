@@ -151,33 +151,33 @@ fn find_last_kept_log(
     let mut walk = MultiLogReader::new(logs.get(first..).unwrap_or_default().to_vec());
     let mut last = None;
     let after = loop {
-        let step = match walk.next(&*dirs.fs) {
-            Ok(Some(step)) => step,
+        let located = match walk.next(&*dirs.fs) {
+            Ok(Some(located)) => located,
             Ok(None) => break None,
             // Damage after `target` does not matter, because that part is removed.
             Err(RecoverError::Damaged { .. }) if history.last_zxid() == target => break None,
             Err(source) => return Err(TruncateError::Damaged { target, source }),
         };
-        if step.zxid > target {
-            break Some(step);
+        if located.zxid > target {
+            break Some(located);
         }
-        match history.push_if_next(step.zxid, &step.entry) {
+        match history.push_if_next(located.zxid, &located.entry) {
             TxnOrder::Next | TxnOrder::Duplicate => {}
             TxnOrder::Conflict => {
-                let source = walk.conflict_error(&step);
+                let source = walk.conflict_error(&located);
                 return Err(TruncateError::Damaged { target, source });
             }
             TxnOrder::AfterGap => {
                 return Err(TruncateError::NotInHistory {
                     target,
                     before: history.last_zxid(),
-                    after: Some(step.zxid),
+                    after: Some(located.zxid),
                 });
             }
         }
-        last = Some((step.log_index, step.entry.end_offset(), step.zxid));
+        last = Some((located.log_index, located.entry.end_offset(), located.zxid));
     };
-    let next = after.as_ref().map(|step| step.zxid);
+    let next = after.as_ref().map(|located| located.zxid);
     // Zxid 0 of an epoch is not a transaction. The first transaction of the epoch proves that the
     // history reached this point.
     let is_epochs_start = next == Some(target.next()) && history.is_next(target.next());

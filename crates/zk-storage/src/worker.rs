@@ -27,7 +27,7 @@ use zk_proto::quorum::{EnsembleConfig, HistoryStatus, HistoryTag};
 use crate::set_aside::SetAsideReason;
 use crate::{
     Epochs, FinalState, InstallError, IoError, LogError, LogWriter, RecoverError, RecoveredStorage,
-    RecoveryReport, Restore, SetAsideKind, SnapshotError, SnapshotInstall, SnapshotReadError,
+    RecoveryReport, RecoverySink, SetAsideKind, SnapshotError, SnapshotInstall, SnapshotReadError,
     SnapshotStore, Storage, TruncateError,
 };
 
@@ -37,7 +37,7 @@ pub const MARK_SYNC_IDLE_DELAY: Duration = Duration::from_secs(1);
 /// The server's part of the work: the state in memory, and the files with the membership.
 pub trait WorkerHost {
     /// Receives the state while recovery reads it.
-    type Restorer: Restore;
+    type Sink: RecoverySink;
     /// The state in memory after the last transaction of a history.
     type State;
     /// The state in memory at one zxid, from which the server writes a snapshot.
@@ -46,13 +46,13 @@ pub trait WorkerHost {
     type Error: From<JobError>;
 
     /// Creates a receiver with an empty state.
-    fn new_restorer(&self) -> Self::Restorer;
+    fn new_sink(&self) -> Self::Sink;
 
     /// Returns the state after recovery has read the whole history.
     ///
     /// # Errors
     /// Why this server cannot use the state. The server must stop.
-    fn finish_restore(&self, restorer: Self::Restorer) -> Result<Self::State, Self::Error>;
+    fn finish_recovery(&self, sink: Self::Sink) -> Result<Self::State, Self::Error>;
 
     /// Stores the active membership and the proposed one.
     ///
@@ -198,7 +198,7 @@ pub struct StorageWorker<H: WorkerHost> {
     epochs: Option<Epochs>,
     /// The store that the server has lent for the next job.
     lent_snapshots: Option<SnapshotStore>,
-    incoming_snapshot: Option<(SnapshotInstall, H::Restorer)>,
+    incoming_snapshot: Option<(SnapshotInstall, H::Sink)>,
     /// The last transaction of the log that the worker closed to change the history.
     closed_log_zxid: Zxid,
     /// The finding of a failed TRUNC or DIFF. It applies to the leader's next snapshot.
@@ -237,14 +237,14 @@ impl<H: WorkerHost> StorageWorker<H> {
         self.lent_snapshots = Some(snapshots);
     }
 
-    /// See [`LogWriter::check_needed_files`].
+    /// See [`LogWriter::check_recovery_files`].
     ///
     /// # Errors
     /// Why the server must stop.
-    pub fn check_needed_files(&mut self) -> Result<(), LogError> {
+    pub fn check_recovery_files(&mut self) -> Result<(), LogError> {
         self.log
             .as_mut()
-            .map_or(Ok(()), LogWriter::check_needed_files)
+            .map_or(Ok(()), LogWriter::check_recovery_files)
     }
 
     /// Saves the state in memory after a job has failed because [a file is
@@ -361,8 +361,8 @@ impl<H: WorkerHost> StorageWorker<H> {
     /// If the worker is not receiving a snapshot.
     pub fn feed_snapshot(&mut self, bytes: Bytes) -> Result<Option<Bytes>, SnapshotFeedError> {
         let receiving = self.incoming_snapshot.as_mut();
-        let (install, restorer) = receiving.expect("a snapshot is being received");
-        install.feed(bytes, restorer).map_err(|error| match error {
+        let (install, sink) = receiving.expect("a snapshot is being received");
+        install.feed(bytes, sink).map_err(|error| match error {
             SnapshotReadError::Io(error) => {
                 JobError::Install(SnapshotError::from(error).into()).into()
             }
@@ -394,7 +394,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         };
         repair.perform(log.dirs())?;
         let storage = Storage::from_dirs(Arc::clone(log.dirs()));
-        *log = storage.recover(&mut self.host.new_restorer())?.log;
+        *log = storage.recover(&mut self.host.new_sink())?.log;
         Ok(())
     }
 
@@ -408,28 +408,28 @@ impl<H: WorkerHost> StorageWorker<H> {
             }
             Err(source) => return Err(JobError::Truncate { target, source }.into()),
         }
-        let mut restorer = self.host.new_restorer();
-        let recovered = storage.recover(&mut restorer).map_err(JobError::from)?;
-        let state = self.host.finish_restore(restorer)?;
+        let mut sink = self.host.new_sink();
+        let recovered = storage.recover(&mut sink).map_err(JobError::from)?;
+        let state = self.host.finish_recovery(sink)?;
         Ok(self.finish_reload(state, recovered))
     }
 
     fn begin_snapshot(&mut self, zxid: Zxid, tag: Option<HistoryTag>) -> Result<(), JobError> {
-        let mut restorer = self.host.new_restorer();
-        let mut install = self.take_storage()?.receive_snapshot(zxid, &mut restorer)?;
+        let mut sink = self.host.new_sink();
+        let mut install = self.take_storage()?.receive_snapshot(zxid, &mut sink)?;
         if let Some(tag) = tag {
             install.set_tag(tag);
         }
-        self.incoming_snapshot = Some((install, restorer));
+        self.incoming_snapshot = Some((install, sink));
         Ok(())
     }
 
     fn install_snapshot(&mut self) -> Result<JobOutcome<H::State, H::View>, H::Error> {
-        let (mut install, restorer) = self.take_incoming_snapshot();
+        let (mut install, sink) = self.take_incoming_snapshot();
         if let Some(reason) = self.sync_finding.take() {
             install.explain(reason);
         }
-        let state = self.host.finish_restore(restorer)?;
+        let state = self.host.finish_recovery(sink)?;
         let tag = install.tag();
         let recovered = install.finish().map_err(JobError::from)?;
         if let Some(tag) = tag {
@@ -482,7 +482,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(Storage::from_handles(log, snapshots)?)
     }
 
-    fn take_incoming_snapshot(&mut self) -> (SnapshotInstall, H::Restorer) {
+    fn take_incoming_snapshot(&mut self) -> (SnapshotInstall, H::Sink) {
         let received = self.incoming_snapshot.take();
         received.expect("a snapshot is being received")
     }

@@ -28,7 +28,7 @@ import org.apache.curator.retry.RetryNTimes;
  * describes the work of each recipe.
  */
 public final class CuratorRecipes {
-    private interface Step {
+    private interface Operation {
         void run() throws Exception;
     }
 
@@ -54,7 +54,7 @@ public final class CuratorRecipes {
     }
 
     private static void measure(String recipe) throws Exception {
-        List<Step> steps = new ArrayList<>();
+        List<Operation> operations = new ArrayList<>();
         switch (recipe) {
             case "lock":
                 lock();
@@ -62,19 +62,19 @@ public final class CuratorRecipes {
             case "mutex":
                 for (CuratorFramework client : clients(50)) {
                     InterProcessMutex mutex = new InterProcessMutex(client, path);
-                    steps.add(() -> {
+                    operations.add(() -> {
                         mutex.acquire();
                         mutex.release();
                     });
                 }
-                rate(steps);
+                rate(operations);
                 break;
             case "semaphore":
                 for (CuratorFramework client : clients(50)) {
                     InterProcessSemaphoreV2 semaphore = new InterProcessSemaphoreV2(client, path, 5);
-                    steps.add(() -> semaphore.returnLease(semaphore.acquire()));
+                    operations.add(() -> semaphore.returnLease(semaphore.acquire()));
                 }
-                rate(steps);
+                rate(operations);
                 break;
             case "queue-1":
                 queue(1);
@@ -86,13 +86,13 @@ public final class CuratorRecipes {
                 for (CuratorFramework client : clients(10)) {
                     DistributedAtomicLong counter =
                         new DistributedAtomicLong(client, path, new RetryNTimes(Integer.MAX_VALUE, 0));
-                    steps.add(() -> {
+                    operations.add(() -> {
                         if (!counter.increment().succeeded()) {
                             throw new IllegalStateException("not incremented");
                         }
                     });
                 }
-                rate(steps);
+                rate(operations);
                 break;
             case "cache":
                 cache();
@@ -129,13 +129,13 @@ public final class CuratorRecipes {
         return clients;
     }
 
-    /** Repeats each step in its own thread. Prints the steps per second of all threads together. */
-    private static void rate(List<Step> steps) throws Exception {
+    /** Repeats each operation in its own thread. Prints the operations per second of all threads together. */
+    private static void rate(List<Operation> operations) throws Exception {
         AtomicLong done = new AtomicLong();
-        for (Step step : steps) {
+        for (Operation operation : operations) {
             start(() -> {
                 while (true) {
-                    step.run();
+                    operation.run();
                     done.incrementAndGet();
                 }
             });
@@ -152,7 +152,7 @@ public final class CuratorRecipes {
         System.out.println("per_second " + count * 1e9 / (System.nanoTime() - started));
     }
 
-    private static void start(Step work) {
+    private static void start(Operation work) {
         Thread thread = new Thread(() -> {
             try {
                 work.run();
@@ -165,14 +165,14 @@ public final class CuratorRecipes {
         thread.start();
     }
 
-    /** Prints the median duration of a step. */
-    private static void median(Step step) throws Exception {
+    /** Prints the median duration of an operation. */
+    private static void median(Operation operation) throws Exception {
         List<Long> times = new ArrayList<>();
         long warm = System.nanoTime() + warmUp * 1000000;
         long end = warm + duration * 1000000;
         long now = System.nanoTime();
         while (now < end) {
-            step.run();
+            operation.run();
             long before = now;
             now = System.nanoTime();
             if (before > warm) {
@@ -249,7 +249,7 @@ public final class CuratorRecipes {
             String directory = path + "/" + round;
             CountDownLatch through = new CountDownLatch(clients.size());
             CountDownLatch left = new CountDownLatch(clients.size());
-            List<Step> members = new ArrayList<>();
+            List<Operation> members = new ArrayList<>();
             for (CuratorFramework client : clients) {
                 DistributedDoubleBarrier barrier = new DistributedDoubleBarrier(client, directory, clients.size());
                 members.add(() -> {
@@ -260,7 +260,7 @@ public final class CuratorRecipes {
                     left.countDown();
                 });
             }
-            Step last = members.remove(0);
+            Operation last = members.remove(0);
             members.forEach(CuratorRecipes::start);
             awaitChildren(clients.get(0), directory, members.size());
             long started = System.nanoTime();

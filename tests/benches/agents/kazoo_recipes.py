@@ -54,17 +54,17 @@ def rate(done):
     print("per_second", count / (time.monotonic() - started))
 
 
-def repeat(steps):
-    """Repeats each step in its own thread. Prints the steps per second of all threads together."""
+def repeat(operations):
+    """Repeats each operation in its own thread. Prints the operations per second of all threads together."""
     done = Count()
 
-    def loop(step):
+    def loop(operation):
         while True:
-            step()
+            operation()
             done.add()
 
-    for step in steps:
-        start(lambda step=step: loop(step))
+    for operation in operations:
+        start(lambda operation=operation: loop(operation))
     rate(done)
 
 
@@ -72,13 +72,13 @@ def print_median(seconds):
     print("p50_ms", sorted(seconds)[len(seconds) // 2] * 1000)
 
 
-def median(step):
-    """Prints the median duration of a step."""
+def median(operation):
+    """Prints the median duration of an operation."""
     times = []
     warm = time.monotonic() + warm_up
     now = time.monotonic()
     while now < warm + duration:
-        step()
+        operation()
         before, now = now, time.monotonic()
         if before > warm:
             times.append(now - before)
@@ -86,19 +86,19 @@ def median(step):
 
 
 def hold(lock):
-    def step():
+    def operation():
         lock.acquire()
         lock.release()
 
-    return step
+    return operation
 
 
 def increment(counter):
-    def step():
+    def operation():
         nonlocal counter
         counter += 1
 
-    return step
+    return operation
 
 
 def queue(count):
@@ -181,14 +181,14 @@ def config():
     for client in followers:
         client.DataWatch(path, follow)
 
-    def step():
+    def operation():
         nonlocal seen
         seen += 1
         writer.set(path, str(seen).encode())
         for _ in followers:
             notified.acquire()
 
-    median(step)
+    median(operation)
 
 
 def lead():

@@ -94,9 +94,9 @@ pub(crate) fn write_files(options: &BenchOptions, results: &BenchmarkResults) ->
     fs::write(page.with_extension("svg"), chart::render_svg(results))?;
     println!("wrote {}", page.display());
     let mut readme = fs::read_to_string(repository_root().join("README.md"))?;
-    let [start, end] = ["<!-- benchmarks -->", "<!-- /benchmarks -->"].map(|marker| {
-        let position = readme.find(marker);
-        position.with_context(|| format!("README.md has no line {marker}"))
+    let [start, end] = ["<!-- benchmarks -->", "<!-- /benchmarks -->"].map(|delimiter| {
+        let position = readme.find(delimiter);
+        position.with_context(|| format!("README.md has no line {delimiter}"))
     });
     readme.replace_range(start?..end?, &fill_template(README_TEMPLATE, results));
     Ok(fs::write(root.join("README.md"), readme)?)

@@ -1,4 +1,4 @@
-//! A damaged log after several crashes. The server must restore all transactions that are known to
+//! A damaged log after several crashes. The server must recover all transactions that are known to
 //! be on disk, or refuse to start. It must never lose an acknowledged transaction silently.
 //!
 //! `docs/adr/0002-torn-or-damaged.md` describes which losses recovery can detect. It always detects
@@ -16,9 +16,9 @@ use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{LogError, RecoverError, RecoveredStorage, Storage, StorageConfig};
 
 /// The length of the part that decides about the last crash and the damage. It comes before the
-/// steps.
+/// actions.
 const FINAL_CRASH_INPUT_BYTES: usize = 11;
-const STEPS_MAX: usize = 24;
+const ACTIONS_MAX: usize = 24;
 const SECTOR_BYTES: usize = 512;
 
 fuzz_target!(|input: &[u8]| {
@@ -26,11 +26,11 @@ fuzz_target!(|input: &[u8]| {
     let mut end = FuzzInput(choices.next_bytes(FINAL_CRASH_INPUT_BYTES));
     let mut server = StorageUnderTest::start(&MemoryFileSystem::new()).unwrap();
     server.write_snapshot();
-    for _ in 0..STEPS_MAX {
+    for _ in 0..ACTIONS_MAX {
         if choices.is_empty() {
             break;
         }
-        server = server.run_step(&mut choices);
+        server = server.run_action(&mut choices);
     }
     let StorageUnderTest {
         disk,
@@ -107,7 +107,7 @@ impl StorageUnderTest {
         })
     }
 
-    fn run_step(mut self, choices: &mut FuzzInput<'_>) -> Self {
+    fn run_action(mut self, choices: &mut FuzzInput<'_>) -> Self {
         match choices.next_u8() % 8 {
             0..=2 => self.append_batch(choices).unwrap(),
             3 => self.recovered.log.roll().unwrap(),

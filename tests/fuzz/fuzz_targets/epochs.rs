@@ -17,7 +17,7 @@ fuzz_target!(|input: &[u8]| {
     let mut choices = FuzzInput(input);
     let present = choices.next_u8();
     let epoch = u32::from(choices.next_u8()) << (choices.next_u8() % 24);
-    let (steps, calls, mut fates) = (choices.next_u8(), choices.next_u8(), choices.next_u8());
+    let (rounds, calls, mut fates) = (choices.next_u8(), choices.next_u8(), choices.next_u8());
     let length = usize::from(choices.next_u8());
     let (accepted, current) = (choices.next_bytes(length), choices.0);
 
@@ -48,9 +48,9 @@ fuzz_target!(|input: &[u8]| {
     );
     let mut made = (epochs.accepted(), epochs.current());
     let mut asked = made;
-    for step in 0..8 {
-        let result = if steps >> step & 1 == 0 {
-            asked.0 = made.0.saturating_add(step);
+    for round in 0..8 {
+        let result = if rounds >> round & 1 == 0 {
+            asked.0 = made.0.saturating_add(round);
             epochs.set_accepted(asked.0)
         } else {
             asked.1 = made.0;

@@ -1,5 +1,5 @@
 //! Recovery from a data directory with any content. If recovery fails, it must not change logs or
-//! snapshots. If it succeeds, the state must be consistent, a second start must restore the same
+//! snapshots. If it succeeds, the state must be consistent, a second start must recover the same
 //! state, and the server must be able to log more transactions.
 #![no_main]
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
 use zk_fuzz::{
-    FuzzedDataDir, TreeContents, TreeRestorer, TreeSnapshotSource, create_txn_record,
+    FuzzedDataDir, TreeContents, TreeRecovery, TreeSnapshotSource, create_txn_record,
     with_heap_limit,
 };
 use zk_proto::{Record, Zxid};
@@ -69,7 +69,7 @@ fn recover_directory(
         ..StorageConfig::new("/data")
     };
     let storage = Storage::open(Arc::new(directory.disk.clone()), config).unwrap();
-    let mut state = TreeRestorer::default();
+    let mut state = TreeRecovery::default();
     let recovered = storage.recover(&mut state)?;
     let tree = state.finish();
     assert_eq!(recovered.report.last_zxid, tree.last_zxid);

@@ -36,7 +36,7 @@ fuzz_target!(|input: &[u8]| {
 /// The server's nonce replaces `NONCE`, so that a token can get as far as the check of its proof.
 fn check_server(token: &[u8]) {
     let mut server = ServerLogin::digest_md5([("bob", "secret")]).begin(SaslService::Clients);
-    let Ok(first) = server.step(token) else {
+    let Ok(first) = server.evaluate(token) else {
         return;
     };
     assert_eq!(first.name, None);
@@ -46,13 +46,13 @@ fn check_server(token: &[u8]) {
         Ok(text) => text.replace("NONCE", nonce).into_bytes(),
         Err(_) => token.to_vec(),
     };
-    assert!(server.step(&response).is_err());
+    assert!(server.evaluate(&response).is_err());
 }
 
 fn check_client(token: &[u8]) {
     let login = ClientLogin::digest_md5("bob", "secret");
     let (mut client, _) = login.begin(SaslService::Clients, "zk1").unwrap();
     for token in [token, &b"nonce=a"[..], token] {
-        assert_ne!(client.step(Some(token)), Ok(None));
+        assert_ne!(client.evaluate(Some(token)), Ok(None));
     }
 }

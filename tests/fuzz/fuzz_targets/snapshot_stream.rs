@@ -1,6 +1,6 @@
 //! A leader's snapshot in the stream to a learner. The result must not depend on the pieces in
 //! which the stream arrives. An incomplete snapshot must not change the learner's files. The next
-//! start must restore a complete one.
+//! start must recover a complete one.
 #![no_main]
 
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use zk_fuzz::{
-    AppliedTxns, FuzzInput, TreeContents, TreeRestorer, create_txn_record, with_heap_limit,
+    AppliedTxns, FuzzInput, TreeContents, TreeRecovery, create_txn_record, with_heap_limit,
 };
 use zk_proto::{Record, Zxid};
 use zk_storage::memory::MemoryFileSystem;
@@ -37,7 +37,7 @@ fuzz_target!(|input: &[u8]| {
 fn receive_snapshot(stream: &[u8], piece: usize) -> Result<(TreeContents, usize), String> {
     let disk = learner_disk();
     let before = disk.fork();
-    let mut state = TreeRestorer::default();
+    let mut state = TreeRecovery::default();
     let mut install = open_storage(&disk)
         .receive_snapshot(SNAPSHOT_ZXID, &mut state)
         .unwrap();
@@ -98,7 +98,7 @@ fn open_storage(disk: &MemoryFileSystem) -> Storage {
 
 fn recover_tree(disk: &MemoryFileSystem) -> TreeContents {
     disk.kill_process();
-    let mut state = TreeRestorer::default();
+    let mut state = TreeRecovery::default();
     open_storage(disk).recover(&mut state).unwrap();
     TreeContents::from_recovered(&state.finish())
 }

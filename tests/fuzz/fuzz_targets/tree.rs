@@ -3,8 +3,8 @@
 //! the same tree again.
 //!
 //! ```text
-//! input = byte options, step*
-//! step  = byte client and operation, byte path, byte kind or second path, byte version
+//! input  = byte options, action*
+//! action = byte client and operation, byte path, byte kind or second path, byte version
 //! ```
 #![no_main]
 
@@ -22,7 +22,7 @@ use zk_server_core::tree::{LogReplay, TreeOptions};
 use zk_server_core::{ConnId, Core, CoreConfig, Effect, IncomingRequest, Input, InputTime};
 
 const CLIENT_COUNT: usize = 3;
-const STEPS_MAX: usize = 96;
+const ACTIONS_MAX: usize = 96;
 /// Paths with a fixed text. `choose_path` forms all other paths from `NODE_NAMES`.
 const SPECIAL_PATHS: [&str; 6] = [
     "/",
@@ -37,11 +37,11 @@ const NODE_NAMES: [&str; 3] = ["a", "b", "ab"];
 fuzz_target!(|input: &[u8]| {
     let mut choices = FuzzInput(input);
     let mut comparison = ModelComparison::new(choices.next_u8());
-    for _ in 0..STEPS_MAX {
+    for _ in 0..ACTIONS_MAX {
         if choices.is_empty() {
             break;
         }
-        comparison.run_step(&mut choices);
+        comparison.run_action(&mut choices);
     }
     comparison.finish();
 });
@@ -95,7 +95,7 @@ impl ModelComparison {
         comparison
     }
 
-    fn run_step(&mut self, choices: &mut FuzzInput<'_>) {
+    fn run_action(&mut self, choices: &mut FuzzInput<'_>) {
         self.now.wall_ms += 1;
         let what = choices.next_u8();
         let (client, what) = (

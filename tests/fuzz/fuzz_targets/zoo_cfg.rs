@@ -25,7 +25,10 @@ fuzz_target!(|input: &[u8]| {
         let sources = ConfigSources {
             path,
             text: file,
-            jvm_flags: &[("JAVA_TOOL_OPTIONS", &jvm_flags), ("JVMFLAGS", &shared_jvm_flags)],
+            jvm_flags: &[
+                ("JAVA_TOOL_OPTIONS", &jvm_flags),
+                ("JVMFLAGS", &shared_jvm_flags),
+            ],
             overrides,
         };
         Config::parse(&sources, |_| Ok((!my_id.is_empty()).then(|| my_id.clone())))

@@ -26,7 +26,7 @@ const FIX_CHECKSUMS_FLAG: u8 = 0x80;
 const COMPRESSION_RATIO_MAX: usize = 2 * 1032;
 /// The length of a checksum of 8 bytes and of the string "/".
 const CHECKSUM_SEAL_BYTES: usize = 13;
-const END_MARKER: [u8; 5] = [0, 0, 0, 1, b'/'];
+const TERMINATOR: [u8; 5] = [0, 0, 0, 1, b'/'];
 const SECTOR_BYTES: usize = 512;
 
 /// A disk that contains files.
@@ -117,9 +117,9 @@ fn fix_checksums(kind: u8, content: &mut [u8]) {
 /// Writes the checksum of the first `length` bytes after these bytes.
 fn write_checksum_at(content: &mut [u8], length: usize) {
     if let Some((before, after)) = content.split_at_mut_checked(length)
-        && let Some(place) = after.first_chunk_mut()
+        && let Some(target) = after.first_chunk_mut()
     {
-        *place = u64::from(adler32(&&*before)).to_be_bytes();
+        *target = u64::from(adler32(&&*before)).to_be_bytes();
     }
 }
 
@@ -151,7 +151,7 @@ fn fix_snapshot_checksums(content: &mut [u8]) {
         let ends_here = |end: usize| {
             content
                 .get(..end)
-                .is_some_and(|left| left.ends_with(&END_MARKER))
+                .is_some_and(|left| left.ends_with(&TERMINATOR))
         };
         let Some(before) = end.checked_sub(CHECKSUM_SEAL_BYTES) else {
             break;
@@ -175,6 +175,6 @@ fn fix_snapshot_checksums(content: &mut [u8]) {
 #[must_use]
 pub fn snapshot_with_checksum(mut body: Vec<u8>) -> Vec<u8> {
     body.extend_from_slice(&u64::from(adler32(&&body[..])).to_be_bytes());
-    body.extend_from_slice(&END_MARKER);
+    body.extend_from_slice(&TERMINATOR);
     body
 }

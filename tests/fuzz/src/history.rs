@@ -6,7 +6,7 @@ use zk_proto::{
     Acl, CreateTxn, OpCode, SessionId, SnapshotNode, SnapshotSession, StatPersisted, Txn,
     TxnHeader, TxnRecord, Xid, Zxid,
 };
-use zk_storage::{Restore, RestoreError, SnapshotSource, SnapshotTrailer};
+use zk_storage::{RecoverySink, SinkError, SnapshotSource, SnapshotTrailer};
 
 /// The transactions, with the length of their data. A snapshot contains each of them as a znode.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,20 +43,20 @@ impl AppliedTxns {
     }
 }
 
-impl Restore for AppliedTxns {
+impl RecoverySink for AppliedTxns {
     fn begin(&mut self) {
         self.0.clear();
     }
 
-    fn restore_session(&mut self, _: SnapshotSession) -> Result<(), RestoreError> {
+    fn add_session(&mut self, _: SnapshotSession) -> Result<(), SinkError> {
         Ok(())
     }
 
-    fn restore_acl(&mut self, _: i64, _: Vec<Acl>) -> Result<(), RestoreError> {
+    fn add_acl(&mut self, _: i64, _: Vec<Acl>) -> Result<(), SinkError> {
         Ok(())
     }
 
-    fn restore_node(&mut self, node: SnapshotNode<'_>) -> Result<(), RestoreError> {
+    fn add_node(&mut self, node: SnapshotNode<'_>) -> Result<(), SinkError> {
         if !node.path.is_empty() {
             self.0
                 .push((node.stat.czxid, node.data.map_or(0, <[u8]>::len)));
@@ -64,11 +64,11 @@ impl Restore for AppliedTxns {
         Ok(())
     }
 
-    fn snapshot_done(&mut self, _: Zxid, _: SnapshotTrailer) -> Result<(), RestoreError> {
+    fn snapshot_done(&mut self, _: Zxid, _: SnapshotTrailer) -> Result<(), SinkError> {
         Ok(())
     }
 
-    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), RestoreError> {
+    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
         let Txn::Create(create) = &record.txn else {
             panic!("{record:?} was never written")
         };

@@ -11,4 +11,4 @@ pub use choices::FuzzInput;
 pub use directory::{DATA_DIR, FuzzedDataDir, snapshot_with_checksum};
 pub use heap::with_heap_limit;
 pub use history::{AppliedTxns, create_txn_record};
-pub use state::{TreeContents, TreeRestorer, TreeSnapshotSource};
+pub use state::{TreeContents, TreeRecovery, TreeSnapshotSource};

@@ -1,4 +1,4 @@
-//! Restores the tree, and compares trees.
+//! Recovers the tree, and compares trees.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -7,7 +7,7 @@ use zk_proto::{Acl, SessionId, SnapshotNode, SnapshotSession, StatPersisted, Txn
 use zk_server_core::tree::{
     LogReplay, RecoveredState, TreeLoader, TreeOptions, TreeView, node_digest,
 };
-use zk_storage::{Restore, RestoreError, SnapshotSource, SnapshotTrailer};
+use zk_storage::{RecoverySink, SinkError, SnapshotSource, SnapshotTrailer};
 
 const TREE_OPTIONS: TreeOptions = TreeOptions {
     extended_types: true,
@@ -16,7 +16,7 @@ const TREE_OPTIONS: TreeOptions = TreeOptions {
 
 /// Receives the state from recovery.
 #[derive(Debug, Default)]
-pub struct TreeRestorer {
+pub struct TreeRecovery {
     loader: Option<TreeLoader>,
     replay: Option<LogReplay>,
     last_zxid: Zxid,
@@ -33,8 +33,8 @@ pub struct TreeContents {
     pub last_zxid: Zxid,
 }
 
-impl TreeRestorer {
-    /// The restored tree.
+impl TreeRecovery {
+    /// The recovered tree.
     #[must_use]
     pub fn finish(self) -> RecoveredState {
         self.replay
@@ -43,7 +43,7 @@ impl TreeRestorer {
     }
 }
 
-impl Restore for TreeRestorer {
+impl RecoverySink for TreeRecovery {
     fn begin(&mut self) {
         *self = Self {
             loader: Some(TreeLoader::new(TREE_OPTIONS)),
@@ -51,28 +51,28 @@ impl Restore for TreeRestorer {
         };
     }
 
-    fn restore_session(&mut self, session: SnapshotSession) -> Result<(), RestoreError> {
+    fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError> {
         self.loader.as_mut().expect("it began").add_session(session);
         Ok(())
     }
 
-    fn restore_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), RestoreError> {
+    fn add_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), SinkError> {
         self.loader.as_mut().expect("it began").add_acl(id, &acl);
         Ok(())
     }
 
-    fn restore_node(&mut self, node: SnapshotNode<'_>) -> Result<(), RestoreError> {
+    fn add_node(&mut self, node: SnapshotNode<'_>) -> Result<(), SinkError> {
         Ok(self.loader.as_mut().expect("it began").add_node(&node)?)
     }
 
-    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), RestoreError> {
+    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError> {
         let loader = self.loader.take().expect("it began, and ends once");
         self.replay = Some(loader.finish_snapshot(zxid, trailer.digest)?);
         self.last_zxid = zxid;
         Ok(())
     }
 
-    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), RestoreError> {
+    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
         let zxid = record.header.zxid;
         let opens_epoch = zxid.epoch() > self.last_zxid.epoch() && zxid.counter() == 1;
         assert!(

@@ -493,7 +493,7 @@ impl Ensemble {
     ///
     /// # Panics
     /// If the member runs.
-    pub fn restore_data(&mut self, sid: u8, from: &Path) {
+    pub fn replace_data(&mut self, sid: u8, from: &Path) {
         self.wipe_data(sid);
         copy_files(from, &self.stopped_member_data_dir(sid));
     }

@@ -1,6 +1,6 @@
-//! The steps of one leader and its learners: discovery, synchronization and broadcast.
+//! The actions of one leader and its learners: discovery, synchronization and broadcast.
 //!
-//! Each step returns `None` if it is not possible in this state.
+//! Each action returns `None` if it is not possible in this state.
 
 use std::collections::BTreeMap;
 
@@ -136,7 +136,7 @@ impl EnsembleState {
         (!awaits_ping && !awaits_current_voters).then_some((leader, &leader.log))
     }
 
-    /// Synchronizes a learner. With `crash_after`, the learner restarts after so many steps.
+    /// Synchronizes a learner. With `crash_after`, the learner restarts after so many actions.
     pub(crate) fn synchronize(
         &mut self,
         model: &EnsembleModel,
@@ -249,7 +249,7 @@ impl EnsembleState {
         Some(())
     }
 
-    /// The place of the packet in its inbox that a learner handles next.
+    /// The position of the packet in its inbox that a learner handles next.
     pub(crate) fn next_packet_index(&self, model: &EnsembleModel, id: ServerId) -> Option<usize> {
         let inbox = self.epoch.as_ref()?.inboxes.get(&id)?;
         let defers = model.has(Rule::DeferProposals) && defers_proposals(self.server(id));

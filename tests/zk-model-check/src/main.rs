@@ -4,7 +4,7 @@
 //! model replaces the rest. A log is a list of zxids, and a link is a queue of packets.
 //!
 //! One epoch runs at a time. A server that has accepted a newer epoch ignores the older leader, so
-//! each later step of that leader could also have happened earlier.
+//! each later action of that leader could also have happened earlier.
 #![expect(clippy::print_stdout, reason = "a command line prints")]
 
 mod election;

@@ -62,7 +62,7 @@ pub(crate) enum Action {
     /// Like `Elect`, but nothing fails until the leader serves. The run ends there.
     ElectWithoutFaults(Vec<ServerId>),
     Synchronize(ServerId, TransferMode),
-    CrashAfterSyncSteps(ServerId, TransferMode, usize),
+    CrashAfterSyncActions(ServerId, TransferMode, usize),
     BeginBroadcast,
     ProposeWrite,
     ProposeReconfig(usize),
@@ -216,9 +216,10 @@ impl EnsembleModel {
                 if index == 0 || state.remaining.mistakes > 0 {
                     actions.push(Action::Synchronize(id, mode));
                 }
-                let steps = Transfer::new(leader, history, state.server(id), mode).step_count();
-                let crash = |count| Action::CrashAfterSyncSteps(id, mode, count);
-                actions.extend((1..steps).map(crash));
+                let action_count =
+                    Transfer::new(leader, history, state.server(id), mode).action_count();
+                let crash = |count| Action::CrashAfterSyncActions(id, mode, count);
+                actions.extend((1..action_count).map(crash));
             }
         }
     }
@@ -294,7 +295,7 @@ impl Action {
             Self::ProposeWrite => &mut remaining.writes,
             Self::ProposeReconfig(_) => &mut remaining.reconfigs,
             Self::MakeMistake(..) => &mut remaining.mistakes,
-            Self::CrashAfterSyncSteps(..)
+            Self::CrashAfterSyncActions(..)
             | Self::CrashBeforeLoggingReconfig(_)
             | Self::LoseLink(_) => &mut remaining.crashes,
             Self::ElectWithoutFaults(_)
@@ -337,7 +338,7 @@ impl EnsembleState {
                 self.violation.map(drop)
             }
             Action::Synchronize(id, mode) => self.synchronize(model, id, mode, None),
-            Action::CrashAfterSyncSteps(id, mode, count) => {
+            Action::CrashAfterSyncActions(id, mode, count) => {
                 self.synchronize(model, id, mode, Some(count))
             }
             Action::BeginBroadcast => self.begin_broadcast(),

@@ -16,7 +16,7 @@ pub(crate) enum TransferMode {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum TransferStep {
+enum TransferAction {
     AcceptEpoch,
     ActivateLeaderMembership,
     InstallSnapshot,
@@ -32,7 +32,7 @@ pub(crate) struct Transfer<'a> {
     leader: &'a Server,
     /// The transactions that precede NEWLEADER.
     history: &'a [Txn],
-    steps: Vec<TransferStep>,
+    actions: Vec<TransferAction>,
 }
 
 impl TransferMode {
@@ -54,29 +54,29 @@ impl<'a> Transfer<'a> {
         learner: &Server,
         mode: TransferMode,
     ) -> Self {
-        let mut steps = vec![
-            TransferStep::AcceptEpoch,
-            TransferStep::ActivateLeaderMembership,
+        let mut actions = vec![
+            TransferAction::AcceptEpoch,
+            TransferAction::ActivateLeaderMembership,
         ];
         match mode {
-            TransferMode::Snapshot => steps.push(TransferStep::InstallSnapshot),
+            TransferMode::Snapshot => actions.push(TransferAction::InstallSnapshot),
             TransferMode::Diff => {
-                steps.push(TransferStep::StoreTag);
+                actions.push(TransferAction::StoreTag);
                 for &txn in history.iter().skip(learner.log.len()) {
-                    steps.extend([TransferStep::PrepareToLog(txn), TransferStep::Log(txn)]);
+                    actions.extend([TransferAction::PrepareToLog(txn), TransferAction::Log(txn)]);
                 }
             }
         }
-        steps.extend([TransferStep::NewLeader, TransferStep::WriteCurrentEpoch]);
+        actions.extend([TransferAction::NewLeader, TransferAction::WriteCurrentEpoch]);
         Self {
             leader,
             history,
-            steps,
+            actions,
         }
     }
 
-    pub(crate) const fn step_count(&self) -> usize {
-        self.steps.len()
+    pub(crate) const fn action_count(&self) -> usize {
+        self.actions.len()
     }
 
     /// Whether the learner would lose a transaction that it knows to be committed, without an
@@ -90,30 +90,30 @@ impl<'a> Transfer<'a> {
         })
     }
 
-    /// Does the first `count` steps.
+    /// Does the first `count` actions.
     pub(crate) fn perform(&self, model: &EnsembleModel, learner: &mut Server, count: usize) {
-        for &step in self.steps.iter().take(count) {
-            self.perform_step(model, learner, step);
+        for &action in self.actions.iter().take(count) {
+            self.perform_action(model, learner, action);
         }
     }
 
-    fn perform_step(&self, model: &EnsembleModel, learner: &mut Server, step: TransferStep) {
+    fn perform_action(&self, model: &EnsembleModel, learner: &mut Server, action: TransferAction) {
         let leader = self.leader;
-        match step {
-            TransferStep::AcceptEpoch => {
+        match action {
+            TransferAction::AcceptEpoch => {
                 learner.accepted_epoch = leader.current_epoch;
                 // The leader's vote has shown an empty learner that there is a history.
                 learner.history.is_incomplete |=
                     learner.is_empty() && model.has(Rule::EmptyBecomesIncomplete);
             }
-            TransferStep::ActivateLeaderMembership => {
+            TransferAction::ActivateLeaderMembership => {
                 let is_sent = model.has(Rule::ActiveBeforeHistory);
                 let active = is_sent.then(|| leader.memberships.active().clone());
                 learner
                     .memberships
                     .on(MembershipEvent::SyncBegan { active });
             }
-            TransferStep::InstallSnapshot => {
+            TransferAction::InstallSnapshot => {
                 learner.log = self.history.to_vec();
                 learner.history.tag.clone_from(&leader.history.tag);
                 let last_reconfig = learner.reconfigs().next();
@@ -121,10 +121,10 @@ impl<'a> Transfer<'a> {
                 learner.committed_zxid = Zxid::ZERO;
                 learner.read_history(model);
             }
-            TransferStep::PrepareToLog(txn) => learner.prepare_to_log(model, txn),
-            TransferStep::Log(txn) => learner.log.push(txn),
-            TransferStep::StoreTag => learner.history.tag.clone_from(&leader.history.tag),
-            TransferStep::NewLeader if model.has(Rule::NewLeaderProposes) => {
+            TransferAction::PrepareToLog(txn) => learner.prepare_to_log(model, txn),
+            TransferAction::Log(txn) => learner.log.push(txn),
+            TransferAction::StoreTag => learner.history.tag.clone_from(&leader.history.tag),
+            TransferAction::NewLeader if model.has(Rule::NewLeaderProposes) => {
                 let last_reconfig = learner.reconfigs().next();
                 let in_history = last_reconfig.and_then(|txn| model.membership_of(txn));
                 learner.memberships.on(MembershipEvent::NewLeader {
@@ -133,8 +133,8 @@ impl<'a> Transfer<'a> {
                     epoch: leader.current_epoch,
                 });
             }
-            TransferStep::NewLeader => {}
-            TransferStep::WriteCurrentEpoch => {
+            TransferAction::NewLeader => {}
+            TransferAction::WriteCurrentEpoch => {
                 learner.current_epoch = leader.current_epoch;
                 learner.history.is_incomplete = false;
             }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use zk_server_core::quorum::Membership;
 
 use crate::check::Violation;
-use crate::check::markers::MarkerZnode;
-use crate::incidents::StepResult;
+use crate::check::canaries::CanaryZnode;
+use crate::incidents::StageResult;
 use crate::plan::WorldPlan;
 use crate::schedule::{ServerIndex, SimEvent};
 use crate::server::{CrashKind, is_leading};
@@ -44,7 +44,7 @@ pub fn measure_elections(seed: u64) -> Result<ElectionTimes, Violation> {
 
     world.start_all();
     let after_first_start = world.time_election()?;
-    world.write_marker(MarkerZnode::FIRST)?;
+    world.write_canary(CanaryZnode::FIRST)?;
 
     let mut after_restart = Duration::ZERO;
     for &server in &all {
@@ -63,7 +63,7 @@ pub fn measure_elections(seed: u64) -> Result<ElectionTimes, Violation> {
     let after_leader_crash = world.time_election()?;
 
     // The former leader is still down, so it lacks this write and the new epoch.
-    world.write_marker(MarkerZnode::SECOND)?;
+    world.write_canary(CanaryZnode::SECOND)?;
     for &server in &all {
         world.kill_process(server);
     }
@@ -116,7 +116,7 @@ fn draw_plan(seed: u64) -> WorldPlan {
 
 impl World {
     /// Runs until all running servers serve under one leader. Returns how long that took.
-    fn time_election(&mut self) -> StepResult<Duration> {
+    fn time_election(&mut self) -> StageResult<Duration> {
         let start = self.ctx.now;
         while !self.has_common_leader() {
             let timeout = self.recovery_timeout();
@@ -129,9 +129,9 @@ impl World {
         Ok(self.ctx.now.since(start))
     }
 
-    fn run_election_for(&mut self, time: Duration) -> StepResult {
+    fn run_election_for(&mut self, time: Duration) -> StageResult {
         let until = self.ctx.now + time;
-        self.ctx.schedule.add(until, SimEvent::StepEnds);
+        self.ctx.schedule.add(until, SimEvent::StageEnds);
         while self.ctx.now < until {
             self.handle_election_event()?;
         }
@@ -139,7 +139,7 @@ impl World {
     }
 
     /// Handles the next event, and checks that only a voter with weight leads.
-    fn handle_election_event(&mut self) -> StepResult {
+    fn handle_election_event(&mut self) -> StageResult {
         self.handle_next_event();
         let membership = Membership::from_config(self.ctx.checker.members.newest());
         for server in &self.servers {

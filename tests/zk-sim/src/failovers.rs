@@ -12,7 +12,7 @@ use zk_server_core::DisconnectCause;
 use crate::check::Violation;
 use crate::client::SimClient;
 use crate::client::workload::create_persistent;
-use crate::incidents::StepResult;
+use crate::incidents::StageResult;
 use crate::plan::WorldPlan;
 use crate::planted::PlantedBug;
 use crate::world::World;
@@ -96,7 +96,7 @@ fn draw_plan(seed: u64, planted_bug: Option<PlantedBug>) -> WorldPlan {
 }
 
 impl World {
-    fn fail_leader(&mut self, failure: LeaderFailure) -> StepResult {
+    fn fail_leader(&mut self, failure: LeaderFailure) -> StageResult {
         let (old, count) = (self.serving_leader()?, self.servers.len());
         self.ctx.checker.client_disconnects.clear();
         match failure {
@@ -134,7 +134,7 @@ impl World {
         self.run_for(FAULT_DURATION + RECOVERY_TIME)
     }
 
-    fn disturb_leader(&mut self, fault: HarmlessFault) -> StepResult {
+    fn disturb_leader(&mut self, fault: HarmlessFault) -> StageResult {
         let (leader, count) = (self.serving_leader()?, self.servers.len());
         let follower = (leader + 1) % self.ctx.plan.voters;
         let epoch_of = |world: &Self| world.server(leader).core()?.accepted_epoch();
@@ -163,7 +163,7 @@ impl World {
 
     /// The followers' clients write through a new leader. Then the clients of the old leader, which
     /// has not noticed anything, send a sync. Check C6 judges the replies.
-    fn sync_at_replaced_leader(&mut self) -> StepResult {
+    fn sync_at_replaced_leader(&mut self) -> StageResult {
         self.run_for(RECOVERY_TIME)?;
         let old = self.serving_leader()?;
         self.isolate_server(old, false, FAULT_DURATION);
@@ -189,13 +189,13 @@ impl World {
         });
     }
 
-    fn serving_leader(&mut self) -> StepResult<usize> {
+    fn serving_leader(&mut self) -> StageResult<usize> {
         let leader = self.leader();
         self.require_in_time(leader.is_some(), "the ensemble has a leader")?;
         Ok(leader.expect("the check has passed"))
     }
 
-    fn require_in_time(&mut self, condition: bool, expectation: &str) -> StepResult {
+    fn require_in_time(&mut self, condition: bool, expectation: &str) -> StageResult {
         if !condition {
             let what = format!("expected: {expectation}");
             self.ctx.checker.fail_check(self.ctx.now, "C10", what);

@@ -207,19 +207,19 @@ impl SimNetwork {
     /// Creates the network between the servers, which have the first indices, and the sites of
     /// clients.
     pub(crate) fn new(plan: NetPlan, servers: usize, sites: usize) -> Self {
-        let machine = |place| MachineState {
+        let machine = |index| MachineState {
             has_power: true,
-            is_listening: place >= servers,
+            is_listening: index >= servers,
             has_peer_ports: true,
             is_suspended: false,
             incarnation: 0,
         };
-        let places = servers + sites;
+        let indexes = servers + sites;
         Self {
             plan,
             conns: Vec::new(),
-            machines: (0..places).map(machine).collect(),
-            routes: vec![vec![RouteState::default(); places]; places],
+            machines: (0..indexes).map(machine).collect(),
+            routes: vec![vec![RouteState::default(); indexes]; indexes],
             stalled_pipes: BTreeSet::new(),
         }
     }
@@ -232,22 +232,24 @@ impl SimNetwork {
             (self.plan.jitter_mean).min(session_timeout / TIMEOUT_TO_DELAY_RATIO);
     }
 
-    pub(crate) fn machine_mut(&mut self, place: MachineIndex) -> &mut MachineState {
-        self.machines.get_mut(place).expect("a place of the world")
+    pub(crate) fn machine_mut(&mut self, index: MachineIndex) -> &mut MachineState {
+        self.machines
+            .get_mut(index)
+            .expect("a machine of the world")
     }
 
     pub(crate) fn route_mut(&mut self, from: MachineIndex, to: MachineIndex) -> &mut RouteState {
-        let row = self.routes.get_mut(from).expect("a place of the world");
-        row.get_mut(to).expect("a place of the world")
+        let row = self.routes.get_mut(from).expect("a machine of the world");
+        row.get_mut(to).expect("a machine of the world")
     }
 
     fn route(&self, from: MachineIndex, to: MachineIndex) -> RouteState {
-        let row = self.routes.get(from).expect("a place of the world");
-        *row.get(to).expect("a place of the world")
+        let row = self.routes.get(from).expect("a machine of the world");
+        *row.get(to).expect("a machine of the world")
     }
 
-    fn machine(&self, place: MachineIndex) -> &MachineState {
-        self.machines.get(place).expect("a place of the world")
+    fn machine(&self, index: MachineIndex) -> &MachineState {
+        self.machines.get(index).expect("a machine of the world")
     }
 
     /// The connection, unless both sides have closed it.
@@ -379,8 +381,8 @@ impl SimNetwork {
         segment: Segment,
     ) {
         let conn = self.get(number).expect("the connection is not over");
-        let places = conn.machines;
-        let (from, at) = (places[to.other()], places[to]);
+        let indexes = conn.machines;
+        let (from, at) = (indexes[to.other()], indexes[to]);
         let route = self.route(from, at);
         let delay = self.plan.draw_delay(net_ctx.random) + route.delay;
         let conn = self.get_mut(number).expect("the connection is not over");
@@ -417,12 +419,12 @@ impl SimNetwork {
             return ConnEvent::Nothing;
         };
         let from = to.other();
-        let (place, incarnation) = (conn.machines[to], conn.incarnations[to]);
-        let route = self.route(conn.machines[from], place);
+        let (index, incarnation) = (conn.machines[to], conn.incarnations[to]);
+        let route = self.route(conn.machines[from], index);
         let is_long = matches!(conn.pipes[to].segments.front(),
             Some(Segment::Bytes(bytes)) if bytes.len() > SHORT_SEGMENT_BYTES_MAX);
         let is_blocked = route.blocking_faults > 0 || route.drops_long_segments && is_long;
-        let machine = self.machine(place).clone();
+        let machine = self.machine(index).clone();
         let is_begin = matches!(conn.pipes[to].segments.front(), Some(Segment::Open));
         if is_blocked || !machine.has_power || machine.is_suspended {
             if is_begin && to == ConnSide::Acceptor && !is_blocked && machine.has_power {

@@ -94,7 +94,7 @@ pub(crate) struct WorldPlan {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AppsPlan {
     pub(crate) count: usize,
-    /// The time between two turns, in which due timers fire.
+    /// The time between two wake-ups, in which due timers fire.
     pub(crate) tick_interval: Duration,
     pub(crate) session_timeout: Duration,
     /// The mean between two uses of a recipe.

@@ -50,14 +50,14 @@ pub enum PlantedBug {
     LogFailureSurvived,
     /// A failed sync counts as done, as after a retry.
     SyncErrorIgnored,
-    /// A server compares restored watches with its own zxid, not with the client's
+    /// A server compares resent watches with its own zxid, not with the client's
     /// (ZOOKEEPER-1412).
-    WatchesRestoredLate,
-    /// A server sends the events of a turn after the replies.
+    WatchesRegisteredLate,
+    /// A server sends the events of an iteration after the replies.
     EventAfterReply,
     /// A client receives the event for a change of children twice (ZOOKEEPER-4475).
     EventTwice,
-    /// A server sends the replies of a turn in the wrong order (ZOOKEEPER-1863).
+    /// A server sends the replies of an iteration in the wrong order (ZOOKEEPER-1863).
     RepliesSwapped,
     /// A reply carries the newest zxid, not the zxid of the state that it shows.
     ZxidOfLater,

@@ -64,14 +64,14 @@ pub(crate) enum SimEvent {
     ServerResumes(ServerIndex, Incarnation),
     /// The next deadline of a client.
     ClientWakes(ClientIndex),
-    /// The next turn of an application, in which due timers fire.
+    /// The next wake-up of an application, in which due timers fire.
     AppTick(ClientIndex, Incarnation),
     /// An application starts, unless it has started in the meantime.
     AppStart(ClientIndex, Incarnation),
     /// A suspended application continues.
     AppResumes(ClientIndex, Incarnation),
-    /// A step of an incident ends.
-    StepEnds,
+    /// A stage of an incident ends.
+    StageEnds,
     /// The next fault begins.
     FaultBegins,
     /// A fault ends.

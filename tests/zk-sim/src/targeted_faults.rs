@@ -10,21 +10,21 @@ use std::time::Duration;
 
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 
-use crate::check::markers::{MarkerZnode, set_aside_copies};
+use crate::check::canaries::{CanaryZnode, set_aside_copies};
 use crate::check::{CoveragePoint, Violation};
 use crate::file_damage::{FileDamage, data_files, file_kind, used_bits, zxid_in_name};
-use crate::incidents::StepResult;
+use crate::incidents::StageResult;
 use crate::plan::WorldPlan;
 use crate::schedule::ServerIndex;
 use crate::server::VolumeState;
 use crate::world::World;
 
 const MEMBERS: usize = 3;
-const WRITES: [MarkerZnode; 4] = [
-    MarkerZnode("/a"),
-    MarkerZnode("/b"),
-    MarkerZnode("/c"),
-    MarkerZnode("/d"),
+const WRITES: [CanaryZnode; 4] = [
+    CanaryZnode("/a"),
+    CanaryZnode("/b"),
+    CanaryZnode("/c"),
+    CanaryZnode("/d"),
 ];
 const FILE_KINDS: [&str; 6] = [
     "log",
@@ -65,10 +65,10 @@ pub enum TargetedOutcome {
 pub fn run_targeted_faults(stride: usize) -> Result<Vec<TargetedCase>, Violation> {
     let mut original = World::scripted(WorldPlan::small(0, 1));
     original.start_all();
-    original.write_marker(MarkerZnode::FIRST)?;
+    original.write_canary(CanaryZnode::FIRST)?;
     let lagging_disk = original.server_mut(0).disk.fork();
     for write in WRITES {
-        original.write_marker(write)?;
+        original.write_canary(write)?;
     }
     let mut study = FaultStudy {
         original,
@@ -92,7 +92,7 @@ struct FaultStudy {
 
 impl FaultStudy {
     /// Corrupts each subset of the twelve log entries. Bit `4 * member + write` selects one.
-    fn corrupt_log_entries(&mut self, stride: usize) -> StepResult {
+    fn corrupt_log_entries(&mut self, stride: usize) -> StageResult {
         let disk = self.original.server_mut(0).disk.clone();
         let log = newest_file(&disk, "log");
         let bits = WRITES.map(|write| {
@@ -119,7 +119,7 @@ impl FaultStudy {
     }
 
     /// Damages the same file on each subset of the members.
-    fn damage_files(&mut self, kind: &str, damage: FileDamage) -> StepResult {
+    fn damage_files(&mut self, kind: &str, damage: FileDamage) -> StageResult {
         for subset in 1..1_usize << MEMBERS {
             let mut world = self.copy_ensemble();
             for member in (0..MEMBERS).filter(|member| subset >> member & 1 == 1) {
@@ -136,7 +136,7 @@ impl FaultStudy {
         kind: &str,
         damage: FileDamage,
         lagging_disk: &MemoryFileSystem,
-    ) -> StepResult {
+    ) -> StageResult {
         let mut world = self.copy_ensemble();
         let (lagging, ctx) = world.server_and_context(0);
         lagging.mount(ctx, lagging_disk.fork());
@@ -149,7 +149,7 @@ impl FaultStudy {
     }
 
     /// Cuts the power at each call of the file system, from the start to the end of a repair.
-    fn interrupt_repairs(&mut self) -> StepResult {
+    fn interrupt_repairs(&mut self) -> StageResult {
         for call in 0.. {
             let mut world = self.copy_ensemble();
             world.damage_newest_file(0, "log", FileDamage::FlippedBit, None);
@@ -187,7 +187,7 @@ impl FaultStudy {
         group: &str,
         world: &mut World,
         early: &BTreeSet<ServerIndex>,
-    ) -> StepResult {
+    ) -> StageResult {
         let damaged_members = world
             .servers
             .iter()
@@ -229,7 +229,7 @@ impl World {
         server.record_damage(ctx.checker.newest_zxid());
     }
 
-    fn run_until_outcome(&mut self, early: &BTreeSet<ServerIndex>) -> StepResult<TargetedOutcome> {
+    fn run_until_outcome(&mut self, early: &BTreeSet<ServerIndex>) -> StageResult<TargetedOutcome> {
         self.start_servers(early);
         if !early.is_empty() {
             self.run_for(Duration::from_secs(10))?;

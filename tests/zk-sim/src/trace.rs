@@ -81,8 +81,8 @@ impl Trace {
             println!("{line}");
         }
         self.line_count += 1;
-        let place = server.map_or(0, |server| usize::from(server) + 1);
-        if let Some(last) = self.recent_lines.get_mut(place) {
+        let position = server.map_or(0, |server| usize::from(server) + 1);
+        if let Some(last) = self.recent_lines.get_mut(position) {
             if last.len() == LINES_KEPT {
                 last.pop_front();
             }

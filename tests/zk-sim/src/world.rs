@@ -80,7 +80,7 @@ pub(crate) enum WorldPhase {
     FaultFree,
     Draining(SimTime),
     PowerCut(SimTime),
-    /// The steps of an incident control the world, or it has ended.
+    /// The stages of an incident control the world, or it has ended.
     Scripted,
 }
 
@@ -320,7 +320,7 @@ impl World {
             SimEvent::FaultBegins if self.phase == WorldPhase::InjectingFaults => {
                 self.begin_fault()
             }
-            SimEvent::FaultBegins | SimEvent::StepEnds => {}
+            SimEvent::FaultBegins | SimEvent::StageEnds => {}
             SimEvent::FaultEnds(number) => self.end_fault(number),
             SimEvent::AllFaultsEnd => self.end_fault_phase(),
             SimEvent::HealthCheck => self.check_health(),
@@ -380,10 +380,10 @@ impl World {
         let Some(conn) = self.ctx.net.get(number) else {
             return;
         };
-        let (port, place) = (conn.purpose, conn.machine_at(side));
+        let (port, machine) = (conn.purpose, conn.machine_at(side));
         let arrival = self.ctx.deliver_next(number, side);
         let ctx = &mut self.ctx;
-        if let Some(server) = self.servers.get_mut(place) {
+        if let Some(server) = self.servers.get_mut(machine) {
             match arrival {
                 ConnEvent::Nothing => {}
                 ConnEvent::Accepted => server.on_accepted(ctx, number, port),
@@ -420,12 +420,12 @@ impl World {
         let Some(conn) = self.ctx.net.get(number) else {
             return;
         };
-        let (port, place) = (conn.purpose, conn.machine_at(ConnSide::Dialler));
+        let (port, machine) = (conn.purpose, conn.machine_at(ConnSide::Dialler));
         if !self.ctx.give_up_dial(number) {
             return;
         }
         let ctx = &mut self.ctx;
-        if let Some(server) = self.servers.get_mut(place) {
+        if let Some(server) = self.servers.get_mut(machine) {
             server.on_dial_failed(ctx, number, port);
         } else if let ConnPurpose::Client { client } = port
             && let Some(client) = self.clients.get_mut(usize::from(client))

@@ -88,7 +88,7 @@ impl PendingLogin {
                 ));
             }
             let token = reader.buffer().map_err(|error| error.to_string())?;
-            let answer = self.exchange.step(token.as_deref());
+            let answer = self.exchange.evaluate(token.as_deref());
             answer.map_err(|error| error.to_string())?
         };
 

@@ -18,7 +18,7 @@ use zk_proto::Auth;
 use zk_server_core::{AdminAccess, ConnId, Core};
 use zk_tls::CertificateInfo;
 
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::http::PeerChain;
 use crate::mutex::lock;
@@ -104,8 +104,8 @@ impl AdminCaller {
     }
 
     /// The client of a connection on a client port.
-    pub(crate) fn of_connection(server: &ServerContext, link: &ClientLink) -> Self {
-        Self::new(server, link.peer.ip(), Credentials::Connection(link.id))
+    pub(crate) fn of_connection(server: &ServerContext, handle: &ConnectionHandle) -> Self {
+        Self::new(server, handle.peer.ip(), Credentials::Connection(handle.id))
     }
 
     fn access(&self, core: &Core) -> AdminAccess {

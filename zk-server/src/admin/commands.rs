@@ -35,7 +35,7 @@ use crate::four_letter::values::{ConnectionReport, DirSizes, SettingsReport, ver
 use crate::four_letter::{environment, monitor, query_if_serving};
 use crate::http;
 use crate::limits::fair_mutex::FairMutex;
-use crate::limits::places::PlaceOwner;
+use crate::limits::slots::SlotHolder;
 
 /// Minimum time between two commands. Further commands wait.
 const COMMAND_INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -105,7 +105,7 @@ impl CommandHandler {
 /// Answers a request for a command, and passes all others on.
 pub(super) async fn handle_request(
     State(commands): State<Arc<CommandHandler>>,
-    Extension(client): Extension<Arc<PlaceOwner>>,
+    Extension(client): Extension<Arc<SlotHolder>>,
     request: Request,
     next: Next,
 ) -> Response {
@@ -141,9 +141,9 @@ pub(super) async fn handle_request(
         return Html(COMMANDS.iter().map(link).collect::<String>()).into_response();
     }
     debug!(name, "admin command");
-    let turn = commands.rate_limiter.lock(client.address).await;
+    let permit = commands.rate_limiter.lock(client.address).await;
     sleep(COMMAND_INTERVAL_MIN).await;
-    drop(turn);
+    drop(permit);
     let Some(name) = known else {
         return error_response(name, &format!("Unknown command: {name}"));
     };

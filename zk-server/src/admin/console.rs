@@ -19,7 +19,7 @@ use futures::{FutureExt, TryStreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use zk_console::{SessionPlace, Transport};
+use zk_console::{BrowserSlot, Transport};
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ServerId, Stat};
 
@@ -28,7 +28,7 @@ use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
 use crate::http;
 use crate::limits::fair_mutex::FairMutex;
-use crate::limits::places::{PlaceOwner, PlacePool};
+use crate::limits::slots::{SlotHolder, SlotPool};
 use crate::monitoring::probe;
 use crate::net;
 
@@ -38,7 +38,7 @@ const SESSIONS_PER_ADDRESS_MAX: usize = 16;
 /// Enough for the data of a znode in Base64.
 const BODY_BYTES_MAX: usize = 2 << 20;
 /// How long one request can delay the others. It exceeds the time limit of the console's client.
-const TURN_TIMEOUT: Duration = Duration::from_secs(15);
+const EXCLUSIVE_RUN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the routes of the console. `connections` are the tasks of client connections, to which
 /// the console adds its own.
@@ -56,18 +56,18 @@ pub(crate) fn console_routes(server: Arc<ServerContext>, connections: TaskTracke
     let host = Arc::new(ConsoleHost {
         server,
         connections,
-        sessions: PlacePool::new("sessions of the console", SESSIONS_MAX),
+        sessions: SlotPool::new("sessions of the console", SESSIONS_MAX),
         requests: FairMutex::default(),
     });
-    let in_turn = from_fn_with_state(Arc::clone(&host), run_in_turn);
-    zk_console::router(host, |routes| routes.route_layer(in_turn))
+    let exclusively = from_fn_with_state(Arc::clone(&host), run_exclusively);
+    zk_console::router(host, |routes| routes.route_layer(exclusively))
 }
 
-/// Runs one request at a time, on another thread. A request waits for its turn only when its body
+/// Runs one request at a time, on another thread. A request waits for the lock only when its body
 /// is complete, so a slow client delays nobody.
-async fn run_in_turn(
+async fn run_exclusively(
     State(host): State<Arc<ConsoleHost>>,
-    Extension(client): Extension<Arc<PlaceOwner>>,
+    Extension(client): Extension<Arc<SlotHolder>>,
     request: Request,
     next: Next,
 ) -> Result<Response, StatusCode> {
@@ -82,7 +82,7 @@ async fn run_in_turn(
         charge = Some(host.server.charge_buffer(&client, body.capacity()));
     }
     let request = Request::from_parts(head, body.into());
-    let work = async { timeout(TURN_TIMEOUT, next.run(request)).await };
+    let work = async { timeout(EXCLUSIVE_RUN_TIMEOUT, next.run(request)).await };
     let answer = host.requests.run(client.address, work).await;
     answer.or(Err(StatusCode::SERVICE_UNAVAILABLE))
 }
@@ -91,7 +91,7 @@ async fn run_in_turn(
 struct ConsoleHost {
     server: Arc<ServerContext>,
     connections: TaskTracker,
-    sessions: Arc<PlacePool>,
+    sessions: Arc<SlotPool>,
     requests: FairMutex,
 }
 
@@ -143,14 +143,14 @@ impl zk_console::HostServer for ConsoleHost {
         .boxed()
     }
 
-    fn admit_session(&self, browser: IpAddr) -> SessionPlace {
+    fn admit_session(&self, browser: IpAddr) -> BrowserSlot {
         if self.sessions.size(Some(browser)) >= SESSIONS_PER_ADDRESS_MAX {
             self.sessions.displace(Some(browser));
         }
-        let place = self.sessions.take(PlaceOwner::new(browser), 1);
-        SessionPlace {
-            displaced: place.owner.displaced.clone(),
-            touch: Box::new(move || place.owner.touch()),
+        let slot = self.sessions.take(SlotHolder::new(browser), 1);
+        BrowserSlot {
+            displaced: slot.owner.displaced.clone(),
+            touch: Box::new(move || slot.owner.touch()),
         }
     }
 

@@ -10,10 +10,10 @@ use tokio::time::timeout;
 
 use crate::context::ServerContext;
 
-/// How long the loop may take. Its longest turns take far less.
+/// How long the loop may take. Its longest iterations take far less.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `/livez`: whether the loop that owns the core still turns. A restart helps a server that fails
+/// `/livez`: whether the loop that owns the core still runs. A restart helps a server that fails
 /// this.
 pub(super) async fn is_alive(
     State(server): State<Arc<ServerContext>>,

@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 use zk_proto::SessionId;
 use zk_server_core::{Core, SessionInfo};
 
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::four_letter::dump::SessionDump;
 use crate::four_letter::report::{CoreStats, ServerMode};
@@ -93,22 +93,22 @@ pub(super) struct ConnectionWithSession {
 }
 
 impl ConnectionWithSession {
-    pub(super) fn of(link: &ClientLink) -> Self {
+    pub(super) fn of(handle: &ConnectionHandle) -> Self {
         Self {
-            connection: ConnectionReport::of(link),
-            session: SessionReport::of(link),
+            connection: ConnectionReport::of(handle),
+            session: SessionReport::of(handle),
         }
     }
 }
 
 impl<T> ConnectionsResponse<T> {
-    pub(super) fn of(server: &ServerContext, values: fn(&ClientLink) -> T) -> Self {
-        let links = server.registry.links();
+    pub(super) fn of(server: &ServerContext, values: fn(&ConnectionHandle) -> T) -> Self {
+        let handles = server.registry.handles();
         let select = |has_tls| {
-            let selected = links
+            let selected = handles
                 .iter()
                 .filter(|it| it.tls_subject.get().is_some() == has_tls);
-            selected.map(|link| values(link)).collect()
+            selected.map(|handle| values(handle)).collect()
         };
         Self {
             connections: select(false),

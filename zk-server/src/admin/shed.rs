@@ -18,8 +18,9 @@ use crate::context::ServerContext;
 
 /// The server rejects a longer request body.
 const BODY_BYTES_MAX: usize = 1024;
-/// The loop closes at most this many connections in one turn, and serves other clients in between.
-const CONNECTIONS_PER_TURN: usize = 64;
+/// The loop closes at most this many connections in one iteration, and serves other clients in
+/// between.
+const CONNECTIONS_PER_ITERATION: usize = 64;
 
 pub(super) async fn run(server: &ServerContext, request: Request) -> Result<Response, AdminError> {
     let (head, body) = request.into_parts();
@@ -33,7 +34,7 @@ pub(super) async fn run(server: &ServerContext, request: Request) -> Result<Resp
         .and_then(|body| parse_percentage(&body))
         .map_err(|text| AdminError::new(StatusCode::BAD_REQUEST, text))?;
     let mut closed = 0;
-    for conns in choose_connections(server, percentage).chunks(CONNECTIONS_PER_TURN) {
+    for conns in choose_connections(server, percentage).chunks(CONNECTIONS_PER_ITERATION) {
         let conns = conns.to_vec();
         let shed = move |core: &mut Core| {
             (conns.into_iter().filter(|&conn| core.shed_connection(conn))).count()
@@ -64,9 +65,9 @@ fn invalid_body(error: impl std::fmt::Display) -> String {
 
 /// Chooses this percentage of the connections with a session at random. The number is rounded up.
 fn choose_connections(server: &ServerContext, percentage: usize) -> Vec<ConnId> {
-    let links = server.registry.links().into_iter();
-    let with_session = links.filter(|link| link.session().0.0 != 0);
-    let mut conns: Vec<_> = with_session.map(|link| link.id).collect();
+    let handles = server.registry.handles().into_iter();
+    let with_session = handles.filter(|handle| handle.session().0.0 != 0);
+    let mut conns: Vec<_> = with_session.map(|handle| handle.id).collect();
     conns.shuffle(&mut rand::rng());
     conns.truncate((conns.len() * percentage).div_ceil(100));
     conns

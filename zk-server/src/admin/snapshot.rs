@@ -144,11 +144,11 @@ async fn admit(
     caller: &AdminCaller,
 ) -> Result<OwnedSemaphorePermit, AdminError> {
     let limits = &server.snapshot_limits;
-    let turn = limits.checks.lock(caller.peer).await;
+    let check_permit = limits.checks.lock(caller.peer).await;
     let caller = caller.clone();
     let checked = server.query_core(move |core| caller.check_access(core));
     checked.await.ok_or_else(AdminError::stopping)??;
-    drop(turn);
+    drop(check_permit);
     if !server.config.admin.is_snapshot_enabled {
         let text = "this command is disabled: set admin.snapshot.enabled=true";
         return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));

@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use zk_proto::{ChunkedBuffer, Response};
 
-use super::link::ToClient;
+use super::handle::ToClient;
 
 /// Requests and replies of at least this size are long.
 pub(crate) const LONG_MESSAGE_BYTES: usize = 32 << 10;
@@ -32,7 +32,7 @@ impl BlockingWorker {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> T {
-        let _turn = self.0.acquire().await.expect("it is never closed");
+        let _permit = self.0.acquire().await.expect("it is never closed");
         match spawn_blocking(work).await {
             Ok(done) => done,
             Err(error) => resume_unwind(error.into_panic()),

@@ -40,12 +40,14 @@ fn evict(server: &ServerContext, core: &mut Core) -> bool {
     }
     let mut excess = used - (limit - limit / 8);
     let mut holders = Vec::new();
-    for link in server.registry.links_with_closing() {
-        if link.is_aborted() {
-            excess = excess.saturating_sub(link.held_bytes());
+    for handle in server.registry.handles_with_closing() {
+        if handle.is_aborted() {
+            excess = excess.saturating_sub(handle.held_bytes());
         } else {
-            let in_core = core.client_load(link.id).map_or(0, |load| load.held_bytes);
-            holders.push((link.held_bytes() + in_core, link));
+            let in_core = core
+                .client_load(handle.id)
+                .map_or(0, |load| load.held_bytes);
+            holders.push((handle.held_bytes() + in_core, handle));
         }
     }
     // If every client holds less, most of the memory is elsewhere, and a disconnect does not help.
@@ -53,17 +55,17 @@ fn evict(server: &ServerContext, core: &mut Core) -> bool {
     holders.retain(|&(bytes, _)| bytes >= bytes_min);
     holders.sort_by_key(|&(bytes, _)| Reverse(bytes));
     let mut has_evicted = false;
-    for (bytes, link) in holders {
+    for (bytes, handle) in holders {
         if excess == 0 {
             break;
         }
         warn!(
-            peer = %link.peer, session = %link.session().0, bytes, limit,
+            peer = %handle.peer, session = %handle.session().0, bytes, limit,
             "limits.memoryBytes is reached; disconnecting the client that holds most"
         );
         server.stats.clients_evicted.fetch_add(1, Relaxed);
-        link.abort();
-        core.drop_connection(link.id);
+        handle.abort();
+        core.drop_connection(handle.id);
         (excess, has_evicted) = (excess.saturating_sub(bytes), true);
     }
     has_evicted

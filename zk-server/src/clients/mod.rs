@@ -2,9 +2,9 @@
 
 pub(crate) mod blocking_worker;
 pub(crate) mod eviction;
-pub(crate) mod link;
+pub(crate) mod handle;
 pub(crate) mod registry;
 
 pub(crate) use blocking_worker::BlockingWorker;
-pub(crate) use link::{ClientLink, ToClient};
+pub(crate) use handle::{ConnectionHandle, ToClient};
 pub(crate) use registry::ConnectionRegistry;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use zk_server_core::ConnId;
 
-use super::ClientLink;
-use crate::limits::places::PlacePool;
+use super::ConnectionHandle;
+use crate::limits::slots::SlotPool;
 use crate::mutex::lock;
 
 /// The reason why a connection is refused.
@@ -29,7 +29,7 @@ pub(crate) enum ConnectionLimitError {
 #[derive(Debug)]
 pub(crate) struct ConnectionRegistry {
     /// The connections that have sent no handshake. They make room at each limit.
-    pub(crate) sessionless: Arc<PlacePool>,
+    pub(crate) sessionless: Arc<SlotPool>,
     per_address_max: Option<NonZeroU32>,
     total_max: Option<NonZeroU32>,
     connections: Mutex<OpenConnections>,
@@ -38,16 +38,16 @@ pub(crate) struct ConnectionRegistry {
 #[derive(Debug, Default)]
 struct OpenConnections {
     last_id: u64,
-    links: BTreeMap<ConnId, Arc<ClientLink>>,
+    handles: BTreeMap<ConnId, Arc<ConnectionHandle>>,
     /// Connections that are closing. They count only for the limits.
-    closing: BTreeMap<ConnId, Arc<ClientLink>>,
+    closing: BTreeMap<ConnId, Arc<ConnectionHandle>>,
     per_address: BTreeMap<IpAddr, u32>,
 }
 
 impl ConnectionRegistry {
     pub(crate) fn new(per_address_max: Option<NonZeroU32>, total_max: Option<NonZeroU32>) -> Self {
         Self {
-            sessionless: PlacePool::new("maxClientCnxns, maxCnxns or open files", usize::MAX),
+            sessionless: SlotPool::new("maxClientCnxns, maxCnxns or open files", usize::MAX),
             per_address_max,
             total_max,
             connections: Mutex::default(),
@@ -59,10 +59,10 @@ impl ConnectionRegistry {
         &self,
         peer: SocketAddr,
         established_ms: i64,
-    ) -> Result<Arc<ClientLink>, ConnectionLimitError> {
+    ) -> Result<Arc<ConnectionHandle>, ConnectionLimitError> {
         let mut connections = lock(&self.connections);
         if let Some(max) = self.total_max
-            && connections.links.len() + connections.closing.len() >= max.get() as usize
+            && connections.handles.len() + connections.closing.len() >= max.get() as usize
         {
             return Err(ConnectionLimitError::Total(max));
         }
@@ -74,33 +74,33 @@ impl ConnectionRegistry {
         }
         *from_there += 1;
         connections.last_id += 1;
-        let link = Arc::new(ClientLink::new(
+        let handle = Arc::new(ConnectionHandle::new(
             ConnId(connections.last_id),
             peer,
             established_ms,
         ));
-        connections.links.insert(link.id, Arc::clone(&link));
-        Ok(link)
+        connections.handles.insert(handle.id, Arc::clone(&handle));
+        Ok(handle)
     }
 
     /// Removes a closing connection from the list. It still counts for the limits until
     /// [`remove`](Self::remove).
-    pub(crate) fn mark_closing(&self, link: &ClientLink) {
+    pub(crate) fn mark_closing(&self, handle: &ConnectionHandle) {
         let mut connections = lock(&self.connections);
-        if let Some(link) = connections.links.remove(&link.id) {
-            connections.closing.insert(link.id, link);
+        if let Some(handle) = connections.handles.remove(&handle.id) {
+            connections.closing.insert(handle.id, handle);
         }
     }
 
     /// Removes a closed connection.
-    pub(crate) fn remove(&self, link: &ClientLink) {
+    pub(crate) fn remove(&self, handle: &ConnectionHandle) {
         let mut connections = lock(&self.connections);
-        if connections.links.remove(&link.id).is_none()
-            && connections.closing.remove(&link.id).is_none()
+        if connections.handles.remove(&handle.id).is_none()
+            && connections.closing.remove(&handle.id).is_none()
         {
             return;
         }
-        let address = link.peer.ip();
+        let address = handle.peer.ip();
         if let Some(count) = connections.per_address.get_mut(&address) {
             *count -= 1;
             if *count == 0 {
@@ -110,24 +110,24 @@ impl ConnectionRegistry {
     }
 
     /// All listed connections, the oldest first.
-    pub(crate) fn links(&self) -> Vec<Arc<ClientLink>> {
+    pub(crate) fn handles(&self) -> Vec<Arc<ConnectionHandle>> {
         lock(&self.connections)
-            .links
+            .handles
             .values()
             .map(Arc::clone)
             .collect()
     }
 
     /// All connections, including those that are closing.
-    pub(crate) fn links_with_closing(&self) -> Vec<Arc<ClientLink>> {
+    pub(crate) fn handles_with_closing(&self) -> Vec<Arc<ConnectionHandle>> {
         let open = lock(&self.connections);
-        let all = open.links.values().chain(open.closing.values());
+        let all = open.handles.values().chain(open.closing.values());
         all.map(Arc::clone).collect()
     }
 
     /// Number of listed connections.
     pub(crate) fn len(&self) -> usize {
-        lock(&self.connections).links.len()
+        lock(&self.connections).handles.len()
     }
 }
 

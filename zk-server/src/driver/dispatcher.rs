@@ -12,7 +12,7 @@ use zk_server_core::{
 use zk_startup::{ServerJob, push_storage_job};
 
 use super::ensemble::EnsembleLinks;
-use crate::clients::{ClientLink, ToClient};
+use crate::clients::{ConnectionHandle, ToClient};
 use crate::context::ServerContext;
 use crate::error::ServerError;
 use crate::limits::log_limit::{WarningLimiter, warn_limited};
@@ -21,11 +21,11 @@ use crate::monitoring::quota_log::QuotaLog;
 use crate::peers::{LinkTraffic, ToPeer};
 use crate::storage::StorageThread;
 
-/// The effects of one turn, collected by destination.
+/// The effects of one iteration, collected by destination.
 pub(super) struct EffectDispatcher {
     server: Arc<ServerContext>,
     clients: HashMap<ConnId, ClientOutbox>,
-    /// The clients that receive something at the end of this turn.
+    /// The clients that receive something at the end of this iteration.
     dirty_clients: Vec<ConnId>,
     pub(super) audit: Option<AuditLog>,
     pub(super) storage: StorageThread,
@@ -39,9 +39,9 @@ pub(super) struct EffectDispatcher {
     limit_warnings: BTreeMap<Limit, WarningLimiter>,
 }
 
-/// A client connection, with the replies and events of this turn.
+/// A client connection, with the replies and events of this iteration.
 struct ClientOutbox {
-    link: Arc<ClientLink>,
+    handle: Arc<ConnectionHandle>,
     items: Vec<ToClient>,
     is_closing: bool,
 }
@@ -67,13 +67,13 @@ impl EffectDispatcher {
         }
     }
 
-    pub(super) fn add_client(&mut self, link: Arc<ClientLink>) {
+    pub(super) fn add_client(&mut self, handle: Arc<ConnectionHandle>) {
         let client = ClientOutbox {
             items: Vec::new(),
             is_closing: false,
-            link,
+            handle,
         };
-        self.clients.insert(client.link.id, client);
+        self.clients.insert(client.handle.id, client);
     }
 
     /// Makes room for the replies to requests, which would otherwise grow the batch several times.
@@ -103,7 +103,7 @@ impl EffectDispatcher {
                 if let Some(client) = self.clients.get_mut(&conn) {
                     client.is_closing = true;
                     self.dirty_clients.push(conn);
-                    log_close(&client.link, &reason);
+                    log_close(&client.handle, &reason);
                 }
             }
             Effect::Append { ref record, .. } => {
@@ -216,9 +216,9 @@ impl EffectDispatcher {
         for conn in self.dirty_clients.drain(..) {
             if let Some(client) = self.clients.get_mut(&conn) {
                 let items = std::mem::take(&mut client.items);
-                client.link.post(items, &self.server.memory);
+                client.handle.post(items, &self.server.memory);
                 if client.is_closing {
-                    client.link.close();
+                    client.handle.close();
                 }
             }
         }
@@ -246,9 +246,9 @@ impl EffectDispatcher {
     }
 }
 
-fn log_close(link: &ClientLink, reason: &CloseReason) {
-    let (session, _) = link.session();
-    let peer = link.peer;
+fn log_close(handle: &ConnectionHandle, reason: &CloseReason) {
+    let (session, _) = handle.session();
+    let peer = handle.peer;
     match reason {
         CloseReason::SessionClosed => debug!(%peer, %session, "session closed by its client"),
         CloseReason::SessionExpired => info!(%peer, %session, "session expired"),

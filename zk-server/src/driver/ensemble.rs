@@ -21,12 +21,12 @@ use crate::stats::LearnerStats;
 /// Time for the links to send their last packets when the server stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The links to other servers, and what this turn has for them.
+/// The links to other servers, and what this iteration has for them.
 pub(super) struct EnsembleLinks {
     peers: Arc<PeerContext>,
     pub(super) election: ElectionConnections,
     links: HashMap<QuorumLink, PeerLink>,
-    /// The links that receive something at the end of this turn.
+    /// The links that receive something at the end of this iteration.
     dirty_links: Vec<QuorumLink>,
 }
 

@@ -7,16 +7,16 @@
 //! timer ──────────────────────────────┘                  └──> snapshot
 //! ```
 //!
-//! A turn passes all waiting messages to the core, lets the core's scheduler do a limited amount of
-//! work, and sends out the effects only at its end. So a busy server needs few wake-ups.
+//! An iteration passes all waiting messages to the core, lets the core's scheduler do a limited
+//! amount of work, and sends out the effects only at its end. So a busy server needs few wake-ups.
 //!
 //! The core decides whose work is next. The loop has one handler for each effect.
 
 mod dispatcher;
 mod ensemble;
+mod phase_timer;
 mod recorder;
 mod session_queues;
-mod step_timer;
 #[cfg(test)]
 mod tests;
 mod txn_latencies;
@@ -47,9 +47,9 @@ use dispatcher::EffectDispatcher;
 use ensemble::EnsembleLinks;
 use recorder::StatsRecorder;
 
-/// Maximum number of messages that a turn takes from one queue. Their effects leave before the loop
-/// takes more.
-const MESSAGES_PER_TURN: usize = 256;
+/// Maximum number of messages that an iteration takes from one queue. Their effects leave before
+/// the loop takes more.
+const MESSAGES_PER_ITERATION: usize = 256;
 /// When this limit is reached, the loop takes no packets, and writes wait. A leader whose disk is
 /// this far behind loses its followers.
 const UNFLUSHED_BYTES_HARD_LIMIT: usize = 4 * UNFLUSHED_BYTES_SOFT_LIMIT;
@@ -103,18 +103,18 @@ impl ServerDriver {
         let dispatcher = EffectDispatcher::new(Arc::clone(&server), storage, audit, ensemble);
         let mut state = LoopState::new(core, server, dispatcher);
         let mut stop = pin!(stop.cancelled());
-        let mut waiting = Vec::with_capacity(MESSAGES_PER_TURN);
+        let mut waiting = Vec::with_capacity(MESSAGES_PER_ITERATION);
         // On a single-threaded runtime, connections and links can run only while the loop yields.
-        // They may already have messages for this turn.
+        // They may already have messages for this iteration.
         let shares_thread = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
         // The deadline to which the timer is set.
         let mut armed = None;
         let mut timer = pin!(sleep(Duration::ZERO));
         // The core has effects even before its first input.
-        state.end_turn(clock.now())?;
+        state.end_iteration(clock.now())?;
         loop {
             // The timer is only moved to an earlier deadline. If it then fires too early, this
-            // costs one turn. Moving it with every request would cost more.
+            // costs one iteration. Moving it with every request would cost more.
             //
             // Work that is due at once needs no timer. An expired timer would wake this task, and
             // the runtime would then run the next chunk without polling the sockets first.
@@ -142,7 +142,7 @@ impl ServerDriver {
                     from_leader = Some(from);
                 }
                 Some(query) = queries.recv() => query(&mut state.core),
-                _ = messages.recv_many(&mut waiting, MESSAGES_PER_TURN) => {}
+                _ = messages.recv_many(&mut waiting, MESSAGES_PER_ITERATION) => {}
                 () = &mut timer, if armed.is_some() => armed = None,
                 () = ready(()), if has_work => {}
             }
@@ -150,7 +150,7 @@ impl ServerDriver {
                 yield_now().await;
             }
             let now = clock.now();
-            state.recorder.on_turn_begin(now);
+            state.recorder.on_iteration_begin(now);
             while let Some(from) = from_disk.take().or_else(|| from_storage.try_recv().ok()) {
                 state.on_storage_message(now, from)?;
             }
@@ -159,18 +159,18 @@ impl ServerDriver {
             state.take_packets(now, from_peer, &mut peers.from_others, accepts)?;
             let accepts = LoopState::accepts_leader_packets;
             state.take_packets(now, from_leader, &mut peers.from_leader, accepts)?;
-            while waiting.len() < MESSAGES_PER_TURN
+            while waiting.len() < MESSAGES_PER_ITERATION
                 && let Ok(message) = messages.try_recv()
             {
                 waiting.push(message);
             }
-            state.on_step_end();
+            state.on_phase_end();
             for message in waiting.drain(..) {
                 state.on_client_message(now, message);
             }
             state.on_tick(now);
-            state.on_step_end();
-            state.end_turn(now)?;
+            state.on_phase_end();
+            state.end_iteration(now)?;
             if state.is_shutdown_complete(now) {
                 if let Some(ensemble) = &state.dispatcher.ensemble {
                     ensemble.drain_and_close().await;
@@ -186,7 +186,7 @@ impl ServerDriver {
     }
 }
 
-/// The state of the loop, and the steps of a turn.
+/// The state of the loop, and the phases of an iteration.
 struct LoopState {
     core: Core,
     server: Arc<ServerContext>,
@@ -323,7 +323,7 @@ impl LoopState {
         Ok(())
     }
 
-    /// Handles `first`, and then the messages of one turn from a queue while `accepts` holds.
+    /// Handles `first`, and then the messages of one iteration from a queue while `accepts` holds.
     fn take_packets(
         &mut self,
         now: InputTime,
@@ -331,7 +331,7 @@ impl LoopState {
         queue: &mut mpsc::Receiver<FromPeer>,
         accepts: fn(&Self) -> bool,
     ) -> Result<(), ServerError> {
-        for _ in 0..MESSAGES_PER_TURN {
+        for _ in 0..MESSAGES_PER_ITERATION {
             let has_more = || self.dispatcher.ensemble.is_some() && accepts(self);
             let next = first
                 .take()
@@ -387,10 +387,10 @@ impl LoopState {
     fn on_client_message(&mut self, now: InputTime, message: ToCore) {
         let is_stopping = self.shutdown_deadline.is_some();
         let input = match message {
-            ToCore::Connect { link, request } if !is_stopping => {
-                let (conn, peer) = (link.id, link.peer.ip());
-                let subject = link.tls_subject.get().cloned().flatten();
-                self.dispatcher.add_client(link);
+            ToCore::Connect { handle, request } if !is_stopping => {
+                let (conn, peer) = (handle.id, handle.peer.ip());
+                let subject = handle.tls_subject.get().cloned().flatten();
+                self.dispatcher.add_client(handle);
                 Input::Connect {
                     conn,
                     peer,
@@ -417,12 +417,12 @@ impl LoopState {
         self.handle_input(now, input);
     }
 
-    fn on_step_end(&mut self) {
-        (self.recorder).on_step_end(&self.core, self.dispatcher.ensemble.as_ref());
+    fn on_phase_end(&mut self) {
+        (self.recorder).on_phase_end(&self.core, self.dispatcher.ensemble.as_ref());
     }
 
-    /// Sends out the effects of this turn.
-    fn end_turn(&mut self, now: InputTime) -> Result<(), ServerError> {
+    /// Sends out the effects of this iteration.
+    fn end_iteration(&mut self, now: InputTime) -> Result<(), ServerError> {
         self.collect_effects();
         self.drain_election_inputs(now);
         let held_bytes = self.core.held_bytes();
@@ -433,7 +433,7 @@ impl LoopState {
         let bytes = self.dispatcher.send_to_storage()?;
         self.server.unflushed_bytes.fetch_add(bytes, Relaxed);
         self.publish_status();
-        self.recorder.on_turn_end(now, &self.core);
+        self.recorder.on_iteration_end(now, &self.core);
         Ok(())
     }
 

@@ -9,8 +9,8 @@ use zk_proto::{OpCode, Reader, Record as _, TxnHeader};
 use zk_server_core::{ConnId, Core, Effect, Input, InputTime, QuorumEffect, QuorumInput};
 
 use super::ensemble::EnsembleLinks;
+use super::phase_timer::{CoreAfterPhase, PhaseTimer, PhaseWork};
 use super::session_queues::{SessionQueue, SessionQueues};
-use super::step_timer::{CoreAfterStep, StepTimer, StepWork};
 use super::txn_latencies::{LoggedBatch, TxnLatencies};
 use crate::context::ServerContext;
 use crate::stats::{LatencyClass, to_millis};
@@ -19,18 +19,18 @@ pub(super) struct StatsRecorder {
     server: Arc<ServerContext>,
     /// The role that the effects have reported. `None` for a standalone server.
     role: Option<ServerState>,
-    /// The work of the current step of the turn.
-    work: StepWork,
-    step_timer: StepTimer,
+    /// The work of the current phase of the iteration.
+    work: PhaseWork,
+    phase_timer: PhaseTimer,
     txn_latencies: TxnLatencies,
-    /// The transactions that this turn has logged.
+    /// The transactions that this iteration has logged.
     logged: Option<LoggedBatch>,
     queues: SessionQueues,
     queue_by_conn: HashMap<ConnId, SessionQueue>,
-    /// The connections with requests or replies in this turn.
+    /// The connections with requests or replies in this iteration.
     active_conns: Vec<ConnId>,
     client_messages: u64,
-    /// The core's count at the end of the last turn.
+    /// The core's count at the end of the last iteration.
     steps_done: usize,
 }
 
@@ -43,8 +43,8 @@ impl StatsRecorder {
         Self {
             server,
             role,
-            work: StepWork::default(),
-            step_timer: StepTimer::default(),
+            work: PhaseWork::default(),
+            phase_timer: PhaseTimer::default(),
             txn_latencies: TxnLatencies::new(id),
             logged: None,
             queues: SessionQueues::default(),
@@ -55,9 +55,9 @@ impl StatsRecorder {
         }
     }
 
-    pub(super) fn on_turn_begin(&mut self, now: InputTime) {
+    pub(super) fn on_iteration_begin(&mut self, now: InputTime) {
         self.queues.now_ms = to_millis(now.monotonic);
-        self.step_timer.begin_turn(self.queues.now_ms);
+        self.phase_timer.begin_iteration(self.queues.now_ms);
     }
 
     /// Records requests that have waited for the loop since `sent_ms`.
@@ -175,33 +175,33 @@ impl StatsRecorder {
         }
     }
 
-    /// Times a step of the turn, if the core has handled an input in it.
-    pub(super) fn on_step_end(&mut self, core: &Core, links: Option<&EnsembleLinks>) {
+    /// Times a phase of the iteration, if the core has handled an input in it.
+    pub(super) fn on_phase_end(&mut self, core: &Core, links: Option<&EnsembleLinks>) {
         let work = std::mem::take(&mut self.work);
         if !work.has_input {
             return;
         }
-        let core = CoreAfterStep {
+        let core = CoreAfterPhase {
             applied_zxid: self.is_up_to_date(core).then(|| core.last_zxid()),
             has_long_txn: core.has_long_txn(),
             has_observers: self.role == Some(ServerState::Following)
                 && links.is_some_and(EnsembleLinks::has_learners),
         };
         let now_ms = to_millis(self.server.clock.elapsed());
-        (self.step_timer).finish_step(now_ms, work, core, &self.server.stats.steps);
+        (self.phase_timer).finish_phase(now_ms, work, core, &self.server.stats.phases);
     }
 
-    /// Records the turn that began at `now`, after its effects are sent out.
-    pub(super) fn on_turn_end(&mut self, now: InputTime, core: &Core) {
+    /// Records the iteration that began at `now`, after its effects are sent out.
+    pub(super) fn on_iteration_end(&mut self, now: InputTime, core: &Core) {
         let stats = &self.server.stats;
         for conn in self.active_conns.drain(..) {
             if let Some(queue) = self.queue_by_conn.get_mut(&conn) {
                 self.queues.record_connection_stats(queue, stats);
             }
         }
-        self.queues.record_turn_stats(stats);
-        let steps = core.steps_done() - std::mem::replace(&mut self.steps_done, core.steps_done());
-        (stats.steps.turn_steps_max).fetch_max(steps as u64, Relaxed);
+        self.queues.record_iteration_stats(stats);
+        let phases = core.steps_done() - std::mem::replace(&mut self.steps_done, core.steps_done());
+        (stats.phases.turn_steps_max).fetch_max(phases as u64, Relaxed);
         if self.client_messages > 0 {
             (stats.prep.queue_size).add(std::mem::take(&mut self.client_messages));
         }
@@ -209,9 +209,9 @@ impl StatsRecorder {
             self.txn_latencies.add(batch, self.role, now, stats);
         }
         (self.txn_latencies).on_applied(core.last_zxid(), self.role, now, stats);
-        (self.step_timer).record_change_counts(core.change_counts(), &stats.steps);
+        (self.phase_timer).record_change_counts(core.change_counts(), &stats.phases);
         let now_ms = to_millis(self.server.clock.elapsed());
-        self.step_timer.finish_turn(now_ms, &stats.steps);
+        self.phase_timer.finish_iteration(now_ms, &stats.phases);
     }
 
     /// A learner that is still synchronizing receives old transactions, which would distort the

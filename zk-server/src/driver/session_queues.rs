@@ -2,7 +2,7 @@
 //! 3.9.5).
 //!
 //! The core answers the requests of a connection in order, so each reply belongs to the oldest
-//! unanswered request. All times are those of whole turns. This module reads no clock.
+//! unanswered request. All times are those of whole iterations. This module reads no clock.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -16,13 +16,13 @@ use crate::stats::{Distribution, KeyedValueBatch, LatencyClass, NamespaceRead, S
 #[derive(Default)]
 pub(super) struct SessionQueue {
     requests: VecDeque<QueuedRequest>,
-    /// The reads that this turn has answered after a write. `None` before the first write.
+    /// The reads that this iteration has answered after a write. `None` before the first write.
     reads_after_write: Option<u32>,
     is_active: bool,
 }
 
 impl SessionQueue {
-    /// Notes a request or a reply. Returns whether it is the first one in this turn.
+    /// Notes a request or a reply. Returns whether it is the first one in this iteration.
     pub(super) const fn activate(&mut self) -> bool {
         !std::mem::replace(&mut self.is_active, true)
     }
@@ -34,10 +34,10 @@ struct QueuedRequest {
     read: Option<NamespaceRead>,
 }
 
-/// The stats of all connections in the current turn.
+/// The stats of all connections in the current iteration.
 #[derive(Default)]
 pub(super) struct SessionQueues {
-    /// The beginning of the turn, in ms since the server's start.
+    /// The beginning of the iteration, in ms since the server's start.
     pub(super) now_ms: u64,
     /// The connections with unanswered requests.
     sessions_waiting: u64,
@@ -100,7 +100,7 @@ impl SessionQueues {
         self.sessions_waiting -= u64::from(!queue.requests.is_empty());
     }
 
-    /// Records the stats of a connection that had requests or replies in this turn.
+    /// Records the stats of a connection that had requests or replies in this iteration.
     pub(super) fn record_connection_stats(
         &mut self,
         queue: &mut SessionQueue,
@@ -123,8 +123,8 @@ impl SessionQueues {
         }
     }
 
-    /// Records the stats of the turn, after those of its connections.
-    pub(super) fn record_turn_stats(&mut self, stats: &ServerStats) {
+    /// Records the stats of the iteration, after those of its connections.
+    pub(super) fn record_iteration_stats(&mut self, stats: &ServerStats) {
         let queues = &stats.session_queues;
         self.read_times.finish(&queues.read_time);
         self.write_times.finish(&queues.write_time);
@@ -135,7 +135,7 @@ impl SessionQueues {
                 .sessions_drained
                 .add(take(&mut self.sessions_drained));
             queues
-                .reads_after_write_per_turn
+                .reads_after_write_per_iteration
                 .add(take(&mut self.reads_after_writes));
         }
     }
@@ -193,7 +193,7 @@ mod tests {
         queues.on_requests(&mut queue, &requests);
         queues.on_requests(&mut other, &[incoming_request(write())]);
         queues.record_connection_stats(&mut queue, &stats);
-        queues.record_turn_stats(&stats);
+        queues.record_iteration_stats(&stats);
 
         queues.now_ms = 17;
         for err in [ErrorCode::OK, ErrorCode::OK, ErrorCode::NO_AUTH] {
@@ -202,7 +202,7 @@ mod tests {
             queues.on_reply(&mut queue, &header, &Response::Empty, &stats);
         }
         queues.record_connection_stats(&mut queue, &stats);
-        queues.record_turn_stats(&stats);
+        queues.record_iteration_stats(&stats);
 
         let seen = |of: &Distribution| (of.totals().count, of.totals().sum);
         assert_eq!(seen(&stats.session_queues.length), (1, 3));
@@ -213,7 +213,7 @@ mod tests {
             (1, 2)
         );
         assert_eq!(
-            seen(&stats.session_queues.reads_after_write_per_turn),
+            seen(&stats.session_queues.reads_after_write_per_iteration),
             (1, 2)
         );
         assert_eq!(seen(&stats.session_queues.sessions_drained), (1, 1));

@@ -10,7 +10,7 @@ use zk_server_core::{ConnId, IncomingRequest};
 use zk_storage::memory::MemoryFileSystem;
 
 use super::*;
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::clock::ServerClock;
 use crate::config::Config;
 use crate::lifecycle::recovery;
@@ -47,7 +47,7 @@ async fn standalone_driver(clock: ServerClock) -> ServerDriver {
 }
 
 fn connect_message(conn: ConnId) -> ToCore {
-    let link = Arc::new(ClientLink::new(conn, ([127, 0, 0, 1], 1).into(), 0));
+    let handle = Arc::new(ConnectionHandle::new(conn, ([127, 0, 0, 1], 1).into(), 0));
     let request = ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: Zxid::ZERO,
@@ -58,7 +58,7 @@ fn connect_message(conn: ConnId) -> ToCore {
         disconnect: None,
         has_extensions: false,
     };
-    ToCore::Connect { link, request }
+    ToCore::Connect { handle, request }
 }
 
 fn requests_message(conn: ConnId, requests: impl IntoIterator<Item = Request>) -> ToCore {
@@ -82,14 +82,17 @@ async fn an_idle_loop_does_not_wake_up_after_years() {
     const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
     let driver = standalone_driver(ServerClock::started_before(3 * YEAR)).await;
     let mut running = pin!(driver.run());
-    let mut turns = 0;
+    let mut iterations = 0;
     let counted = poll_fn(|context| {
-        turns += 1;
+        iterations += 1;
         running.as_mut().poll(context)
     });
     let ended = timeout(Duration::from_millis(100), counted).await;
     assert!(ended.is_err(), "the loop must not end");
-    assert!(turns < 50, "an idle loop must not wake up: {turns} turns");
+    assert!(
+        iterations < 50,
+        "an idle loop must not wake up: {iterations} iterations"
+    );
 }
 
 /// Repeats a query to the core until the answer is yes.

@@ -30,7 +30,7 @@ pub(super) struct TxnLatencies {
     own_metric_key: String,
 }
 
-/// Transactions that one turn logged.
+/// Transactions that one iteration logged.
 #[derive(Clone, Copy)]
 pub(super) struct LoggedBatch {
     pub(super) last_zxid: Zxid,
@@ -84,10 +84,10 @@ impl TxnLatencies {
 
     /// The age of a transaction. `None` unless it is one of the last proposals of this leader.
     pub(super) fn proposal_age_ms(&self, zxid: Zxid, now: InputTime) -> Option<u64> {
-        let place = self
+        let position = self
             .proposed
             .partition_point(|batch| batch.last_zxid < zxid);
-        let batch = self.proposed.get(place)?;
+        let batch = self.proposed.get(position)?;
         (batch.last_zxid.0.abs_diff(zxid.0) < batch.txns).then(|| batch.age_ms(now))
     }
 

@@ -12,7 +12,7 @@ use zk_server_core::SessionInfo;
 
 use super::report::JavaAddress;
 use super::{AnswerError, ListWriter, query_if_serving};
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::clock::{ServerClock, wall_ms};
 use crate::stats::to_millis;
 
@@ -24,7 +24,7 @@ pub(crate) struct SessionDump {
     role: Option<ServerState>,
     /// Whether sessions start as local sessions.
     has_local_sessions: bool,
-    links: Vec<Arc<ClientLink>>,
+    handles: Vec<Arc<ConnectionHandle>>,
     clock: ServerClock,
     tick: Duration,
 }
@@ -40,7 +40,7 @@ impl SessionDump {
             ephemerals: list.collect_ephemerals().await?,
             role,
             has_local_sessions: role.is_some() && has_local_sessions,
-            links: server.registry.links(),
+            handles: server.registry.handles(),
             clock: server.clock,
             tick: server.config.core.tick,
         })
@@ -63,11 +63,15 @@ pub(super) fn write(dump: &SessionDump, text: &mut ListWriter<'_>) {
     _ = write!(text, "Connections dump:\nConnections ");
     let now = dump.clock.elapsed();
     let mut sets: BTreeMap<Duration, Vec<String>> = BTreeMap::new();
-    for link in &dump.links {
-        let (session, timeout_ms) = link.session();
+    for handle in &dump.handles {
+        let (session, timeout_ms) = handle.session();
         let timeout = Duration::from_millis(timeout_ms.try_into().unwrap_or(0));
         let due = sets.entry(round_to_next_tick(now + timeout, dump.tick));
-        let line = format!("ip: {} sessionId: {:#x}", JavaAddress(link.peer), session.0);
+        let line = format!(
+            "ip: {} sessionId: {:#x}",
+            JavaAddress(handle.peer),
+            session.0
+        );
         due.or_default().push(line);
     }
     render_expiry_sets(text, &sets, dump.clock);

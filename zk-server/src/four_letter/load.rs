@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{AnswerError, query_if_serving};
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 
 /// The answer has this many clients with the most work, and as many with the most memory.
@@ -22,8 +22,13 @@ pub(super) async fn render(server: &ServerContext) -> Result<String, AnswerError
     let others = rows.get_mut(ROWS_PER_ORDER..).unwrap_or_default();
     others.sort_unstable_by_key(|&(_, bytes, _)| Reverse(bytes));
     let mut text = "client\tsession\twork_us_per_second\tmemory_bytes\n".to_owned();
-    for (work, bytes, link) in rows.iter().take(2 * ROWS_PER_ORDER) {
-        _ = writeln!(text, "{}\t{}\t{work}\t{bytes}", link.peer, link.session().0);
+    for (work, bytes, handle) in rows.iter().take(2 * ROWS_PER_ORDER) {
+        _ = writeln!(
+            text,
+            "{}\t{}\t{work}\t{bytes}",
+            handle.peer,
+            handle.session().0
+        );
     }
     Ok(text)
 }
@@ -31,8 +36,8 @@ pub(super) async fn render(server: &ServerContext) -> Result<String, AnswerError
 /// The addresses whose connections cause most work, with that work in µs per second.
 pub(crate) async fn busiest_addresses(server: &ServerContext) -> Vec<(IpAddr, u64)> {
     let mut sums = BTreeMap::new();
-    for (work, _, link) in query_loads(server).await.unwrap_or_default() {
-        *sums.entry(link.peer.ip()).or_default() += work;
+    for (work, _, handle) in query_loads(server).await.unwrap_or_default() {
+        *sums.entry(handle.peer.ip()).or_default() += work;
     }
     let mut sums = Vec::from_iter(sums);
     sums.sort_unstable_by_key(|&(_, work)| Reverse(work));
@@ -43,13 +48,13 @@ pub(crate) async fn busiest_addresses(server: &ServerContext) -> Vec<(IpAddr, u6
 /// The work in µs per second and the held bytes of each connection.
 async fn query_loads(
     server: &ServerContext,
-) -> Result<Vec<(u64, usize, Arc<ClientLink>)>, AnswerError> {
-    let links = server.registry.links();
+) -> Result<Vec<(u64, usize, Arc<ConnectionHandle>)>, AnswerError> {
+    let handles = server.registry.handles();
     query_if_serving(server, move |core| {
-        let loads = links.into_iter().filter_map(|link| {
-            let load = core.client_load(link.id)?;
-            let bytes = load.held_bytes + link.held_bytes();
-            Some((load.work_us_per_second, bytes, link))
+        let loads = handles.into_iter().filter_map(|handle| {
+            let load = core.client_load(handle.id)?;
+            let bytes = load.held_bytes + handle.held_bytes();
+            Some((load.work_us_per_second, bytes, handle))
         });
         loads.collect()
     })

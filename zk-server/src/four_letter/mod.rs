@@ -198,8 +198,8 @@ async fn try_answer(
         }
         FourLetterWord::Crst => {
             query_if_serving(server, |_| ()).await?;
-            for link in server.registry.links() {
-                *link.stats() = crate::stats::ConnectionStats::default();
+            for handle in server.registry.handles() {
+                *handle.stats() = crate::stats::ConnectionStats::default();
             }
             "Connection stats reset.\n".to_owned()
         }

@@ -14,7 +14,7 @@ use super::values::{
     SizeStatsSnapshot,
 };
 use super::{AnswerError, ListWriter, query_if_serving};
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::config::Config;
 use crate::context::ServerContext;
 use crate::version::FULL_VERSION;
@@ -133,15 +133,15 @@ pub(super) fn render_server_stats(server: &ServerContext, state: &CoreStats) -> 
 
 /// The list of connections in `cons`, or the brief one in `stat`.
 pub(super) fn write_connections(text: &mut ListWriter<'_>, is_brief: bool) {
-    for link in text.server.registry.links() {
-        write_connection_line(text, &link, is_brief);
+    for handle in text.server.registry.handles() {
+        write_connection_line(text, &handle, is_brief);
     }
     _ = writeln!(text);
 }
 
 /// One line of `cons` or `stat` (`ServerCnxn.dumpConnectionInfo`).
-fn write_connection_line(text: &mut ListWriter<'_>, link: &ClientLink, is_brief: bool) {
-    let stats = ConnectionReport::of(link);
+fn write_connection_line(text: &mut ListWriter<'_>, handle: &ConnectionHandle, is_brief: bool) {
+    let stats = ConnectionReport::of(handle);
     _ = write!(
         text,
         " /{}[{}](queued={},recved={},sent={}",
@@ -151,7 +151,7 @@ fn write_connection_line(text: &mut ListWriter<'_>, link: &ClientLink, is_brief:
         stats.packets_received,
         stats.packets_sent,
     );
-    let stats = SessionReport::of(link);
+    let stats = SessionReport::of(handle);
     if !is_brief && stats.session_id != 0 {
         let cxid = match stats.last_cxid {
             ..0 => String::new(),

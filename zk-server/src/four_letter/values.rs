@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde::Serialize;
 
 use super::report::{CoreStats, JavaAddress, ServerMode};
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::stats::{SizeStats, op_label, to_millis};
 
@@ -43,13 +43,13 @@ pub(crate) struct SessionReport {
 }
 
 impl ConnectionReport {
-    pub(crate) fn of(link: &ClientLink) -> Self {
-        let address = JavaAddress(link.peer).to_string();
-        let stats = link.stats();
+    pub(crate) fn of(handle: &ConnectionHandle) -> Self {
+        let address = JavaAddress(handle.peer).to_string();
+        let stats = handle.stats();
         Self {
             remote_socket_address: address.trim_start_matches('/').to_owned(),
-            interest_ops: u8::from(link.session().0.0 != 0),
-            outstanding_requests: link.outstanding_requests(),
+            interest_ops: u8::from(handle.session().0.0 != 0),
+            outstanding_requests: handle.outstanding_requests(),
             packets_received: stats.received,
             packets_sent: stats.sent,
         }
@@ -57,13 +57,13 @@ impl ConnectionReport {
 }
 
 impl SessionReport {
-    pub(crate) fn of(link: &ClientLink) -> Self {
-        let (session, timeout_ms) = link.session();
-        let stats = link.stats();
+    pub(crate) fn of(handle: &ConnectionHandle) -> Self {
+        let (session, timeout_ms) = handle.session();
+        let stats = handle.stats();
         Self {
             session_id: session.0,
             last_operation: op_label(stats.last_op),
-            established: link.established_ms,
+            established: handle.established_ms,
             session_timeout: timeout_ms,
             last_cxid: stats.last_cxid,
             last_zxid: stats.last_zxid.0,

@@ -239,11 +239,11 @@ fn log_start(server: &ServerContext, local_addrs: [Option<SocketAddr>; 2]) {
 }
 
 async fn close_connections(server: &ServerContext, connections: &TaskTracker, sends_replies: bool) {
-    for link in server.registry.links() {
+    for handle in server.registry.handles() {
         if sends_replies {
-            link.close();
+            handle.close();
         } else {
-            link.abort();
+            handle.abort();
         }
     }
     connections.close();

@@ -16,7 +16,7 @@ use crate::mutex::lock;
 pub(crate) struct FairMutex {
     /// A request first waits behind those of its own address.
     queues: sync::Mutex<BTreeMap<IpAddr, Arc<Mutex<()>>>>,
-    turn: Arc<Mutex<()>>,
+    shared: Arc<Mutex<()>>,
 }
 
 impl FairMutex {
@@ -27,7 +27,7 @@ impl FairMutex {
             Arc::clone(queues.entry(address).or_default())
         };
         let first = queue.lock_owned().await;
-        [Arc::clone(&self.turn).lock_owned().await, first]
+        [Arc::clone(&self.shared).lock_owned().await, first]
     }
 
     /// Runs `work` with the lock on another thread, because on a small machine all clients share
@@ -37,11 +37,11 @@ impl FairMutex {
         address: IpAddr,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
-        let turn = self.lock(address).await;
+        let permit = self.lock(address).await;
         let dropped = CancellationToken::new();
         let _guard = dropped.clone().drop_guard();
         let run = move || {
-            let _turn = turn;
+            let _permit = permit;
             Handle::current().block_on(dropped.run_until_cancelled(work))
         };
         match spawn_blocking(run).await {
@@ -61,7 +61,7 @@ mod tests {
     async fn a_request_does_not_wait_for_all_requests_of_another_address() {
         let (mutex, order) = (FairMutex::default(), Mutex::new(Vec::new()));
         let request = async |host: u8| {
-            let _turn = mutex.lock([10, 0, 0, host].into()).await;
+            let _permit = mutex.lock([10, 0, 0, host].into()).await;
             tokio::task::yield_now().await;
             order.lock().await.push(host);
         };

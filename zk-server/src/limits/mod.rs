@@ -3,4 +3,4 @@
 pub(crate) mod fair_mutex;
 pub(crate) mod log_limit;
 pub(crate) mod memory;
-pub(crate) mod places;
+pub(crate) mod slots;

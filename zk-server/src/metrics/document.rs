@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use super::table::{
-    always_zero, clients, disk, ensemble, operations, process, security, steps, tree,
+    always_zero, clients, disk, ensemble, operations, phases, process, security, tree,
 };
 use super::{Metric, MetricKind};
 
@@ -41,11 +41,11 @@ const DOCUMENT_SECTIONS: [(&str, &str, &[Metric]); 9] = [
     ),
     (
         "Main loop",
-        "The main loop works in turns. A turn has three steps: it handles messages of the disk and \
-         of other servers, handles requests of clients, and sends out the results. The duration of \
-         a step is one value, however many requests the step handled. It counts for each kind of \
-         work that the step did.",
-        steps::METRICS,
+        "The main loop works in iterations. An iteration has three phases: it handles messages \
+         of the disk and of other servers, handles requests of clients, and sends out the \
+         results. The duration of a phase is one value, however many requests the phase \
+         handled. It counts for each kind of work that the phase did.",
+        phases::METRICS,
     ),
     (
         "Process",

@@ -39,12 +39,12 @@ use zk_tls::MaybeTlsStream;
 use super::first_message::{self, FirstMessage};
 use super::login::ConnectionLogin;
 use super::snapshot_download::{self, ConnectionDownload};
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::clients::blocking_worker::{LONG_MESSAGE_BYTES, encode_long_replies, has_long_reply};
-use crate::clients::link::{LinkCommand, ToClient};
+use crate::clients::handle::{ConnectionCommand, ToClient};
 use crate::context::ServerContext;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::places::PlaceGuard;
+use crate::limits::slots::SlotGuard;
 use crate::messages::ToCore;
 use crate::security::PortTls;
 use crate::stats::{LatencyClass, to_millis};
@@ -64,7 +64,7 @@ const REQUESTS_PER_MESSAGE: usize = 64;
 /// or the server stops.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which a closing connection is dropped if the client accepts no data. A socket reports
-/// free space only when a good part of its buffer is free, which takes seconds on a slow link.
+/// free space only when a good part of its buffer is free, which takes seconds on a slow network.
 const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the remaining replies of a client that has closed its session. Other clients get
 /// only [`LINGER_TIMEOUT`]: they can resume the session elsewhere, and the server ignores their
@@ -81,12 +81,12 @@ thread_local! {
 pub(crate) async fn serve(
     stream: TcpStream,
     tls: Option<Arc<PortTls>>,
-    place: PlaceGuard,
-    link: Arc<ClientLink>,
+    slot: SlotGuard,
+    handle: Arc<ConnectionHandle>,
     server: Arc<ServerContext>,
 ) {
     // The first message is boxed because it ends soon. An idle session then keeps no memory for it.
-    let first_message = Box::pin(first_message::read(stream, tls, place, &link, &server));
+    let first_message = Box::pin(first_message::read(stream, tls, slot, &handle, &server));
     match AssertUnwindSafe(first_message).catch_unwind().await {
         Ok(Ok(FirstMessage {
             stream,
@@ -94,19 +94,19 @@ pub(crate) async fn serve(
             request,
             bytes,
         })) => {
-            let mut connection = ConnectionTask::new(stream, rest, &link, &server);
+            let mut connection = ConnectionTask::new(stream, rest, &handle, &server);
             connection.serve(Box::new(request), bytes).await;
         }
-        Ok(Err(ended)) => _ = ended.log(link.peer, &server),
-        Err(_) => log_task_panic(&link, &server),
+        Ok(Err(ended)) => _ = ended.log(handle.peer, &server),
+        Err(_) => log_task_panic(&handle, &server),
     }
-    link.release_all(&server.memory);
-    server.registry.remove(&link);
+    handle.release_all(&server.memory);
+    server.registry.remove(&handle);
 }
 
-fn log_task_panic(link: &ClientLink, server: &ServerContext) {
+fn log_task_panic(handle: &ConnectionHandle, server: &ServerContext) {
     server.stats.connection_panics.fetch_add(1, Relaxed);
-    error!(peer = %link.peer, "bug: the connection's task panicked; closing the connection");
+    error!(peer = %handle.peer, "bug: the connection's task panicked; closing the connection");
 }
 
 /// The reason why a connection ended.
@@ -230,7 +230,7 @@ struct ConnectionTask {
     stream: MaybeTlsStream,
     login: ConnectionLogin,
     download: ConnectionDownload,
-    link: Arc<ClientLink>,
+    handle: Arc<ConnectionHandle>,
     server: Arc<ServerContext>,
     /// Received bytes that are not split into frames yet.
     input: BytesMut,
@@ -260,21 +260,21 @@ impl ConnectionTask {
     fn new(
         stream: MaybeTlsStream,
         input: BytesMut,
-        link: &Arc<ClientLink>,
+        handle: &Arc<ConnectionHandle>,
         server: &Arc<ServerContext>,
     ) -> Self {
         Self {
             stream,
             login: ConnectionLogin::default(),
             download: ConnectionDownload::default(),
-            link: Arc::clone(link),
+            handle: Arc::clone(handle),
             server: Arc::clone(server),
             input,
             output: ChunkedBuffer::default(),
             requests: VecDeque::new(),
             request_bytes: 0,
             charged_bytes: 0,
-            identity_bytes: (link.tls_subject.get().into_iter().flatten())
+            identity_bytes: (handle.tls_subject.get().into_iter().flatten())
                 .map(String::len)
                 .sum(),
             reply_bytes: 0,
@@ -294,18 +294,18 @@ impl ConnectionTask {
         if self.is_known_to_core {
             // If the core has ended, it needs no message.
             let gone = ToCore::Disconnected {
-                conn: self.link.id,
+                conn: self.handle.id,
                 by_client: ended.as_ref().is_ok_and(DisconnectReason::is_by_client),
             };
             _ = self.send_to_loop(gone).await;
         }
         match ended {
             Ok(ended) => {
-                if ended.log(self.link.peer, &self.server) {
+                if ended.log(self.handle.peer, &self.server) {
                     Box::pin(self.close_gracefully()).await;
                 }
             }
-            Err(_) => log_task_panic(&self.link, &self.server),
+            Err(_) => log_task_panic(&self.handle, &self.server),
         }
     }
 
@@ -326,7 +326,7 @@ impl ConnectionTask {
         );
         self.is_known_to_core = true;
         let connect = ToCore::Connect {
-            link: Arc::clone(&self.link),
+            handle: Arc::clone(&self.handle),
             request: *request,
         };
         if self.send_to_loop(connect).await.is_err() {
@@ -349,7 +349,7 @@ impl ConnectionTask {
                     Ok(())
                 }
                 Ok(NextAction::ReportWritten) => {
-                    self.send_to_loop(ToCore::Written(self.link.id)).await
+                    self.send_to_loop(ToCore::Written(self.handle.id)).await
                 }
                 Ok(NextAction::SendRequests(requests)) => self.send_requests(requests).await,
                 // Long work is boxed, so that an idle session keeps no memory for it.
@@ -373,9 +373,9 @@ impl ConnectionTask {
         let bytes = self.input.capacity() + self.request_bytes;
         let before = std::mem::replace(&mut self.charged_bytes, bytes);
         if bytes > before {
-            self.link.charge(bytes - before, &self.server.memory);
+            self.handle.charge(bytes - before, &self.server.memory);
         } else if bytes < before {
-            self.link.release(before - bytes, &self.server.memory);
+            self.handle.release(before - bytes, &self.server.memory);
         }
     }
 
@@ -385,7 +385,7 @@ impl ConnectionTask {
         let decoded = self.server.blocking_worker.run(decode).await;
         let incoming = decoded.map_err(DisconnectReason::NoHeader)?;
         self.record_request(frame_bytes, &incoming, self.now_ms());
-        (self.link).count_received(&self.server.stats, 1, 4 + frame_bytes);
+        (self.handle).count_received(&self.server.stats, 1, 4 + frame_bytes);
         self.send_requests(vec![incoming]).await
     }
 
@@ -397,17 +397,17 @@ impl ConnectionTask {
         if let Some(login) = &self.server.config.sasl.clients
             && requests.iter().any(|it| it.header.op == OpCode::SASL)
         {
-            Box::pin((self.login).check_tokens(&mut requests, login, &self.link, &self.server))
+            Box::pin((self.login).check_tokens(&mut requests, login, &self.handle, &self.server))
                 .await;
         }
         let is_snapshot = |incoming: &IncomingRequest| incoming.header.op == OpCode::SNAPSHOT;
         if requests.iter().any(is_snapshot) {
             let download = &mut self.download;
-            Box::pin(download.prepare_answers(&mut requests, &self.link, &self.server)).await;
+            Box::pin(download.prepare_answers(&mut requests, &self.handle, &self.server)).await;
         }
-        self.link.set_outstanding(self.requests.len());
+        self.handle.set_outstanding(self.requests.len());
         let message = ToCore::Requests {
-            conn: self.link.id,
+            conn: self.handle.id,
             requests,
             sent_ms: self.requests.back().map_or(0, |last| last.received_ms),
         };
@@ -440,7 +440,7 @@ impl ConnectionTask {
             }
             let takes_replies = self.output.is_empty();
             let (replies, command) = self.take_replies(context);
-            if command == LinkCommand::Abort {
+            if command == ConnectionCommand::Abort {
                 return Poll::Ready(Err(if self.server.stop.is_cancelled() {
                     DisconnectReason::Stopped
                 } else {
@@ -464,9 +464,9 @@ impl ConnectionTask {
             }
             // TLS keeps bytes that the socket has not taken. It wakes the task to continue.
             _ = Pin::new(&mut self.stream).poll_flush(context)?;
-            if command == LinkCommand::Close {
+            if command == ConnectionCommand::Close {
                 // These are the last replies. All other requests stay without a reply.
-                let rest = self.link.take_last_replies();
+                let rest = self.handle.take_last_replies();
                 self.encode_replies(rest);
                 return Poll::Ready(Err(DisconnectReason::Closed));
             }
@@ -500,11 +500,11 @@ impl ConnectionTask {
     }
 
     /// Takes the posted replies, if all earlier output is written.
-    fn take_replies(&mut self, context: &Context<'_>) -> (Vec<ToClient>, LinkCommand) {
+    fn take_replies(&mut self, context: &Context<'_>) -> (Vec<ToClient>, ConnectionCommand) {
         if !self.output.is_empty() {
-            return (Vec::new(), self.link.pending_command(context));
+            return (Vec::new(), self.handle.pending_command(context));
         }
-        let (replies, command) = self.link.take_replies(context);
+        let (replies, command) = self.handle.take_replies(context);
         self.reply_bytes += replies.iter().map(ToClient::size_bytes).sum::<usize>();
         (replies, command)
     }
@@ -531,7 +531,7 @@ impl ConnectionTask {
             .reserve(copied.sum::<usize>().min(WRITE_BYTES_PER_YIELD));
         let mut count = replies.len();
         {
-            let mut stats = self.link.stats();
+            let mut stats = self.handle.stats();
             for reply in replies {
                 let start = self.output.len();
                 let size_bytes = reply.size_bytes();
@@ -552,7 +552,7 @@ impl ConnectionTask {
                     }
                     ToClient::Accept(response) => {
                         self.is_accepted = true;
-                        self.link
+                        self.handle
                             .set_session(response.session_id, response.timeout_ms);
                         self.output.write_frame(|out| response.encode(out));
                         None
@@ -617,7 +617,7 @@ impl ConnectionTask {
             stats.reply_bytes.fetch_add(reply_bytes as u64, Relaxed);
             stats.response_sizes.add(size_last, size_min, size_max);
             stats.outstanding.fetch_sub(answered, Relaxed);
-            self.link.set_outstanding(self.requests.len());
+            self.handle.set_outstanding(self.requests.len());
         }
     }
 
@@ -627,7 +627,7 @@ impl ConnectionTask {
             return Poll::Ready(Err(DisconnectReason::ByClient));
         }
         if self.output.is_empty() {
-            (self.link).release(std::mem::take(&mut self.reply_bytes), &self.server.memory);
+            (self.handle).release(std::mem::take(&mut self.reply_bytes), &self.server.memory);
             SPARE_OUTPUT.set(Some(std::mem::take(&mut self.output)));
         }
         Poll::Ready(Ok(written))
@@ -685,7 +685,7 @@ impl ConnectionTask {
         let is_full = self.request_bytes >= limits.outstanding_bytes_per_connection_max.get()
             || self.request_bytes >= READ_BUFFER_BYTES && self.server.memory.is_half_used();
         // Only requests that the server reads keep a session alive.
-        let pause_ms_max = u64::from(self.link.session().1.unsigned_abs()) / 4;
+        let pause_ms_max = u64::from(self.handle.session().1.unsigned_abs()) / 4;
         let is_throttled = self.requests.back().is_some_and(|last| {
             self.server.should_throttle() && self.now_ms() < last.received_ms + pause_ms_max
         });
@@ -712,7 +712,7 @@ impl ConnectionTask {
             requests.push(incoming);
         }
         if !requests.is_empty() {
-            self.link
+            self.handle
                 .count_received(&self.server.stats, requests.len(), frame_bytes);
         }
         Ok(requests)
@@ -784,9 +784,9 @@ impl ConnectionTask {
 
     /// Gives the client time to receive the remaining output.
     async fn close_gracefully(&mut self) {
-        let peer = self.link.peer;
+        let peer = self.handle.peer;
         // When the client sees the end of the connection, the server must no longer list it.
-        self.server.registry.mark_closing(&self.link);
+        self.server.registry.mark_closing(&self.handle);
         let stop = self.server.stop.clone();
         let wait_max = if self.is_closing_session {
             LAST_REPLIES_TIMEOUT
@@ -797,10 +797,10 @@ impl ConnectionTask {
             _ = timeout(wait_max, stop.cancelled()).await;
             sleep(LINGER_TIMEOUT).await;
         };
-        let link = Arc::clone(&self.link);
-        let evicted = poll_fn(|context| match link.pending_command(context) {
-            LinkCommand::Abort => Poll::Ready(()),
-            LinkCommand::Serve | LinkCommand::Close => Poll::Pending,
+        let handle = Arc::clone(&self.handle);
+        let evicted = poll_fn(|context| match handle.pending_command(context) {
+            ConnectionCommand::Abort => Poll::Ready(()),
+            ConnectionCommand::Serve | ConnectionCommand::Close => Poll::Pending,
         });
         tokio::select! {
             () = evicted => {}

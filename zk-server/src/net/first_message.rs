@@ -18,10 +18,10 @@ use zk_proto::{ConnectRequest, Reader, Record, split_frame};
 use zk_tls::MaybeTlsStream;
 
 use super::connection::{DisconnectReason, LINGER_TIMEOUT};
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
-use crate::limits::places::{PlaceGuard, PlaceOwner};
+use crate::limits::slots::{SlotGuard, SlotHolder};
 use crate::security::{PortTls, accept_with};
 
 /// The longest frame of a connection without a session.
@@ -35,7 +35,7 @@ const TLS_CONNECTION_BYTES: usize = 16 << 10;
 const INITIAL_POLL_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_GROWTH_FACTOR: u32 = 8;
 /// Number of consecutive connections with different pauses.
-const JITTER_STEPS: u32 = 256;
+const JITTER_LEVELS: u32 = 256;
 
 /// A connection with its handshake.
 pub(super) struct FirstMessage {
@@ -55,19 +55,19 @@ enum FirstMessageKind {
 }
 
 /// Reads the handshake. Closes the connection if the first message is anything else or does not
-/// arrive in time, if a newcomer needs its place, or if the server stops.
+/// arrive in time, if a newcomer needs its slot, or if the server stops.
 pub(super) async fn read(
     stream: TcpStream,
     tls: Option<Arc<PortTls>>,
-    place: PlaceGuard,
-    link: &ClientLink,
+    slot: SlotGuard,
+    handle: &ConnectionHandle,
     server: &Arc<ServerContext>,
 ) -> Result<FirstMessage, DisconnectReason> {
     let serve = async {
         let deadline = server.config.limits.handshake_deadline;
         let read = async {
-            let stream = secure(stream, tls.as_deref(), &place.owner, link, server).await?;
-            read_until_complete(stream, link, server).await
+            let stream = secure(stream, tls.as_deref(), &slot.owner, handle, server).await?;
+            read_until_complete(stream, handle, server).await
         };
         let read = timeout(deadline, read).await;
         match read.or(Err(DisconnectReason::HandshakeDeadline))?? {
@@ -78,7 +78,7 @@ pub(super) async fn read(
                 bytes,
             }),
             (stream, _, FirstMessageKind::FourLetterWord(word, mask)) => {
-                Box::pin(answer(stream, word, mask, &place.owner, link, server)).await?;
+                Box::pin(answer(stream, word, mask, &slot.owner, handle, server)).await?;
                 Err(DisconnectReason::Closed)
             }
         }
@@ -87,21 +87,21 @@ pub(super) async fn read(
         biased;
         () = server.stop.cancelled() => Err(DisconnectReason::Stopped),
         message = serve => message,
-        () = place.owner.displaced.cancelled() => Err(DisconnectReason::Closed),
+        () = slot.owner.displaced.cancelled() => Err(DisconnectReason::Closed),
     };
-    // A newcomer checks the limits again when `place` is dropped.
-    message.inspect_err(|_| server.registry.remove(link))
+    // A newcomer checks the limits again when `slot` is dropped.
+    message.inspect_err(|_| server.registry.remove(handle))
 }
 
 /// Makes the TLS handshake if the connection has TLS, and records the client's certificate.
 async fn secure(
     stream: TcpStream,
     tls: Option<&PortTls>,
-    client: &Arc<PlaceOwner>,
-    link: &ClientLink,
+    client: &Arc<SlotHolder>,
+    handle: &ConnectionHandle,
     server: &ServerContext,
 ) -> Result<MaybeTlsStream, DisconnectReason> {
-    let peer = link.peer.ip();
+    let peer = handle.peer.ip();
     let _charge = tls.map(|_| server.charge_buffer(client, TLS_HANDSHAKE_BYTES));
     let stream = accept_with(tls, stream, client).await?;
     let certificate = stream.peer_certificate();
@@ -122,8 +122,9 @@ async fn secure(
         (if peer.is_loopback() { local } else { remote }).fetch_add(1, Relaxed);
     }
     if stream.is_tls() {
-        link.charge(TLS_CONNECTION_BYTES, &server.memory);
-        link.tls_subject
+        handle.charge(TLS_CONNECTION_BYTES, &server.memory);
+        handle
+            .tls_subject
             .get_or_init(|| certificate.map(|it| it.subject));
     }
     Ok(stream)
@@ -133,8 +134,8 @@ async fn answer(
     mut stream: MaybeTlsStream,
     word: FourLetterWord,
     mask: i64,
-    client: &Arc<PlaceOwner>,
-    link: &ClientLink,
+    client: &Arc<SlotHolder>,
+    handle: &ConnectionHandle,
     server: &Arc<ServerContext>,
 ) -> Result<(), DisconnectReason> {
     let deadline = server.config.limits.handshake_deadline;
@@ -154,7 +155,7 @@ async fn answer(
     written.or(Err(DisconnectReason::SlowReader))??;
     drop((text, charge));
     // When the client sees the end of the connection, the server must no longer list it.
-    server.registry.mark_closing(link);
+    server.registry.mark_closing(handle);
     timeout(deadline, stream.shutdown())
         .await
         .or(Err(DisconnectReason::SlowReader))??;
@@ -165,15 +166,15 @@ async fn answer(
 
 async fn read_until_complete(
     mut stream: MaybeTlsStream,
-    link: &ClientLink,
+    handle: &ConnectionHandle,
     server: &Arc<ServerContext>,
 ) -> Result<(MaybeTlsStream, BytesMut, FirstMessageKind), DisconnectReason> {
     let mut input = BytesMut::new();
-    let number = u32::try_from(link.id.0 % u64::from(JITTER_STEPS)).unwrap_or(0);
-    let mut pause = INITIAL_POLL_PAUSE + INITIAL_POLL_PAUSE * number / JITTER_STEPS;
+    let number = u32::try_from(handle.id.0 % u64::from(JITTER_LEVELS)).unwrap_or(0);
+    let mut pause = INITIAL_POLL_PAUSE + INITIAL_POLL_PAUSE * number / JITTER_LEVELS;
     loop {
         if let Some((kind, bytes)) = parse(&mut input, server)? {
-            link.count_received(&server.stats, 1, bytes);
+            handle.count_received(&server.stats, 1, bytes);
             return Ok((stream, input, kind));
         }
         if !input.is_empty() {

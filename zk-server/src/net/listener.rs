@@ -21,7 +21,7 @@ use crate::clock::wall_ms;
 use crate::config::ListenAddress;
 use crate::context::ServerContext;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
+use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
 use crate::security::PortTls;
 
 /// Number of connections that can wait to be accepted, unless the configuration sets another
@@ -35,7 +35,7 @@ const FILES_RESERVED: u64 = 256;
 /// The connections that each other port can have while only reserved files are left.
 const CONNECTIONS_IN_RESERVE_MAX: usize = 4;
 /// Number of connections that are accepted before other tasks run.
-const ACCEPTS_PER_TURN: u32 = 16;
+const ACCEPTS_PER_BATCH: u32 = 16;
 
 /// Opens the port on each address, or no port for [`ListenAddress::Nowhere`]. With port 0, the
 /// system chooses one port for all addresses.
@@ -121,21 +121,21 @@ pub(crate) fn is_ipv6_unavailable(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
-/// Accepts the next connection on a port that is not for clients, and gives it one of `places`.
+/// Accepts the next connection on a port that is not for clients, and gives it one of `slots`.
 pub(crate) async fn accept(
     listener: &TcpListener,
-    places: &Arc<PlacePool>,
+    slots: &Arc<SlotPool>,
     has_member_address: impl Fn(IpAddr) -> bool,
-) -> (TcpStream, SocketAddr, PlaceGuard) {
+) -> (TcpStream, SocketAddr, SlotGuard) {
     let (stream, peer) = accept_socket(listener).await;
     while check_open_files(&stream).is_err()
-        && places.size(None) >= CONNECTIONS_IN_RESERVE_MAX
-        && let Some(closed) = places.displace(None)
+        && slots.size(None) >= CONNECTIONS_IN_RESERVE_MAX
+        && let Some(closed) = slots.displace(None)
     {
         _ = closed.await;
     }
-    let owner = PlaceOwner::for_peer(peer.ip(), has_member_address(peer.ip()));
-    (stream, peer, places.take(owner, 1))
+    let owner = SlotHolder::for_peer(peer.ip(), has_member_address(peer.ip()));
+    (stream, peer, slots.take(owner, 1))
 }
 
 async fn accept_socket(listener: &TcpListener) -> (TcpStream, SocketAddr) {
@@ -156,7 +156,7 @@ pub(super) async fn accept_connections(
     tasks: TaskTracker,
 ) {
     loop {
-        for _ in 0..ACCEPTS_PER_TURN {
+        for _ in 0..ACCEPTS_PER_BATCH {
             let (stream, peer) = accept_socket(&listener).await;
             admit_connection(stream, peer, tls.clone(), &server, &tasks).await;
         }
@@ -185,10 +185,10 @@ pub(crate) async fn admit_connection(
     tasks: &TaskTracker,
 ) {
     let sessionless = &server.registry.sessionless;
-    let link = loop {
+    let handle = loop {
         let has_files = check_open_files(&stream);
         let refusal = match has_files.and_then(|()| server.registry.admit(peer, wall_ms())) {
-            Ok(link) => break link,
+            Ok(handle) => break handle,
             Err(refusal) => refusal,
         };
         let address = matches!(refusal, ConnectionLimitError::PerAddress(_)).then(|| peer.ip());
@@ -206,8 +206,8 @@ pub(crate) async fn admit_connection(
     if let Err(error) = set_options(&stream, server.config.client_port.has_keep_alive) {
         warn_limited!(%peer, %error, "cannot set the options of a socket");
     }
-    let place = sessionless.take(PlaceOwner::new(peer.ip()), 1);
-    tasks.spawn(serve(stream, tls, place, link, Arc::clone(server)));
+    let slot = sessionless.take(SlotHolder::new(peer.ip()), 1);
+    tasks.spawn(serve(stream, tls, slot, handle, Arc::clone(server)));
 }
 
 fn set_options(stream: &TcpStream, keep_alive: bool) -> io::Result<()> {

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use zk_proto::Request;
-use zk_sasl::{SaslError, SaslService, ServerExchange, ServerLogin, ServerStep};
+use zk_sasl::{SaslError, SaslService, ServerAnswer, ServerExchange, ServerLogin};
 use zk_server_core::{IncomingRequest, PreparedAnswer, SaslOutcome};
 
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::places::PlaceOwner;
+use crate::limits::slots::SlotHolder;
 
 /// A connection has one login. After it, each further token fails without any work.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl ConnectionLogin {
         &mut self,
         requests: &mut [IncomingRequest],
         login: &ServerLogin,
-        link: &ClientLink,
+        handle: &ConnectionHandle,
         server: &ServerContext,
     ) {
         for incoming in requests {
@@ -33,12 +33,12 @@ impl ConnectionLogin {
                 continue;
             };
             let token = token.take().unwrap_or_default();
-            let outcome = match self.step(token, login, link, server).await {
-                Some(step) => step.and_then(|step| to_outcome(step, server)),
+            let outcome = match self.evaluate(token, login, handle, server).await {
+                Some(answer) => answer.and_then(|answer| to_outcome(answer, server)),
                 None => Ok(SaslOutcome::Failed),
             };
             let outcome = outcome.unwrap_or_else(|error| {
-                warn_limited!(peer = %link.peer, ?error, "a SASL login has failed");
+                warn_limited!(peer = %handle.peer, ?error, "a SASL login has failed");
                 SaslOutcome::Failed
             });
             incoming.prepared = Some(Box::new(PreparedAnswer::Sasl(outcome)));
@@ -46,37 +46,37 @@ impl ConnectionLogin {
     }
 
     /// Returns `None` if the login has ended before.
-    async fn step(
+    async fn evaluate(
         &mut self,
         token: Bytes,
         login: &ServerLogin,
-        link: &ClientLink,
+        handle: &ConnectionHandle,
         server: &ServerContext,
-    ) -> Option<Result<ServerStep, SaslError>> {
+    ) -> Option<Result<ServerAnswer, SaslError>> {
         let mut exchange = match std::mem::replace(self, Self::Ended) {
             Self::NotBegun => Box::new(login.begin(SaslService::Clients)),
             Self::InProgress(exchange) => exchange,
             Self::Ended => return None,
         };
-        let work = async move { (exchange.step(&token), exchange) };
-        let (step, exchange) = server
+        let work = async move { (exchange.evaluate(&token), exchange) };
+        let (answer, exchange) = server
             .security
             .client_worker
-            .run(&PlaceOwner::new(link.peer.ip()), work)
+            .run(&SlotHolder::new(handle.peer.ip()), work)
             .await;
-        if step.as_ref().is_ok_and(|step| step.name.is_none()) {
+        if answer.as_ref().is_ok_and(|answer| answer.name.is_none()) {
             *self = Self::InProgress(exchange);
         }
-        Some(step)
+        Some(answer)
     }
 }
 
-fn to_outcome(step: ServerStep, server: &ServerContext) -> Result<SaslOutcome, SaslError> {
-    let id = step
+fn to_outcome(answer: ServerAnswer, server: &ServerContext) -> Result<SaslOutcome, SaslError> {
+    let id = answer
         .name
         .map(|name| server.security.name_rules.id_of(&name));
     Ok(SaslOutcome::Accepted {
-        answer: step.token.map(Bytes::from),
+        answer: answer.token.map(Bytes::from),
         id: id.transpose()?,
     })
 }

@@ -14,7 +14,7 @@ use zk_server_core::{IncomingRequest, PreparedAnswer};
 
 use crate::admin::snapshot::{self, SnapshotChunks};
 use crate::admin::{AdminCaller, AdminError};
-use crate::clients::ClientLink;
+use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::limits::log_limit::warn_limited;
 
@@ -39,12 +39,12 @@ impl ConnectionDownload {
     pub(super) async fn prepare_answers(
         &mut self,
         requests: &mut [IncomingRequest],
-        link: &ClientLink,
+        handle: &ConnectionHandle,
         server: &Arc<ServerContext>,
     ) {
         for incoming in requests {
             if let Ok(Request::Snapshot { offset }) = incoming.request {
-                let answer = self.read(offset, link, server).await;
+                let answer = self.read(offset, handle, server).await;
                 incoming.prepared = Some(Box::new(PreparedAnswer::Snapshot(answer)));
             }
         }
@@ -54,13 +54,13 @@ impl ConnectionDownload {
     async fn read(
         &mut self,
         offset: u64,
-        link: &ClientLink,
+        handle: &ConnectionHandle,
         server: &Arc<ServerContext>,
     ) -> Result<Bytes, ErrorCode> {
         let running = self.0.take().filter(|_| offset > 0);
         let mut download = match running {
             Some(download) if download.offset == offset => download,
-            None if offset == 0 => Box::new(RunningDownload::begin(link, server).await?),
+            None if offset == 0 => Box::new(RunningDownload::begin(handle, server).await?),
             // The client may have begun its download on another connection.
             Some(_) | None => return Err(ErrorCode::BAD_ARGUMENTS),
         };
@@ -71,8 +71,11 @@ impl ConnectionDownload {
 }
 
 impl RunningDownload {
-    async fn begin(link: &ClientLink, server: &Arc<ServerContext>) -> Result<Self, ErrorCode> {
-        let caller = AdminCaller::of_connection(server, link);
+    async fn begin(
+        handle: &ConnectionHandle,
+        server: &Arc<ServerContext>,
+    ) -> Result<Self, ErrorCode> {
+        let caller = AdminCaller::of_connection(server, handle);
         let begun = snapshot::begin_download(server, caller);
         let begun = timeout(server.config.admin.idle_timeout, begun).await;
         match begun.or(Err(ErrorCode::OPERATION_TIMEOUT))? {
@@ -82,7 +85,11 @@ impl RunningDownload {
                 offset: 0,
             }),
             Err(AdminError(status, reason)) => {
-                warn_limited!(peer = %link.peer, reason, "refusing a snapshot on the client port");
+                warn_limited!(
+                    peer = %handle.peer,
+                    reason,
+                    "refusing a snapshot on the client port"
+                );
                 Err(match status {
                     StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ErrorCode::NO_AUTH,
                     StatusCode::TOO_MANY_REQUESTS => ErrorCode::THROTTLED_OP,

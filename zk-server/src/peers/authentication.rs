@@ -24,7 +24,7 @@ use zk_tls::{MaybeTlsStream, explain};
 
 use super::PeerContext;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::places::PlaceOwner;
+use crate::limits::slots::SlotHolder;
 use crate::security::accept_with;
 
 /// The time limit for a TLS handshake, and for a login. A JVM that has just started is slow, and so
@@ -40,7 +40,7 @@ impl PeerContext {
         &self,
         stream: TcpStream,
         peer: SocketAddr,
-        owner: &Arc<PlaceOwner>,
+        owner: &Arc<SlotHolder>,
     ) -> Option<MaybeTlsStream> {
         let handshake = accept_with(self.security.peers.as_ref(), stream, owner);
         let stream = timeout(AUTHENTICATION_TIMEOUT, handshake)
@@ -69,7 +69,7 @@ impl PeerContext {
         let Some(context) = self.security.dialling.clone() else {
             return Ok(MaybeTlsStream::Plain(stream));
         };
-        let owner = PlaceOwner::for_peer(stream.peer_addr()?.ip(), true);
+        let owner = SlotHolder::for_peer(stream.peer_addr()?.ip(), true);
         let name = host.to_owned();
         let handshake = async move { context.connect(&name, stream).await };
         let handshake = self.security.peer_worker.run(&owner, handshake);
@@ -87,7 +87,7 @@ impl PeerContext {
         stream: &mut MaybeTlsStream,
         input: &mut BytesMut,
         peer: SocketAddr,
-        owner: &PlaceOwner,
+        owner: &SlotHolder,
     ) -> Option<()> {
         let Some(login) = &self.sasl.peers else {
             return Some(());
@@ -119,26 +119,26 @@ impl PeerContext {
         login: &ServerLogin,
         stream: &mut MaybeTlsStream,
         input: &mut BytesMut,
-        owner: &PlaceOwner,
+        owner: &SlotHolder,
     ) -> io::Result<()> {
         let mut exchange = login.begin(SaslService::Quorum);
         let refusal = loop {
             let token = read_packet(stream, input).await?.token.unwrap_or_default();
-            let work = async move { (exchange.step(&token), exchange) };
-            let step;
-            (step, exchange) = self.security.peer_worker.run(owner, work).await;
-            let step = match step {
-                Ok(step) => step,
+            let work = async move { (exchange.evaluate(&token), exchange) };
+            let answer;
+            (answer, exchange) = self.security.peer_worker.run(owner, work).await;
+            let answer = match answer {
+                Ok(answer) => answer,
                 Err(error) => break error.to_string(),
             };
-            match step.name {
-                None => write_packet(stream, AuthStatus::InProgress, step.token).await?,
+            match answer.name {
+                None => write_packet(stream, AuthStatus::InProgress, answer.token).await?,
                 Some(name)
                     if may_join(login, &name, |host| {
                         self.is_member_host(|it| it.eq_ignore_ascii_case(host))
                     }) =>
                 {
-                    return write_packet(stream, AuthStatus::Success, step.token).await;
+                    return write_packet(stream, AuthStatus::Success, answer.token).await;
                 }
                 Some(name) => {
                     break format!("{name:?} has no host of a server.N line, or another realm");
@@ -209,7 +209,7 @@ async fn exchange_tokens(
             ));
         }
         let next = exchange
-            .step(answer.token.as_deref())
+            .evaluate(answer.token.as_deref())
             .map_err(io::Error::other)?;
         match (next, answer.status) {
             (Some(next), AuthStatus::InProgress) => token = next,

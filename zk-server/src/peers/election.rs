@@ -29,7 +29,7 @@ use zk_tls::MaybeTlsStream;
 use super::unreachable::UnreachableVoters;
 use super::{FromPeer, PeerContext, PeerPort, socket};
 use crate::limits::log_limit::warn_limited;
-use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
+use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
 use crate::net;
 
 /// Maximum size of one read.
@@ -289,28 +289,23 @@ fn send_to_task(to_task: &VoterSender, message: Bytes) {
 /// Accepts connections. [`ElectionLinks`] limits the number of those that have identified
 /// themselves.
 pub(super) async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>) {
-    let places = PlacePool::new("connections without a server id", socket::UNIDENTIFIED_MAX);
+    let slots = SlotPool::new("connections without a server id", socket::UNIDENTIFIED_MAX);
     loop {
         let is_member = |address| peers.is_known_member_address(address);
-        let (stream, peer, place) = net::accept(&listener, &places, is_member).await;
+        let (stream, peer, slot) = net::accept(&listener, &slots, is_member).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
         let serving = Arc::clone(&peers);
-        peers.spawn(async move { serve_accepted(&serving, stream, peer, place).await });
+        peers.spawn(async move { serve_accepted(&serving, stream, peer, slot).await });
     }
 }
 
 /// Waits until the caller identifies itself, then serves the connection. Closes the connection if
-/// newer connections need its place first.
-async fn serve_accepted(
-    peers: &PeerContext,
-    stream: TcpStream,
-    peer: SocketAddr,
-    place: PlaceGuard,
-) {
-    let introduced = read_peer_identity(peers, stream, peer, &place.owner);
-    let introduced = place.owner.displaced.run_until_cancelled(introduced);
+/// newer connections need its slot first.
+async fn serve_accepted(peers: &PeerContext, stream: TcpStream, peer: SocketAddr, slot: SlotGuard) {
+    let introduced = read_peer_identity(peers, stream, peer, &slot.owner);
+    let introduced = slot.owner.displaced.run_until_cancelled(introduced);
     if let Some((link, stream, input, orders)) = introduced.await.flatten() {
-        drop(place);
+        drop(slot);
         serve(peers, link, stream, input, orders).await;
     }
 }
@@ -321,7 +316,7 @@ async fn read_peer_identity(
     peers: &PeerContext,
     stream: TcpStream,
     peer: SocketAddr,
-    owner: &Arc<PlaceOwner>,
+    owner: &Arc<SlotHolder>,
 ) -> Option<(
     LinkId,
     MaybeTlsStream,

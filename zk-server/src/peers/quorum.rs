@@ -1,7 +1,7 @@
 //! The quorum port: links between a leader and its learners.
 //!
 //! One task serves each link. It sends the packets that it reads together to the loop as one
-//! message. It writes the packets of one turn of the loop together.
+//! message. It writes the packets of one iteration of the loop together.
 //!
 //! After a SNAP packet, the stream contains a snapshot. The task passes the bytes to storage until
 //! storage has found the end of the snapshot. Then packets follow again.
@@ -35,7 +35,7 @@ use super::{
     FromPeer, LinkTraffic, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses, socket,
 };
 use crate::limits::log_limit::warn_limited;
-use crate::limits::places::{PlaceGuard, PlaceOwner, PlacePool};
+use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
 use crate::net;
 use crate::stats::LearnerStats;
 
@@ -134,37 +134,37 @@ impl SnapshotStream {
 
 /// Accepts learners, even if this server cannot serve them. The core decides about each one.
 pub(super) async fn accept(listener: TcpListener, peers: Arc<PeerContext>, port: LearnerPort) {
-    let places = PlacePool::new("connections without a server id", socket::UNIDENTIFIED_MAX);
-    // Members have their own limit, so that unknown servers cannot take their places.
-    let slots = ["members", "other learners"].map(|name| PlacePool::new(name, LEARNERS_MAX));
+    let unidentified = SlotPool::new("connections without a server id", socket::UNIDENTIFIED_MAX);
+    // Members have their own limit, so that unknown servers cannot take their slots.
+    let slots = ["members", "other learners"].map(|name| SlotPool::new(name, LEARNERS_MAX));
     loop {
         let is_member = |address| peers.is_known_member_address(address);
-        let (stream, peer, place) = net::accept(&listener, &places, is_member).await;
+        let (stream, peer, slot) = net::accept(&listener, &unidentified, is_member).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
         let (serving, slots) = (Arc::clone(&peers), slots.clone());
         peers.spawn(async move {
-            serve_accepted(&serving, &slots, stream, peer, port, place).await;
+            serve_accepted(&serving, &slots, stream, peer, port, slot).await;
         });
     }
 }
 
 /// Waits for the learner's first packet, then serves the link. Closes the connection if newer
-/// connections need its place first.
+/// connections need its slot first.
 async fn serve_accepted(
     peers: &PeerContext,
-    [members, others]: &[Arc<PlacePool>; 2],
+    [members, others]: &[Arc<SlotPool>; 2],
     stream: TcpStream,
     peer: SocketAddr,
     port: LearnerPort,
-    place: PlaceGuard,
+    slot: SlotGuard,
 ) {
     let mut input = BytesMut::new();
-    let introduced = read_peer_identity(peers, stream, peer, &place.owner, &mut input);
-    let introduced = place.owner.displaced.run_until_cancelled(introduced);
+    let introduced = read_peer_identity(peers, stream, peer, &slot.owner, &mut input);
+    let introduced = slot.owner.displaced.run_until_cancelled(introduced);
     let Some((stream, introduced)) = introduced.await.flatten() else {
         return;
     };
-    drop(place);
+    drop(slot);
     let server = match &introduced {
         FromLearner::FollowerInfo { info, .. } | FromLearner::ObserverInfo { info, .. } => {
             info.as_ref().map(|info| info.server)
@@ -173,7 +173,7 @@ async fn serve_accepted(
     };
     let member = server.filter(|&server| peers.is_member(server));
     let slots = if member.is_some() { members } else { others };
-    let place = slots.take(PlaceOwner::new(peer.ip()), 1);
+    let slot = slots.take(SlotHolder::new(peer.ip()), 1);
     let link = QuorumLink(peers.next_link_id());
     let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
     let outgoing = Arc::new(SendQueue::new(peers.queue_bytes_max).with_learner_stats(learner));
@@ -199,7 +199,7 @@ async fn serve_accepted(
         input,
     );
     let make_room = async {
-        let displaced = &place.owner.displaced;
+        let displaced = &slot.owner.displaced;
         displaced.run_until_cancelled(outgoing.closed()).await;
         outgoing.close();
     };
@@ -213,7 +213,7 @@ async fn read_peer_identity(
     peers: &PeerContext,
     stream: TcpStream,
     peer: SocketAddr,
-    owner: &Arc<PlaceOwner>,
+    owner: &Arc<SlotHolder>,
     input: &mut BytesMut,
 ) -> Option<(MaybeTlsStream, FromLearner)> {
     if !peers.admits_address(peer).await {

@@ -10,9 +10,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::sync::Notify;
 
 use crate::limits::fair_mutex::FairMutex;
-use crate::limits::places::PlaceOwner;
+use crate::limits::slots::SlotHolder;
 
-/// Each queue does one step at a time, so it uses at most one processor. Addresses take turns.
+/// Each queue does one poll at a time, so it uses at most one processor. Addresses take turns.
 #[derive(Debug, Default)]
 pub(crate) struct HandshakeWorker {
     /// The addresses of members. Behind many strangers, their connections would time out.
@@ -29,25 +29,25 @@ impl Wake for WakeSignal {
 }
 
 impl HandshakeWorker {
-    /// Polls `work` in the turns of the owner's address. Others have their turns while it waits
+    /// Polls `work` in the queue of the holder's address. Others have their permits while it waits
     /// for its peer.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        owner: &PlaceOwner,
+        holder: &SlotHolder,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
         let mut work: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(work);
         let signal = Arc::new(WakeSignal(Notify::new()));
-        let queue = if owner.has_member_address {
+        let queue = if holder.has_member_address {
             &self.members
         } else {
             &self.others
         };
         loop {
-            owner.touch();
+            holder.touch();
             let waker = Waker::from(Arc::clone(&signal));
-            let step = async move { (work.as_mut().poll(&mut Context::from_waker(&waker)), work) };
-            match queue.run(owner.address, step).await {
+            let poll = async move { (work.as_mut().poll(&mut Context::from_waker(&waker)), work) };
+            match queue.run(holder.address, poll).await {
                 (Poll::Ready(result), _) => return result,
                 (Poll::Pending, unfinished) => work = unfinished,
             }
@@ -69,12 +69,12 @@ mod tests {
     async fn addresses_take_turns_on_another_thread_and_a_waiting_peer_delays_nobody() {
         let (worker, order) = (HandshakeWorker::default(), Arc::new(Mutex::new(Vec::new())));
         let main = thread::current().id();
-        let owner = |host: u8| PlaceOwner::new([10, 0, 0, host].into());
-        let waiting = owner(9);
-        let step = async |host: u8| {
+        let holder = |host: u8| SlotHolder::new([10, 0, 0, host].into());
+        let waiting = holder(9);
+        let poll = async |host: u8| {
             let order = Arc::clone(&order);
             worker
-                .run(&owner(host), async move {
+                .run(&holder(host), async move {
                     assert_ne!(thread::current().id(), main);
                     order.lock().unwrap().push(host);
                 })
@@ -83,20 +83,20 @@ mod tests {
         tokio::select! {
             biased;
             () = worker.run(&waiting, pending()) => {}
-            _ = join_all([1, 1, 1, 2].map(step)) => {}
+            _ = join_all([1, 1, 1, 2].map(poll)) => {}
         }
         assert_eq!(*order.lock().unwrap(), [1, 2, 1, 1]);
     }
 
     #[tokio::test]
-    async fn a_member_does_not_wait_for_the_turn_of_a_stranger() {
+    async fn a_member_does_not_wait_for_the_work_of_a_stranger() {
         let worker = HandshakeWorker::default();
-        let _turn = worker.others.lock([10, 0, 0, 1].into()).await;
-        let member = PlaceOwner::for_peer([10, 0, 0, 2].into(), true);
-        let step = tokio::time::timeout(
+        let _permit = worker.others.lock([10, 0, 0, 1].into()).await;
+        let member = SlotHolder::for_peer([10, 0, 0, 2].into(), true);
+        let poll = tokio::time::timeout(
             std::time::Duration::from_secs(60),
             worker.run(&member, async {}),
         );
-        step.await.unwrap();
+        poll.await.unwrap();
     }
 }

@@ -19,7 +19,7 @@ use zk_sasl::{ClientLogin, NameRules, ServerLogin};
 use zk_tls::{ClientAuth, TlsConfig, TlsContext};
 
 use crate::config::{Config, ConfigError, SaslConfig, invalid};
-use crate::limits::places::PlacePool;
+use crate::limits::slots::SlotPool;
 pub(crate) use handshake_worker::HandshakeWorker;
 pub(crate) use port_tls::{PortTls, TlsStats, accept_with};
 pub use report::describe_security;
@@ -67,7 +67,7 @@ impl Security {
                 this.load_port("ssl", client.tls.for_accepting(), client.tls.client_auth)?;
             if let Some(max) = client.handshakes_max {
                 let name = "netty.server.outstandingHandshake.limit";
-                tls.handshakes = PlacePool::new(name, max.get() as usize);
+                tls.handshakes = SlotPool::new(name, max.get() as usize);
             }
             this.clients = Some(tls);
         }
@@ -120,7 +120,7 @@ impl Security {
                 ClientAuth::None
             },
             accepts_plain: false,
-            handshakes: PlacePool::new("TLS handshakes", usize::MAX),
+            handshakes: SlotPool::new("TLS handshakes", usize::MAX),
             worker: Arc::clone(&self.client_worker),
             stats: Arc::clone(&self.stats),
         })

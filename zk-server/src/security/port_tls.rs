@@ -11,7 +11,7 @@ use zk_tls::{ClientAuth, MaybeTlsStream, TlsContext};
 
 use super::HandshakeWorker;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::places::{PlaceOwner, PlacePool};
+use crate::limits::slots::{SlotHolder, SlotPool};
 
 /// The first byte of TLS. None of ZooKeeper's protocols begins with it, and neither does HTTP.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -26,8 +26,8 @@ pub(crate) struct PortTls {
     pub(super) client_auth: ClientAuth,
     /// Whether the port also accepts connections without TLS.
     pub(crate) accepts_plain: bool,
-    /// Each handshake has a place from the arrival of its first record.
-    pub(super) handshakes: Arc<PlacePool>,
+    /// Each handshake has a slot from the arrival of its first record.
+    pub(super) handshakes: Arc<SlotPool>,
     pub(super) worker: Arc<HandshakeWorker>,
     pub(super) stats: Arc<TlsStats>,
 }
@@ -55,7 +55,7 @@ impl PortTls {
     async fn accept(
         &self,
         stream: TcpStream,
-        owner: &Arc<PlaceOwner>,
+        owner: &Arc<SlotHolder>,
     ) -> io::Result<MaybeTlsStream> {
         let mut first = [0];
         // Health checks connect and send nothing.
@@ -71,7 +71,7 @@ impl PortTls {
         if self.handshakes.is_full() {
             self.stats.excess_handshakes.fetch_add(1, Relaxed);
         }
-        let _place = self.handshakes.take(Arc::clone(owner), 1);
+        let _slot = self.handshakes.take(Arc::clone(owner), 1);
         let (context, client_auth) = (Arc::clone(&self.context), self.client_auth);
         let handshake = async move { context.accept(client_auth, stream).await };
         let accepted = self
@@ -91,7 +91,7 @@ impl PortTls {
 pub(crate) async fn accept_with(
     tls: Option<&PortTls>,
     stream: TcpStream,
-    owner: &Arc<PlaceOwner>,
+    owner: &Arc<SlotHolder>,
 ) -> io::Result<MaybeTlsStream> {
     match tls {
         Some(tls) => Box::pin(tls.accept(stream, owner)).await,
@@ -99,7 +99,8 @@ pub(crate) async fn accept_with(
     }
 }
 
-/// Waits until the first record is complete. A part of it must not cost a turn of the worker.
+/// Waits until the first record is complete. Otherwise a client that sends single bytes would
+/// occupy the handshake worker once for each byte.
 async fn wait_for_record(stream: &TcpStream) -> io::Result<()> {
     let mut header = [0; RECORD_HEADER_BYTES];
     wait_for_bytes(stream, header.len()).await?;

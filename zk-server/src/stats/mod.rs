@@ -8,8 +8,8 @@ mod keyed;
 mod learner;
 mod namespaces;
 mod op_counts;
+mod phases;
 mod quorum;
-mod steps;
 mod summary;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -22,8 +22,8 @@ pub(crate) use keyed::{KeyedDistributions, KeyedValueBatch};
 pub(crate) use learner::{LearnerStats, LearnerStatsRegistry};
 pub(crate) use namespaces::{NamespaceRead, count_writes};
 pub(crate) use op_counts::OpCounts;
+pub(crate) use phases::{PhaseStats, SessionQueueStats};
 pub(crate) use quorum::QuorumStats;
-pub(crate) use steps::{SessionQueueStats, StepStats};
 pub(crate) use summary::{BucketCounts, CountSumMinMax, Distribution};
 
 /// Statistics of one server since its start or the last `srst` (`ServerStats` and `ServerMetrics`,
@@ -57,7 +57,7 @@ pub(crate) struct ServerStats {
     pub(crate) read_per_namespace: KeyedDistributions,
     pub(crate) write_per_namespace: KeyedDistributions,
     pub(crate) prep: PrepStats,
-    pub(crate) steps: StepStats,
+    pub(crate) phases: PhaseStats,
     pub(crate) session_queues: SessionQueueStats,
     pub(crate) log: LogStats,
     pub(crate) snapshot_time: Distribution,

@@ -38,7 +38,7 @@ impl LatencyHistograms {
                 .push((op, histogram.expect("the bounds are constant")));
             self.0.len() - 1
         });
-        &mut self.0.get_mut(at).expect("the place was just found").1
+        &mut self.0.get_mut(at).expect("the position was just found").1
     }
 }
 

@@ -81,7 +81,7 @@ impl BenchConnection {
             let Response::Token(token) = answer else {
                 bail!("the server sent {answer:?}, expected a token");
             };
-            next = exchange.step(token.as_deref())?;
+            next = exchange.evaluate(token.as_deref())?;
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde::Serialize;
 use zk_proto::{Acl, EphemeralOwner, SnapshotNode};
 use zk_storage::{
-    RealFileSystem, RestoreError, SnapshotPart, SnapshotReadError, SnapshotTrailer, read_snapshot,
+    RealFileSystem, SinkError, SnapshotPart, SnapshotReadError, SnapshotTrailer, read_snapshot,
 };
 
 use super::{damaged_file_error, unreadable_file_error};
@@ -59,7 +59,7 @@ struct SnapshotPrinter<'a> {
 }
 
 impl SnapshotPrinter<'_> {
-    fn print_part(&mut self, part: SnapshotPart<'_>) -> Result<(), RestoreError> {
+    fn print_part(&mut self, part: SnapshotPart<'_>) -> Result<(), SinkError> {
         match part {
             SnapshotPart::Session(session) => {
                 self.summary.sessions += 1;
@@ -82,7 +82,7 @@ impl SnapshotPrinter<'_> {
         }
     }
 
-    fn print_node(&mut self, node: &SnapshotNode<'_>) -> Result<(), RestoreError> {
+    fn print_node(&mut self, node: &SnapshotNode<'_>) -> Result<(), SinkError> {
         self.summary.znodes += 1;
         self.summary.data_bytes += node.data.map_or(0, |data| data.len() as u64);
         let Some(acl) = self.acls.get(&node.acl) else {

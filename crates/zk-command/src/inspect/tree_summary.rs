@@ -8,7 +8,7 @@ use std::path::Path;
 use serde::Serialize;
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, SnapshotNode, StatPersisted};
-use zk_storage::{RealFileSystem, RestoreError, SnapshotPart, read_snapshot};
+use zk_storage::{RealFileSystem, SinkError, SnapshotPart, read_snapshot};
 
 use super::snapshot::{OPEN_ACL_ID, to_cli_error};
 use crate::output::start_spinner;
@@ -65,7 +65,7 @@ fn add_node(
     tree: &mut TreeSummary,
     node: &SnapshotNode<'_>,
     acl_hash: u64,
-) -> Result<(), RestoreError> {
+) -> Result<(), SinkError> {
     let mut path = if node.path.is_empty() { "/" } else { node.path };
     let data_bytes = i64::try_from(node.data.unwrap_or_default().len())?;
     let summary = NodeSummary {

@@ -41,7 +41,7 @@ struct Shell {
     completion_handle: CompletionHandle,
 }
 
-/// The next step of the shell after a line.
+/// The next action of the shell after a line.
 enum ShellControlFlow {
     Continue,
     Quit,

@@ -122,10 +122,10 @@ async fn truncated_files_and_flipped_bits_are_detected() {
     ] {
         let whole = std::fs::read(golden_file(file)).unwrap();
         let damaged = dir.path().join(verb);
-        for step in 0..40 {
-            let at = covered.start + (covered.end - covered.start) * step / 40;
+        for round in 0..40 {
+            let at = covered.start + (covered.end - covered.start) * round / 40;
             let mut flipped = whole.clone();
-            flipped[at] ^= 1 << (step % 8);
+            flipped[at] ^= 1 << (round % 8);
             std::fs::write(&damaged, flipped).unwrap();
             let run = run_zk_on_file(&[verb, "--quiet"], &damaged).await;
             assert_eq!(run.code, Some(1), "{verb} with a flip at {at}: {}", run.out);

@@ -28,7 +28,7 @@ pub struct PageRequest {
     pub includes_parents: bool,
 }
 
-/// The place where the next page begins. Layout: long czxid, string name, string resumeAt.
+/// The position where the next page begins. Layout: long czxid, string name, string resumeAt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageCursor {
     /// The czxid of the last child that a page has covered.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::{KerberosLogin, SaslError, ServerStep};
+use crate::{KerberosLogin, SaslError, ServerAnswer};
 
 /// The default realm of `krb5.conf`. A build without the feature `kerberos` has none.
 #[must_use]
@@ -30,7 +30,7 @@ impl KerberosClient {
         match *self {}
     }
 
-    pub(crate) fn step(&mut self, _: &[u8]) -> Result<Vec<u8>, SaslError> {
+    pub(crate) fn evaluate(&mut self, _: &[u8]) -> Result<Vec<u8>, SaslError> {
         match *self {}
     }
 }
@@ -42,7 +42,7 @@ impl KerberosServer {
         missing()
     }
 
-    pub(crate) fn step(&mut self, _: &[u8]) -> Result<ServerStep, SaslError> {
+    pub(crate) fn evaluate(&mut self, _: &[u8]) -> Result<ServerAnswer, SaslError> {
         match *self {}
     }
 }

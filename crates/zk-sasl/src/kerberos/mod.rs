@@ -17,7 +17,7 @@ use libgssapi::context::{ClientCtx, CtxFlags, SecurityContext as _, ServerCtx};
 use libgssapi::name::Name;
 use libgssapi::oid::{GSS_MECH_KRB5, GSS_NT_HOSTBASED_SERVICE, GSS_NT_KRB5_PRINCIPAL};
 
-use crate::{KerberosLogin, Principal, SaslError, ServerStep};
+use crate::{KerberosLogin, Principal, SaslError, ServerAnswer};
 use credentials::{CredentialUse, acquire};
 
 const NO_SECURITY_LAYER: u8 = 1;
@@ -88,7 +88,7 @@ impl KerberosClient {
         self.is_complete
     }
 
-    pub(crate) fn step(&mut self, token: &[u8]) -> Result<Vec<u8>, SaslError> {
+    pub(crate) fn evaluate(&mut self, token: &[u8]) -> Result<Vec<u8>, SaslError> {
         if !self.context.is_complete() {
             let answer = self.context.step(Some(token), None)?;
             return Ok(answer.map_or_else(Vec::new, |answer| answer.to_vec()));
@@ -118,7 +118,7 @@ impl KerberosServer {
         })
     }
 
-    pub(crate) fn step(&mut self, token: &[u8]) -> Result<ServerStep, SaslError> {
+    pub(crate) fn evaluate(&mut self, token: &[u8]) -> Result<ServerAnswer, SaslError> {
         if self.has_offered_layers {
             return self.check_choice(token);
         }
@@ -128,15 +128,15 @@ impl KerberosServer {
                 return Err(SaslError::new("the token is not a valid Kerberos ticket"));
             }
             if let Some(proof) = proof.filter(|proof| !proof.is_empty()) {
-                return Ok(ServerStep::challenge(proof.to_vec()));
+                return Ok(ServerAnswer::challenge(proof.to_vec()));
             }
         }
         self.has_offered_layers = true;
         let offer = self.context.wrap(false, &LAYER_MESSAGE)?;
-        Ok(ServerStep::challenge(offer.to_vec()))
+        Ok(ServerAnswer::challenge(offer.to_vec()))
     }
 
-    fn check_choice(&mut self, token: &[u8]) -> Result<ServerStep, SaslError> {
+    fn check_choice(&mut self, token: &[u8]) -> Result<ServerAnswer, SaslError> {
         let name = to_text(&self.context.source_name()?)?;
         let choice = self.context.unwrap(token)?;
         let Some(([NO_SECURITY_LAYER, ..], authzid)) = choice.split_first_chunk::<4>() else {
@@ -146,7 +146,7 @@ impl KerberosServer {
             return Err(SaslError::new(format!("{name:?} claims another identity")));
         }
         let (token, name) = (None, Some(name));
-        Ok(ServerStep { token, name })
+        Ok(ServerAnswer { token, name })
     }
 }
 

@@ -15,7 +15,7 @@ const ACLS_MAX: usize = 64;
 #[derive(Debug, Clone, Default)]
 pub(super) struct PermissionCache {
     acls: Vec<(WeakAcl, Perms)>,
-    /// The place of the oldest one, when there are as many as there may be.
+    /// The position of the oldest one, when there are as many as there may be.
     oldest: usize,
 }
 

@@ -30,7 +30,7 @@
 //!
 //! Only the newest message for a peer waits to be sent. If no message waits when a new link begins,
 //! the last message is sent again, because the connection before may have lost it. A heartbeat has
-//! its own place behind that message, and is never sent again.
+//! its own position behind that message, and is never sent again.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -84,7 +84,7 @@ pub struct LinksConfig {
     /// A link younger than this stays open when its peer calls, because the peer probably called
     /// before it knew the link. A link that ends at this age is dialled again only after a wait.
     pub new_link_grace: Duration,
-    /// The largest number of non-voters. Beyond it, a further non-voter takes the place of the one
+    /// The largest number of non-voters. Beyond it, a further non-voter takes the slot of the one
     /// with the oldest link.
     pub non_voters_max: usize,
 }

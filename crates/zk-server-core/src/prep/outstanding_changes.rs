@@ -68,7 +68,7 @@ pub(super) struct OutstandingChanges {
     changes: HashTable<LatestChange>,
     hasher: PathHasher,
     queue: VecDeque<QueuedChange>,
-    /// The number of steps that were ever added.
+    /// The number of changes that were ever added.
     queued_total: u64,
     /// The number of outstanding creations of each ephemeral. A path can be created, deleted and
     /// created again.
@@ -171,19 +171,19 @@ impl OutstandingChanges {
     /// The paths of the children of `parent` whose creation is outstanding, in the order of the
     /// tree. This takes a step for each outstanding change.
     pub(super) fn created_children(&self, parent: &str) -> Vec<SmolStr> {
-        let is_creation = |step: &&QueuedChange| {
+        let is_creation = |queued: &&QueuedChange| {
             let newest = self
                 .changes
-                .find(step.hash, |newest| step.has_same_path(newest));
+                .find(queued.hash, |newest| queued.has_same_path(newest));
             let node = newest.and_then(|newest| newest.change.node.as_ref());
-            node.is_some_and(|node| node.stat.czxid == step.zxid)
+            node.is_some_and(|node| node.stat.czxid == queued.zxid)
         };
         let children = self
             .queue
             .iter()
-            .filter(|step| parent_of(&step.path) == parent);
+            .filter(|queued| parent_of(&queued.path) == parent);
         let created = children.filter(is_creation);
-        let mut keys: Vec<_> = created.map(|step| (step.zxid, &step.path)).collect();
+        let mut keys: Vec<_> = created.map(|queued| (queued.zxid, &queued.path)).collect();
         keys.sort_unstable();
         keys.dedup();
         keys.into_iter().map(|(_, path)| path.clone()).collect()
@@ -248,8 +248,8 @@ impl OutstandingChanges {
             Entry::Occupied(entry) => {
                 let newest = entry.into_mut();
                 let replaced = core::mem::replace(&mut newest.change, change);
-                // If a transaction changes the same path several times, these changes are one step,
-                // and are undone together.
+                // If a transaction changes the same path several times, these changes are one
+                // entry, and are undone together.
                 if ephemeral_owner.is_none() && replaced.zxid == zxid {
                     return;
                 }
@@ -283,17 +283,17 @@ impl OutstandingChanges {
     pub(super) fn on_applied(&mut self, zxid: Zxid, steps_max: usize) -> bool {
         let mut steps = 0;
         while steps < steps_max {
-            let Some(step) = self.queue.pop_front_if(|step| step.zxid <= zxid) else {
+            let Some(queued) = self.queue.pop_front_if(|queued| queued.zxid <= zxid) else {
                 return true;
             };
-            steps += lookup_steps(&step.path);
+            steps += lookup_steps(&queued.path);
             if let Ok(entry) =
-                (self.changes).find_entry(step.hash, |newest| step.has_same_path(newest))
-                && entry.get().change.zxid == step.zxid
+                (self.changes).find_entry(queued.hash, |newest| queued.has_same_path(newest))
+                && entry.get().change.zxid == queued.zxid
             {
                 entry.remove();
             }
-            self.untrack_ephemeral(step);
+            self.untrack_ephemeral(queued);
         }
         false
     }
@@ -314,32 +314,33 @@ impl OutstandingChanges {
     pub(super) fn roll_back(&mut self) {
         self.digest = self.undo.digest;
         while let Some(replaced) = self.undo.replaced.pop() {
-            let step = self.queue.pop_back().expect("each change is a step");
-            let entry = (self.changes).find_entry(step.hash, |newest| step.has_same_path(newest));
+            let queued = self.queue.pop_back().expect("each change is queued");
+            let entry =
+                (self.changes).find_entry(queued.hash, |newest| queued.has_same_path(newest));
             let entry = entry.expect("a change stays until its transaction is applied");
             match replaced {
                 Some(change) => entry.into_mut().change = change,
                 None => drop(entry.remove()),
             }
-            self.untrack_ephemeral(step);
+            self.untrack_ephemeral(queued);
         }
     }
 
-    fn untrack_ephemeral(&mut self, step: QueuedChange) {
-        let Some(session) = step.ephemeral_owner else {
+    fn untrack_ephemeral(&mut self, queued: QueuedChange) {
+        let Some(session) = queued.ephemeral_owner else {
             return;
         };
         let bytes = self.ephemeral_bytes.get_mut(&session);
-        let bytes = bytes.expect("steps are counted");
-        *bytes -= step.path.len();
+        let bytes = bytes.expect("queued changes are counted");
+        *bytes -= queued.path.len();
         if *bytes == 0 {
             self.ephemeral_bytes.remove(&session);
         }
-        let key = (session, step.path);
+        let key = (session, queued.path);
         let count = self
             .created_ephemerals
             .get_mut(&key)
-            .expect("steps are counted");
+            .expect("queued changes are counted");
         *count -= 1;
         if *count == 0 {
             self.created_ephemerals.remove(&key);
@@ -430,8 +431,8 @@ impl LatestChange {
 }
 
 impl QueuedChange {
-    /// Whether `newest` is a change of the same path. A step usually shares the memory of a long
-    /// path with the table, so comparing the addresses is enough.
+    /// Whether `newest` is a change of the same path. A queued change usually shares the memory of
+    /// a long path with the table, so comparing the addresses is enough.
     fn has_same_path(&self, newest: &LatestChange) -> bool {
         core::ptr::eq(self.path.as_str(), newest.path.as_str())
             || newest.has_path(self.hash, &self.path)

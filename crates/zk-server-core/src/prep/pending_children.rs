@@ -62,7 +62,7 @@ impl<'a> PendingChildren<'a> {
                 None => self.next_created(outstanding, budget)?.into(),
             };
             budget.spend(lookup_steps(&path))?;
-            // A child that was deleted and created again has a later place.
+            // A child that was deleted and created again has a later position.
             let is_same =
                 |node: &PendingNode| in_tree.is_none_or(|old| old.order_key().0 == node.stat.czxid);
             if let Some(node) = outstanding.node(self.tree, &path).filter(is_same) {

@@ -37,9 +37,9 @@ struct PendingLimits {
 struct PendingUsage {
     count: i64,
     bytes: i64,
-    /// Number of steps that write the statistics node.
+    /// Number of changes that write the statistics node.
     stats_writes: usize,
-    /// Number of all steps.
+    /// Number of all changes.
     changes: usize,
 }
 
@@ -158,34 +158,34 @@ impl OutstandingQuotas {
         usage.count += count;
         usage.bytes += bytes;
         usage.changes += 1;
-        let step = QuotaChange::UsageChanged {
+        let change = QuotaChange::UsageChanged {
             quota,
             count,
             bytes,
         };
-        self.push(zxid, step);
+        self.push(zxid, change);
     }
 
-    fn push(&mut self, zxid: Zxid, step: QuotaChange) {
-        self.changes.push_back((zxid, step));
+    fn push(&mut self, zxid: Zxid, change: QuotaChange) {
+        self.changes.push_back((zxid, change));
         if self.undo.is_recording {
             self.undo.changes += 1;
         }
     }
 
     /// Removes the changes of this transaction and of all earlier ones, because they are applied to
-    /// the tree. Returns `false` if it stopped after `steps_max` changes and more may be left.
-    pub(super) fn on_applied(&mut self, zxid: Zxid, steps_max: usize) -> bool {
-        for _ in 0..steps_max {
-            let Some((at, step)) = self.changes.pop_front_if(|(at, _)| *at <= zxid) else {
+    /// the tree. Returns `false` if it stopped after `changes_max` changes and more may be left.
+    pub(super) fn on_applied(&mut self, zxid: Zxid, changes_max: usize) -> bool {
+        for _ in 0..changes_max {
+            let Some((at, change)) = self.changes.pop_front_if(|(at, _)| *at <= zxid) else {
                 return true;
             };
-            if let QuotaChange::LimitsWritten(quota) = &step
+            if let QuotaChange::LimitsWritten(quota) = &change
                 && (self.limits.get(quota)).is_some_and(|newest| newest.zxid == at)
             {
                 self.limits.remove(quota);
             }
-            self.subtract_usage(step);
+            self.subtract_usage(change);
         }
         false
     }
@@ -205,24 +205,24 @@ impl OutstandingQuotas {
     /// Undoes the changes since [`begin_request`](Self::begin_request).
     pub(super) fn roll_back(&mut self) {
         for _ in 0..core::mem::take(&mut self.undo.changes) {
-            let (_, step) = self.changes.pop_back().expect("each step was pushed");
-            if let QuotaChange::LimitsWritten(quota) = &step {
+            let (_, change) = self.changes.pop_back().expect("each change was pushed");
+            if let QuotaChange::LimitsWritten(quota) = &change {
                 match self
                     .undo
                     .limits
                     .pop()
-                    .expect("each step replaced something")
+                    .expect("each change replaced something")
                 {
                     Some(limits) => self.limits.insert(quota.clone(), limits),
                     None => self.limits.remove(quota),
                 };
             }
-            self.subtract_usage(step);
+            self.subtract_usage(change);
         }
     }
 
-    fn subtract_usage(&mut self, step: QuotaChange) {
-        let (quota, (count, bytes), rewrites) = match step {
+    fn subtract_usage(&mut self, change: QuotaChange) {
+        let (quota, (count, bytes), rewrites) = match change {
             QuotaChange::LimitsWritten(_) => return,
             QuotaChange::UsageChanged {
                 quota,
@@ -231,7 +231,7 @@ impl OutstandingQuotas {
             } => (quota, (count, bytes), 0),
             QuotaChange::StatsWritten(quota) => (quota, (0, 0), 1),
         };
-        let usage = self.usage.get_mut(&quota).expect("steps are counted");
+        let usage = self.usage.get_mut(&quota).expect("changes are counted");
         usage.count -= count;
         usage.bytes -= bytes;
         usage.stats_writes -= rewrites;

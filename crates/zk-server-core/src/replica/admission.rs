@@ -41,7 +41,7 @@ impl Replica {
     ) -> Result<(), WaitReason> {
         let conn = self.conns.get(slot);
         let (session, queue, who) = (conn.session, &conn.queue, &conn.identities);
-        // The core will have to serve the reads that this write passes out of turn.
+        // The core will have to serve the reads that this write passes ahead of schedule.
         if !queue.behind_writes.is_empty()
             && queue.pipelined_steps + queue.forced_steps > FORCED_STEPS_MAX / 4
         {

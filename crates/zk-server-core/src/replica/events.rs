@@ -3,7 +3,7 @@
 //! ```text
 //! change ─> one event, in each list of watchers that it matches        part of the transaction
 //! list ───> one cursor for each of its connections                     part of the transaction
-//! cursor ─> permission, end of a standard watch, Effect::Notify        the connection's turn
+//! cursor ─> permission, end of a standard watch, Effect::Notify        the connection's slice
 //! ```
 //!
 //! So a transaction costs its changes plus its watchers, and not their product. All watchers of a

@@ -34,7 +34,7 @@ const ITEM_BYTES_MIN: usize = 4;
 /// The answer to a read, after its last item.
 pub(crate) type ReadResult = Result<Response, ErrorCode>;
 
-/// A read that is done in steps.
+/// A read that is done in chunks.
 #[derive(Debug)]
 pub(crate) struct LongRead {
     /// The remaining children of the current znode.

@@ -12,7 +12,7 @@ use crate::tree::{NodeRef, SharedAcl, Tree};
 pub(crate) enum ReadAnswer {
     /// The complete response.
     Complete(Response),
-    /// The rest of a long read, which is done in steps.
+    /// The rest of a long read, which is done in chunks.
     Chunked(LongRead),
 }
 

@@ -1,5 +1,5 @@
 //! Handles the requests of clients. Writes go to the server that makes transactions. All other
-//! requests take their turn behind the session's writes.
+//! requests wait behind the session's writes.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -10,7 +10,7 @@ use super::Replica;
 use super::long_read::LongRead;
 use super::serve::RemainingWork;
 use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
-use crate::scheduler::cost::{ITEM_STEPS, out_of_turn_steps, request_steps};
+use crate::scheduler::cost::{ITEM_STEPS, forced_read_steps, request_steps};
 use crate::scheduler::queue::{DeferredRequest, ReplyZxid, RequestAction};
 use crate::session::ConnSlot;
 use crate::session::extended_write::ExtendedWrite;
@@ -92,7 +92,7 @@ impl Replica {
         None
     }
 
-    /// Refuses a request. The error takes the request's place in the session's order.
+    /// Refuses a request. The error takes the request's position in the session's order.
     pub(crate) fn refuse_request(&mut self, slot: ConnSlot, xid: Xid, code: ErrorCode) {
         let action = RequestAction::Reply {
             zxid: ReplyZxid::LastApplied,
@@ -120,7 +120,7 @@ impl Replica {
         let (mut steps, mut later_steps) = (ITEM_STEPS, 0);
         if let RequestAction::Serve(request) = &action {
             steps = request_steps(request);
-            later_steps = out_of_turn_steps(request, &self.tree, id);
+            later_steps = forced_read_steps(request, &self.tree, id);
         }
         self.steps += steps;
         let queue = &mut self.conns.get_mut(slot).queue;
@@ -244,9 +244,9 @@ impl Replica {
             Request::CheckWatches { path, kind } => self.check_watches(slot, &path, kind)?,
             Request::RemoveWatches { path, kind } => self.remove_watches(slot, &path, kind)?,
             Request::SetWatches(watches) => {
-                let restoring = self.begin_set_watches(slot, watches)?;
+                let registering = self.begin_set_watches(slot, watches)?;
                 return Ok(RequestProgress::Chunked(RemainingWork::SetWatches(
-                    restoring,
+                    registering,
                 )));
             }
             Request::MultiRead(ops) if self.conns.get(slot).is_keeper_client => {

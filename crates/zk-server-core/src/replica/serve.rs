@@ -1,13 +1,13 @@
 //! Serves the work of a connection that has already begun: a paused request, events, and reads
 //! behind the session's writes.
 //!
-//! A list, a multiRead and a setWatches can take long, so they pause when the connection's turn
+//! A list, a multiRead and a setWatches can take long, so they pause when the connection's slice
 //! ends. The reply has the zxid at which the request began, and later events follow the reply. With
 //! a later zxid, a client that loses its connection after the reply would never receive them.
 //!
 //! A read must not see a later write of its own session, but a write may pass a few reads on its
-//! way to the disk. The core then serves these reads out of turn, before it applies the write.
-//! Their replies wait behind the connection's events.
+//! way to the disk. The core then serves these reads ahead of schedule, before it applies the
+//! write. Their replies wait behind the connection's events.
 
 use alloc::boxed::Box;
 
@@ -15,7 +15,7 @@ use zk_proto::{ErrorCode, ReplyHeader, Response, SessionId, Xid, Zxid};
 
 use super::Replica;
 use super::long_read::LongRead;
-use super::watch_requests::WatchesToRestore;
+use super::watch_requests::ResentWatches;
 use crate::scheduler::memory::HeldBytes;
 use crate::scheduler::queue::{DeferredRequest, RequestAction};
 use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
@@ -36,7 +36,7 @@ pub(crate) struct PausedRequest {
 /// The remaining work of a request.
 #[derive(Debug)]
 pub(super) enum RemainingWork {
-    SetWatches(WatchesToRestore),
+    SetWatches(ResentWatches),
     Read(LongRead),
 }
 
@@ -52,7 +52,7 @@ impl Replica {
     ///
     /// # Errors
     /// [`WaitReason::Txns`] if the work needs the rest of a partly applied transaction.
-    pub(crate) fn continue_connection(&mut self, slot: ConnSlot) -> Result<bool, WaitReason> {
+    pub(crate) fn resume_begun_work(&mut self, slot: ConnSlot) -> Result<bool, WaitReason> {
         let queue = &self.conns.get(slot).queue;
         if let Some(paused) = &queue.paused_request {
             if paused.is_set_watches() && self.is_applying_long_txn() {
@@ -93,7 +93,7 @@ impl Replica {
         self.run_action(slot, due.xid, due.action);
     }
 
-    /// Serves all reads in front of the session's next write or sync, out of turn. Closes the
+    /// Serves all reads in front of the session's next write or sync, ahead of schedule. Closes the
     /// connection if that takes too long.
     pub(super) fn finish_reads(&mut self, session: SessionId) {
         let session = self.sessions.slot_of(session);
@@ -112,7 +112,7 @@ impl Replica {
             }
             let start = self.steps_done();
             if conn.queue.paused_request.is_some() {
-                (self.continue_connection(slot)).expect("no transaction is partly applied");
+                (self.resume_begun_work(slot)).expect("no transaction is partly applied");
             } else {
                 self.serve_due_request(slot);
             }
@@ -150,7 +150,7 @@ impl Replica {
         while self.steps_done() < end {
             let result = match &mut work {
                 RemainingWork::SetWatches(watches) => {
-                    (!self.restore_next_watch(slot, watches)).then_some(Ok(Response::Empty))
+                    (!self.register_next_watch(slot, watches)).then_some(Ok(Response::Empty))
                 }
                 RemainingWork::Read(read) => {
                     let (steps, result) = read.read_next(self.tree_reader(slot));

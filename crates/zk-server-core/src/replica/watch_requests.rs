@@ -1,4 +1,4 @@
-//! Sets, restores, checks and removes the watches of clients.
+//! Sets, re-registers, checks and removes the watches of clients.
 
 use alloc::string::String;
 use alloc::vec;
@@ -19,7 +19,7 @@ const MISSED_EVENT_ZXID: Zxid = Zxid(-1);
 
 /// The kinds of watches in a setWatches.
 #[derive(Debug, Clone, Copy)]
-enum RestoredWatchKind {
+enum ResentWatchKind {
     Data,
     Exists,
     Children,
@@ -29,13 +29,13 @@ enum RestoredWatchKind {
 
 /// The remaining paths of a setWatches.
 #[derive(Debug)]
-pub(super) struct WatchesToRestore {
+pub(super) struct ResentWatches {
     /// The newest transaction that the client has seen.
     relative_zxid: Zxid,
-    lists: [(RestoredWatchKind, vec::IntoIter<String>); 5],
+    lists: [(ResentWatchKind, vec::IntoIter<String>); 5],
 }
 
-impl WatchesToRestore {
+impl ResentWatches {
     fn new(watches: SetWatches) -> Self {
         let SetWatches {
             relative_zxid,
@@ -46,11 +46,11 @@ impl WatchesToRestore {
         } = watches;
         let (persistent, recursive) = persistent.unwrap_or_default();
         let lists = [
-            (RestoredWatchKind::Data, data),
-            (RestoredWatchKind::Exists, exist),
-            (RestoredWatchKind::Children, child),
-            (RestoredWatchKind::Persistent, persistent),
-            (RestoredWatchKind::Recursive, recursive),
+            (ResentWatchKind::Data, data),
+            (ResentWatchKind::Exists, exist),
+            (ResentWatchKind::Children, child),
+            (ResentWatchKind::Persistent, persistent),
+            (ResentWatchKind::Recursive, recursive),
         ];
         Self {
             relative_zxid,
@@ -59,15 +59,15 @@ impl WatchesToRestore {
     }
 
     /// Takes the next path with the kind of its watch.
-    fn next(&mut self) -> Option<(RestoredWatchKind, String)> {
+    fn next(&mut self) -> Option<(ResentWatchKind, String)> {
         let mut lists = self.lists.iter_mut();
         lists.find_map(|(watch_kind, paths)| Some((*watch_kind, paths.next()?)))
     }
 
     /// The memory of the watches that the request can set.
     fn bytes(&self) -> usize {
-        let list_bytes = |(watch_kind, paths): &(RestoredWatchKind, vec::IntoIter<String>)| {
-            let lists = 1 + usize::from(matches!(watch_kind, RestoredWatchKind::Persistent));
+        let list_bytes = |(watch_kind, paths): &(ResentWatchKind, vec::IntoIter<String>)| {
+            let lists = 1 + usize::from(matches!(watch_kind, ResentWatchKind::Persistent));
             lists
                 * paths
                     .as_slice()
@@ -149,51 +149,51 @@ impl Replica {
             .add(slot, path, WatchListKind::Data, WatchModes::RECURSIVE);
     }
 
-    /// Begins to restore the watches of a client that has connected again.
+    /// Begins to register the watches of a client that has connected again.
     pub(super) fn begin_set_watches(
         &mut self,
         slot: ConnSlot,
         watches: SetWatches,
-    ) -> Result<WatchesToRestore, ErrorCode> {
-        let restoring = WatchesToRestore::new(watches);
-        let mut paths = restoring
+    ) -> Result<ResentWatches, ErrorCode> {
+        let registering = ResentWatches::new(watches);
+        let mut paths = registering
             .lists
             .iter()
             .flat_map(|(_, paths)| paths.as_slice());
         if !paths.all(|path| self.config.limits.allows_path(path)) {
             return Err(self.reject_over_limit(slot, Limit::Path));
         }
-        match self.check_watch_limits(slot, restoring.bytes()) {
-            Ok(()) => Ok(restoring),
+        match self.check_watch_limits(slot, registering.bytes()) {
+            Ok(()) => Ok(registering),
             Err(limit) => Err(self.reject_over_limit(slot, limit)),
         }
     }
 
-    /// Restores the next watch. Returns `false` if none is left.
-    pub(super) fn restore_next_watch(&mut self, slot: ConnSlot, of: &mut WatchesToRestore) -> bool {
+    /// Registers the next watch. Returns `false` if none is left.
+    pub(super) fn register_next_watch(&mut self, slot: ConnSlot, of: &mut ResentWatches) -> bool {
         let next = of.next();
-        next.map(|(kind, path)| self.restore_watch(slot, &path, kind, of.relative_zxid))
+        next.map(|(kind, path)| self.register_resent_watch(slot, &path, kind, of.relative_zxid))
             .is_some()
     }
 
-    /// Restores a watch. If the client has missed an event that would have ended the watch, sends
+    /// Registers a watch. If the client has missed an event that would have ended the watch, sends
     /// this event instead.
     ///
-    /// The watch of a znode that the client may not read is always restored. Otherwise the end of
+    /// The watch of a znode that the client may not read is always registered. Otherwise the end of
     /// the watch would reveal that the znode changed.
-    fn restore_watch(
+    fn register_resent_watch(
         &mut self,
         slot: ConnSlot,
         path: &str,
-        watch_kind: RestoredWatchKind,
+        watch_kind: ResentWatchKind,
         since: Zxid,
     ) {
         self.steps += CHANGE_STEPS + lookup_steps(path);
         let watch_list = match watch_kind {
-            RestoredWatchKind::Data | RestoredWatchKind::Exists => WatchListKind::Data,
-            RestoredWatchKind::Children => WatchListKind::Children,
-            RestoredWatchKind::Persistent => return self.add_persistent_watch(slot, path),
-            RestoredWatchKind::Recursive => return self.add_recursive_watch(slot, path),
+            ResentWatchKind::Data | ResentWatchKind::Exists => WatchListKind::Data,
+            ResentWatchKind::Children => WatchListKind::Children,
+            ResentWatchKind::Persistent => return self.add_persistent_watch(slot, path),
+            ResentWatchKind::Recursive => return self.add_recursive_watch(slot, path),
         };
         match self.missed_event(slot, path, watch_kind, since) {
             Some(event) => self.send_event(slot, new_notification(MISSED_EVENT_ZXID, event, path)),
@@ -208,28 +208,26 @@ impl Replica {
         &mut self,
         slot: ConnSlot,
         path: &str,
-        watch_kind: RestoredWatchKind,
+        watch_kind: ResentWatchKind,
         since: Zxid,
     ) -> Option<EventType> {
         let Some(node) = self.tree.get(path) else {
             return match watch_kind {
-                RestoredWatchKind::Data | RestoredWatchKind::Children => {
-                    Some(EventType::NodeDeleted)
-                }
-                RestoredWatchKind::Exists
-                | RestoredWatchKind::Persistent
-                | RestoredWatchKind::Recursive => None,
+                ResentWatchKind::Data | ResentWatchKind::Children => Some(EventType::NodeDeleted),
+                ResentWatchKind::Exists
+                | ResentWatchKind::Persistent
+                | ResentWatchKind::Recursive => None,
             };
         };
         let stat = node.persisted_stat();
         let event = match watch_kind {
-            RestoredWatchKind::Data if stat.mzxid > since => EventType::NodeDataChanged,
-            RestoredWatchKind::Exists => EventType::NodeCreated,
-            RestoredWatchKind::Children if stat.pzxid > since => EventType::NodeChildrenChanged,
-            RestoredWatchKind::Data
-            | RestoredWatchKind::Children
-            | RestoredWatchKind::Persistent
-            | RestoredWatchKind::Recursive => {
+            ResentWatchKind::Data if stat.mzxid > since => EventType::NodeDataChanged,
+            ResentWatchKind::Exists => EventType::NodeCreated,
+            ResentWatchKind::Children if stat.pzxid > since => EventType::NodeChildrenChanged,
+            ResentWatchKind::Data
+            | ResentWatchKind::Children
+            | ResentWatchKind::Persistent
+            | ResentWatchKind::Recursive => {
                 return None;
             }
         };
@@ -245,11 +243,11 @@ impl Replica {
         path: &str,
         kind: i32,
     ) -> Result<Response, ErrorCode> {
-        let places = lists_and_modes(kind)?;
+        let lists = lists_and_modes(kind)?;
         let has = |&(watch_list, modes): &(WatchListKind, WatchModes)| {
             self.watches.contains(slot, path, watch_list, modes)
         };
-        ok_or_no_watcher(places.iter().any(has))
+        ok_or_no_watcher(lists.iter().any(has))
     }
 
     pub(super) fn remove_watches(

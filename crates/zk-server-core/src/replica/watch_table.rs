@@ -97,14 +97,14 @@ struct WatchedPath {
 }
 
 impl WatchedPath {
-    fn list(&self, watch_list: WatchListKind) -> &Vec<WatchEntry> {
+    fn entries(&self, watch_list: WatchListKind) -> &Vec<WatchEntry> {
         match watch_list {
             WatchListKind::Data => &self.data,
             WatchListKind::Children => &self.children,
         }
     }
 
-    fn list_mut(&mut self, watch_list: WatchListKind) -> &mut Vec<WatchEntry> {
+    fn entries_mut(&mut self, watch_list: WatchListKind) -> &mut Vec<WatchEntry> {
         match watch_list {
             WatchListKind::Data => &mut self.data,
             WatchListKind::Children => &mut self.children,
@@ -203,7 +203,7 @@ pub(crate) struct WatchTable {
     summary: WatchSummary,
 }
 
-const INCONSISTENT_TABLE_MESSAGE: &str = "lists, places and numbers always change together";
+const INCONSISTENT_TABLE_MESSAGE: &str = "lists, positions and numbers always change together";
 const TOO_MANY_WATCHES_MESSAGE: &str = "watches are bounded far below 2³²";
 
 impl WatchTable {
@@ -255,7 +255,7 @@ impl WatchTable {
         let number = self.intern_path(path);
         let watcher = self.watcher_index_or_insert(slot);
         let watched = self.paths.get_mut(number);
-        let list = watched.list_mut(watch_list);
+        let list = watched.entries_mut(watch_list);
         let conn_watches = self.watchers.get_mut(watcher);
         let was_idle = conn_watches.data.is_empty();
         let index = *conn_watches
@@ -408,7 +408,7 @@ impl WatchTable {
             let watched = self.paths.get(path_id);
             let watches = match is_ancestor {
                 true => watched.recursive_count as usize,
-                false => watched.list(kind).len(),
+                false => watched.entries(kind).len(),
             };
             let id = WatchListId {
                 path_id,
@@ -436,7 +436,7 @@ impl WatchTable {
     /// The open connections in a list.
     pub(crate) fn watchers_of(&self, id: WatchListId) -> Vec<ConnSlot> {
         let watched = self.paths.find(id.path_id);
-        let entries = watched.into_iter().flat_map(|it| it.list(id.kind));
+        let entries = watched.into_iter().flat_map(|it| it.entries(id.kind));
         (entries.filter(|entry| id.matches(entry.modes)))
             .filter_map(|entry| self.watchers.get(entry.watcher).slot)
             .collect()
@@ -501,7 +501,7 @@ impl WatchTable {
             WatchListKind::Data => conn_watches.data.get(&number),
             WatchListKind::Children => conn_watches.children.get(&number),
         }?;
-        let entry = self.list(number, watch_list).get(*index as usize);
+        let entry = self.entries(number, watch_list).get(*index as usize);
         Some(entry.expect(INCONSISTENT_TABLE_MESSAGE).modes)
     }
 
@@ -521,12 +521,15 @@ impl WatchTable {
             .expect(INCONSISTENT_TABLE_MESSAGE) as usize;
         let watched = self.paths.get_mut(number);
         let bytes = watch_bytes(&watched.path);
-        let before = watched.list(watch_list).get(index).map(|entry| entry.modes);
+        let before = watched
+            .entries(watch_list)
+            .get(index)
+            .map(|entry| entry.modes);
         if before.is_some_and(|before| (before & modes).intersects(WatchModes::RECURSIVE)) {
             self.recursive_count -= 1;
             watched.recursive_count -= 1;
         }
-        let list = watched.list_mut(watch_list);
+        let list = watched.entries_mut(watch_list);
         let entry = list.get_mut(index).expect(INCONSISTENT_TABLE_MESSAGE);
         entry.modes -= modes;
         if !entry.modes.is_empty() {
@@ -557,8 +560,8 @@ impl WatchTable {
         }
     }
 
-    fn list(&self, number: u32, watch_list: WatchListKind) -> &Vec<WatchEntry> {
-        self.paths.get(number).list(watch_list)
+    fn entries(&self, number: u32, watch_list: WatchListKind) -> &Vec<WatchEntry> {
+        self.paths.get(number).entries(watch_list)
     }
 
     fn find_path_number(&self, path: &str) -> Option<u32> {
@@ -844,14 +847,14 @@ mod tests {
     proptest! {
         #[test]
         fn watches_behave_as_plain_sets(
-            steps in prop::collection::vec(
+            actions in prop::collection::vec(
                 (0..6u8, 0..4u32, 0..6usize, 0..3u8, any::<bool>()), 1..200
             )
         ) {
             const PATHS: [&str; 6] = ["/", "/a", "/a/b", "/a/b/c", "/ab", "/d"];
             let mut watches = WatchTable::new(HashKey::new(1));
             let mut model = WatchModel::default();
-            for (what, slot, path, mode, is_data) in steps {
+            for (what, slot, path, mode, is_data) in actions {
                 let (slot, path) = (ConnSlot(slot), PATHS[path]);
                 let mode = WatchModes::from_bits_retain(1 << mode);
                 let is_data = is_data || mode == WatchModes::RECURSIVE;

@@ -13,7 +13,7 @@ pub(crate) const BYTES_PER_STEP: usize = 128;
 pub(crate) const ITEM_STEPS: usize = 8;
 /// Steps for preparing or applying one change, or for setting one watch.
 pub(crate) const CHANGE_STEPS: usize = 32;
-/// Steps for each turn of a connection, which usually causes a write to its socket.
+/// Steps for each slice of a connection, which usually causes a write to its socket.
 pub(crate) const SOCKET_STEPS: usize = 256;
 /// The most steps for the searches of one multi, or for one page. Neither can pause.
 pub(crate) const SEARCH_STEPS_MAX: usize = 400_000;
@@ -95,9 +95,9 @@ pub(crate) fn request_steps(request: &Request) -> usize {
     }
 }
 
-/// The further steps that a read would take out of turn, on the current tree. A request that uses
-/// watches needs all earlier events first, and nobody knows their number yet.
-pub(crate) fn out_of_turn_steps(request: &Request, tree: &Tree, session: SessionId) -> usize {
+/// The further steps that a read would take ahead of schedule, on the current tree. A request that
+/// uses watches needs all earlier events first, and nobody knows their number yet.
+pub(crate) fn forced_read_steps(request: &Request, tree: &Tree, session: SessionId) -> usize {
     let names = |path| tree.get(path).as_ref().map_or(0, NodeRef::num_children) * ITEM_STEPS;
     let data = |path| tree.get(path).and_then(|it| it.data().map(<[u8]>::len));
     let data = |path| data(path).unwrap_or(0) / BYTES_PER_STEP;

@@ -31,8 +31,8 @@ use long_writes::LongWriteThrottle;
 /// The default of [`CoreConfig::turn_steps`](crate::CoreConfig), about 0.4 ms.
 pub(crate) const TURN_STEPS: usize = 8_192;
 
-/// The most steps that the core does for a connection out of turn, about 10 ms. That is necessary
-/// before it applies a write that has passed reads, and before it closes the connection.
+/// The most steps that the core does for a connection ahead of schedule, about 10 ms. That is
+/// necessary before it applies a write that has passed reads, and before it closes the connection.
 pub(crate) const FORCED_STEPS_MAX: usize = 200_000;
 
 /// Why a connection cannot continue.
@@ -53,7 +53,7 @@ pub(crate) struct Scheduler {
     pub(crate) turn_steps: usize,
     /// The connections that have work, by virtual time. Entries of closed connections stay.
     ready: BinaryHeap<Reverse<(usize, ConnId, ConnSlot)>>,
-    /// The virtual time at which the last turn of a connection began.
+    /// The virtual time at which the last slice of a connection began.
     virtual_time: usize,
     waiting_for_txns: BTreeSet<ConnId>,
     waiting_for_time: BTreeSet<(Duration, ConnId)>,
@@ -116,7 +116,7 @@ impl Scheduler {
         }
     }
 
-    /// Lets a connection compete for a turn. `delay` puts it behind connections that wake later.
+    /// Lets a connection compete for a slice. `delay` puts it behind connections that wake later.
     pub(crate) fn wake(&mut self, conns: &mut ConnectionTable, slot: ConnSlot, delay: usize) {
         let conn = conns.get_mut(slot);
         let queue = &mut conn.queue;
@@ -139,7 +139,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes the connection whose turn is next.
+    /// Takes the connection whose slice is next.
     pub(crate) fn pop_ready(&mut self, conns: &mut ConnectionTable) -> Option<ConnSlot> {
         loop {
             let Reverse((due, id, slot)) = self.ready.pop()?;

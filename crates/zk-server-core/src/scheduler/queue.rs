@@ -1,4 +1,4 @@
-//! The work that waits for the turn of one connection.
+//! The work that waits for the slice of one connection.
 
 use alloc::boxed::Box;
 use alloc::collections::{BinaryHeap, VecDeque};
@@ -13,21 +13,21 @@ use crate::{CloseReason, IncomingRequest};
 const LOAD_PERIOD_SECONDS: u64 = 5;
 const STEPS_PER_MICROSECOND: u64 = 20;
 
-/// The work of a connection. Its turn takes the first four fields in this order.
+/// The work of a connection. Its slice takes the first four fields in this order.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionQueue {
     /// The partly served request.
     pub(crate) paused_request: Option<Box<PausedRequest>>,
     /// Events, and the answers to writes that must follow them.
     pub(crate) outputs: BinaryHeap<PendingOutput>,
-    /// Requests that have had their turn, and wait for earlier writes of the session.
+    /// Requests that have begun, and wait for earlier writes of the session.
     pub(crate) behind_writes: VecDeque<DeferredRequest>,
-    /// Requests that wait for their turn.
+    /// Requests that have not begun.
     pub(crate) requests: VecDeque<IncomingRequest>,
 
     /// See [the scheduler](super).
     pub(super) virtual_time: usize,
-    /// Whether the connection competes for a turn.
+    /// Whether the connection competes for a slice.
     pub(super) is_ready: bool,
     /// Whether the connection waits for [`Input::Written`](crate::Input::Written).
     pub(crate) awaits_written: bool,
@@ -38,11 +38,11 @@ pub(crate) struct ConnectionQueue {
     recent_steps: (u64, [usize; 2]),
     /// The estimated steps of the requests since the session last had none unanswered.
     pub(crate) pipelined_steps: usize,
-    /// The steps that the core has done out of turn in this time.
+    /// The steps that the core has done ahead of schedule in this time.
     pub(crate) forced_steps: usize,
     /// Bytes of replies and events since the last [`Effect::AwaitWritten`](crate::Effect).
     pub(crate) unwritten_bytes: usize,
-    /// Bytes of replies and events since the last turn.
+    /// Bytes of replies and events since the last slice.
     pub(crate) uncharged_bytes: usize,
     /// The memory to which `outputs` refer. Other connections may share it.
     pub(crate) output_bytes: usize,

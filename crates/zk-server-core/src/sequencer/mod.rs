@@ -38,8 +38,8 @@ use crate::{ChangeCounts, InputTime, LocalSessions};
 /// whole ticks would be too coarse.
 const DISCONNECT_BUCKETS_PER_TICK: u32 = 10;
 
-/// The shortest step. A busy machine wakes the server some milliseconds late, which does not count
-/// as time that has passed.
+/// The shortest interval. A busy machine wakes the server some milliseconds late, which does not
+/// count as time that has passed.
 const DISCONNECT_BUCKET_MIN: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
@@ -147,10 +147,11 @@ impl TxnSequencer {
                 now.monotonic,
             );
         }
-        let step = (replica.config.tick / DISCONNECT_BUCKETS_PER_TICK).max(DISCONNECT_BUCKET_MIN);
+        let interval =
+            (replica.config.tick / DISCONNECT_BUCKETS_PER_TICK).max(DISCONNECT_BUCKET_MIN);
         Self {
             tracker,
-            disconnect_tracker: SessionTracker::new(step, now.monotonic),
+            disconnect_tracker: SessionTracker::new(interval, now.monotonic),
             prep: PrepProcessor::new(&replica.config, &replica.tree, after),
             reaper: ContainerReaper::new(&replica.config, now.monotonic),
             remote_sessions: (replica.config.local_sessions != LocalSessions::Off)

@@ -2,7 +2,7 @@
 //! (`ContainerManager`, 3.9.5).
 //!
 //! At each interval, a check walks over all containers and znodes with a time to live, a bounded
-//! number in each step. So it never delays requests for long. The server then deletes the
+//! number in each chunk. So it never delays requests for long. The server then deletes the
 //! candidates one by one, evenly spread, and checks each one again before.
 //!
 //! The age of a znode is measured with the wall clock, because its times are wall times too.
@@ -16,7 +16,7 @@ use zk_proto::{EphemeralOwner, StatPersisted};
 use crate::CoreConfig;
 use crate::tree::{ReaperCursor, Tree};
 
-/// Number of znodes that one step checks.
+/// Number of znodes that one chunk checks.
 const NODES_PER_SCAN: usize = 1_000;
 
 #[derive(Debug)]
@@ -27,7 +27,8 @@ pub(crate) struct ContainerReaper {
     extended_types: bool,
     next_check: Duration,
     next_deletion: Duration,
-    /// The place that the current check has reached, and the time at which its next step is due.
+    /// The position that the current check has reached, and the time at which its next chunk is
+    /// due.
     scan: Option<(ReaperCursor, Duration)>,
     candidates: VecDeque<String>,
 }
@@ -57,7 +58,7 @@ impl ContainerReaper {
         }
     }
 
-    /// Does the next step of a check, if one is due. A new check begins only after all candidates
+    /// Does the next chunk of a check, if one is due. A new check begins only after all candidates
     /// of the last one are deleted.
     pub(crate) fn scan_for_candidates(&mut self, tree: &Tree, now: Duration, wall_ms: i64) {
         if !self.candidates.is_empty() {
@@ -72,12 +73,12 @@ impl ContainerReaper {
         };
         self.next_deletion = self.next_deletion.max(now);
         let mut at = from;
-        for (looked_at, (place, node)) in tree.reapable_from(from).enumerate() {
+        for (looked_at, (position, node)) in tree.reapable_from(from).enumerate() {
             if looked_at == NODES_PER_SCAN {
                 self.scan = Some((at, now));
                 return;
             }
-            at = place;
+            at = position;
             if node.num_children() == 0 && self.is_expired(&node.persisted_stat(), wall_ms) {
                 self.candidates.push_back(node.path());
             }

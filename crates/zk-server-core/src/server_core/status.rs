@@ -55,7 +55,7 @@ impl Core {
     }
 
     /// The number of transactions that are not applied yet, plus the inputs and connections that
-    /// wait for their turn.
+    /// wait for a slice.
     #[must_use]
     pub fn outstanding_count(&self) -> usize {
         let waiting =

@@ -104,10 +104,10 @@ impl Core {
         }
     }
 
-    /// Gives a connection its turn, and charges its client.
+    /// Gives a connection its slice, and charges its client.
     pub(super) fn serve_connection(&mut self, now: InputTime, slot: ConnSlot) {
         let start = self.replica.steps_done();
-        let result = self.work_on_connection(now, slot);
+        let result = self.run_slice(now, slot);
         let replica = &mut self.replica;
         let Some(conn) = replica.conns.try_get_mut(slot) else {
             return;
@@ -127,7 +127,7 @@ impl Core {
     }
 
     /// Does one chunk of a connection's work, unless it has to wait before that.
-    fn work_on_connection(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
+    fn run_slice(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
         let end = self.replica.steps_done() + self.replica.scheduler.chunk_steps();
         if self.replica.is_holding_connections() {
             return self.replica.answer_ping_while_holding(slot);
@@ -140,7 +140,7 @@ impl Core {
             if conn.is_none_or(|conn| conn.queue.awaits_written) {
                 return Err(WaitReason::OwnInput);
             }
-            if !self.replica.continue_connection(slot)? {
+            if !self.replica.resume_begun_work(slot)? {
                 self.begin_next_request(now, slot)?;
             }
         }

@@ -70,7 +70,7 @@ impl OpenSession {
         self.submitted.push_back(request);
     }
 
-    /// The turn of a request that arrives now. Its turn comes when
+    /// The position of a request that arrives now. The request is due when
     /// [`answered_count`](Self::answered_count) reaches this number.
     pub(crate) fn submitted_count(&self) -> u64 {
         self.answered_count + self.submitted.len() as u64

@@ -84,8 +84,8 @@ impl AclFixture {
         }
     }
 
-    /// Restores the znodes that a request has changed.
-    fn restore_nodes(&mut self) {
+    /// Recreates the znodes that a request has changed.
+    fn recreate_nodes(&mut self) {
         for (path, expected) in [(NODE, true), ("/p/new", false)] {
             let is_there = self.world.has_node(path);
             if expected && !is_there {
@@ -196,7 +196,7 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
             ErrorCode::NO_AUTH
         };
         assert_eq!(header.err, expected, "{shown}");
-        fixture.restore_nodes();
+        fixture.recreate_nodes();
     }
     for (op, needed) in writes_with_perms() {
         let shown = format!("{case}: {op:?} in multi");
@@ -206,7 +206,7 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
         };
         let refused = results == [MultiResult::Error(ErrorCode::NO_AUTH)];
         assert_eq!(refused, !has(needed), "{shown}: {results:?}");
-        fixture.restore_nodes();
+        fixture.recreate_nodes();
     }
     for op in [get_data_op(NODE, false), get_children_op(NODE, false)] {
         let Ok(Response::Multi(results)) = fixture.world.call(&asker, Request::MultiRead(vec![op]))

@@ -13,7 +13,7 @@ proptest! {
     fn the_same_inputs_give_the_same_effects(scene in random_scenario()) {
         let run = |scene: &RandomScenario| -> Vec<String> {
             let mut play = scene.start();
-            while play.step() {}
+            while play.play_next() {}
             let log = play.world.log.iter().map(|txn| format!("{txn:?}"));
             log.chain(play.effects.iter().map(|effect| format!("{effect:?}"))).collect()
         };

@@ -51,7 +51,7 @@ fn take_replies(
 fn clients_read_while_a_long_transaction_is_prepared() {
     let (mut world, writer, reader) = world_with_nodes();
     let before = world.server.last_zxid();
-    world.is_stepping = true;
+    world.runs_single_turns = true;
     world.send(&writer, multi_request());
     let mut chunks = 0;
     while world.server.has_long_txn() {
@@ -71,7 +71,7 @@ fn a_long_transaction_is_seen_as_a_whole_or_not_at_all() {
     world.finish_work();
     let before = world.server.last_zxid();
     world.take_effects();
-    world.is_stepping = true;
+    world.runs_single_turns = true;
     world.flush();
     let mut asked = Vec::new();
     while world.server.has_long_txn() {
@@ -121,7 +121,7 @@ fn a_long_transaction_is_seen_as_a_whole_or_not_at_all() {
 #[test]
 fn writes_wait_for_a_long_transaction_in_the_order_in_which_they_came() {
     let (mut world, writer, other) = world_with_nodes();
-    world.is_stepping = true;
+    world.runs_single_turns = true;
     world.send(&writer, multi_request());
     let set = world.send(&other, set_data_request("/p/c", "new"));
     let read = world.send(&other, get_data_request("/p/c", false));
@@ -158,7 +158,7 @@ fn requests_after_a_long_transaction_of_the_same_client_keep_their_order() {
 #[test]
 fn a_client_that_disconnects_during_a_long_transaction_leaves_nothing_behind() {
     let (mut world, writer, reader) = world_with_nodes();
-    world.is_stepping = true;
+    world.runs_single_turns = true;
     world.send(&writer, multi_request());
     world.send(&reader, set_data_request("/other", "new"));
     for client in [&reader, &writer] {
@@ -186,7 +186,7 @@ fn all_ephemerals_of_a_session_disappear_at_the_same_moment() {
     create_ephemerals(&mut world, &owner);
     let mut readers: Vec<_> = (0..40).map(|_| world.connect()).collect();
     let before = world.server.last_zxid();
-    world.is_stepping = true;
+    world.runs_single_turns = true;
     world.send(&owner, Request::CloseSession);
     world.finish_work();
     world.flush();
@@ -249,12 +249,12 @@ fn nothing_is_applied_while_the_end_of_a_session_is_prepared() {
             world.now.monotonic += tick / 4;
             world.handle_input(Input::Tick);
         }
-        world.is_stepping = true;
+        world.runs_single_turns = true;
         world.flush();
         assert!(world.server.has_long_txn());
         world.now.monotonic += tick / 2;
         world.finish_work();
-        world.is_stepping = false;
+        world.runs_single_turns = false;
         world.advance_time(60_000);
         world.flush();
         world.advance_time(60_000);

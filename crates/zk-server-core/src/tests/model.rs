@@ -27,19 +27,19 @@ use crate::{ConnId, Effect, Input};
 const PATHS: [&str; 7] = ["/a", "/b", "/a/a", "/a/b", "/a/a/a", "/b/a", "/b/a/b"];
 const CLIENT_COUNT: usize = 3;
 
-/// The steps of a play: client, action, path, argument, and the options of an extension.
+/// The actions of a play: client, kind, path, argument, and the options of an extension.
 #[derive(Debug, Clone)]
 pub(super) struct RandomScenario(Vec<(usize, u8, usize, i32, u32)>);
 
 pub(super) fn random_scenario() -> impl Strategy<Value = RandomScenario> {
-    let step = (
+    let action = (
         0..CLIENT_COUNT,
         0..26u8,
         0..PATHS.len(),
         -1..3i32,
         any::<u32>(),
     );
-    prop::collection::vec(step, 1..150).prop_map(RandomScenario)
+    prop::collection::vec(action, 1..150).prop_map(RandomScenario)
 }
 
 impl RandomScenario {
@@ -49,7 +49,7 @@ impl RandomScenario {
         ScenarioRun {
             world,
             clients,
-            steps: self.0.clone().into_iter(),
+            actions: self.0.clone().into_iter(),
             replies: ExpectedReplies::default(),
             senders: BTreeMap::new(),
             last_replies: BTreeMap::new(),
@@ -64,7 +64,7 @@ pub(super) struct ScenarioRun {
     /// All effects so far, except appends.
     pub(super) effects: Vec<Effect>,
     clients: Vec<StandaloneClient>,
-    steps: vec::IntoIter<(usize, u8, usize, i32, u32)>,
+    actions: vec::IntoIter<(usize, u8, usize, i32, u32)>,
     replies: ExpectedReplies,
     /// The client of each request.
     senders: BTreeMap<Xid, StandaloneClient>,
@@ -75,9 +75,9 @@ pub(super) struct ScenarioRun {
 }
 
 impl ScenarioRun {
-    /// Plays one step. Returns `false` after the last one, when everything is flushed.
-    pub(super) fn step(&mut self) -> bool {
-        let Some((who, what, path, argument, bits)) = self.steps.next() else {
+    /// Plays one action. Returns `false` after the last one, when everything is flushed.
+    pub(super) fn play_next(&mut self) -> bool {
+        let Some((who, what, path, argument, bits)) = self.actions.next() else {
             self.world.flush();
             self.check_effects();
             return false;
@@ -277,7 +277,7 @@ proptest! {
     #[test]
     fn replies_match_those_of_the_model(scene in random_scenario()) {
         let mut play = scene.start();
-        while play.step() {}
+        while play.play_next() {}
         // Only a request whose connection has ended may stay without a reply.
         for (_, xid) in play.replies.unanswered() {
             let conn = play.senders[&xid].conn;

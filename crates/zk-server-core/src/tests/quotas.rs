@@ -216,7 +216,7 @@ fn a_pending_quota_applies_once_its_statistics_are_known() {
 
 /// A request that changes a quota, or something that quotas count.
 fn random_request() -> impl Strategy<Value = Request> {
-    let place = prop::sample::select(vec!["/a", "/a/b"]);
+    let subtree = prop::sample::select(vec!["/a", "/a/b"]);
     let path = prop::sample::select(vec!["/a/b", "/a/c", "/a/b/c", "/a/b/d", "/d"]);
     let op = prop_oneof![
         (path.clone(), 0..6_usize).prop_map(|(path, bytes)| MultiOp::Create(Create {
@@ -247,15 +247,15 @@ fn random_request() -> impl Strategy<Value = Request> {
     prop_oneof![
         8 => single,
         3 => prop::collection::vec(op, 1..4).prop_map(Request::Multi),
-        1 => (place.clone(), 2..6_u8, 5..15_u8).prop_map(|(place, count, bytes)| {
+        1 => (subtree.clone(), 2..6_u8, 5..15_u8).prop_map(|(subtree, count, bytes)| {
             let limits = format!("count=-1,bytes=-1=;byteHardLimit={bytes};countHardLimit={count}");
-            set_data_request(&format!("/zookeeper/quota{place}/zookeeper_limits"), &limits)
+            set_data_request(&format!("/zookeeper/quota{subtree}/zookeeper_limits"), &limits)
         }),
-        1 => place.clone().prop_map(|place| {
-            delete_request(&format!("/zookeeper/quota{place}/zookeeper_limits"))
+        1 => subtree.clone().prop_map(|subtree| {
+            delete_request(&format!("/zookeeper/quota{subtree}/zookeeper_limits"))
         }),
-        1 => place.prop_map(|place| {
-            let [limits, _] = quota_node_requests(place, HARD_LIMITS);
+        1 => subtree.prop_map(|subtree| {
+            let [limits, _] = quota_node_requests(subtree, HARD_LIMITS);
             limits
         }),
     ]

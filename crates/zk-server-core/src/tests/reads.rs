@@ -164,7 +164,7 @@ fn a_long_list_shows_one_state_and_later_events_follow_it() {
         get_children2_request("/p", true),
     ] {
         let (op, other) = (request.op(), world.connect());
-        world.is_stepping = true;
+        world.runs_single_turns = true;
         world.send(&client, request);
         let early = world.take_effects();
         assert!(early.is_empty(), "the list takes several chunks");
@@ -175,7 +175,7 @@ fn a_long_list_shows_one_state_and_later_events_follow_it() {
             world.flush();
         }
         world.take_effects();
-        world.is_stepping = false;
+        world.runs_single_turns = false;
         world.finish_work();
         let effects = world.take_effects().into_iter();
         let mut effects = effects.filter(|effect| !matches!(effect, Effect::Snapshot(_)));

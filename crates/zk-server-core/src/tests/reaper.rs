@@ -114,7 +114,7 @@ fn pending_changes_are_checked_before_a_deletion() {
 }
 
 #[test]
-fn a_check_continues_where_its_last_step_ended() {
+fn a_check_continues_where_its_last_chunk_ended() {
     let mut world = StandaloneWorld::with_config(CoreConfig {
         extended_types: true,
         reaper: ReaperConfig {

@@ -25,7 +25,7 @@ pub(super) struct StandaloneWorld {
     /// All other effects, in order.
     pub(super) effects: Vec<Effect>,
     /// Whether each input is followed by at most one turn. Otherwise all work finishes at once.
-    pub(super) is_stepping: bool,
+    pub(super) runs_single_turns: bool,
     last_conn_id: u64,
     /// The subject of the certificate of the next connections.
     pub(super) subject: Option<String>,
@@ -89,7 +89,7 @@ impl StandaloneWorld {
             now,
             log: Vec::new(),
             effects: Vec::new(),
-            is_stepping: false,
+            runs_single_turns: false,
             last_conn_id: 0,
             subject: None,
             xid: 0,
@@ -99,7 +99,7 @@ impl StandaloneWorld {
     pub(super) fn handle_input(&mut self, input: Input) {
         let is_tick = matches!(input, Input::Tick);
         self.handle_once(input);
-        if !self.is_stepping {
+        if !self.runs_single_turns {
             self.finish_work();
         } else if !is_tick {
             self.handle_once(Input::Tick);

@@ -37,7 +37,7 @@ impl StandaloneWorld {
         lines
     }
 
-    fn restore_watches(&mut self, client: &StandaloneClient, watches: SetWatches) -> Vec<String> {
+    fn resend_watches(&mut self, client: &StandaloneClient, watches: SetWatches) -> Vec<String> {
         self.take_effects();
         self.call_ok(client, Request::SetWatches(watches));
         let mut lines = self.take_effect_lines();
@@ -241,7 +241,7 @@ fn no_watch_shows_whether_an_unreadable_znode_changed() {
             child: strings(&["/s"]),
             persistent: None,
         };
-        assert_eq!(world.restore_watches(&spy, watches), [""; 0]);
+        assert_eq!(world.resend_watches(&spy, watches), [""; 0]);
         world.events_of_write(&writer, set_data_request("/s", "y"));
         world.events_of_write(&writer, create_request(&alloc::format!("/s/{since}-")));
         for kind in [1, 2] {
@@ -276,7 +276,7 @@ fn set_watches_sends_the_missed_events() {
         child: strings(&["/still", "/parent", "/gone"]),
         persistent: None,
     };
-    let lines = world.restore_watches(&client, watches);
+    let lines = world.resend_watches(&client, watches);
     assert_eq!(
         lines,
         [
@@ -303,14 +303,14 @@ fn set_watches_sends_the_missed_events() {
 }
 
 #[test]
-fn set_watches_restores_persistent_watches_without_missed_events() {
+fn set_watches_registers_persistent_watches_without_missed_events() {
     let (mut world, client, writer) = StandaloneWorld::with_two_clients();
     world.call_ok(&writer, create_request("/a"));
     let watches = SetWatches {
         persistent: Some((strings(&["/a"]), strings(&["/r"]))),
         ..SetWatches::default()
     };
-    assert_eq!(world.restore_watches(&client, watches), [""; 0]);
+    assert_eq!(world.resend_watches(&client, watches), [""; 0]);
     let event = "NodeDataChanged /a z4 to [1]";
     world.assert_events(&writer, set_data_request("/a", "x"), &[event]);
     let event = "NodeCreated /r z5 to [1]";
@@ -330,9 +330,9 @@ fn set_watches_reports_nothing_about_unreadable_znodes() {
         child: strings(&["/s"]),
         persistent: None,
     };
-    assert_eq!(world.restore_watches(&client, watches.clone()), [""; 0]);
+    assert_eq!(world.resend_watches(&client, watches.clone()), [""; 0]);
     world.call_ok(&client, add_auth_request("u:p"));
-    assert_eq!(world.restore_watches(&client, watches).len(), 3);
+    assert_eq!(world.resend_watches(&client, watches).len(), 3);
 }
 
 #[test]
@@ -467,7 +467,7 @@ fn a_path_that_is_too_long_to_be_created_is_not_watched() {
     let (mut world, client) = StandaloneWorld::with_client();
     for path in ["x".repeat(64 << 10), "/x".repeat(1_001)] {
         let path = alloc::format!("/{path}");
-        let restored = SetWatches {
+        let registered = SetWatches {
             exist: vec![path.clone()],
             ..SetWatches::default()
         };
@@ -475,7 +475,7 @@ fn a_path_that_is_too_long_to_be_created_is_not_watched() {
             exists_request(&path, true),
             persistent_watch_request(&path),
             recursive_watch_request(&path),
-            Request::SetWatches(restored),
+            Request::SetWatches(registered),
         ] {
             world.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
         }
@@ -500,7 +500,7 @@ fn many_watches_are_set_in_chunks_and_replies_keep_their_order() {
         world.send(&client, get_data_request("/a", false)),
     ];
     world.take_effects();
-    world.is_stepping = true;
+    world.runs_single_turns = true;
     world.flush();
     let asked_meanwhile = world.send(&client, get_data_request("/", false));
     world.send(&other, create_request("/4999"));
@@ -560,7 +560,7 @@ fn reads_that_become_long_before_a_write_end_their_connection() {
     assert!(world.has_node("/last"));
 }
 
-/// A client that loses its connection restores its watches from the zxid of its last reply. It
+/// A client that loses its connection resends its watches from the zxid of its last reply. It
 /// would never receive an earlier event that was still behind that reply.
 #[test]
 fn no_event_up_to_the_zxid_of_a_long_reply_follows_that_reply() {
@@ -582,7 +582,7 @@ fn no_event_up_to_the_zxid_of_a_long_reply_follows_that_reply() {
         world.call_ok(&client, get_data_request("/p", true));
         world.take_effects();
         world.advance_time(1_000);
-        world.is_stepping = true;
+        world.runs_single_turns = true;
         world.send(&client, request);
         world.send(&other, set_data_request("/p", "new"));
         while world.has_work() {
@@ -651,7 +651,7 @@ fn the_list_of_watches_resumes_at_any_cursor() {
     world.assert_no_node(&first, exists_request("/a", true));
     world.call_ok(&first, get_children_request("/", true));
     let (one, two) = (first.session, second.session);
-    let watches = |place| world.server.watches_from(place).collect::<Vec<_>>();
+    let watches = |position| world.server.watches_from(position).collect::<Vec<_>>();
     let all = [(1, "/b", vec![two, one]), (2, "/a", vec![one])];
     assert_eq!(watches(0), all);
     assert_eq!(watches(1), [(2, "/a", vec![one])]);

@@ -210,7 +210,7 @@ impl Tree {
         txn: &Txn,
         applied: ApplyProgress,
     ) -> ApplyResult {
-        self.restore_order();
+        self.repair_order();
         self.last_zxid = header.zxid;
         ApplyResult {
             outcome: match txn {
@@ -258,7 +258,7 @@ impl Tree {
             }
             txn => self.process_op(header, txn, &mut collector),
         };
-        self.restore_order();
+        self.repair_order();
         self.last_zxid = header.zxid;
         outcome
     }

@@ -343,7 +343,7 @@ impl TreeLoader {
             self.tree.acls.release(id);
         }
         while self.pop_ancestor() {}
-        self.tree.restore_order();
+        self.tree.repair_order();
         self.tree.recount_quotas();
         self.tree.last_zxid = zxid;
         let mut replay = LogReplay::from_tree(self.tree, zxid);

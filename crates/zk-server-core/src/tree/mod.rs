@@ -139,7 +139,7 @@ impl Tree {
             ..StatPersisted::default()
         };
         let id = self.insert(CONFIG_PATH, parent, name, Some(&[]), acl, stat);
-        self.restore_order();
+        self.repair_order();
         Some(id)
     }
 
@@ -208,7 +208,7 @@ impl Tree {
         self.add_to_totals("", root);
     }
 
-    /// Adds a node at a place where there is none. The caller has acquired `acl` for it.
+    /// Adds a node at a position where there is none. The caller has acquired `acl` for it.
     fn insert(
         &mut self,
         path: &str,

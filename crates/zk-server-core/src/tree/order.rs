@@ -1,6 +1,6 @@
 //! Keeps siblings in the order of czxid and then name, which is the same on all servers.
 //!
-//! A new node is appended. That is its place, unless a multi creates several siblings, or a
+//! A new node is appended. That is its position, unless a multi creates several siblings, or a
 //! snapshot of Apache's server lists them in another order. Then the tree sorts them afterwards.
 //!
 //! This is also the order of the sequence numbers, unless a client has created a node with an old
@@ -39,7 +39,7 @@ impl Tree {
     }
 
     /// Sorts the children for which [`check_order`](Self::check_order) has found the need.
-    pub(super) fn restore_order(&mut self) {
+    pub(super) fn repair_order(&mut self) {
         while let Some((parent, from)) = self.unsorted.pop_first() {
             self.sort_last_children(parent, from);
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
 use zk_server_core::tree::{LogReplay, RecoveryError, TreeLoader, TreeOptions};
 use zk_storage::{
-    FileSystem, Restore, RestoreError, SnapshotPart, SnapshotReadError, SnapshotTrailer,
+    FileSystem, RecoverySink, SinkError, SnapshotPart, SnapshotReadError, SnapshotTrailer,
     StoredHistoryError, read_snapshot,
 };
 
@@ -46,9 +46,9 @@ impl BackupLoader {
         let trailer = read_snapshot(fs, path, |part_offset, part| {
             offset = part_offset;
             match part {
-                SnapshotPart::Session(session) => self.restore_session(session),
-                SnapshotPart::Acl(id, acl) => self.restore_acl(id, acl),
-                SnapshotPart::Node(node) => self.restore_node(node),
+                SnapshotPart::Session(session) => self.add_session(session),
+                SnapshotPart::Acl(id, acl) => self.add_acl(id, acl),
+                SnapshotPart::Node(node) => self.add_node(node),
             }
         });
         let trailer = trailer.map_err(file_error)?;
@@ -79,26 +79,26 @@ impl BackupLoader {
     }
 }
 
-impl Restore for BackupLoader {
+impl RecoverySink for BackupLoader {
     fn begin(&mut self) {
         *self = Self::new(self.end, self.zxid_max);
     }
 
-    fn restore_session(&mut self, session: SnapshotSession) -> Result<(), RestoreError> {
+    fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError> {
         self.loader.add_session(session);
         Ok(())
     }
 
-    fn restore_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), RestoreError> {
+    fn add_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), SinkError> {
         self.loader.add_acl(id, &acl);
         Ok(())
     }
 
-    fn restore_node(&mut self, node: SnapshotNode<'_>) -> Result<(), RestoreError> {
+    fn add_node(&mut self, node: SnapshotNode<'_>) -> Result<(), SinkError> {
         Ok(self.loader.add_node(&node)?)
     }
 
-    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), RestoreError> {
+    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError> {
         if zxid_of(trailer).is_some_and(|newest| newest > self.zxid_max) {
             return Err(BackupError::EndTooEarly.into());
         }
@@ -108,7 +108,7 @@ impl Restore for BackupLoader {
         Ok(())
     }
 
-    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), RestoreError> {
+    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
         let replay = self.replay.as_mut().expect("the logs follow a snapshot");
         let (after, seen) = (replay.last_zxid(), record.header.zxid);
         let is_after_end = match self.end {

@@ -15,7 +15,7 @@ use zk_proto::quorum::HistoryId;
 /// The highest epoch in which a restored history may begin. It leaves 16 million elections before
 /// zxids become negative.
 pub const RESTORED_EPOCH_MAX: u32 = (1 << 31) - (1 << 24);
-const EPOCH_STEP: u32 = 1 << 15;
+const EPOCH_INCREMENT: u32 = 1 << 15;
 /// The time of epoch 0: the beginning of 2025, in seconds since 1970.
 const EPOCH_ORIGIN_SECONDS: u64 = 1_735_689_600;
 /// A restore waits at most this long until the clock has reached its epoch.
@@ -140,7 +140,7 @@ pub fn clock_epoch() -> u32 {
 /// distance covers elections that the known zxid does not show.
 #[must_use]
 pub const fn epoch_above(known: u32) -> u32 {
-    (known / EPOCH_STEP + 2).saturating_mul(EPOCH_STEP)
+    (known / EPOCH_INCREMENT + 2).saturating_mul(EPOCH_INCREMENT)
 }
 
 /// An unused id of 128 random bits.

@@ -40,7 +40,7 @@ pub struct EffectiveSetting {
 }
 
 impl EffectiveConfig {
-    /// `client_origin` is the place of a server line that contains the client port.
+    /// `client_origin` is the location of a server line that contains the client port.
     pub(super) fn new(
         settings: &[Setting],
         config: &Config,

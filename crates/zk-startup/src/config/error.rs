@@ -11,10 +11,10 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum ConfigError {
     /// The operator must correct the configuration.
-    #[error("{place}: {message}")]
+    #[error("{location}: {message}")]
     Invalid {
         /// The origin of the setting, such as `zoo.cfg:3` or `--set`, or the path of a file.
-        place: String,
+        location: String,
         /// The setting and what was expected. It never contains the value of a secret key.
         message: String,
     },
@@ -30,9 +30,9 @@ pub enum ConfigError {
 
 /// Creates a [`ConfigError::Invalid`].
 #[must_use]
-pub fn invalid(place: impl Display, message: impl Display) -> ConfigError {
+pub fn invalid(location: impl Display, message: impl Display) -> ConfigError {
     ConfigError::Invalid {
-        place: place.to_string(),
+        location: location.to_string(),
         message: message.to_string(),
     }
 }

@@ -11,7 +11,7 @@ pub(super) struct ConfigKey {
     /// The name in `zoo.cfg`. If it ends with a dot, the row describes every key that begins with
     /// it.
     pub(super) name: &'static str,
-    /// The places from which Apache ZooKeeper reads the key.
+    /// The locations from which Apache ZooKeeper reads the key.
     pub(super) source: KeySource,
     /// The format of its value.
     pub(super) format: ValueFormat,
@@ -34,7 +34,7 @@ pub(super) type FieldSelector = fn(&mut Config) -> ConfigField<'_>;
 /// Writes a value of the key's format into the configuration.
 pub(super) type ConfigSetter = fn(&mut Config, &SettingValue);
 
-/// The places from which Apache ZooKeeper reads a key. They decide the precedence.
+/// The locations from which Apache ZooKeeper reads a key. They decide the precedence.
 ///
 /// `QuorumPeerConfig` reads its own keys from the file alone. It turns every other line of the file
 /// into the system property `zookeeper.<key>`. The line replaces a `-D` of that name, so the file
@@ -50,7 +50,7 @@ pub(super) enum KeySource {
     PropertyOrFlag,
     /// `-D<key>`.
     Flag,
-    /// No place, because only this server has the key.
+    /// No location, because only this server has the key.
     Extension,
 }
 

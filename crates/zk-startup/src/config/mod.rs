@@ -9,9 +9,9 @@
 //!
 //! `settings` knows the precedence. `table` has the format and the status of each key.
 //!
-//! The server applies a key, rejects it with its place, or warns about it by name. It never ignores
-//! a key silently. Every loaded [`Config`] is valid: its values have the right formats and agree
-//! with each other. Only [`load`](Config::load) reads files. All other functions are pure.
+//! The server applies a key, rejects it with its location, or warns about it by name. It never
+//! ignores a key silently. Every loaded [`Config`] is valid: its values have the right formats and
+//! agree with each other. Only [`load`](Config::load) reads files. All other functions are pure.
 //!
 //! # Precedence
 //!
@@ -23,7 +23,7 @@
 //!   replaces a `-D` of that name.
 //! - It reads a few properties without that prefix, such as `jute.maxbuffer`, from `-D` alone.
 //!
-//! A setting can have a place or spelling in which Apache ZooKeeper would not read it. Such a
+//! A setting can have a location or spelling in which Apache ZooKeeper would not read it. Such a
 //! setting counts only if there is no other for its key, and the server warns about it. If two
 //! settings have the same precedence, the later one counts.
 //!

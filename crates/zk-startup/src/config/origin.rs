@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The place of a value, as messages and the effective configuration show it.
+/// The location of a value, as messages and the effective configuration show it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SettingOrigin {
     /// The key's default.

@@ -212,7 +212,7 @@ impl SettingsResolver<'_> {
         Err(self.server_conflict(id, server, message))
     }
 
-    /// The place of a server's line.
+    /// The location of a server's line.
     fn server_origin(&self, id: ServerId) -> SettingOrigin {
         let name = format!("server.{id}");
         match self.get("dynamicConfigFile") {
@@ -367,7 +367,7 @@ impl SettingsResolver<'_> {
     }
 
     /// Applies the client port in this server's own line, as `QuorumPeerConfig.setupClientPort`
-    /// does. A server that runs alone uses the line of the only server. Returns the place of the
+    /// does. A server that runs alone uses the line of the only server. Returns the location of the
     /// line.
     fn apply_client_port_of_server_line(
         &self,

@@ -29,7 +29,7 @@ pub(super) struct Setting {
     pub(super) text: String,
     /// Its value.
     pub(super) value: SettingValue,
-    /// The place of the setting.
+    /// The location of the setting.
     pub(super) origin: SettingOrigin,
 }
 
@@ -108,13 +108,13 @@ fn read_sources(
 ) -> Result<Vec<(String, String, SettingOrigin)>, ConfigError> {
     let mut all = Vec::new();
     let path = Arc::new(sources.path.to_owned());
-    let place = |line| SettingOrigin::File {
+    let location = |line| SettingOrigin::File {
         path: Arc::clone(&path),
         line,
     };
     let properties = properties::parse(sources.text);
-    for property in properties.map_err(|error| invalid(place(error.line), error))? {
-        let origin = place(property.line);
+    for property in properties.map_err(|error| invalid(location(error.line), error))? {
+        let origin = location(property.line);
         if property.has_latin1 {
             warnings.push(format!(
                 "{origin}: bytes above 127 are read as ISO-8859-1: write \\uXXXX escapes instead"

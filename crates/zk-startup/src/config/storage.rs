@@ -15,8 +15,8 @@ pub struct StorageConfig {
     pub force_sync: bool,
     /// The server logs a sync that takes longer than this.
     pub fsync_warning_threshold: Duration,
-    /// The steps in which a log file grows in advance. `None` means that each write extends the
-    /// file.
+    /// The increments in which a log file grows in advance. `None` means that each write extends
+    /// the file.
     pub pre_alloc_bytes: Option<u64>,
     /// The size at which the server begins another log file. `None` means that it does so only for
     /// a snapshot.

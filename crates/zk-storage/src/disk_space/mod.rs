@@ -86,7 +86,7 @@ pub(crate) fn limit_spare_files(dirs: &DataDirectories) -> Result<Vec<VolumeRepo
         spare.remove(dirs)?;
     }
 
-    let snapshot_bytes = dirs.needed_files.snapshot().map_or(0, |file| file.bytes);
+    let snapshot_bytes = dirs.recovery_files.snapshot().map_or(0, |file| file.bytes);
     // The server takes a snapshot when the log is as long as the last one.
     let needed = volumes.sum([&dirs.snap_dir, &dirs.log_dir].map(|dir| (&**dir, snapshot_bytes)));
     let reports = volumes.iter().map(|(volume, dir, space)| {
@@ -224,7 +224,7 @@ fn free_volume(
 }
 
 fn verified_zxid(dirs: &DataDirectories) -> Option<Zxid> {
-    dirs.needed_files.snapshot().map(|snapshot| snapshot.zxid)
+    dirs.recovery_files.snapshot().map(|snapshot| snapshot.zxid)
 }
 
 const fn is_sync(op: IoOp) -> bool {

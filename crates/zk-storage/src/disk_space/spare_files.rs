@@ -75,7 +75,7 @@ impl SpareFiles {
             return;
         };
         let mut oldest_kept = None;
-        for (zxid, files) in history.steps_back().take(SPARE_SNAPSHOTS_MAX) {
+        for (zxid, files) in history.snapshots_with_own_files().take(SPARE_SNAPSHOTS_MAX) {
             let bytes = volumes.sum(files.map(|file| (&*file.path, file.bytes)));
             let Some(rest) = budget.checked_sub(bytes) else {
                 break;

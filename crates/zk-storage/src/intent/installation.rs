@@ -77,7 +77,7 @@ impl Installation {
     /// Performs steps 4 and 5.
     ///
     /// Apache's server ignores the intent, and an operator can remove it. So the snapshot gets its
-    /// name, and a member that loses data gets the marker `incomplete`, before the old files leave.
+    /// name, and a member that loses data gets the file `incomplete`, before the old files leave.
     pub(super) fn apply(
         &self,
         dirs: &DataDirectories,

@@ -124,12 +124,12 @@ impl MultiLogReader {
     }
 
     /// The error for a transaction whose zxid belongs to a different transaction in the history.
-    pub(crate) fn conflict_error(&self, step: &LocatedTxn) -> RecoverError {
+    pub(crate) fn conflict_error(&self, located: &LocatedTxn) -> RecoverError {
         let log = self
             .logs
-            .get(step.log_index)
-            .expect("the step came from one of these logs");
-        conflict_error(log, step.zxid)
+            .get(located.log_index)
+            .expect("the transaction came from one of these logs");
+        conflict_error(log, located.zxid)
     }
 
     fn advance_to_next_log(&mut self) {

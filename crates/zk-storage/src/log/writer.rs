@@ -154,7 +154,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// [`LogError`], which is final.
-    pub fn check_needed_files(&mut self) -> Result<(), LogError> {
+    pub fn check_recovery_files(&mut self) -> Result<(), LogError> {
         self.run_unless_poisoned(|log| {
             if !log.has_its_directories()? {
                 return Ok(());
@@ -162,7 +162,7 @@ impl LogWriter {
             if let Some(current) = &log.current_file {
                 current.check(&*log.dirs.fs)?;
             }
-            log.dirs.needed_files.check(&*log.dirs.fs)
+            log.dirs.recovery_files.check(&*log.dirs.fs)
         })
     }
 
@@ -404,7 +404,7 @@ impl LogWriter {
         };
         let (allocated, end) = (log.allocated_bytes, log.end_offset);
         self.dirs
-            .needed_files
+            .recovery_files
             .add_log(log.path.clone(), end, self.flushed_zxid);
         if allocated > end {
             self.dirs
@@ -448,12 +448,12 @@ impl CurrentFile {
 
     /// Allocates space for a batch of any size and for the entries after it. If the disk has too
     /// little space for that, the file grows only with each write.
-    fn reserve(&mut self, batch_bytes: u64, step: u64) -> Result<(), IoError> {
+    fn reserve(&mut self, batch_bytes: u64, increment: u64) -> Result<(), IoError> {
         let needed = self.end_offset + batch_bytes + PREALLOCATED_BYTES_MIN;
-        if step == 0 || needed <= self.allocated_bytes {
+        if increment == 0 || needed <= self.allocated_bytes {
             return Ok(());
         }
-        let allocated = needed.next_multiple_of(step);
+        let allocated = needed.next_multiple_of(increment);
         match self.file.allocate(allocated) {
             // Snapshots need the remaining space as well.
             Err(error)

@@ -52,7 +52,7 @@ pub(super) fn check_member_files(dirs: &DataDirectories) -> Result<(), RecoverEr
     }
     // Recovery itself notices the loss of a separate log directory.
     if !has_file(names::FLUSHED_MARK_FILE)?
-        && !has_file(names::SEPARATE_LOGS_MARKER_FILE)?
+        && !has_file(names::SEPARATE_LOGS_FILE)?
         && !dirs.exists(&mark)?
     {
         return fault(format!("{} and all logs are missing", mark.display()));

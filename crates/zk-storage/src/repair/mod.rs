@@ -9,7 +9,7 @@
 //! like damage on all members, such as a missing mount.
 //!
 //! After a crash, the next start finds the same damage, or completes the installation. So a member
-//! never has less data than before without the marker `incomplete`.
+//! never has less data than before without the file `incomplete`.
 
 mod diagnosis;
 mod pending;
@@ -22,8 +22,8 @@ use zk_proto::quorum::HistoryStage;
 use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
 use crate::{
-    EpochFiles, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport, Restore, Storage,
-    history_files, intent,
+    EpochFiles, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport, RecoverySink,
+    Storage, history_files, intent,
 };
 pub(crate) use pending::PendingRepair;
 
@@ -37,7 +37,7 @@ const DEVICE_ERROR_ATTEMPTS: usize = 8;
 /// See [`Storage::recover_or_set_aside`].
 pub(crate) fn recover_or_set_aside(
     dirs: &Arc<DataDirectories>,
-    into: &mut impl Restore,
+    into: &mut impl RecoverySink,
 ) -> Result<RecoveredStorage, RecoverError> {
     let damage = match recover_member(dirs, into) {
         Err(error) if diagnosis::is_damage(dirs, &error)? => error,
@@ -60,7 +60,7 @@ pub(crate) fn recover_or_set_aside(
          data from a leader"
     );
     into.begin();
-    dirs.needed_files.reset(None);
+    dirs.recovery_files.reset(None);
     *dirs.pending_repair() = Some(PendingRepair::plan(dirs, &damage));
     let report = RecoveryReport {
         from: RecoveredFrom::Empty,
@@ -82,7 +82,7 @@ pub(crate) fn recover_or_set_aside(
 /// Recovers the history, and checks every other file that a member needs.
 fn recover_member(
     dirs: &Arc<DataDirectories>,
-    into: &mut impl Restore,
+    into: &mut impl RecoverySink,
 ) -> Result<RecoveredStorage, RecoverError> {
     intent::complete_interrupted_change(dirs)?;
     diagnosis::check_member_files(dirs)?;

@@ -58,8 +58,8 @@ impl PendingRepair {
 }
 
 /// Removes earlier damaged copies, but never the last complete history of this member: until a
-/// repair ends, that copy may be the only one with an acknowledged write. It leaves one place free
-/// after that copy. Damage during the repair uses only this place.
+/// repair ends, that copy may be the only one with an acknowledged write. It leaves one slot free
+/// after that copy. Damage during the repair uses only this slot.
 fn make_room_for_copy(dirs: &DataDirectories) -> Result<(), IoError> {
     let (store, copies_max) = (dirs.set_aside_store(), SetAsideKind::Damaged.copies_max());
     let mut copies = store.list()?;

@@ -51,7 +51,7 @@ impl CommittedWrites {
     pub(crate) fn read(dirs: &DataDirectories, committed: Zxid) -> Self {
         let mut writes = Self::default();
         if let Some(base) = dirs
-            .needed_files
+            .recovery_files
             .snapshot()
             .filter(|_| committed > Zxid::ZERO)
         {

@@ -73,11 +73,9 @@ impl SetAsideStore {
     /// # Errors
     /// [`IoError`].
     pub fn lacks_log_dir(&self) -> Result<bool, IoError> {
-        Ok(
-            self.exists(&self.snap_dir.join(names::SEPARATE_LOGS_MARKER_FILE))?
-                && !self.exists(&self.log_dir.join(names::FLUSHED_MARK_FILE))?
-                && self.log_dir == self.snap_dir,
-        )
+        Ok(self.exists(&self.snap_dir.join(names::SEPARATE_LOGS_FILE))?
+            && !self.exists(&self.log_dir.join(names::FLUSHED_MARK_FILE))?
+            && self.log_dir == self.snap_dir)
     }
 
     /// The server's explanation of a copy. `None` if its file is lost.

@@ -8,8 +8,8 @@ use zk_proto::{
     Acl, DecodeError, Reader, Record, SnapshotNode, SnapshotSession, StatPersisted, Writer,
 };
 
-use super::{END_MARKER_PATH, SnapshotPart, SnapshotReadError, SnapshotSource};
-use crate::RestoreError;
+use super::{SnapshotPart, SnapshotReadError, SnapshotSource, TERMINATOR_PATH};
+use crate::SinkError;
 
 /// An ACL entry has at least an int for its permissions and two empty strings.
 const ACL_BYTES_MIN: usize = 12;
@@ -45,7 +45,7 @@ pub(super) fn encode<E>(
         }
     });
     result?;
-    buffer.put_string(END_MARKER_PATH);
+    buffer.put_string(TERMINATOR_PATH);
     Ok(parts)
 }
 
@@ -89,7 +89,7 @@ impl BodyDecoder {
         &mut self,
         window: &Bytes,
         offset: u64,
-        mut visit: impl FnMut(u64, SnapshotPart<'_>) -> Result<(), RestoreError>,
+        mut visit: impl FnMut(u64, SnapshotPart<'_>) -> Result<(), SinkError>,
     ) -> Result<(usize, DecodeProgress), SnapshotReadError> {
         let mut reader = Reader::new(window);
         loop {
@@ -117,7 +117,7 @@ impl BodyDecoder {
     fn decode_part(
         &mut self,
         reader: &mut Reader<'_>,
-        show: impl FnOnce(SnapshotPart<'_>) -> Result<(), RestoreError>,
+        show: impl FnOnce(SnapshotPart<'_>) -> Result<(), SinkError>,
     ) -> Result<DecodedItem, PartError> {
         match self.next {
             NextRecord::Node => {
@@ -158,7 +158,7 @@ enum DecodedItem {
 
 enum PartError {
     Decode(DecodeError),
-    Rejected(RestoreError),
+    Rejected(SinkError),
 }
 
 impl From<DecodeError> for PartError {
@@ -167,8 +167,8 @@ impl From<DecodeError> for PartError {
     }
 }
 
-impl From<RestoreError> for PartError {
-    fn from(error: RestoreError) -> Self {
+impl From<SinkError> for PartError {
+    fn from(error: SinkError) -> Self {
         Self::Rejected(error)
     }
 }
@@ -177,7 +177,7 @@ impl From<RestoreError> for PartError {
 /// necessary.
 fn decode_node_with_cesu8_path(
     reader: &mut Reader<'_>,
-    show: impl FnOnce(SnapshotPart<'_>) -> Result<(), RestoreError>,
+    show: impl FnOnce(SnapshotPart<'_>) -> Result<(), SinkError>,
 ) -> Result<(), PartError> {
     let path = reader.string()?;
     let data = reader.buffer()?;

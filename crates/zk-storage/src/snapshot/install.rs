@@ -15,17 +15,17 @@ use crate::directories::DataDirectories;
 use crate::disk_space::{self, SpaceUser};
 use crate::intent::MemberFiles;
 use crate::log::flushed_mark::{MarkFile, read_committed_zxid};
-use crate::recover::{record_needed_files, remove_partial_snapshots};
+use crate::recover::{record_recovery_files, remove_partial_snapshots};
 use crate::set_aside::{CommittedWrites, SetAsideReason};
 use crate::{
-    InstallError, IoError, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport, Restore,
-    SetAsideCopy, SetAsideKind, Storage, intent, names,
+    InstallError, IoError, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport,
+    RecoverySink, SetAsideCopy, SetAsideKind, Storage, intent, names,
 };
 
 /// Number of bytes that are collected before they are written.
 const WRITE_BUFFER_BYTES: usize = 1 << 20;
 
-/// A snapshot that a leader is sending. It is restored into memory and written to disk at the same
+/// A snapshot that a leader is sending. It is recovered into memory and written to disk at the same
 /// time.
 ///
 /// The history on disk stays complete until [`finish`](Self::finish) replaces it. The state in
@@ -42,8 +42,9 @@ pub struct SnapshotInstall {
     part_count: u64,
     /// Complete parts that are not written yet.
     write_buffer: Vec<u8>,
-    /// An incomplete part, and the number of bytes needed to continue.
-    incomplete_part: BytesMut,
+    /// The start of a snapshot part whose rest has not arrived, and the number of bytes needed to
+    /// continue.
+    unparsed_bytes: BytesMut,
     needed_bytes: usize,
     /// Offset of that part in the received data.
     offset: u64,
@@ -64,7 +65,7 @@ impl SnapshotInstall {
     pub(crate) fn begin(
         dirs: Arc<DataDirectories>,
         zxid: Zxid,
-        into: &mut impl Restore,
+        into: &mut impl RecoverySink,
     ) -> Result<Self, RecoverError> {
         intent::complete_interrupted_change(&dirs)?;
         remove_partial_snapshots(&dirs)?;
@@ -88,7 +89,7 @@ impl SnapshotInstall {
             decoder: BodyDecoder::new(),
             part_count: 0,
             write_buffer: Vec::new(),
-            incomplete_part: BytesMut::new(),
+            unparsed_bytes: BytesMut::new(),
             needed_bytes: 0,
             offset: 0,
             stage: InstallStage::Body,
@@ -113,8 +114,8 @@ impl SnapshotInstall {
     }
 
     /// Takes the next bytes from the leader. Returns `None` if the snapshot is incomplete. At its
-    /// end, calls [`Restore::snapshot_done`] and returns the bytes after the snapshot. This can
-    /// block on the disk.
+    /// end, calls [`RecoverySink::snapshot_done`] and returns the bytes after the snapshot. This
+    /// can block on the disk.
     ///
     /// # Errors
     /// [`SnapshotReadError`], with the offset in the received data. Call [`abandon`](Self::abandon)
@@ -125,21 +126,21 @@ impl SnapshotInstall {
     pub fn feed(
         &mut self,
         bytes: Bytes,
-        into: &mut impl Restore,
+        into: &mut impl RecoverySink,
     ) -> Result<Option<Bytes>, SnapshotReadError> {
         assert_ne!(
             self.stage,
             InstallStage::Complete,
             "the snapshot is complete"
         );
-        let window = if self.incomplete_part.is_empty() {
+        let window = if self.unparsed_bytes.is_empty() {
             bytes
         } else {
-            self.incomplete_part.extend_from_slice(&bytes);
-            if self.incomplete_part.len() < self.needed_bytes {
+            self.unparsed_bytes.extend_from_slice(&bytes);
+            if self.unparsed_bytes.len() < self.needed_bytes {
                 return Ok(None);
             }
-            self.incomplete_part.split().freeze()
+            self.unparsed_bytes.split().freeze()
         };
         let body = self.decode_body(&window, into)?;
         let mut rest = window.slice(body..);
@@ -152,7 +153,7 @@ impl SnapshotInstall {
             self.stage = InstallStage::Complete;
             return Ok(Some(rest.split_off(encoded_signature().len())));
         }
-        self.incomplete_part.extend_from_slice(&rest);
+        self.unparsed_bytes.extend_from_slice(&rest);
         Ok(None)
     }
 
@@ -160,7 +161,7 @@ impl SnapshotInstall {
     fn decode_body(
         &mut self,
         window: &Bytes,
-        into: &mut impl Restore,
+        into: &mut impl RecoverySink,
     ) -> Result<usize, SnapshotReadError> {
         if self.stage != InstallStage::Body {
             return Ok(0);
@@ -169,15 +170,15 @@ impl SnapshotInstall {
         let (consumed, progress) = self.decoder.decode(window, self.offset, |_, part| {
             *parts += 1;
             match part {
-                SnapshotPart::Session(session) => into.restore_session(session),
-                SnapshotPart::Acl(id, acl) => into.restore_acl(id, acl),
+                SnapshotPart::Session(session) => into.add_session(session),
+                SnapshotPart::Acl(id, acl) => into.add_acl(id, acl),
                 SnapshotPart::Node(node) => {
                     if self.reason.kind != SetAsideKind::Committed
                         && let Some(lost) = self.committed_writes.find_lost_txn(&node, self.zxid)
                     {
                         self.reason = lost_txn_reason(self.zxid, lost);
                     }
-                    into.restore_node(node)
+                    into.add_node(node)
                 }
             }
         })?;
@@ -250,7 +251,7 @@ impl SnapshotInstall {
             skipped_snapshots: Vec::new(),
             torn_tail: None,
         };
-        record_needed_files(&dirs, &report.from, &[], None, zxid);
+        record_recovery_files(&dirs, &report.from, &[], None, zxid);
         Ok(RecoveredStorage::new(dirs, mark, report))
     }
 
@@ -302,7 +303,7 @@ fn replace_history(
     member_files.history.tag = tag.or(member_files.history.tag);
     let copy = intent::install_snapshot(dirs, zxid, member_files, has_txns.then_some(reason))?;
     if let Some(id) = copy.filter(|id| id.kind == SetAsideKind::Replaced)
-        && let Some(base) = dirs.needed_files.snapshot()
+        && let Some(base) = dirs.recovery_files.snapshot()
     {
         store.remove_files_before(id, base.zxid)?;
     }

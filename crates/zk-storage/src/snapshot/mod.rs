@@ -37,7 +37,7 @@ impl SnapshotTrailer {
     fn encode(self, checksum: u32) -> Vec<u8> {
         let append_seal = |tail: &mut Vec<u8>| {
             tail.put_long(i64::from(extend_checksum(checksum, tail)));
-            tail.put_string(END_MARKER_PATH);
+            tail.put_string(TERMINATOR_PATH);
         };
         let none = TxnDigest {
             version: TxnDigest::VERSION,
@@ -58,7 +58,7 @@ impl SnapshotTrailer {
 }
 
 /// This path ends the list of znodes and every seal.
-const END_MARKER_PATH: &str = "/";
+const TERMINATOR_PATH: &str = "/";
 /// A seal contains a long with the Adler-32 of everything before, and the string "/".
 const CHECKSUM_SEAL_BYTES: usize = 13;
 /// Long zxid, int digest version, long digest.

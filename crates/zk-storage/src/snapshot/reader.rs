@@ -8,14 +8,14 @@ use zk_proto::{
 };
 
 use super::body::{BodyDecoder, DecodeProgress};
-use super::{CHECKSUM_SEAL_BYTES, DIGEST_BYTES, END_MARKER_PATH, SnapshotTrailer, ZXID_BYTES};
+use super::{CHECKSUM_SEAL_BYTES, DIGEST_BYTES, SnapshotTrailer, TERMINATOR_PATH, ZXID_BYTES};
 use crate::compression::Compression;
 use crate::error::IoContext;
 use crate::stream::ByteStream;
-use crate::{FileSystem, IoError, IoOp, OpenMode, RestoreError};
+use crate::{FileSystem, IoError, IoOp, OpenMode, SinkError};
 
 /// The end of every complete snapshot: the string "/".
-const FILE_END_MARKER: [u8; 5] = [0, 0, 0, 1, b'/'];
+const FILE_TERMINATOR: [u8; 5] = [0, 0, 0, 1, b'/'];
 /// Shorter files are not snapshots, as in Apache's server (`SnapStream`, 3.9.5).
 const FILE_BYTES_MIN: u64 = 10;
 
@@ -48,7 +48,7 @@ pub enum SnapshotReadError {
         /// Offset of the part.
         offset: u64,
         /// Why the receiver rejected it.
-        source: RestoreError,
+        source: SinkError,
     },
     /// A call of the file system failed.
     #[error(transparent)]
@@ -64,7 +64,7 @@ pub enum SnapshotReadError {
 pub fn read_snapshot(
     fs: &dyn FileSystem,
     path: &Path,
-    visit: impl FnMut(u64, SnapshotPart<'_>) -> Result<(), RestoreError>,
+    visit: impl FnMut(u64, SnapshotPart<'_>) -> Result<(), SinkError>,
 ) -> Result<SnapshotTrailer, SnapshotReadError> {
     let mut parser = SnapshotParser {
         stream: ByteStream::open_snapshot(fs, path)?,
@@ -91,10 +91,10 @@ pub(crate) fn looks_finished(
         file.read_at(&mut start, 0).context(IoOp::Read, path)?;
         return Ok(start == compression.magic());
     }
-    let mut ending = [0; FILE_END_MARKER.len()];
-    file.read_at(&mut ending, bytes - FILE_END_MARKER.len() as u64)
+    let mut ending = [0; FILE_TERMINATOR.len()];
+    file.read_at(&mut ending, bytes - FILE_TERMINATOR.len() as u64)
         .context(IoOp::Read, path)?;
-    Ok(ending == FILE_END_MARKER)
+    Ok(ending == FILE_TERMINATOR)
 }
 
 struct SnapshotParser<V> {
@@ -102,7 +102,7 @@ struct SnapshotParser<V> {
     visit: V,
 }
 
-impl<V: FnMut(u64, SnapshotPart<'_>) -> Result<(), RestoreError>> SnapshotParser<V> {
+impl<V: FnMut(u64, SnapshotPart<'_>) -> Result<(), SinkError>> SnapshotParser<V> {
     fn read_body(&mut self) -> Result<(), SnapshotReadError> {
         self.read_value(SnapshotHeader::decode)?;
         let mut decoder = BodyDecoder::new();
@@ -152,7 +152,7 @@ impl<V: FnMut(u64, SnapshotPart<'_>) -> Result<(), RestoreError>> SnapshotParser
         let computed = u64::from(self.stream.checksum());
         let (seen, end) = self.read_value(|reader| Ok((reader.i64()?, reader.string()?)))?;
         let seen = u64::from_ne_bytes(seen.to_ne_bytes());
-        if seen != computed || end != END_MARKER_PATH {
+        if seen != computed || end != TERMINATOR_PATH {
             return Err(self.invalid_snapshot_error(&DecodeError::BadChecksum {
                 what: "snapshot",
                 seen,

@@ -60,7 +60,7 @@ pub struct SnapshotStore {
 
 impl SnapshotStore {
     pub(crate) fn new(dirs: Arc<DataDirectories>) -> Self {
-        let verified_zxid = dirs.needed_files.snapshot().map(|file| file.zxid);
+        let verified_zxid = dirs.recovery_files.snapshot().map(|file| file.zxid);
         if verified_zxid.is_some() {
             dirs.set_has_snapshot();
         }
@@ -126,7 +126,7 @@ impl SnapshotStore {
         };
         let file = SnapshotFile { path, zxid, bytes };
         self.dirs
-            .needed_files
+            .recovery_files
             .publish_snapshot(&*self.dirs.fs, &partial, &file)?;
         self.dirs.sync_dir(&self.dirs.snap_dir)?;
         if self.verified_zxid.is_none() {

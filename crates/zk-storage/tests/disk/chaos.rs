@@ -42,7 +42,7 @@ struct ChaosRun {
 /// Why the member stopped, and which states the next start may find.
 type AllowedStates = Vec<DurableState>;
 
-type StepResult = Result<RunningMember, AllowedStates>;
+type ActionResult = Result<RunningMember, AllowedStates>;
 
 fn state_of(history: &[i64]) -> TestState {
     let mut state = TestState::sample();
@@ -180,7 +180,7 @@ impl ChaosRun {
         }
     }
 
-    fn run_random_operation(&mut self, member: RunningMember) -> StepResult {
+    fn run_random_operation(&mut self, member: RunningMember) -> ActionResult {
         match self.random.below(20) {
             0..=6 => self.append(member),
             7 | 8 => self.roll_log(member),
@@ -199,7 +199,7 @@ impl ChaosRun {
         }
     }
 
-    fn append(&mut self, mut member: RunningMember) -> StepResult {
+    fn append(&mut self, mut member: RunningMember) -> ActionResult {
         let first = if self.random.below(5) == 0 {
             let next = Zxid(self.last_zxid()).epoch() + 1 + u32::from(self.random.next_bool());
             if next > self.confirmed.accepted_epoch {
@@ -232,7 +232,7 @@ impl ChaosRun {
         }
     }
 
-    fn roll_log(&mut self, mut member: RunningMember) -> StepResult {
+    fn roll_log(&mut self, mut member: RunningMember) -> ActionResult {
         let log = &mut member.server.recovered.log;
         let result = if self.random.next_bool() {
             log.roll()
@@ -243,7 +243,7 @@ impl ChaosRun {
     }
 
     /// The member continues after a failed snapshot or a failed purge.
-    fn write_snapshot(&mut self, mut member: RunningMember) -> StepResult {
+    fn write_snapshot(&mut self, mut member: RunningMember) -> ActionResult {
         if self.random.next_bool() {
             _ = member.server.try_write_snapshot();
         } else {
@@ -253,14 +253,14 @@ impl ChaosRun {
         self.fail_if_powered_off(member)
     }
 
-    fn fail_if_powered_off(&self, member: RunningMember) -> StepResult {
+    fn fail_if_powered_off(&self, member: RunningMember) -> ActionResult {
         if self.disk.is_powered_off() {
             return Err(Vec::new());
         }
         Ok(member)
     }
 
-    fn truncate(&mut self, member: RunningMember) -> StepResult {
+    fn truncate(&mut self, member: RunningMember) -> ActionResult {
         let RunningMember { server, epochs } = member;
         let length = self.random.below(self.confirmed.history.len() + 1);
         let cut = self.confirmed_state_with(|promises| promises.history.truncate(length));
@@ -282,7 +282,7 @@ impl ChaosRun {
         Ok(RunningMember { server, epochs })
     }
 
-    fn install_snapshot(&mut self, member: RunningMember) -> StepResult {
+    fn install_snapshot(&mut self, member: RunningMember) -> ActionResult {
         let RunningMember { server, epochs } = member;
         let length = self.random.below(self.confirmed.history.len() + 1);
         let installed = self.confirmed_state_with(|promises| {
@@ -319,7 +319,7 @@ impl ChaosRun {
         Ok(RunningMember { server, epochs })
     }
 
-    fn raise_epoch(&mut self, mut member: RunningMember) -> StepResult {
+    fn raise_epoch(&mut self, mut member: RunningMember) -> ActionResult {
         let (change, result) = if self.random.next_bool() {
             let accepted = self.confirmed.accepted_epoch + 1;
             let change = self.confirmed_state_with(|promises| promises.accepted_epoch = accepted);
@@ -338,7 +338,7 @@ impl ChaosRun {
         }
     }
 
-    fn read_history(&mut self, member: RunningMember) -> StepResult {
+    fn read_history(&mut self, member: RunningMember) -> ActionResult {
         let history = &self.confirmed.history;
         let from = self.random.below(history.len() + 1);
         let (before, expected) = history.split_at(from);

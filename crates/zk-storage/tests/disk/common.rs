@@ -11,7 +11,7 @@ use zk_proto::{
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
     IoError, LogError, OpenError, RealFileSystem, ReclaimOutcome, RecoverError, RecoveredStorage,
-    Restore, RestoreError, SetAsideCopy, SetAsideStore, SnapshotFile, SnapshotSource,
+    RecoverySink, SetAsideCopy, SetAsideStore, SinkError, SnapshotFile, SnapshotSource,
     SnapshotTrailer, Storage, StorageConfig, TxnLogItem, TxnLogReader, send_snapshot,
 };
 
@@ -107,7 +107,7 @@ impl TestState {
     }
 }
 
-impl Restore for TestState {
+impl RecoverySink for TestState {
     fn begin(&mut self) {
         *self = Self {
             accepts_gaps: self.accepts_gaps,
@@ -115,29 +115,29 @@ impl Restore for TestState {
         };
     }
 
-    fn restore_session(&mut self, session: SnapshotSession) -> Result<(), RestoreError> {
+    fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError> {
         self.sessions.push(session);
         Ok(())
     }
 
-    fn restore_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), RestoreError> {
+    fn add_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), SinkError> {
         self.acls.push((id, acl));
         Ok(())
     }
 
-    fn restore_node(&mut self, node: SnapshotNode<'_>) -> Result<(), RestoreError> {
+    fn add_node(&mut self, node: SnapshotNode<'_>) -> Result<(), SinkError> {
         let data = node.data.unwrap_or_default().to_vec();
         self.nodes
             .push((node.path.to_owned(), data, node.stat.czxid.0));
         Ok(())
     }
 
-    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), RestoreError> {
+    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError> {
         self.snapshot = Some((zxid, trailer));
         Ok(())
     }
 
-    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), RestoreError> {
+    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
         self.apply(record);
         Ok(())
     }

@@ -36,8 +36,8 @@ fn append_batch(
     Ok(())
 }
 
-/// The steps of a server: it appends across sectors and allocation steps, rolls, writes snapshots,
-/// purges, and stops in an orderly way.
+/// The actions of a server: it appends across sectors and allocation actions, rolls, writes
+/// snapshots, purges, and stops in an orderly way.
 fn run_workload(disk: &MemoryFileSystem, promised: &mut WriteProgress) -> WorkloadResult {
     let mut server = start_server(disk).map_err(|error| format!("{error:?}"))?;
     server.try_write_snapshot()?;

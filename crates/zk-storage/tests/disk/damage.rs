@@ -1,4 +1,4 @@
-//! Recovery never accepts damaged data. It either restores the whole history, or fails with an
+//! Recovery never accepts damaged data. It either recovers the whole history, or fails with an
 //! error that names the file.
 
 use std::path::PathBuf;
@@ -743,7 +743,7 @@ fn a_directory_with_only_damaged_snapshots_is_rejected_even_with_trust_empty() {
 }
 
 #[test]
-fn the_restorer_may_accept_a_gap_unless_a_snapshot_proves_a_loss() {
+fn the_sink_may_accept_a_gap_unless_a_snapshot_proves_a_loss() {
     let disk = intact_disk();
     disk.lose_file(&data_path("flushed"));
     disk.put_file(&data_path("log.6"), &encode_log(&[(6, 1), (8, 1)], 0));

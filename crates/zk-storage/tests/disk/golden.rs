@@ -9,7 +9,7 @@ use bytes::Bytes;
 use zk_proto::{Acl, Record, SnapshotNode, SnapshotSession, TxnRecord, Writer, Zxid};
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{
-    Restore, RestoreError, SnapshotPart, SnapshotTrailer, Storage, StorageConfig, TxnLogItem,
+    RecoverySink, SinkError, SnapshotPart, SnapshotTrailer, Storage, StorageConfig, TxnLogItem,
     TxnLogReader, read_snapshot,
 };
 
@@ -38,7 +38,7 @@ fn copy_to_memory(directory: &Path) -> MemoryFileSystem {
 }
 
 #[derive(Default)]
-struct RestoredCounts {
+struct RecoveredCounts {
     sessions: usize,
     acls: usize,
     nodes: usize,
@@ -47,33 +47,33 @@ struct RestoredCounts {
     txns_with_digest: usize,
 }
 
-impl Restore for RestoredCounts {
+impl RecoverySink for RecoveredCounts {
     fn begin(&mut self) {
         *self = Self::default();
     }
 
-    fn restore_session(&mut self, _: SnapshotSession) -> Result<(), RestoreError> {
+    fn add_session(&mut self, _: SnapshotSession) -> Result<(), SinkError> {
         self.sessions += 1;
         Ok(())
     }
 
-    fn restore_acl(&mut self, _: i64, _: Vec<Acl>) -> Result<(), RestoreError> {
+    fn add_acl(&mut self, _: i64, _: Vec<Acl>) -> Result<(), SinkError> {
         self.acls += 1;
         Ok(())
     }
 
-    fn restore_node(&mut self, node: SnapshotNode<'_>) -> Result<(), RestoreError> {
+    fn add_node(&mut self, node: SnapshotNode<'_>) -> Result<(), SinkError> {
         assert!(node.path.is_empty() || node.path.starts_with('/'));
         self.nodes += 1;
         Ok(())
     }
 
-    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), RestoreError> {
+    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError> {
         self.snapshot = Some((zxid, trailer));
         Ok(())
     }
 
-    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), RestoreError> {
+    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
         self.txns += 1;
         self.txns_with_digest += usize::from(record.digest.is_some());
         Ok(())
@@ -87,7 +87,7 @@ fn apache_directories_are_recovered_up_to_their_last_transaction() {
         let disk = copy_to_memory(&directory);
         let config = StorageConfig::new("/data");
         let storage = Storage::open(Arc::new(disk.clone()), config.clone()).unwrap();
-        let mut counts = RestoredCounts::default();
+        let mut counts = RecoveredCounts::default();
         let report = storage.recover(&mut counts).unwrap().report;
         let srvr = fs::read_to_string(directory.join("srvr.txt")).unwrap();
         let zxid = srvr.lines().find_map(|line| line.strip_prefix("Zxid: 0x"));
@@ -104,7 +104,7 @@ fn apache_directories_are_recovered_up_to_their_last_transaction() {
 
         // Recover again. The first recovery only cut off the zeros.
         let storage = Storage::open(Arc::new(disk), config).unwrap();
-        let again = storage.recover(&mut RestoredCounts::default()).unwrap();
+        let again = storage.recover(&mut RecoveredCounts::default()).unwrap();
         assert_eq!(again.report, report, "{name}");
     }
 }
@@ -133,21 +133,21 @@ fn apache_snapshots_are_received_from_a_stream() {
                 continue;
             }
             let file = disk.content(&path).unwrap();
-            let mut from_file = RestoredCounts::default();
+            let mut from_file = RecoveredCounts::default();
             let (mut sessions, mut acls, mut nodes) = (Vec::new(), Vec::new(), Vec::new());
             read_snapshot(&disk, &path, |_, part| match part {
                 SnapshotPart::Session(session) => {
                     session.encode(&mut sessions);
-                    from_file.restore_session(session)
+                    from_file.add_session(session)
                 }
                 SnapshotPart::Acl(id, acl) => {
                     acls.put_long(id);
                     acls.put_records(&acl);
-                    from_file.restore_acl(id, acl)
+                    from_file.add_acl(id, acl)
                 }
                 SnapshotPart::Node(node) => {
                     node.encode(&mut nodes);
-                    from_file.restore_node(node)
+                    from_file.add_node(node)
                 }
             })
             .unwrap();
@@ -163,7 +163,7 @@ fn apache_snapshots_are_received_from_a_stream() {
 
             let learner = MemoryFileSystem::new();
             let storage = Storage::open(Arc::new(learner), StorageConfig::new("/data")).unwrap();
-            let mut counts = RestoredCounts::default();
+            let mut counts = RecoveredCounts::default();
             let mut install = storage.receive_snapshot(Zxid(1), &mut counts).unwrap();
             let mut stream = file[16..end_of_body(&file)].to_vec();
             stream.extend_from_slice(b"\0\0\0\x0aBenWasHere");

@@ -9,9 +9,9 @@ use crate::common::{
 };
 
 /// A change that the server makes while the next file is being copied.
-fn change_files(server: &mut StorageServer, step: usize) {
-    server.append_batch(3, 700 * (step % 4)).unwrap();
-    if step.is_multiple_of(3) {
+fn change_files(server: &mut StorageServer, round: usize) {
+    server.append_batch(3, 700 * (round % 4)).unwrap();
+    if round.is_multiple_of(3) {
         server.write_snapshot();
         server.recovered.log.roll().unwrap();
     }
@@ -29,12 +29,12 @@ fn copy_while_running(
     if is_backwards {
         paths.reverse();
     }
-    for (step, path) in paths.iter().enumerate() {
+    for (round, path) in paths.iter().enumerate() {
         match disk.content(path) {
             Some(content) => copy.put_file(path, &content),
             None => copy.lose_file(path),
         }
-        change_files(server, step);
+        change_files(server, round);
     }
     copy
 }
@@ -42,12 +42,12 @@ fn copy_while_running(
 #[test]
 fn a_copy_of_a_running_server_contains_everything_acknowledged_before_it() {
     for is_backwards in [false, true] {
-        for steps in 0..12 {
+        for rounds in 0..12 {
             let (disk, mut server) = StorageServer::on_empty_disk();
-            (0..=steps).for_each(|step| change_files(&mut server, step));
+            (0..=rounds).for_each(|round| change_files(&mut server, round));
             let before = server.state.history();
             let copy = copy_while_running(&disk, &mut server, is_backwards);
-            let what = format!("backwards {is_backwards}, {steps} steps");
+            let what = format!("backwards {is_backwards}, {rounds} rounds");
             for _ in 0..2 {
                 let mut started = StorageServer::start_with(&copy, config())
                     .unwrap_or_else(|error| panic!("{what}: {error:?}"));

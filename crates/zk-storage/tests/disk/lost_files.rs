@@ -44,7 +44,7 @@ fn the_check_covers_exactly_the_files_that_a_restart_needs() {
             if is_deleted {
                 disk.lose_file(&data_path(name));
             }
-            let checked = server.recovered.log.check_needed_files();
+            let checked = server.recovered.log.check_recovery_files();
             let is_lost = checked.is_err_and(|error| error.is_file_lost());
             assert_eq!(is_lost, needed.contains(&name), "{name}");
         }

@@ -47,8 +47,8 @@ fn write_random_history(seed: u64) -> (MemoryFileSystem, StorageServer) {
     (disk, server)
 }
 
-/// Checks that a server can restore the whole history from each remaining snapshot.
-fn assert_every_snapshot_is_restorable(disk: &MemoryFileSystem, last: i64, what: &str) {
+/// Checks that a server can recover the whole history from each remaining snapshot.
+fn assert_every_snapshot_is_recoverable(disk: &MemoryFileSystem, last: i64, what: &str) {
     let snapshots: Vec<_> = data_file_names(disk)
         .into_iter()
         .filter(|name| name.starts_with("snapshot."))
@@ -75,7 +75,7 @@ fn a_purge_keeps_the_newest_snapshots_and_their_logs() {
         assert_eq!(before.len(), after.len() + removed.len());
         let count = |names: &[String]| names.iter().filter(|n| n.starts_with("snap")).count();
         assert_eq!(count(&after), count(&before).min(3), "seed {seed}");
-        assert_every_snapshot_is_restorable(&disk, server.last_zxid(), &format!("seed {seed}"));
+        assert_every_snapshot_is_recoverable(&disk, server.last_zxid(), &format!("seed {seed}"));
     }
 }
 
@@ -101,7 +101,7 @@ fn a_purge_keeps_the_log_that_starts_before_the_oldest_snapshot() {
 }
 
 #[test]
-fn an_interrupted_purge_leaves_every_snapshot_restorable() {
+fn an_interrupted_purge_leaves_every_snapshot_recoverable() {
     let mut interrupted = 0;
     for seed in 1..12 {
         for call in 0.. {
@@ -125,7 +125,7 @@ fn an_interrupted_purge_leaves_every_snapshot_restorable() {
                 assert_eq!(server.last_zxid(), last, "{what}");
             }
             disk.kill_process();
-            assert_every_snapshot_is_restorable(&disk, last, &format!("seed {seed}, call {call}"));
+            assert_every_snapshot_is_recoverable(&disk, last, &format!("seed {seed}, call {call}"));
         }
     }
     assert!(interrupted > 50, "{interrupted}");
@@ -174,7 +174,7 @@ fn an_external_purge_removes_the_same_files_while_the_server_writes() {
         };
         purge.remove_files(&disk, on_removed).unwrap();
         assert_eq!(removed, expected, "seed {seed}");
-        assert_every_snapshot_is_restorable(&disk, server.last_zxid(), &format!("seed {seed}"));
+        assert_every_snapshot_is_recoverable(&disk, server.last_zxid(), &format!("seed {seed}"));
     }
 }
 

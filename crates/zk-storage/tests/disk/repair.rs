@@ -161,7 +161,7 @@ fn every_fault_in_every_file_is_repaired_or_harmless() {
                 let before = data_contents(&disk);
                 let files = file_checksums(&disk);
                 let mut alone = start_without_leader(&disk, &config).expect(&case);
-                alone.worker.check_needed_files().unwrap();
+                alone.worker.check_recovery_files().unwrap();
                 alone
                     .worker
                     .perform_job(StorageJob::SyncFlushedMark)

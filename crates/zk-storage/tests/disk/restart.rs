@@ -16,7 +16,7 @@ fn file_names(disk: &MemoryFileSystem) -> Vec<String> {
 }
 
 #[test]
-fn a_snapshot_and_later_transactions_are_restored_in_order() {
+fn a_snapshot_and_later_transactions_are_recovered_in_order() {
     let (disk, mut server) = StorageServer::on_empty_disk();
     assert_eq!(server.recovered.report.from, RecoveredFrom::Empty);
     server.append_batch(3, 10).unwrap();

@@ -6,7 +6,7 @@ use zk_proto::quorum::HistoryId;
 use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-    RecoverError, Restore, RestoreError, RestoreTarget, SetAsideStore, SnapshotTrailer,
+    RecoverError, RecoverySink, RestoreTarget, SetAsideStore, SinkError, SnapshotTrailer,
     StorageConfig, StoredHistory, StoredHistoryError,
 };
 
@@ -165,26 +165,26 @@ fn an_entry_that_a_server_completes_during_the_replay_is_no_damage() {
 /// Calls a function for each replayed transaction.
 struct TxnCallback<F>(F);
 
-impl<F: Fn()> Restore for TxnCallback<F> {
+impl<F: Fn()> RecoverySink for TxnCallback<F> {
     fn begin(&mut self) {}
 
-    fn restore_session(&mut self, _: SnapshotSession) -> Result<(), RestoreError> {
+    fn add_session(&mut self, _: SnapshotSession) -> Result<(), SinkError> {
         Ok(())
     }
 
-    fn restore_acl(&mut self, _: i64, _: Vec<Acl>) -> Result<(), RestoreError> {
+    fn add_acl(&mut self, _: i64, _: Vec<Acl>) -> Result<(), SinkError> {
         Ok(())
     }
 
-    fn restore_node(&mut self, _: SnapshotNode<'_>) -> Result<(), RestoreError> {
+    fn add_node(&mut self, _: SnapshotNode<'_>) -> Result<(), SinkError> {
         Ok(())
     }
 
-    fn snapshot_done(&mut self, _: Zxid, _: SnapshotTrailer) -> Result<(), RestoreError> {
+    fn snapshot_done(&mut self, _: Zxid, _: SnapshotTrailer) -> Result<(), SinkError> {
         Ok(())
     }
 
-    fn replay_txn(&mut self, _: &TxnRecord) -> Result<(), RestoreError> {
+    fn replay_txn(&mut self, _: &TxnRecord) -> Result<(), SinkError> {
         (self.0)();
         Ok(())
     }

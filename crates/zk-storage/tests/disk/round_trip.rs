@@ -29,17 +29,25 @@ fn read_log(disk: &MemoryFileSystem, name: &str) -> (Vec<i64>, u64) {
 #[test]
 fn batches_at_the_end_of_the_allocated_space_are_read_back() {
     // A header has 16 bytes and an entry without data 79. The space ahead is at least 4096 bytes.
-    for step in [4096, 8192] {
-        for data_bytes in (0..step + 200).step_by(61).chain(step - 200..step + 200) {
+    for increment in [4096, 8192] {
+        for data_bytes in (0..increment + 200)
+            .step_by(61)
+            .chain(increment - 200..increment + 200)
+        {
             let disk = initialized_disk();
             let mut server =
-                StorageServer::start_with(&disk, config_with_preallocation(step as u64)).unwrap();
+                StorageServer::start_with(&disk, config_with_preallocation(increment as u64))
+                    .unwrap();
             server.append_batch(1, data_bytes).unwrap();
             server.append_batch(1, 10).unwrap();
             server.append_batch(1, 4096).unwrap();
             let (zxids, bytes) = read_log(&disk, "log.1");
-            assert_eq!(zxids, [1, 2, 3], "{data_bytes} bytes, steps of {step}");
-            assert_eq!(bytes % step as u64, 0);
+            assert_eq!(
+                zxids,
+                [1, 2, 3],
+                "{data_bytes} bytes, increments of {increment}"
+            );
+            assert_eq!(bytes % increment as u64, 0);
             drop(server);
             assert_eq!(recovered_last_zxid(&disk), 3);
         }
@@ -144,10 +152,11 @@ proptest! {
     #[test]
     fn any_batches_are_read_back(
         batches in prop::collection::vec((1..20_usize, 0..3000_usize, any::<bool>()), 1..12),
-        step in prop::sample::select(vec![0, 1, 512, 4096, 100_000]),
+        increment in prop::sample::select(vec![0, 1, 512, 4096, 100_000]),
     ) {
         let disk = initialized_disk();
-        let mut server = StorageServer::start_with(&disk, config_with_preallocation(step)).unwrap();
+        let mut server =
+            StorageServer::start_with(&disk, config_with_preallocation(increment)).unwrap();
         for (count, data_bytes, roll) in batches {
             server.append_batch(count, data_bytes).unwrap();
             if roll {

@@ -21,16 +21,16 @@ type BoxedError = Box<dyn std::error::Error>;
 pub(crate) struct TestHost;
 
 impl WorkerHost for TestHost {
-    type Restorer = TestState;
+    type Sink = TestState;
     type State = TestState;
     type View = ();
     type Error = BoxedError;
 
-    fn new_restorer(&self) -> TestState {
+    fn new_sink(&self) -> TestState {
         TestState::default()
     }
 
-    fn finish_restore(&self, state: TestState) -> Result<TestState, BoxedError> {
+    fn finish_recovery(&self, state: TestState) -> Result<TestState, BoxedError> {
         Ok(state)
     }
 

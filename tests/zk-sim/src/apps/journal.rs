@@ -144,7 +144,9 @@ impl fmt::Display for AppReport {
                     snapshot.zxid()
                 )
             }
-            Self::NumberAdded(number, list) => write!(f, "added {number}, at place {}", list.len()),
+            Self::NumberAdded(number, list) => {
+                write!(f, "added {number}, at position {}", list.len())
+            }
             Self::NumberNotAdded(number) => write!(f, "did not add {number}"),
             Self::NodeWanted(path, data) => write!(f, "wants {path} with {data:?}"),
             Self::NodePresent(path, stat) => write!(f, "has {path}, created at {}", stat.czxid),

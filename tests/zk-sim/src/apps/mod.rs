@@ -159,7 +159,7 @@ impl SimApp {
         wires.any(|(_, wire)| wire.session.is_some())
     }
 
-    /// Runs the tasks whose timers are due, and schedules the next turn.
+    /// Runs the tasks whose timers are due, and schedules the next wake-up.
     pub(crate) fn on_tick(&mut self, ctx: &mut SimContext) {
         if self.process.is_some() {
             ctx.schedule_after(
@@ -239,12 +239,12 @@ impl SimApp {
 
 impl AppProcess {
     /// Opens, writes and closes connections as the client has requested.
-    fn flush_sockets(&mut self, ctx: &mut SimContext, app: ClientIndex, place: MachineIndex) {
+    fn flush_sockets(&mut self, ctx: &mut SimContext, app: ClientIndex, machine: MachineIndex) {
         let mut table = self.sockets.lock();
         table.open.retain(|&no, socket| {
             let (conn, wire) = self.connections.entry(no).or_insert_with(|| {
                 let conn = ctx.dial(
-                    place,
+                    machine,
                     machine_of(socket.server.ip()),
                     ConnPurpose::App { app },
                 );
@@ -268,8 +268,8 @@ impl AppProcess {
 }
 
 /// The address of a server, as applications know it.
-fn server_address(place: MachineIndex) -> String {
-    format!("10.0.0.{}:2181", place + 1)
+fn server_address(machine: MachineIndex) -> String {
+    format!("10.0.0.{}:2181", machine + 1)
 }
 
 fn machine_of(address: IpAddr) -> MachineIndex {

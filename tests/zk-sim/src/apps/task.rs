@@ -238,11 +238,11 @@ impl AppTask {
 
     /// Reports for a while that the application holds the resources, or until it loses them.
     pub(super) async fn hold(&mut self, resources: &[HeldResource], term: &Term) {
-        let steps = self.random.log_uniform(1, 32);
+        let rounds = self.random.log_uniform(1, 32);
         let wait = self.random.exponential_delay(self.think_time) / 8;
         let uses_run = self.random.chance(500);
         let work = async {
-            for _ in 0..steps {
+            for _ in 0..rounds {
                 if self.journal.is_finish_requested() || !uses_run && !term.is_held() {
                     return;
                 }

@@ -19,7 +19,7 @@ pub enum CoveragePoint {
     ReadDuringLongTxn,
     /// A server applied a transaction while a read was only partly served.
     TxnDuringLongRead,
-    /// A server applied a transaction while it restored the watches of a client.
+    /// A server applied a transaction while it registered the watches of a client.
     TxnDuringSetWatches,
     /// A server waited until a client's replies were written.
     OutputAwaited,

@@ -20,9 +20,9 @@
 //! The ledger is the one history on which all servers must agree. A transaction enters the ledger
 //! when the first server shows it to clients, and it stays there.
 
+pub(crate) mod canaries;
 pub(crate) mod coverage;
 pub(crate) mod ledger;
-pub(crate) mod markers;
 mod members;
 pub(crate) mod recipes;
 pub(crate) mod replies;

@@ -539,15 +539,15 @@ impl InvariantChecker {
                 self.on_txn_first_visible(now, zxid, &record);
             }
         }
-        let place = match self.ledger_index_of(last) {
-            Ok(place) => place + 1,
+        let position = match self.ledger_index_of(last) {
+            Ok(position) => position + 1,
             Err(_) if last == Zxid::ZERO => 0,
             Err(_) => {
                 let what = format!("serves {last}, which is not in the history");
                 return self.fail_server_check(now, no, "C1", &what);
             }
         };
-        let entry = place
+        let entry = position
             .checked_sub(1)
             .and_then(|before| self.ledger.get(before));
         // A heartbeat can end an interruption while the next transaction is partly applied.
@@ -561,7 +561,7 @@ impl InvariantChecker {
             );
             return self.fail_check(now, "C1", what);
         }
-        self.observed_server(no).next_ledger_index = place;
+        self.observed_server(no).next_ledger_index = position;
     }
 
     /// Checks the transactions that a server has applied since the last check.

@@ -29,15 +29,15 @@ pub(crate) struct WatchChecker {
     due_events: VecDeque<(Zxid, EventType, String)>,
     /// Events that a setWatches caused. Its reply decides whether they are right.
     set_watches_events: Vec<(EventType, String)>,
-    /// The first and the last state of the tree at which a paused setWatches may have restored a
+    /// The first and the last state of the tree at which a paused setWatches may have registered a
     /// watch. The events in between are not exactly known.
-    restoring: Option<(Zxid, Zxid)>,
+    registering: Option<(Zxid, Zxid)>,
 }
 
 impl WatchChecker {
     /// Announces the reply of a setWatches during which the server applied transactions.
     pub(crate) const fn on_set_watches_paused(&mut self, start: Zxid, end: Zxid) {
-        self.restoring = Some((start, end));
+        self.registering = Some((start, end));
     }
 
     /// Checks an event.
@@ -52,10 +52,10 @@ impl WatchChecker {
                 .push((event.event, event.path.clone()));
             return Ok(());
         }
-        if self.restoring.is_some_and(|(_, end)| zxid <= end) {
-            return self.on_event_while_restoring(model, zxid, event);
+        if self.registering.is_some_and(|(_, end)| zxid <= end) {
+            return self.on_event_while_registering(model, zxid, event);
         }
-        self.finish_restoring(model, zxid)?;
+        self.finish_registering(model, zxid)?;
         self.advance_to(model, zxid);
         let first = self.due_events.front().map(|&(zxid, ..)| zxid);
         let is_selected = |due: &(Zxid, EventType, String)| {
@@ -82,7 +82,7 @@ impl WatchChecker {
         result: &Result<Response, ErrorCode>,
     ) -> Result<(), String> {
         if !matches!(request, Request::SetWatches(_)) {
-            self.finish_restoring(model, zxid)?;
+            self.finish_registering(model, zxid)?;
         }
         self.advance_to(model, zxid);
         if let Some((due, event, path)) = self.due_events.front() {
@@ -121,8 +121,8 @@ impl WatchChecker {
                     return Err(format!("removing watches of {path} returned {result:?}"));
                 }
             }
-            (Request::SetWatches(restored), Ok(_)) => {
-                return self.check_set_watches(model, zxid, restored);
+            (Request::SetWatches(registered), Ok(_)) => {
+                return self.check_set_watches(model, zxid, registered);
             }
             _ => {}
         }
@@ -187,8 +187,8 @@ impl WatchChecker {
         }
     }
 
-    /// Checks that a watch, if it was already restored, would have caused the event.
-    fn on_event_while_restoring(
+    /// Checks that a watch, if it was already registered, would have caused the event.
+    fn on_event_while_registering(
         &mut self,
         model: &TreeModel,
         zxid: Zxid,
@@ -214,8 +214,8 @@ impl WatchChecker {
 
     /// Checks that no standard watch has missed a change while a setWatches paused. All events up
     /// to `zxid` have arrived.
-    fn finish_restoring(&mut self, model: &TreeModel, zxid: Zxid) -> Result<(), String> {
-        let Some((start, end)) = self.restoring.take() else {
+    fn finish_registering(&mut self, model: &TreeModel, zxid: Zxid) -> Result<(), String> {
+        let Some((start, end)) = self.registering.take() else {
             return Ok(());
         };
         let end = end.min(zxid);
@@ -239,18 +239,18 @@ impl WatchChecker {
         &mut self,
         model: &TreeModel,
         zxid: Zxid,
-        restored: &SetWatches,
+        registered: &SetWatches,
     ) -> Result<(), String> {
-        let since = restored.relative_zxid;
-        let end = self.restoring.map_or(zxid, |(_, end)| end);
+        let since = registered.relative_zxid;
+        let end = self.registering.map_or(zxid, |(_, end)| end);
         let later = (zxid.max(Zxid::of_epoch(end.epoch())).0 + 1..=end.0).map(Zxid);
         let states: Vec<Zxid> = [zxid].into_iter().chain(later).collect();
         let mut seen = std::mem::take(&mut self.set_watches_events);
         // Backwards, because a later deletion may end only the later one of two watches on a path.
         for (change, paths) in [
-            (EventType::NodeChildrenChanged, &restored.child),
-            (EventType::NodeCreated, &restored.exist),
-            (EventType::NodeDataChanged, &restored.data),
+            (EventType::NodeChildrenChanged, &registered.child),
+            (EventType::NodeCreated, &registered.exist),
+            (EventType::NodeDataChanged, &registered.data),
         ] {
             for path in paths {
                 let at = |&at| missed_event(model.node_at(path, at), change, since);
@@ -275,7 +275,7 @@ impl WatchChecker {
                 }
             }
         }
-        if let Some((persistent, recursive)) = &restored.persistent {
+        if let Some((persistent, recursive)) = &registered.persistent {
             self.watches.persistent.extend(persistent.iter().cloned());
             self.watches.recursive.extend(recursive.iter().cloned());
         }
@@ -284,7 +284,7 @@ impl WatchChecker {
     }
 }
 
-/// The event that setWatches sends instead of restoring a watch, which waits for `change`.
+/// The event that setWatches sends instead of registering a watch, which waits for `change`.
 fn missed_event(state: Option<&NodeState>, change: EventType, since: Zxid) -> Option<EventType> {
     let Some(state) = state else {
         return (change != EventType::NodeCreated).then_some(EventType::NodeDeleted);

@@ -396,7 +396,7 @@ impl SimClient {
         let mut wait = self.timeout / 2;
         if ctx.is_healed {
             // Now every client must get a session. That takes several messages and a sync, and on a
-            // busy link each message waits behind a late one.
+            // busy connection each message waits behind a late one.
             wait = wait.max(ctx.plan.net.delay_max() + ctx.plan.disk.sync_time * 2);
         }
         let until = ctx.now + wait;
@@ -697,7 +697,7 @@ impl SimClient {
         let ClientState::Connected { conn } = self.state else {
             return;
         };
-        let session = self.session().expect("a link carries a session");
+        let session = self.session().expect("a connection carries a session");
         let xid = match request.op() {
             OpCode::PING => Xid::PING,
             OpCode::AUTH => Xid::AUTH,

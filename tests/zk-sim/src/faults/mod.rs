@@ -20,7 +20,7 @@ pub(crate) use rot::REPAIR_FAULT_TIME;
 /// A server that shuts down ends after this time, even if it has not finished.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The state to restore when a fault ends.
+/// The state to return to when a fault ends.
 #[derive(Debug, Clone)]
 pub(crate) enum FaultEnd {
     UnblockRoutes(Vec<(MachineIndex, MachineIndex)>),
@@ -32,7 +32,7 @@ pub(crate) enum FaultEnd {
     StopDiskErrors(MachineIndex),
     ResetDiskCapacity(MachineIndex),
     ResetClock(MachineIndex),
-    RestoreOwnFiles(MachineIndex),
+    ReturnOwnFiles(MachineIndex),
     ForceExit(ServerIndex, Incarnation),
     /// Machines with slow disks lose power.
     CutPower(Vec<usize>),
@@ -141,8 +141,8 @@ impl World {
             }
             FaultKind::CutAll => {
                 for _ in 0..self.ctx.net.open_connections().count() {
-                    self.break_random_connection(|places| {
-                        places.dialler == server || places.acceptor == server
+                    self.break_random_connection(|ends| {
+                        ends.dialler == server || ends.acceptor == server
                     });
                 }
             }
@@ -192,8 +192,8 @@ impl World {
             }
             FaultKind::AppApart => {
                 let duration = self.draw_app_downtime();
-                let place = self.app_and_context(server).0.machine;
-                self.block_routes(|from, to| from == place || to == place, duration);
+                let end = self.app_and_context(server).0.machine;
+                self.block_routes(|from, to| from == end || to == end, duration);
             }
         }
     }
@@ -355,9 +355,9 @@ impl World {
 
     fn partition_in_two(&mut self, duration: Duration) {
         let random = &mut self.ctx.random;
-        let places = self.servers.len() + self.ctx.plan.client_machines;
-        let here: Vec<bool> = (0..places).map(|_| random.chance(500)).collect();
-        let side = |place: MachineIndex| here.get(place).copied().unwrap_or_default();
+        let ends = self.servers.len() + self.ctx.plan.client_machines;
+        let here: Vec<bool> = (0..ends).map(|_| random.chance(500)).collect();
+        let side = |end: MachineIndex| here.get(end).copied().unwrap_or_default();
         self.block_routes(|from, to| side(from) != side(to), duration);
     }
 
@@ -559,7 +559,7 @@ impl World {
                     }
                 }
             }
-            FaultEnd::RestoreOwnFiles(server) => self.restore_own_files(server),
+            FaultEnd::ReturnOwnFiles(server) => self.return_own_files(server),
             FaultEnd::ResetClock(server) => self.server_mut(server).clock.reset_wall_clock(),
         }
     }
@@ -574,10 +574,10 @@ impl World {
 }
 
 fn routes_where(
-    places: usize,
+    ends: usize,
     is_selected: impl Fn(MachineIndex, MachineIndex) -> bool,
 ) -> Vec<(MachineIndex, MachineIndex)> {
-    let all = (0..places).flat_map(|from| (0..places).map(move |to| (from, to)));
+    let all = (0..ends).flat_map(|from| (0..ends).map(move |to| (from, to)));
     all.filter(|&(from, to)| from != to && is_selected(from, to))
         .collect()
 }

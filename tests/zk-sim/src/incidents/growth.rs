@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use zk_storage::memory::MemoryFileSystem;
 
-use super::StepResult;
-use crate::check::markers::MarkerZnode;
+use super::StageResult;
+use crate::check::canaries::CanaryZnode;
 use crate::check::{CoveragePoint, InvariantChecker};
 use crate::world::World;
 
 impl World {
     /// Begins again with empty disks and one server. Some of the others start while it still runs
     /// standalone, and the rest after it has become a member.
-    pub(super) fn grow_from_one_server(&mut self) -> StepResult {
+    pub(super) fn grow_from_one_server(&mut self) -> StageResult {
         self.crash_all();
         self.roll_back_ledger(InvariantChecker::new(&self.ctx.plan));
         for server in &mut self.servers {
@@ -23,7 +23,7 @@ impl World {
         let first = BTreeSet::from([0]);
         self.ctx.checker.is_first_server_standalone = true;
         self.start_servers(&first);
-        self.write_marker(MarkerZnode::FIRST)?;
+        self.write_canary(CanaryZnode::FIRST)?;
 
         let mut early = self.all_except(&first);
         let early_per_mille = self.ctx.random.pick(&[0, 500, 1_000, 1_000]);
@@ -42,7 +42,7 @@ impl World {
             self.run_for_ticks(1)?;
         }
         self.start_all();
-        self.write_marker(MarkerZnode::SECOND)?;
+        self.write_canary(CanaryZnode::SECOND)?;
         self.crash_all();
         self.start_all();
         self.ctx

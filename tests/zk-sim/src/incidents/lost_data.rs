@@ -8,8 +8,8 @@ use zk_server_core::MemberSettings;
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{MARK_SYNC_IDLE_DELAY, SetAsideKind};
 
-use super::steps::{StepResult, WriteLocation};
-use crate::check::markers::MarkerZnode;
+use super::stages::{StageResult, WriteLocation};
+use crate::check::canaries::CanaryZnode;
 use crate::check::{CoveragePoint, InvariantChecker};
 use crate::faults::REPAIR_FAULT_TIME;
 use crate::file_damage::{DATA_DIR, VERSION_DIR};
@@ -21,13 +21,13 @@ use crate::world::World;
 impl World {
     /// One minority misses the last writes, and another one loses its data. Together they may be
     /// most of the servers, and they start first.
-    pub(super) fn take_data_of_minority(&mut self) -> StepResult {
+    pub(super) fn take_data_of_minority(&mut self) -> StageResult {
         let (mut behind, affected) = (self.draw_next_minority(), self.draw_next_minority());
         behind.retain(|no| !affected.contains(no));
         (0..self.servers.len()).for_each(|index| self.keep_copy_of_files(index));
         self.crash_servers(&behind);
         self.run_clients()?;
-        self.write_marker(MarkerZnode::FIRST)?;
+        self.write_canary(CanaryZnode::FIRST)?;
         for index in affected.iter().map(|&no| usize::from(no)) {
             self.take_data_at_random(index);
         }
@@ -39,7 +39,7 @@ impl World {
         self.end_all_faults();
         // A server with a wrong volume never serves, so it must stop.
         self.run_until_settled()?;
-        (0..self.servers.len()).for_each(|index| self.restore_own_files(index));
+        (0..self.servers.len()).for_each(|index| self.return_own_files(index));
         self.run_clients()?;
         self.check_full_recovery()
     }
@@ -58,12 +58,12 @@ impl World {
 
     /// Any servers but one get any files. Every acknowledged write must then be served, or be on a
     /// disk while no server serves without it unnoticed.
-    pub(super) fn mix_up_files(&mut self) -> StepResult {
+    pub(super) fn mix_up_files(&mut self) -> StageResult {
         let servers = 0..self.servers.len();
         servers
             .clone()
             .for_each(|index| self.keep_copy_of_files(index));
-        let was_idle = self.write_last_marker(MarkerZnode::FIRST, false)?;
+        let was_idle = self.write_last_canary(CanaryZnode::FIRST, false)?;
         let spared = servers
             .clone()
             .find(|&index| self.server(index).has_intact_volume());
@@ -86,13 +86,13 @@ impl World {
         self.run_for_ticks(10)?;
         self.start_all();
         self.run_for(self.recovery_timeout())?;
-        let marker = MarkerZnode::FIRST;
+        let canary = CanaryZnode::FIRST;
         let is_in_place =
-            |server: &SimServer| marker.is_restorable(&server.disk, Path::new(DATA_DIR));
+            |server: &SimServer| canary.is_restorable(&server.disk, Path::new(DATA_DIR));
         if self.serving_servers().next().is_none() && self.servers.iter().any(is_in_place) {
             return Ok(());
         }
-        let location = self.locate_writes(marker)?;
+        let location = self.locate_writes(canary)?;
         let lacks_alert =
             matches!(location, WriteLocation::SetAside(kind) if kind != SetAsideKind::Committed);
         self.require(
@@ -102,7 +102,7 @@ impl World {
     }
 
     /// Most or all servers have a damaged file. They may stop, but all checks still apply.
-    pub(super) fn damage_majority(&mut self) -> StepResult {
+    pub(super) fn damage_majority(&mut self) -> StageResult {
         let mut spared = self.draw_next_minority();
         spared.retain(|_| self.ctx.random.chance(500));
         self.ctx.checker.has_lost_majority = true;
@@ -126,12 +126,12 @@ impl World {
     }
 
     /// Most servers lose their disks. If they begin another history, the others must stop.
-    pub(super) fn empty_majority(&mut self) -> StepResult {
+    pub(super) fn empty_majority(&mut self) -> StageResult {
         let survivors = self.draw_next_minority();
         if survivors.is_empty() {
             return Ok(());
         }
-        self.write_marker(MarkerZnode::FIRST)?;
+        self.write_canary(CanaryZnode::FIRST)?;
         let empty = self
             .servers
             .iter()
@@ -147,33 +147,33 @@ impl World {
             self.run_for_ticks(1)?;
             self.start_all();
             self.run_until_settled_or_stopped()?;
-            let lacks_marker = |server| !MarkerZnode::FIRST.is_in_tree_of(server);
-            let has_other_history = self.serving_servers().any(lacks_marker);
+            let lacks_canary = |server| !CanaryZnode::FIRST.is_in_tree_of(server);
+            let has_other_history = self.serving_servers().any(lacks_canary);
             self.require(
                 self.ctx.plan.creates_database || !has_other_history,
                 "empty servers begin no history with db.autocreate=false",
             )?;
-            return self.locate_writes(MarkerZnode::FIRST).map(drop);
+            return self.locate_writes(CanaryZnode::FIRST).map(drop);
         }
-        self.write_last_marker(MarkerZnode::SECOND, true)?;
+        self.write_last_canary(CanaryZnode::SECOND, true)?;
         self.reunite_servers()?;
-        self.require_location(MarkerZnode::FIRST, WriteLocation::StoppedServer)?;
-        self.require_location(MarkerZnode::SECOND, WriteLocation::Served)
+        self.require_location(CanaryZnode::FIRST, WriteLocation::StoppedServer)?;
+        self.require_location(CanaryZnode::SECOND, WriteLocation::Served)
     }
 
     /// Most servers get old copies of their volumes, and continue from there. The others return
     /// with the same history id, and with a lower, the same or a higher epoch.
-    pub(super) fn roll_back_majority(&mut self) -> StepResult {
+    pub(super) fn roll_back_majority(&mut self) -> StageResult {
         let survivors = self.draw_next_minority();
         if survivors.is_empty() {
             return Ok(());
         }
         let (copies, checker) = (self.copy_volumes(), self.ctx.checker.clone());
         let is_busy = self.ctx.random.chance(500);
-        let mut was_idle = self.write_last_marker(MarkerZnode::FIRST, is_busy)?;
+        let mut was_idle = self.write_last_canary(CanaryZnode::FIRST, is_busy)?;
         let first_epoch = self.ctx.checker.newest_zxid().epoch();
         self.replace_volumes_except(&survivors, copies, checker);
-        was_idle &= self.write_last_marker(MarkerZnode::SECOND, is_busy)?;
+        was_idle &= self.write_last_canary(CanaryZnode::SECOND, is_busy)?;
         // Data that only Apache's server has used has no id, and no record of its epochs.
         let has_ids = self.ctx.random.chance(500);
         for &no in survivors.iter().filter(|_| !has_ids) {
@@ -185,10 +185,10 @@ impl World {
         let is_loss_evident = was_idle && (has_ids || self.has_long_epochs() && has_other_epoch);
         let has_kept_leader = self.reunite_servers()?;
         if has_kept_leader {
-            self.require_location(MarkerZnode::SECOND, WriteLocation::Served)?;
+            self.require_location(CanaryZnode::SECOND, WriteLocation::Served)?;
         }
-        for marker in [MarkerZnode::FIRST, MarkerZnode::SECOND] {
-            let point = match self.locate_writes(marker)? {
+        for canary in [CanaryZnode::FIRST, CanaryZnode::SECOND] {
+            let point = match self.locate_writes(canary)? {
                 WriteLocation::Served => CoveragePoint::MajorityRestoredCopies,
                 WriteLocation::StoppedServer => CoveragePoint::StoppedWithHigherEpoch,
                 WriteLocation::SetAside(SetAsideKind::Committed) => CoveragePoint::WritesSetAside,
@@ -234,9 +234,9 @@ impl World {
         self.start_servers(&self.all_except(survivors));
     }
 
-    /// Continues a history for up to two more epochs, and ends it with a marker. Returns whether
+    /// Continues a history for up to two more epochs, and ends it with a canary. Returns whether
     /// the servers were idle at the end, so that their disks record the last commit.
-    fn write_last_marker(&mut self, marker: MarkerZnode, is_busy: bool) -> StepResult<bool> {
+    fn write_last_canary(&mut self, canary: CanaryZnode, is_busy: bool) -> StageResult<bool> {
         let running = self.all_except(&self.servers_kept_down);
         self.run_until_settled()?;
         for _ in 0..self.ctx.random.pick(&[0, 0, 1, 2]) {
@@ -246,9 +246,9 @@ impl World {
         }
         if is_busy {
             self.run_clients()?;
-            return self.write_marker(marker).map(|()| false);
+            return self.write_canary(canary).map(|()| false);
         }
-        self.write_marker(marker)?;
+        self.write_canary(canary)?;
         // Abandoned sessions expire in this time.
         self.run_for(self.ctx.plan.tick * 22)?;
         let newest = self.ctx.checker.newest_zxid();
@@ -259,7 +259,7 @@ impl World {
 
     /// Starts the servers with the other history. Returns whether they meet a leader that has no
     /// reason to step down. Otherwise they may take part in an election.
-    fn reunite_servers(&mut self) -> StepResult<bool> {
+    fn reunite_servers(&mut self) -> StageResult<bool> {
         self.close_ledger();
         let do_all_restart = self.ctx.random.chance(500);
         if do_all_restart {

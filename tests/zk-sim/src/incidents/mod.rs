@@ -8,13 +8,13 @@
 mod growth;
 mod lost_data;
 mod restore;
-mod steps;
+mod stages;
 
 use crate::planted::PlantedBug;
 use crate::random::Random;
 use crate::server::SimServer;
 use crate::world::World;
-pub(crate) use steps::StepResult;
+pub(crate) use stages::StageResult;
 
 /// With this value, the worlds in `seeds.txt` that need a member with other data have one.
 const INCIDENT_SEED_SALT: u64 = 0x1c1d_01cd;
@@ -32,7 +32,7 @@ enum Incident {
 
 impl World {
     /// Runs the incident of this world, if it has one.
-    pub(crate) fn run_incident(&mut self) -> StepResult {
+    pub(crate) fn run_incident(&mut self) -> StageResult {
         let Some(incident) = self.draw_incident() else {
             return Ok(());
         };

@@ -1,4 +1,4 @@
-//! An operator restores a backup on all servers, and the power fails at any step of that.
+//! An operator restores a backup on all servers, and the power fails at any stage of that.
 
 use std::error::Error;
 use std::path::Path;
@@ -9,9 +9,9 @@ use zk_startup::backup::epoch_above;
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{RestoreTarget, StorageConfig};
 
-use super::steps::{StepResult, WriteLocation};
+use super::stages::{StageResult, WriteLocation};
 use crate::check::CoveragePoint;
-use crate::check::markers::{MarkerZnode, read_backup};
+use crate::check::canaries::{CanaryZnode, read_backup};
 use crate::file_damage::DATA_DIR;
 use crate::server::{CrashKind, SimServer};
 use crate::world::World;
@@ -26,22 +26,22 @@ struct RestoreCommand {
 impl World {
     /// The servers start after the interrupted restores, so the old and the restored history meet.
     /// The operator then repeats the command where it has not taken effect.
-    pub(super) fn restore_backup(&mut self) -> StepResult {
-        self.write_marker(MarkerZnode::FIRST)?;
+    pub(super) fn restore_backup(&mut self) -> StageResult {
+        self.write_canary(CanaryZnode::FIRST)?;
         let source = self.servers.iter().find(|it| it.has_intact_volume());
         let command = RestoreCommand {
             source: source.expect("a quorum is intact").disk.copy_files(),
             id: HistoryId(u128::from(self.ctx.random.next()) << 64),
             epoch: epoch_above(self.ctx.checker.newest_zxid().epoch()),
         };
-        self.write_marker(MarkerZnode::SECOND)?;
+        self.write_canary(CanaryZnode::SECOND)?;
         self.close_ledger();
         self.crash_all();
         for index in 0..self.servers.len() {
             self.restore_with_power_cut(&command, index);
         }
         self.start_all();
-        let has_data = |server| MarkerZnode::FIRST.is_in_tree_of(server);
+        let has_data = |server| CanaryZnode::FIRST.is_in_tree_of(server);
         let do_all_have_data = self.servers.iter().all(has_data);
         self.require(
             do_all_have_data,
@@ -51,7 +51,7 @@ impl World {
 
         self.crash_all();
         self.start_all();
-        let has_old_data = |server: &&mut SimServer| MarkerZnode::SECOND.is_in_tree_of(server);
+        let has_old_data = |server: &&mut SimServer| CanaryZnode::SECOND.is_in_tree_of(server);
         for server in self.servers.iter_mut().filter(has_old_data) {
             server.crash(&mut self.ctx, CrashKind::ProcessKill);
             command
@@ -66,8 +66,8 @@ impl World {
             (server.flushed_zxid()).is_some_and(|zxid| zxid.epoch() >= command.epoch)
         };
         self.require(self.servers.iter().all(is_restored), "zxids keep growing")?;
-        self.require_location(MarkerZnode::FIRST, WriteLocation::Served)?;
-        let location = self.locate_writes(MarkerZnode::SECOND)?;
+        self.require_location(CanaryZnode::FIRST, WriteLocation::Served)?;
+        let location = self.locate_writes(CanaryZnode::SECOND)?;
         let is_set_aside = matches!(location, WriteLocation::SetAside(_));
         self.require(is_set_aside, "the writes after the backup are set aside")
     }

@@ -10,7 +10,7 @@ use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{StoredHistory, WorkerHost as _};
 
 use crate::check::InvariantChecker;
-use crate::check::markers::read_backup;
+use crate::check::canaries::read_backup;
 use crate::file_damage::{DATA_DIR, VERSION_DIR, file_kind, file_name, zxid_in_name};
 use crate::server::{CONFIG_DIR, CONFIG_FILE, RecoveredHistory};
 
@@ -28,7 +28,7 @@ pub(super) enum FileKind {
     Logs,
     FlushedMark,
     Snapshots,
-    /// Intents, markers and unfinished files.
+    /// Intents, flag files and unfinished files.
     OtherData,
 }
 
@@ -163,14 +163,14 @@ impl ServerFiles {
         let mut config = Config::default();
         config.core.extended_types = true;
         let host = ServerStorageHost::<RecoveredHistory>::new(&config, 0);
-        let mut restorer = host.new_restorer();
+        let mut sink = host.new_sink();
         let history = StoredHistory::open(Arc::new(disk), dir, dir);
-        let read = history.and_then(|history| history.read(Zxid(i64::MAX), &mut restorer));
+        let read = history.and_then(|history| history.read(Zxid(i64::MAX), &mut sink));
         if read.is_err() {
             return false;
         }
-        let restored = host.finish_restore(restorer);
-        let (state, read) = restored.expect("extended types are enabled");
+        let recovered = host.finish_recovery(sink);
+        let (state, read) = recovered.expect("extended types are enabled");
         let has_proof = state.digest_mismatch_at().is_some() && self.has_data_file("historyId");
         !checker.was_logged_in_order(&read) && !has_proof
     }

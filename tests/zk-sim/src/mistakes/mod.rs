@@ -1,8 +1,9 @@
 //! An operator who makes mistakes with the files of a server that is down.
 //!
-//! A mistake is one to three steps. Each step takes any subset of the server's files, and removes
-//! them or copies them from a *source*: an earlier state of this server, an earlier or the present
-//! state of another server, or a server of another ensemble. No list of known mistakes exists.
+//! A mistake is one to three actions. Each action takes any subset of the server's files, and
+//! removes them or copies them from a *source*: an earlier state of this server, an earlier or the
+//! present state of another server, or a server of another ensemble. No list of known mistakes
+//! exists.
 //!
 //! The [oracle] then decides from the resulting files whether the ensemble must survive it.
 //! While clients are checked, the operator makes only such mistakes. One of the
@@ -18,7 +19,7 @@ use std::time::Duration;
 use zk_proto::Zxid;
 
 use crate::check::CoveragePoint;
-use crate::check::markers::{MarkerZnode, read_backup};
+use crate::check::canaries::{CanaryZnode, read_backup};
 use crate::faults::FaultEnd;
 use crate::file_damage::{DATA_DIR, VERSION_DIR};
 use crate::plan::WorldPlan;
@@ -44,10 +45,10 @@ pub(crate) struct FileCopies(BTreeMap<usize, Vec<ServerFiles>>);
 struct Mistake {
     before: ServerFiles,
     after: ServerFiles,
-    /// The files of another ensemble, if a step has used them.
+    /// The files of another ensemble, if an action has used them.
     foreign: Option<ServerFiles>,
-    /// The steps, for the trace.
-    steps: Vec<String>,
+    /// The actions, for the trace.
+    actions: Vec<String>,
 }
 
 impl World {
@@ -89,7 +90,7 @@ impl World {
 
     /// Gives a server with the data of another ensemble its own files again. The server must not
     /// have replaced that data.
-    pub(crate) fn restore_own_files(&mut self, index: usize) {
+    pub(crate) fn return_own_files(&mut self, index: usize) {
         let (server, ctx) = self.server_and_context(index);
         let VolumeState::Wrong {
             own_files,
@@ -98,8 +99,8 @@ impl World {
         else {
             return;
         };
-        let marker = MarkerZnode::OTHER_ENSEMBLE;
-        if *is_restorable && !marker.is_restorable(&server.disk, Path::new(DATA_DIR)) {
+        let canary = CanaryZnode::OTHER_ENSEMBLE;
+        if *is_restorable && !canary.is_restorable(&server.disk, Path::new(DATA_DIR)) {
             server.fail_volume_check(ctx, "has replaced the data of another ensemble");
         }
         let own_files = own_files.clone();
@@ -127,15 +128,15 @@ impl World {
             after: before.clone(),
             before,
             foreign: None,
-            steps: Vec::new(),
+            actions: Vec::new(),
         };
         for _ in 0..self.ctx.random.pick(&[1, 1, 1, 2, 3]) {
-            self.draw_step(index, &mut mistake);
+            self.draw_action(index, &mut mistake);
         }
         mistake
     }
 
-    fn draw_step(&mut self, index: usize, mistake: &mut Mistake) {
+    fn draw_action(&mut self, index: usize, mistake: &mut Mistake) {
         let mut kinds = draw_kinds(&mut self.ctx.random);
         let (source, origin) = match self.ctx.random.index(10) {
             0..3 => (ServerFiles::default(), "nothing".to_owned()),
@@ -167,7 +168,7 @@ impl World {
         for path in &paths {
             mistake.after.copy_from(&source, path);
         }
-        mistake.steps.push(format!("from {origin}: {paths:?}"));
+        mistake.actions.push(format!("from {origin}: {paths:?}"));
     }
 
     /// Draws an earlier or the present state of a server's files, with its description.
@@ -198,7 +199,7 @@ impl World {
             }
         }
         other.start_all();
-        let written = other.write_marker(MarkerZnode::OTHER_ENSEMBLE);
+        let written = other.write_canary(CanaryZnode::OTHER_ENSEMBLE);
         written.expect("an ensemble without faults works");
         ServerFiles::read(&other.server(0).disk)
     }
@@ -206,8 +207,8 @@ impl World {
     fn write_mistake(&mut self, index: usize, mistake: &Mistake) {
         let (server, ctx) = self.server_and_context(index);
         assert!(server.process.is_none(), "the server is down");
-        for step in &mistake.steps {
-            ctx.trace_server(server.index, || format!("mistake: files {step}"));
+        for action in &mistake.actions {
+            ctx.trace_server(server.index, || format!("mistake: files {action}"));
         }
         mistake.after.write_to(&server.disk);
         let kinds = [FileKind::CONFIG, &[FileKind::MyId]].concat();
@@ -241,16 +242,16 @@ impl World {
                 // Parts of two histories are not the data of either.
                 let backup = read_backup(&server.disk, Path::new(DATA_DIR));
                 let backup = backup.filter(|backup| !backup.is_inconsistent());
-                let marker = MarkerZnode::OTHER_ENSEMBLE;
+                let canary = CanaryZnode::OTHER_ENSEMBLE;
                 server.volume = VolumeState::Wrong {
                     own_files: mistake.before,
                     is_restorable: backup
-                        .is_some_and(|backup| backup.tree().get(marker.0).is_some()),
+                        .is_some_and(|backup| backup.tree().get(canary.0).is_some()),
                 };
                 // An incident waits until the server has stopped.
                 if self.phase == WorldPhase::InjectingFaults {
                     let wait = self.ctx.random.exponential_delay(WRONG_VOLUME_TIME_MEAN);
-                    self.schedule_fault_end(wait, FaultEnd::RestoreOwnFiles(index));
+                    self.schedule_fault_end(wait, FaultEnd::ReturnOwnFiles(index));
                 }
                 return;
             }

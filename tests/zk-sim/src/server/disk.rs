@@ -20,7 +20,7 @@ use zk_storage::{
 };
 
 use super::planted_storage::ShadowStorage;
-use super::restore::{RecoveredHistory, SimStorageHost};
+use super::recovery::{RecoveredHistory, SimStorageHost};
 use crate::plan::{DiskPlan, WorldPlan};
 use crate::planted::PlantedBug;
 use crate::random::Random;

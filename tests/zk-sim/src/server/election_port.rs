@@ -36,10 +36,10 @@ impl SimServer {
             };
             match effect {
                 LinkEffect::Dial { peer, .. } => {
-                    let place = usize::try_from(peer.0 - 1).expect("an id of the ensemble");
+                    let machine = usize::try_from(peer.0 - 1).expect("an id of the ensemble");
                     let conn = ctx.dial(
                         self.index.into(),
-                        place,
+                        machine,
                         ConnPurpose::Election { to: peer.0 },
                     );
                     process

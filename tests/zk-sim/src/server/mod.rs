@@ -12,7 +12,7 @@ mod planted_disk;
 mod planted_storage;
 mod process;
 mod quorum_port;
-mod restore;
+mod recovery;
 mod volume;
 
 use std::path::PathBuf;
@@ -40,8 +40,8 @@ pub(crate) use members::{CONFIG_DIR, CONFIG_FILE};
 use planted_disk::SyncSkippingDisk;
 use planted_storage::ShadowStorage;
 use process::{RemotePeer, SimProcess};
-pub(crate) use restore::RecoveredHistory;
-use restore::SimStorageHost;
+pub(crate) use recovery::RecoveredHistory;
+use recovery::SimStorageHost;
 pub(crate) use volume::VolumeState;
 
 /// The credentials of the super user.

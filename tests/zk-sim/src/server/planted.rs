@@ -61,7 +61,7 @@ impl SimProcess {
     pub(super) fn distort_input(&mut self, planted: PlantedBug, mut input: Input) -> Option<Input> {
         let last = self.core.last_zxid();
         match (planted, &mut input) {
-            (PlantedBug::WatchesRestoredLate, Input::Requests { requests, .. }) => {
+            (PlantedBug::WatchesRegisteredLate, Input::Requests { requests, .. }) => {
                 for request in requests {
                     if let Ok(Request::SetWatches(watches)) = &mut request.request {
                         watches.relative_zxid = last;
@@ -151,7 +151,7 @@ impl SimProcess {
         Some(input)
     }
 
-    /// Changes the effects of a turn.
+    /// Changes the effects of an iteration.
     pub(super) fn distort_effects(
         &mut self,
         planted: PlantedBug,

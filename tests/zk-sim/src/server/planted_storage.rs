@@ -9,10 +9,10 @@ use zk_startup::{DataError, ServerJob, ServerJobOutcome};
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{JobOutcome, Storage, StorageConfig, StorageJob, StorageWorker, WorkerHost as _};
 
-use super::restore::{RecoveredHistory, SimStorageHost};
+use super::recovery::{RecoveredHistory, SimStorageHost};
 use crate::planted::PlantedBug;
 
-type RestoredState = (RecoveredState, RecoveredHistory);
+type StateWithHistory = (RecoveredState, RecoveredHistory);
 
 /// Reads histories without changing the server's storage. Bugs that leave different states in
 /// memory and on disk need this.
@@ -40,10 +40,10 @@ impl ShadowStorage {
             }
             (PlantedBug::TruncatedInMemory, job @ StorageJob::Truncate(_)) => {
                 let before = self.recover_state()?;
-                Ok(with_restored_state(worker.perform_job(job)?, before))
+                Ok(with_recovered_state(worker.perform_job(job)?, before))
             }
             (PlantedBug::SnapshotInMemory, StorageJob::InstallSnapshot) => {
-                let received = self.restore_received_snapshot()?;
+                let received = self.recover_received_snapshot()?;
                 let JobOutcome::HistoryUnchanged { snapshots, .. } =
                     worker.perform_job(StorageJob::AbandonSnapshot)?
                 else {
@@ -51,7 +51,7 @@ impl ShadowStorage {
                 };
                 worker.lend_snapshot_store(snapshots);
                 let unchanged = worker.perform_job(StorageJob::Truncate(last))?;
-                Ok(with_restored_state(unchanged, received))
+                Ok(with_recovered_state(unchanged, received))
             }
             (_, job) => {
                 if let StorageJob::ReceiveSnapshot { zxid, .. } = job {
@@ -73,30 +73,28 @@ impl ShadowStorage {
         Ok(Storage::open(Arc::new(disk), self.config.clone())?)
     }
 
-    fn recover_state(&self) -> Result<RestoredState, DataError> {
-        let mut restorer = self.host.new_restorer();
-        self.open_storage()?.recover(&mut restorer)?;
-        self.host.finish_restore(restorer)
+    fn recover_state(&self) -> Result<StateWithHistory, DataError> {
+        let mut sink = self.host.new_sink();
+        self.open_storage()?.recover(&mut sink)?;
+        self.host.finish_recovery(sink)
     }
 
-    fn restore_received_snapshot(&self) -> Result<RestoredState, DataError> {
+    fn recover_received_snapshot(&self) -> Result<StateWithHistory, DataError> {
         let (zxid, pieces) = &self.received_snapshot;
-        let mut restorer = self.host.new_restorer();
-        let mut install = self
-            .open_storage()?
-            .receive_snapshot(*zxid, &mut restorer)?;
+        let mut sink = self.host.new_sink();
+        let mut install = self.open_storage()?.receive_snapshot(*zxid, &mut sink)?;
         for piece in pieces {
-            let fed = install.feed(piece.clone(), &mut restorer);
+            let fed = install.feed(piece.clone(), &mut sink);
             fed.expect("the worker has accepted these bytes");
         }
-        self.host.finish_restore(restorer)
+        self.host.finish_recovery(sink)
     }
 }
 
 /// Replaces the state that the core will load. The disk keeps its own state.
-fn with_restored_state(
+fn with_recovered_state(
     done: ServerJobOutcome<RecoveredHistory>,
-    state: RestoredState,
+    state: StateWithHistory,
 ) -> ServerJobOutcome<RecoveredHistory> {
     match done {
         JobOutcome::Reloaded {

@@ -42,7 +42,7 @@ pub(crate) struct SimProcess {
     role: ServerState,
     /// This server's ends of its connections.
     pub(super) connections: BTreeMap<ConnNumber, RemotePeer>,
-    /// The bytes to send at the end of this turn.
+    /// The bytes to send at the end of this iteration.
     outbox: BTreeMap<ConnNumber, BytesMut>,
     /// The snapshot that the leader is sending.
     pub(super) incoming_snapshot: Option<SnapshotReception>,
@@ -325,8 +325,12 @@ impl SimServer {
             }
             QuorumEffect::Dial { to, port, attempt } => {
                 ctx.trace_server(no, || format!("  dials {to} at {port:?}"));
-                let place = usize::try_from(to.0 - 1).expect("an id of the ensemble");
-                let conn = ctx.dial(no.into(), place, ConnPurpose::Quorum { at: port, attempt });
+                let machine = usize::try_from(to.0 - 1).expect("an id of the ensemble");
+                let conn = ctx.dial(
+                    no.into(),
+                    machine,
+                    ConnPurpose::Quorum { at: port, attempt },
+                );
                 process.connections.insert(conn, RemotePeer::Leader);
             }
             QuorumEffect::Send { link, packets } => {
@@ -449,7 +453,7 @@ impl SimServer {
         }
     }
 
-    /// Sends the bytes of this turn. Closes connections whose other side does not read.
+    /// Sends the bytes of this iteration. Closes connections whose other side does not read.
     fn flush_outbox(&mut self, ctx: &mut SimContext) {
         let Some(process) = &mut self.process else {
             return;

@@ -5,9 +5,9 @@ pub(super) mod clients;
 pub(super) mod disk;
 pub(super) mod ensemble;
 pub(super) mod operations;
+pub(super) mod phases;
 pub(super) mod process;
 pub(super) mod security;
-pub(super) mod steps;
 pub(super) mod tree;
 
 use std::sync::atomic::AtomicU64;
@@ -27,7 +27,7 @@ pub(super) fn metrics() -> impl Iterator<Item = &'static Metric> {
         tree::METRICS,
         disk::METRICS,
         ensemble::METRICS,
-        steps::METRICS,
+        phases::METRICS,
         always_zero::METRICS,
     ];
     areas.into_iter().flatten()

@@ -86,5 +86,5 @@ async fn plan_and_write(
     if args.dry_run {
         return Ok(());
     }
-    writer::write_steps(zk, tree, plan.steps(), out, signals).await
+    writer::write_actions(zk, tree, plan.actions(), out, signals).await
 }

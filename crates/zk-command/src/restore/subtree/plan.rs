@@ -27,7 +27,7 @@ const READS_IN_FLIGHT_MAX: usize = 64;
 
 /// A change of the ensemble. Its paths are those of the source.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum Action {
     /// Creates a znode. If it is renumbered, the server gives it the next number of its parent.
     Create { path: String, is_renumbered: bool },
     /// Replaces the data and the ACL of a znode that still has this Stat.
@@ -41,7 +41,7 @@ pub(super) enum Step {
 pub(super) struct RestorePlan {
     /// Parents come before their children, and sequential znodes are in the order of their numbers.
     #[serde(skip)]
-    steps: Vec<Step>,
+    actions: Vec<Action>,
     /// The number of znodes that will be created, with or without a new number.
     to_create: usize,
     /// The number of znodes that exist with the data and the ACL of the source.
@@ -89,7 +89,7 @@ impl LiveNode {
     }
 }
 
-/// A znode of the source for which the plan has no step yet.
+/// A znode of the source for which the plan has no action yet.
 struct PendingNode {
     path: String,
     /// The znode at its path. A renumbered znode gets a path that is free.
@@ -137,8 +137,8 @@ impl RestorePlan {
         Ok(planner.plan)
     }
 
-    pub(super) fn steps(&self) -> &[Step] {
-        &self.steps
+    pub(super) fn actions(&self) -> &[Action] {
+        &self.actions
     }
 
     /// Fails if the plan needs a decision of the operator.
@@ -203,7 +203,7 @@ impl<'a> Planner<'a> {
         let Some(live) = node.live else {
             let is_renumbered = node.is_renumbered;
             self.plan.to_create += 1;
-            self.plan.steps.push(Step::Create {
+            self.plan.actions.push(Action::Create {
                 path,
                 is_renumbered,
             });
@@ -234,7 +234,7 @@ impl<'a> Planner<'a> {
             ExistingNodePolicy::Overwrite => {
                 self.plan.note(NoteKind::Overwrite, &path, difference);
                 let stat = live.stat;
-                self.plan.steps.push(Step::Overwrite { path, stat });
+                self.plan.actions.push(Action::Overwrite { path, stat });
             }
         }
     }
@@ -295,8 +295,8 @@ impl<'a> Planner<'a> {
         self.plan.note(NoteKind::Advance, parent, detail);
         let parent = parent.to_owned();
         self.plan
-            .steps
-            .push(Step::AdvanceCounter { parent, from, to });
+            .actions
+            .push(Action::AdvanceCounter { parent, from, to });
     }
 
     /// Returns the counter of a parent in the ensemble, and how many of its children have a number

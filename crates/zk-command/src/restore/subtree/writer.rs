@@ -1,4 +1,4 @@
-//! Performs the steps of a plan, in transactions.
+//! Performs the actions of a plan, in transactions.
 //!
 //! A parent's counter is raised before its sequential children are created. From then on, the
 //! sequential znodes of other clients sort after the restored ones, and cannot take their names.
@@ -17,7 +17,7 @@ use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
 use zk_server_core::tree::{NodeRef, Tree};
 
-use super::plan::Step;
+use super::plan::Action;
 use super::sequence::{has_number_in, split_number};
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printer, TextOrJson};
@@ -33,14 +33,15 @@ const COUNTER_CHILD: &str = "zk-restore-counter";
 /// The schemes of the identities that the scheme `auth` stands for.
 const LOGIN_SCHEMES: [&str; 3] = ["digest", "sasl", "x509"];
 
-/// Performs the steps, and prints the result. After a failure, the earlier steps stay in effect.
+/// Performs the actions, and prints the result. After a failure, the earlier actions stay in
+/// effect.
 ///
 /// A signal ends the work before the next transaction. This function is not cancel-safe: znodes
 /// would keep their temporary ACLs.
-pub(super) async fn write_steps(
+pub(super) async fn write_actions(
     zk: &Handle,
     tree: &Tree,
-    steps: &[Step],
+    actions: &[Action],
     out: Printer,
     signals: TerminationSignals,
 ) -> Result {
@@ -57,7 +58,7 @@ pub(super) async fn write_steps(
         created: 0,
         overwritten: 0,
     };
-    let mut result = writer.write_all(steps).await;
+    let mut result = writer.write_all(actions).await;
     // The ACLs are also set after a failure or a signal, so that no temporary ACL stays.
     for set_acl in mem::take(&mut writer.final_acls) {
         let set = set_acl.await;
@@ -91,7 +92,7 @@ struct SubtreeWriter<'a> {
     /// The path in the ensemble of each parent that a new number has moved, by its path in the
     /// source.
     new_paths: BTreeMap<&'a str, String>,
-    /// The ACLs that are set at the end, because they may forbid the other steps.
+    /// The ACLs that are set at the end, because they may forbid the other actions.
     final_acls: Vec<SetAcl>,
     created: usize,
     overwritten: usize,
@@ -111,21 +112,21 @@ enum OpPurpose<'a> {
 }
 
 impl<'a> SubtreeWriter<'a> {
-    async fn write_all(&mut self, steps: &'a [Step]) -> Result {
-        for (index, step) in steps.iter().enumerate().progress() {
-            match step {
-                Step::Create {
+    async fn write_all(&mut self, actions: &'a [Action]) -> Result {
+        for (index, action) in actions.iter().enumerate().progress() {
+            match action {
+                Action::Create {
                     path,
                     is_renumbered,
                 } => {
                     let needs_counter = matches!(
-                        steps.get(index + 1),
-                        Some(Step::AdvanceCounter { parent, .. }) if parent == path
+                        actions.get(index + 1),
+                        Some(Action::AdvanceCounter { parent, .. }) if parent == path
                     );
                     self.create(path, *is_renumbered, needs_counter).await?;
                 }
-                Step::Overwrite { path, stat } => self.overwrite(path, stat).await?,
-                Step::AdvanceCounter { parent, from, to } => {
+                Action::Overwrite { path, stat } => self.overwrite(path, stat).await?,
+                Action::AdvanceCounter { parent, from, to } => {
                     self.advance_counter(parent, *from, *to).await?;
                 }
             }

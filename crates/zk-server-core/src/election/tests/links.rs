@@ -465,7 +465,7 @@ fn non_voters_are_limited_and_removed_on_disconnect() {
     assert_eq!(call(&mut links, 8, 11), AcceptDecision::Keep(ServerId(11)));
 }
 
-/// Observers are non-voters. So an observer can connect although other non-voters use all places.
+/// Observers are non-voters. So an observer can connect although other non-voters use all slots.
 #[test]
 fn a_non_voter_beyond_the_limit_evicts_the_oldest() {
     let mut links = links_with_non_voters_max(2);

@@ -262,7 +262,7 @@ fn non_voters_are_limited_and_removed_on_disconnect() {
     assert_eq!(
         answers(5_000),
         1,
-        "server 1100 disconnected and left a free place"
+        "server 1100 disconnected and left a free slot"
     );
     assert_eq!(answers(5_001), 0);
     assert_eq!(

@@ -223,7 +223,7 @@ fn observer_master(ctx: &RoleContext<'_>, role: LearnerRole, attempt: u64) -> Op
     }
     let voters = member.membership.active().participants().map(|(id, _)| id);
     let followers: Vec<_> = voters.filter(|&id| id != role.leader).collect();
-    let turn = member.id.0.unsigned_abs().wrapping_add(attempt);
-    let index = turn.checked_rem(followers.len() as u64)?;
+    let round = member.id.0.unsigned_abs().wrapping_add(attempt);
+    let index = round.checked_rem(followers.len() as u64)?;
     followers.get(usize::try_from(index).ok()?).copied()
 }

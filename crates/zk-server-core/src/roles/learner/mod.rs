@@ -355,7 +355,7 @@ impl Learner {
         )
     }
 
-    /// Does the next step of the synchronization.
+    /// Does the next part of the synchronization.
     fn on_sync_progress(
         &mut self,
         ctx: &mut RoleContext<'_>,

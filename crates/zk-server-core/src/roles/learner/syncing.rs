@@ -68,7 +68,7 @@ enum SyncStage {
     Synced,
 }
 
-/// The learner's next action after a step of the synchronization.
+/// The learner's next action after a part of the synchronization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SyncProgress {
     /// It waits for the next input.

@@ -14,7 +14,7 @@ fn a_sync_after_a_long_transaction_is_answered_once_the_transaction_is_applied()
     assert!(ensemble.find_reply(&other, synced).is_some());
 }
 
-/// The leader commits them all at once, and the servers apply them in several steps.
+/// The leader commits them all at once, and the servers apply them in several chunks.
 #[test]
 fn thousands_of_transactions_are_applied_everywhere() {
     let mut ensemble = CoreEnsemble::with_leader(3, 0);

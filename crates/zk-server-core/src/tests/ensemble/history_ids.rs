@@ -234,10 +234,10 @@ fn a_leader_without_an_id_takes_that_of_its_voters() {
 
 #[test]
 fn a_power_cut_at_any_step_of_the_first_start_leaves_one_id() {
-    for steps in 0..60 {
+    for rounds in 0..60 {
         for late in [FIRST, SECOND, THIRD] {
             let mut ensemble = CoreEnsemble::new(3, 0);
-            for _ in 0..steps {
+            for _ in 0..rounds {
                 ensemble.deliver_next();
             }
             ensemble.lose_power();

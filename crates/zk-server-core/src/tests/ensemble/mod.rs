@@ -70,7 +70,7 @@ use crate::{
 
 const TICK: Duration = Duration::from_millis(100);
 /// No input causes so many packets and writes.
-const STEPS_MAX: u32 = 100_000;
+const ROUNDS_MAX: u32 = 100_000;
 
 /// Servers with their disks, the links between them, and a clock that only the test advances.
 struct CoreEnsemble {
@@ -323,7 +323,7 @@ impl CoreEnsemble {
 
     /// Delivers packets and flushes disks until nothing changes any more.
     fn run_until_idle(&mut self) {
-        for _ in 0..STEPS_MAX {
+        for _ in 0..ROUNDS_MAX {
             let mut has_changed = self.deliver_next();
             if !self.faults.slow_disks {
                 has_changed |= self.flush_all(self.ids());

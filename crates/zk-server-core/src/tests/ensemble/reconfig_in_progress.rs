@@ -347,7 +347,7 @@ fn future_voters_that_have_restarted_as_observers_count_in_elections() {
 /// in the same round, although each of them sees a quorum without the other.
 #[test]
 fn a_leader_is_elected_whenever_the_last_necessary_voter_starts() {
-    for (have_all_logged, delay_ms) in (0..35).map(|step| (step % 2 == 0, step * 100)) {
+    for (have_all_logged, delay_ms) in (0..35).map(|round| (round % 2 == 0, round * 100)) {
         let mut ensemble = with_reconfig_enabled(3, 1);
         let (candidate, mut client) = ensemble.connect_to_leader();
         let [early, late] = ensemble.follower_array();

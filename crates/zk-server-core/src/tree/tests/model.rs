@@ -127,8 +127,8 @@ impl ExpectedTree {
     ) -> Option<(SessionId, OpCode, Txn)> {
         let session = self.next_session();
         Some(match action {
-            TreeAction::CloseSession(place) => {
-                let session = SessionId(self.sessions[*place]);
+            TreeAction::CloseSession(position) => {
+                let session = SessionId(self.sessions[*position]);
                 let paths = self.ephemerals_of(session);
                 let txn = Txn::CloseSession { paths: Some(paths) };
                 (session, OpCode::CLOSE_SESSION, txn)
@@ -157,8 +157,8 @@ impl ExpectedTree {
 
     /// The session of the next request.
     fn next_session(&self) -> SessionId {
-        let turn = usize::try_from(self.zxid).unwrap();
-        SessionId(self.sessions[turn % SESSION_COUNT])
+        let round = usize::try_from(self.zxid).unwrap();
+        SessionId(self.sessions[round % SESSION_COUNT])
     }
 
     fn multi_ops(&self, actions: &[TreeAction], quotas: bool) -> Vec<(OpCode, Txn)> {
@@ -374,11 +374,11 @@ impl ExpectedTree {
         let sessions: BTreeSet<i64> = owners.clone().filter(|&owner| owner > 0).collect();
         let listed = tree.sessions_with_ephemerals().map(|session| session.0);
         assert_eq!(listed.collect::<BTreeSet<_>>(), sessions);
-        let mut place = (SessionId(i64::MIN), 0);
+        let mut position = (SessionId(i64::MIN), 0);
         let mut one_by_one = BTreeSet::new();
-        while let Some((next, path)) = tree.ephemerals_from(place).next() {
+        while let Some((next, path)) = tree.ephemerals_from(position).next() {
             assert!(one_by_one.insert((next.0.0, path)), "each comes once");
-            place = next;
+            position = next;
         }
         let owned = sessions.iter().flat_map(|&session| {
             let paths = tree.ephemerals_of(SessionId(session));

@@ -18,8 +18,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("preAllocSize", Property, KILOBYTES).field(
         |c| Kilobytes(&mut c.storage.pre_alloc_bytes),
-        "The server extends log files in steps of this many kilobytes, before it needs the space. \
-         0 disables this.",
+        "The server extends log files in increments of this many kilobytes, before it needs the \
+         space. 0 disables this.",
     ),
     key("txnLogSizeLimitInKb", Property, KILOBYTES).setter(
         Some("-1"),

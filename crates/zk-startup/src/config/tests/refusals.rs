@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn errors_contain_the_place_the_value_and_the_expected_form() {
+fn errors_contain_the_location_the_value_and_the_expected_form() {
     for (line, form) in [
         ("tickTime=0", "an integer from 1 to 2147483647"),
         ("tickTime=2s", "an integer from 1 to 2147483647"),

@@ -184,8 +184,8 @@ fn copy_to_offset(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     if content.len() < end {
         content.resize(end, 0);
     }
-    if let Some(place) = content.get_mut(offset..end) {
-        place.copy_from_slice(bytes);
+    if let Some(target) = content.get_mut(offset..end) {
+        target.copy_from_slice(bytes);
     }
 }
 
@@ -423,7 +423,7 @@ impl MemoryFileSystem {
         let mut disk = self.lock_state();
         disk.names.remove(path.as_os_str());
         disk.durable_names.remove(path.as_os_str());
-        // Unsynced changes must not restore the file.
+        // Unsynced changes must not recreate the file.
         disk.unsynced_names
             .retain_mut(|UnsyncedChange { change, .. }| change.cancel_creation_of(path));
     }

@@ -5,21 +5,22 @@ use std::sync::atomic::AtomicU64;
 
 use super::Distribution;
 
-/// The durations of the steps of a turn, by the work that a step did.
+/// The durations of the phases of an iteration, by the work that a phase did.
 #[derive(Debug, Default)]
-pub(crate) struct StepStats {
-    pub(crate) turn_time: Distribution,
-    /// The most that one turn has added to the [count](zk_server_core::Core::steps_done) of work.
+pub(crate) struct PhaseStats {
+    pub(crate) iteration_time: Distribution,
+    /// The most that one iteration has added to the [count](zk_server_core::Core::steps_done) of
+    /// work.
     pub(crate) turn_steps_max: AtomicU64,
     pub(crate) prepare_time: Distribution,
     pub(crate) close_session_time: Distribution,
     pub(crate) propose_time: Distribution,
     pub(crate) read_time: Distribution,
     pub(crate) apply_time: Distribution,
-    /// The steps in `apply_time` of a follower that has observers.
+    /// The phases in `apply_time` of a follower that has observers.
     pub(crate) inform_time: Distribution,
-    /// Time from the beginning of the turn that applies a transaction to its end, for writes of
-    /// this server's clients and for all other transactions.
+    /// Time from the beginning of the iteration that applies a transaction to its end, for writes
+    /// of this server's clients and for all other transactions.
     pub(crate) local_write_time: Distribution,
     pub(crate) remote_write_time: Distribution,
     /// Changes of znodes that this server has prepared, and those of them that are no longer
@@ -31,16 +32,18 @@ pub(crate) struct StepStats {
 /// Requests that the core has received and not answered yet.
 #[derive(Debug, Default)]
 pub(crate) struct SessionQueueStats {
-    /// Time from the turn in which the core receives a request to the turn in which it answers.
+    /// Time from the iteration in which the core receives a request to the iteration in which it
+    /// answers.
     pub(crate) read_time: Distribution,
     pub(crate) write_time: Distribution,
     /// The unanswered requests of one session.
     pub(crate) length: Distribution,
     /// The sessions with unanswered requests.
     pub(crate) sessions_waiting: Distribution,
-    /// The sessions whose writes one turn has answered.
+    /// The sessions whose writes one iteration has answered.
     pub(crate) sessions_drained: Distribution,
-    /// The reads that one turn has answered after a write: of one session, and of all sessions.
+    /// The reads that one iteration has answered after a write: of one session, and of all
+    /// sessions.
     pub(crate) reads_after_write_per_session: Distribution,
-    pub(crate) reads_after_write_per_turn: Distribution,
+    pub(crate) reads_after_write_per_iteration: Distribution,
 }

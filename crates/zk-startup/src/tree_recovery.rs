@@ -4,7 +4,7 @@ use tracing::{error, warn};
 use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
 use zk_server_core::RecoverySize;
 use zk_server_core::tree::{LogReplay, RecoveredState, RecoveryError, TreeLoader, TreeOptions};
-use zk_storage::{RecoveredFrom, RecoveryReport, Restore, RestoreError, SnapshotTrailer};
+use zk_storage::{RecoveredFrom, RecoveryReport, RecoverySink, SinkError, SnapshotTrailer};
 
 use crate::DataError;
 
@@ -25,7 +25,7 @@ impl RecoveryObserver for () {}
 
 /// Builds the tree while recovery reads the files.
 #[derive(Debug)]
-pub struct TreeRestorer<O> {
+pub struct TreeRecovery<O> {
     options: TreeOptions,
     accepts_holes: bool,
     /// Collects the snapshot that recovery is reading.
@@ -36,7 +36,7 @@ pub struct TreeRestorer<O> {
     observer: O,
 }
 
-impl<O: RecoveryObserver> TreeRestorer<O> {
+impl<O: RecoveryObserver> TreeRecovery<O> {
     pub(crate) fn new(options: TreeOptions, accepts_holes: bool) -> Self {
         Self {
             options,
@@ -67,29 +67,29 @@ impl<O: RecoveryObserver> TreeRestorer<O> {
     }
 }
 
-impl<O: RecoveryObserver> Restore for TreeRestorer<O> {
+impl<O: RecoveryObserver> RecoverySink for TreeRecovery<O> {
     fn begin(&mut self) {
         self.loader = TreeLoader::new(self.options);
         self.replay = None;
         self.observer = O::default();
     }
 
-    fn restore_session(&mut self, session: SnapshotSession) -> Result<(), RestoreError> {
+    fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError> {
         self.loader.add_session(session);
         Ok(())
     }
 
-    fn restore_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), RestoreError> {
+    fn add_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), SinkError> {
         self.loader.add_acl(id, &acl);
         Ok(())
     }
 
-    fn restore_node(&mut self, node: SnapshotNode<'_>) -> Result<(), RestoreError> {
+    fn add_node(&mut self, node: SnapshotNode<'_>) -> Result<(), SinkError> {
         self.observer.on_node();
         Ok(self.loader.add_node(&node)?)
     }
 
-    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), RestoreError> {
+    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError> {
         let loader = std::mem::replace(&mut self.loader, TreeLoader::new(self.options));
         let replay = loader.finish_snapshot(zxid, trailer.digest)?;
         self.replay = Some(self.begin_replay(replay));
@@ -97,7 +97,7 @@ impl<O: RecoveryObserver> Restore for TreeRestorer<O> {
         Ok(())
     }
 
-    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), RestoreError> {
+    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
         self.observer.on_txn(record);
         let replay = self.replay.take();
         let replay = replay.unwrap_or_else(|| self.begin_replay(LogReplay::empty(self.options)));

@@ -1,4 +1,4 @@
-//! The steps of which incidents consist. A step that takes time runs the world meanwhile.
+//! The stages of which incidents consist. A stage that takes time runs the world meanwhile.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use zk_proto::{ServerId, Zxid};
 use zk_storage::SetAsideKind;
 
-use crate::check::markers::MarkerZnode;
+use crate::check::canaries::CanaryZnode;
 use crate::check::{InvariantChecker, Violation};
 use crate::client::SimClient;
 use crate::client::workload::create_persistent;
@@ -16,7 +16,7 @@ use crate::schedule::{ServerIndex, SimEvent};
 use crate::server::{CrashKind, SimServer};
 use crate::world::{HEALTH_CHECK_INTERVAL, World};
 
-pub(crate) type StepResult<T = ()> = Result<T, Violation>;
+pub(crate) type StageResult<T = ()> = Result<T, Violation>;
 
 /// Where an acknowledged write is after an incident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,15 +27,15 @@ pub(super) enum WriteLocation {
 }
 
 impl World {
-    pub(crate) fn run_for(&mut self, time: Duration) -> StepResult {
+    pub(crate) fn run_for(&mut self, time: Duration) -> StageResult {
         let until = self.ctx.now + time;
-        self.ctx.schedule.add(until, SimEvent::StepEnds);
+        self.ctx.schedule.add(until, SimEvent::StageEnds);
         while self.ctx.now < until && self.handle_next_event() {}
         self.ctx.checker.violation.clone().map_or(Ok(()), Err)
     }
 
     /// Runs for a random time of about so many ticks.
-    pub(super) fn run_for_ticks(&mut self, ticks: u32) -> StepResult {
+    pub(super) fn run_for_ticks(&mut self, ticks: u32) -> StageResult {
         let time = self
             .ctx
             .random
@@ -48,7 +48,7 @@ impl World {
         &mut self,
         goal: &str,
         is_reached: impl Fn(&mut Self) -> bool,
-    ) -> StepResult {
+    ) -> StageResult {
         self.ctx.trace_world(|| format!("waiting until {goal}"));
         let timeout = self.recovery_timeout() + self.time_to_dial_all();
         let deadline = self.ctx.now + timeout;
@@ -67,7 +67,7 @@ impl World {
     }
 
     /// Fails the check C13 unless the condition holds.
-    pub(crate) fn require(&mut self, condition: bool, expectation: &str) -> StepResult {
+    pub(crate) fn require(&mut self, condition: bool, expectation: &str) -> StageResult {
         if !condition {
             let what = format!("expected that {expectation}");
             self.ctx.checker.fail_check(self.ctx.now, "C13", what);
@@ -80,7 +80,7 @@ impl World {
         all.filter(|no| !servers.contains(no)).collect()
     }
 
-    /// Crashes these servers. They stay down until a step starts them.
+    /// Crashes these servers. They stay down until a stage starts them.
     pub(crate) fn crash_servers(&mut self, servers: &BTreeSet<ServerIndex>) {
         for &no in servers {
             let (server, ctx) = self.server_and_context(no.into());
@@ -113,7 +113,7 @@ impl World {
 
     /// Lets the clients send random requests for a while. The membership must stay, so they send
     /// none in a world with reconfigs.
-    pub(super) fn run_clients(&mut self) -> StepResult {
+    pub(super) fn run_clients(&mut self) -> StageResult {
         if self.ctx.plan.has_reconfigs {
             return Ok(());
         }
@@ -125,12 +125,12 @@ impl World {
         Ok(())
     }
 
-    /// Lets a client create a marker, and waits until all running servers have it on disk.
-    pub(crate) fn write_marker(&mut self, marker: MarkerZnode) -> StepResult {
-        self.run_until("a client creates a marker", |world| {
-            let exists = world.ctx.checker.model.latest_node(marker.0).is_some();
+    /// Lets a client create a canary, and waits until all running servers have it on disk.
+    pub(crate) fn write_canary(&mut self, canary: CanaryZnode) -> StageResult {
+        self.run_until("a client creates a canary", |world| {
+            let exists = world.ctx.checker.model.latest_node(canary.0).is_some();
             for client in world.clients.iter_mut().filter(|_| !exists) {
-                client.send_if_idle(&mut world.ctx, create_persistent(marker.0));
+                client.send_if_idle(&mut world.ctx, create_persistent(canary.0));
             }
             exists
         })?;
@@ -138,7 +138,7 @@ impl World {
     }
 
     /// Waits until all servers that have not stopped serve the same tree, and have it on disk.
-    pub(crate) fn run_until_settled(&mut self) -> StepResult {
+    pub(crate) fn run_until_settled(&mut self) -> StageResult {
         self.run_until("the servers serve the same tree", |world| {
             world.is_settled()
         })
@@ -146,7 +146,7 @@ impl World {
 
     /// Like [`run_until_settled`](Self::run_until_settled), but also ends if a server has stopped
     /// and none serves.
-    pub(super) fn run_until_settled_or_stopped(&mut self) -> StepResult {
+    pub(super) fn run_until_settled_or_stopped(&mut self) -> StageResult {
         self.run_until("the servers serve the same tree, or stop", |world| {
             let has_stopped = world.servers.iter().any(|it| it.stop_reason.is_some());
             world.is_settled() || has_stopped && world.serving_servers().next().is_none()
@@ -185,7 +185,7 @@ impl World {
     }
 
     /// Checks that all servers come to serve the whole ledger.
-    pub(crate) fn check_full_recovery(&mut self) -> StepResult {
+    pub(crate) fn check_full_recovery(&mut self) -> StageResult {
         self.run_until_settled()?;
         let do_all_run = self.servers.iter().all(|server| server.process.is_some());
         self.require(do_all_run, "no server needs an operator")?;
@@ -202,7 +202,7 @@ impl World {
     }
 
     /// Ends the clients and the comparison with the ledger, because either of two histories may
-    /// win. From here on, markers show what happens to the acknowledged writes.
+    /// win. From here on, canaries show what happens to the acknowledged writes.
     pub(super) fn close_ledger(&mut self) {
         for client in &mut self.clients {
             client.restart_after(&mut self.ctx, Duration::from_hours(24));
@@ -211,33 +211,33 @@ impl World {
         self.ctx.checker.has_lost_majority = true;
     }
 
-    /// Checks that the writes up to a marker are served, or that a server has stopped and a disk
+    /// Checks that the writes up to a canary are served, or that a server has stopped and a disk
     /// has them, or that a server lists a set-aside copy with them.
-    pub(super) fn locate_writes(&mut self, marker: MarkerZnode) -> StepResult<WriteLocation> {
+    pub(super) fn locate_writes(&mut self, canary: CanaryZnode) -> StageResult<WriteLocation> {
         let disks = || self.servers.iter().map(|server| &server.disk);
         let has_stopped = self.servers.iter().any(|it| it.stop_reason.is_some());
-        let location = if self.serving_servers().any(|it| marker.is_in_tree_of(it)) {
+        let location = if self.serving_servers().any(|it| canary.is_in_tree_of(it)) {
             Some(WriteLocation::Served)
-        } else if has_stopped && disks().any(|it| marker.is_restorable(it, Path::new(DATA_DIR))) {
+        } else if has_stopped && disks().any(|it| canary.is_restorable(it, Path::new(DATA_DIR))) {
             Some(WriteLocation::StoppedServer)
         } else {
-            let kinds = disks().filter_map(|disk| marker.find_copy(disk));
+            let kinds = disks().filter_map(|disk| canary.find_copy(disk));
             kinds.min().map(WriteLocation::SetAside)
         };
-        let expectation = format!("the acknowledged znode {} still exists", marker.0);
+        let expectation = format!("the acknowledged znode {} still exists", canary.0);
         self.require(location.is_some(), &expectation)?;
         Ok(location.expect("the check has passed"))
     }
 
     pub(super) fn require_location(
         &mut self,
-        marker: MarkerZnode,
+        canary: CanaryZnode,
         expected: WriteLocation,
-    ) -> StepResult {
-        let seen = self.locate_writes(marker)?;
+    ) -> StageResult {
+        let seen = self.locate_writes(canary)?;
         self.require(
             seen == expected,
-            &format!("{} is {expected:?}, not {seen:?}", marker.0),
+            &format!("{} is {expected:?}, not {seen:?}", canary.0),
         )
     }
 }

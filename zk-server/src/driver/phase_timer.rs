@@ -1,12 +1,12 @@
-//! Measures the steps of a turn.
+//! Measures the phases of an iteration.
 //!
 //! ```text
-//! turn:  storage, other servers, timer ──> requests of clients ──> send out the effects
+//! iteration:  storage, other servers, timer ──> requests of clients ──> send out the effects
 //! ```
 //!
 //! Apache's server times each request in each of its processors. The core has no clock and handles
-//! many requests at once, so the loop reads the clock once after each step. The duration of a step
-//! counts for each kind of work that the step did.
+//! many requests at once, so the loop reads the clock once after each phase. The duration of a
+//! phase counts for each kind of work that the phase did.
 //!
 //! Durations are differences of whole milliseconds, as in Apache's server. Most are zero, but their
 //! sum approaches the real time.
@@ -17,11 +17,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use zk_proto::Zxid;
 use zk_server_core::ChangeCounts;
 
-use crate::stats::StepStats;
+use crate::stats::PhaseStats;
 
-/// The work of one step, as its effects show it.
+/// The work of one phase, as its effects show it.
 #[derive(Default, Clone, Copy)]
-pub(super) struct StepWork {
+pub(super) struct PhaseWork {
     /// Whether the core has handled an input.
     pub(super) has_input: bool,
     /// Whether this server has made a transaction, and whether one of them closes a session.
@@ -32,9 +32,9 @@ pub(super) struct StepWork {
     pub(super) writes: u64,
 }
 
-/// The state of the core after a step.
+/// The state of the core after a phase.
 #[derive(Clone, Copy)]
-pub(super) struct CoreAfterStep {
+pub(super) struct CoreAfterPhase {
     /// The last applied transaction. `None` while the server does not serve, because it then
     /// catches up with old transactions.
     pub(super) applied_zxid: Option<Zxid>,
@@ -43,12 +43,12 @@ pub(super) struct CoreAfterStep {
     pub(super) has_observers: bool,
 }
 
-/// The times of the current turn, in ms since the server's start, and its work so far.
+/// The times of the current iteration, in ms since the server's start, and its work so far.
 #[derive(Default)]
-pub(super) struct StepTimer {
-    turn_began_ms: u64,
-    step_began_ms: u64,
-    /// The time that earlier steps have spent on a long transaction that is not complete yet.
+pub(super) struct PhaseTimer {
+    iteration_began_ms: u64,
+    phase_began_ms: u64,
+    /// The time that earlier phases have spent on a long transaction that is not complete yet.
     long_txn_ms: u64,
     last_applied: Option<Zxid>,
     has_prepared: bool,
@@ -57,22 +57,22 @@ pub(super) struct StepTimer {
     changes: ChangeCounts,
 }
 
-impl StepTimer {
-    pub(super) const fn begin_turn(&mut self, now_ms: u64) {
-        self.turn_began_ms = now_ms;
-        self.step_began_ms = now_ms;
+impl PhaseTimer {
+    pub(super) const fn begin_iteration(&mut self, now_ms: u64) {
+        self.iteration_began_ms = now_ms;
+        self.phase_began_ms = now_ms;
     }
 
-    /// Records a step in which the core has handled inputs.
-    pub(super) fn finish_step(
+    /// Records a phase in which the core has handled inputs.
+    pub(super) fn finish_phase(
         &mut self,
         now_ms: u64,
-        work: StepWork,
-        core: CoreAfterStep,
-        stats: &StepStats,
+        work: PhaseWork,
+        core: CoreAfterPhase,
+        stats: &PhaseStats,
     ) {
-        let step_ms = now_ms.saturating_sub(self.step_began_ms);
-        self.step_began_ms = now_ms;
+        let phase_ms = now_ms.saturating_sub(self.phase_began_ms);
+        self.phase_began_ms = now_ms;
         let applied = match (self.last_applied, core.applied_zxid) {
             (Some(before), Some(after)) => txns_between(before, after),
             _ => 0,
@@ -82,17 +82,17 @@ impl StepTimer {
         self.txns_applied += applied;
         self.writes += work.writes;
         if work.has_read {
-            stats.read_time.add(step_ms);
+            stats.read_time.add(phase_ms);
         }
         if !work.has_prepared && applied == 0 {
             if !core.has_long_txn {
                 self.long_txn_ms = 0;
             } else if !work.has_read {
-                self.long_txn_ms += step_ms;
+                self.long_txn_ms += phase_ms;
             }
             return;
         }
-        let txn_ms = step_ms + take(&mut self.long_txn_ms);
+        let txn_ms = phase_ms + take(&mut self.long_txn_ms);
         for (is_done, durations) in [
             (work.has_prepared, &stats.prepare_time),
             (work.has_closed_session, &stats.close_session_time),
@@ -105,14 +105,14 @@ impl StepTimer {
         }
     }
 
-    /// Records the turn after its effects are sent out.
-    pub(super) fn finish_turn(&mut self, now_ms: u64, stats: &StepStats) {
-        let turn_ms = now_ms.saturating_sub(self.turn_began_ms);
-        stats.turn_time.add(turn_ms);
+    /// Records the iteration after its effects are sent out.
+    pub(super) fn finish_iteration(&mut self, now_ms: u64, stats: &PhaseStats) {
+        let iteration_ms = now_ms.saturating_sub(self.iteration_began_ms);
+        stats.iteration_time.add(iteration_ms);
         if take(&mut self.has_prepared) {
             stats
                 .propose_time
-                .add(now_ms.saturating_sub(self.step_began_ms));
+                .add(now_ms.saturating_sub(self.phase_began_ms));
         }
         let applied = take(&mut self.txns_applied);
         // Some replies to writes have no transaction, such as the end of a local session.
@@ -122,14 +122,18 @@ impl StepTimer {
             (applied - local, &stats.remote_write_time),
         ] {
             if count > 0 {
-                durations.add_many(turn_ms, count);
+                durations.add_many(iteration_ms, count);
             }
         }
     }
 
     /// Adds the changes since the last call. When a role ends, the core drops its outstanding
     /// changes, and `counts` is `None` until the server leads again.
-    pub(super) fn record_change_counts(&mut self, counts: Option<ChangeCounts>, stats: &StepStats) {
+    pub(super) fn record_change_counts(
+        &mut self,
+        counts: Option<ChangeCounts>,
+        stats: &PhaseStats,
+    ) {
         let counts = counts.unwrap_or_default();
         let before = std::mem::replace(&mut self.changes, counts);
         if counts != before {
@@ -153,8 +157,8 @@ mod tests {
     use super::*;
     use crate::stats::Distribution;
 
-    fn core_after_step(zxid: i64, has_long_txn: bool) -> CoreAfterStep {
-        CoreAfterStep {
+    fn core_after_phase(zxid: i64, has_long_txn: bool) -> CoreAfterPhase {
+        CoreAfterPhase {
             applied_zxid: Some(Zxid(zxid)),
             has_long_txn,
             has_observers: false,
@@ -166,22 +170,22 @@ mod tests {
     }
 
     #[test]
-    fn each_step_counts_for_the_work_that_it_did() {
-        let (stats, mut timer) = (StepStats::default(), StepTimer::default());
-        let (mut applying, mut preparing) = (StepWork::default(), StepWork::default());
+    fn each_phase_counts_for_the_work_that_it_did() {
+        let (stats, mut timer) = (PhaseStats::default(), PhaseTimer::default());
+        let (mut applying, mut preparing) = (PhaseWork::default(), PhaseWork::default());
         (applying.writes, preparing.has_prepared) = (1, true);
-        timer.finish_step(0, StepWork::default(), core_after_step(5, false), &stats);
-        timer.begin_turn(100);
-        timer.finish_step(101, applying, core_after_step(8, false), &stats);
-        timer.finish_step(103, preparing, core_after_step(8, false), &stats);
-        timer.finish_turn(107, &stats);
-        let steps = [
+        timer.finish_phase(0, PhaseWork::default(), core_after_phase(5, false), &stats);
+        timer.begin_iteration(100);
+        timer.finish_phase(101, applying, core_after_phase(8, false), &stats);
+        timer.finish_phase(103, preparing, core_after_phase(8, false), &stats);
+        timer.finish_iteration(107, &stats);
+        let phases = [
             &stats.apply_time,
             &stats.prepare_time,
             &stats.propose_time,
-            &stats.turn_time,
+            &stats.iteration_time,
         ];
-        assert_eq!(steps.map(count_and_sum), [(1, 1), (1, 2), (1, 4), (1, 7)]);
+        assert_eq!(phases.map(count_and_sum), [(1, 1), (1, 2), (1, 4), (1, 7)]);
         let writes = [&stats.local_write_time, &stats.remote_write_time];
         assert_eq!(writes.map(count_and_sum), [(1, 7), (2, 14)]);
         let unused = [
@@ -193,21 +197,21 @@ mod tests {
     }
 
     #[test]
-    fn the_chunks_of_a_long_transaction_count_as_one_step() {
-        let (stats, mut timer) = (StepStats::default(), StepTimer::default());
+    fn the_chunks_of_a_long_transaction_count_as_one_phase() {
+        let (stats, mut timer) = (PhaseStats::default(), PhaseTimer::default());
         for (began_ms, core) in [
-            (10, core_after_step(5, true)),
-            (20, core_after_step(6, false)),
+            (10, core_after_phase(5, true)),
+            (20, core_after_phase(6, false)),
         ] {
-            timer.begin_turn(began_ms);
-            timer.finish_step(began_ms + 2, StepWork::default(), core, &stats);
+            timer.begin_iteration(began_ms);
+            timer.finish_phase(began_ms + 2, PhaseWork::default(), core, &stats);
         }
         assert_eq!(count_and_sum(&stats.apply_time), (1, 4));
     }
 
     #[test]
     fn the_end_of_a_role_removes_its_outstanding_changes() {
-        let (stats, mut timer) = (StepStats::default(), StepTimer::default());
+        let (stats, mut timer) = (PhaseStats::default(), PhaseTimer::default());
         let mut count = |counts: Option<(u64, u64)>| {
             let counts = counts.map(|(prepared, outstanding)| ChangeCounts {
                 prepared,

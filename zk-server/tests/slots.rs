@@ -27,7 +27,7 @@ fn enable_http(config: &mut Config) {
     (config.metrics.is_enabled, config.metrics.port) = (true, 0);
     config.metrics.address = ListenAddress::Loopback;
     config.limits.memory_bytes_max = NonZeroUsize::new(BUDGET_BYTES);
-    // No time limit may free a place before the test has ended.
+    // No time limit may free a slot before the test has ended.
     config.admin.idle_timeout = 10 * WAIT_MAX;
     config.limits.handshake_deadline = 10 * WAIT_MAX;
 }
@@ -87,7 +87,7 @@ async fn watch_long_paths(client: &mut AsyncRawClient) {
 }
 
 #[tokio::test]
-async fn http_ports_answer_beside_more_silent_connections_than_they_have_places() {
+async fn http_ports_answer_beside_more_silent_connections_than_they_have_slots() {
     raise_file_limit();
     let (_dir, server) = start_temp_server(enable_http).await;
     let unfinished = [

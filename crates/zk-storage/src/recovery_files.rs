@@ -12,7 +12,7 @@ use crate::{FileSystem, IoError, IoOp, LogError, OpenMode, SnapshotFile};
 
 /// The newest intact snapshot, and the finished logs after it.
 #[derive(Debug, Default)]
-pub(crate) struct NeededFiles(Mutex<FileList>);
+pub(crate) struct RecoveryFiles(Mutex<FileList>);
 
 #[derive(Debug, Default)]
 struct FileList {
@@ -28,7 +28,7 @@ struct FinishedLog {
     last_zxid: Zxid,
 }
 
-impl NeededFiles {
+impl RecoveryFiles {
     pub(crate) fn snapshot(&self) -> Option<SnapshotFile> {
         self.lock().snapshot.clone()
     }

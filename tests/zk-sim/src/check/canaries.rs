@@ -1,7 +1,7 @@
 //! Finds acknowledged writes after a history has ended or split.
 //!
-//! The last write before an incident creates a *marker*: a znode that no client deletes. A server
-//! applies transactions in order, so a tree with the marker has all writes before it too.
+//! The last write before an incident creates a *canary*: a znode that no client deletes. A server
+//! applies transactions in order, so a tree with the canary has all writes before it too.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use zk_storage::{
 use crate::file_damage::DATA_DIR;
 use crate::server::SimServer;
 
-/// The path of a marker.
+/// The path of a canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct MarkerZnode(pub(crate) &'static str);
+pub(crate) struct CanaryZnode(pub(crate) &'static str);
 
-impl MarkerZnode {
+impl CanaryZnode {
     pub(crate) const FIRST: Self = Self("/first-marker");
     pub(crate) const SECOND: Self = Self("/second-marker");
     pub(crate) const OTHER_ENSEMBLE: Self = Self("/other-ensemble");
@@ -28,25 +28,25 @@ impl MarkerZnode {
         (server.core()).is_some_and(|core| core.tree().get(self.0).is_some())
     }
 
-    /// Whether `zk restore` gets the marker out of a data directory.
+    /// Whether `zk restore` gets the canary out of a data directory.
     pub(crate) fn is_restorable(self, disk: &MemoryFileSystem, dir: &Path) -> bool {
         read_backup(disk, dir).is_some_and(|backup| backup.tree().get(self.0).is_some())
     }
 
-    /// The kind of a set-aside copy that has the marker.
+    /// The kind of a set-aside copy that has the canary.
     pub(crate) fn find_copy(self, disk: &MemoryFileSystem) -> Option<SetAsideKind> {
-        let has_marker = |copy: &SetAsideCopy| match copy.kind {
+        let has_canary = |copy: &SetAsideCopy| match copy.kind {
             SetAsideKind::Truncated => copy
                 .files
                 .iter()
                 .any(|(log, _)| self.find_log_entry(disk, log).is_some()),
             _ => self.is_restorable(disk, &copy.data_dir),
         };
-        let copy = set_aside_copies(disk).into_iter().find(has_marker);
+        let copy = set_aside_copies(disk).into_iter().find(has_canary);
         copy.map(|copy| copy.kind)
     }
 
-    /// The offset and the length of the entry that creates the marker.
+    /// The offset and the length of the entry that creates the canary.
     pub(crate) fn find_log_entry(self, disk: &MemoryFileSystem, log: &Path) -> Option<(u64, u64)> {
         TxnLogReader::open(disk, log).ok()?.find_map(|item| {
             let TxnLogItem::Txn {

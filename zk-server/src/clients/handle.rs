@@ -40,7 +40,7 @@ impl ToClient {
 
 /// The loop's last command to the connection's task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LinkCommand {
+pub(crate) enum ConnectionCommand {
     /// Serve the client.
     Serve,
     /// Write all posted items, then close.
@@ -51,7 +51,7 @@ pub(crate) enum LinkCommand {
 
 /// One connection. The loop, the registry and the connection's task share it.
 #[derive(Debug)]
-pub(crate) struct ClientLink {
+pub(crate) struct ConnectionHandle {
     pub(crate) id: ConnId,
     /// The client's address. IPv4 addresses have their IPv4 form even on a socket for both
     /// families.
@@ -73,10 +73,10 @@ pub(crate) struct ClientLink {
 #[derive(Debug)]
 struct Mailbox {
     items: Vec<ToClient>,
-    command: LinkCommand,
+    command: ConnectionCommand,
 }
 
-impl ClientLink {
+impl ConnectionHandle {
     pub(crate) fn new(id: ConnId, peer: SocketAddr, established_ms: i64) -> Self {
         Self {
             id,
@@ -89,7 +89,7 @@ impl ClientLink {
             held_bytes: AtomicUsize::new(0),
             mailbox: Mutex::new(Mailbox {
                 items: Vec::new(),
-                command: LinkCommand::Serve,
+                command: ConnectionCommand::Serve,
             }),
             waker: AtomicWaker::new(),
             stats: Mutex::new(ConnectionStats::default()),
@@ -101,7 +101,7 @@ impl ClientLink {
         let bytes = items.iter().map(ToClient::size_bytes).sum();
         {
             let mut mailbox = lock(&self.mailbox);
-            if mailbox.command == LinkCommand::Abort {
+            if mailbox.command == ConnectionCommand::Abort {
                 return;
             }
             self.charge(bytes, memory);
@@ -128,7 +128,7 @@ impl ClientLink {
     /// Releases everything when the task ends. Later items are dropped.
     pub(crate) fn release_all(&self, memory: &MemoryBudget) {
         let mut mailbox = lock(&self.mailbox);
-        (mailbox.command, mailbox.items) = (LinkCommand::Abort, Vec::new());
+        (mailbox.command, mailbox.items) = (ConnectionCommand::Abort, Vec::new());
         self.release(self.held_bytes(), memory);
     }
 
@@ -137,15 +137,15 @@ impl ClientLink {
     }
 
     pub(crate) fn is_aborted(&self) -> bool {
-        lock(&self.mailbox).command == LinkCommand::Abort
+        lock(&self.mailbox).command == ConnectionCommand::Abort
     }
 
     /// Commands the task to close the connection after it has written all posted items.
     pub(crate) fn close(&self) {
         {
             let mut mailbox = lock(&self.mailbox);
-            if mailbox.command == LinkCommand::Serve {
-                mailbox.command = LinkCommand::Close;
+            if mailbox.command == ConnectionCommand::Serve {
+                mailbox.command = ConnectionCommand::Close;
             }
         }
         self.waker.wake();
@@ -153,12 +153,12 @@ impl ClientLink {
 
     /// Commands the task to close the connection at once.
     pub(crate) fn abort(&self) {
-        lock(&self.mailbox).command = LinkCommand::Abort;
+        lock(&self.mailbox).command = ConnectionCommand::Abort;
         self.waker.wake();
     }
 
     /// Takes the posted items. Only the connection's task calls this. Later items wake the task.
-    pub(crate) fn take_replies(&self, context: &Context<'_>) -> (Vec<ToClient>, LinkCommand) {
+    pub(crate) fn take_replies(&self, context: &Context<'_>) -> (Vec<ToClient>, ConnectionCommand) {
         self.waker.register(context.waker());
         let mut mailbox = lock(&self.mailbox);
         (std::mem::take(&mut mailbox.items), mailbox.command)
@@ -170,7 +170,7 @@ impl ClientLink {
     }
 
     /// Returns the command and leaves the posted items. Later items wake the task.
-    pub(crate) fn pending_command(&self, context: &Context<'_>) -> LinkCommand {
+    pub(crate) fn pending_command(&self, context: &Context<'_>) -> ConnectionCommand {
         self.waker.register(context.waker());
         lock(&self.mailbox).command
     }
