@@ -367,7 +367,7 @@ async fn an_unanswered_create_of_an_earlier_session_does_not_replace_a_node() {
     let node = PersistentNode::new(&client.zk, "/a", "1");
     or_timeout(node.ready()).await.unwrap();
     let session = client.zk.session();
-    let _lost = client.proxy.drop_reply(OpCode::CREATE2);
+    let _lost = client.proxy.drop_reply(OpCode::MULTI);
     let _abandoned = client.proxy.new_session_on_resume();
     zk.delete("/a").await.unwrap();
     let next = next_session(&client.zk, &session).await;

@@ -122,7 +122,7 @@ async fn no_id_is_allocated_twice() {
 async fn workers_have_different_numbers() {
     let (server, zk, client) = start_direct_and_proxied().await;
     let workers = WorkerIds::new(&zk, "/workers");
-    let lost = client.proxy.drop_reply(OpCode::CREATE2);
+    let lost = client.proxy.drop_reply(OpCode::MULTI);
     let other = or_timeout(WorkerIds::new(&client.zk, "/workers").acquire())
         .await
         .unwrap();
