@@ -220,7 +220,7 @@ impl Add {
 }
 
 impl Take {
-    /// The data of a claim. It tells a claim from an empty one whose create has lost its reply.
+    /// The data of a claim.
     pub const CLAIM_DATA: Bytes = Bytes::from_static(b"taken");
 
     /// Whether a name is the prefix and a sequence number.

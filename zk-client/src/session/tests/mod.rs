@@ -1794,14 +1794,14 @@ fn answer_oldest_request(
     let Some((xid, request)) = unanswered.pop_front() else {
         return;
     };
-    let stat = ephemeral_stat(7, 0);
+    let stat = Stat::default();
     let response = match request.op() {
         OpCode::EXISTS | OpCode::SET_DATA => Response::Stat(stat),
         OpCode::GET_DATA => Response::Data(None, stat),
         OpCode::GET_CHILDREN => Response::Children(vec!["_c_1-x".into(), "y".into()]),
         OpCode::SYNC => Response::Path("/l".to_owned()),
         OpCode::ADD_WATCH => Response::Code(ErrorCode::OK),
-        OpCode::CREATE2 => create_response("/e", 5),
+        OpCode::CREATE2 => Response::PathAndStat("/e".to_owned(), stat),
         _ => Response::Empty,
     };
     let result = match err {
