@@ -417,7 +417,10 @@ async fn a_tenant_of_one_service_creates_only_instances_in_it() {
             .await
             .unwrap()
     );
-    assert_eq!(zk.children("/s/web").await.unwrap().names, ["1"]);
+    let registration = registry.register(instance("2")).unwrap();
+    or_timeout(registration.ready()).await.unwrap();
+    let children = zk.child_pages("/s/web").names().await.unwrap();
+    assert_eq!(children.names, ["1", "2"]);
 }
 
 #[tokio::test]

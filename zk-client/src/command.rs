@@ -47,6 +47,10 @@ pub(crate) enum EventSender {
 }
 
 /// A command from a handle to the client's task.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost each request an allocation"
+)]
 pub(crate) enum DriverCommand {
     /// Send a request. `event_sender` receives the events of its watch.
     Submit {

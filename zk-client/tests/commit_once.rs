@@ -216,6 +216,24 @@ async fn the_later_writes_of_another_client_are_never_taken_for_lost_results() {
     assert_eq!(commit.await.unwrap(), vec![TxnResult::Unavailable; 2]);
 }
 
+#[tokio::test]
+async fn similar_names_are_not_confused_after_a_lost_reply() {
+    let (_server, proxy, zk) = start().await;
+    let mut txn = zk.txn();
+    for prefix in ["/jobs/job", "/jobs/job-", "/jobs/job0"] {
+        txn = txn.op(zk.create(prefix, "").sequential());
+    }
+    let txn = txn.create("/jobs/job-0000000009", "");
+    let _fault = proxy.drop_reply(OpCode::MULTI);
+    let results = txn.commit_once().await.unwrap();
+    for (result, number) in results.iter().zip([Some(0), Some(1), Some(2), None]) {
+        assert!(
+            matches!(result, TxnResult::Created { seq, .. } if *seq == number),
+            "{results:?}"
+        );
+    }
+}
+
 // --- owned znodes with a fixed name ---
 
 fn create_master(zk: &Handle) -> CreateOwned {
@@ -266,4 +284,18 @@ async fn a_dropped_create_with_a_fixed_name_is_undone_after_a_lost_reply() {
     created.await.unwrap();
     observer.wait_until_deleted("/master").await.unwrap();
     assert_eq!(zk.session().generation(), 1);
+}
+
+#[tokio::test]
+async fn a_fixed_name_needs_no_writable_acl_and_creates_no_root() {
+    let (_server, _proxy, zk) = start().await;
+    let reader = zk.with_acl([Acl::new(Perms::READ, Id::anyone())]);
+    let node = create_master(&reader).await.unwrap();
+    node.release().await.unwrap();
+    let error = create_master(&zk.chroot("/typo").unwrap())
+        .await
+        .unwrap_err();
+    assert_error(&error, &ErrorKind::NoNode, Outcome::NotApplied);
+    let children = zk.child_pages("/").names().await.unwrap();
+    assert_eq!(children.names, ["jobs", "zookeeper"]);
 }

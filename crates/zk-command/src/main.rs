@@ -62,7 +62,7 @@ fn main() -> ExitCode {
     if !json {
         // Recipes warn about the znodes that they skip, such as a task with invalid JSON.
         let log =
-            tracing_subscriber::fmt().with_env_filter("zk_recipes=warn,zk_client::login=warn");
+            tracing_subscriber::fmt().with_env_filter("zk_recipes=warn,zk_client::security=warn");
         let log = log.without_time().with_target(false).with_ansi(false);
         log.log_internal_errors(false)
             .with_writer(std::io::stderr)

@@ -284,7 +284,8 @@ impl KeepAliveTask {
     async fn create(&mut self, session: &SessionRef) -> Result<()> {
         let data = self.begin_write();
         let create = session.create(&self.spec.path, data);
-        let node = match create.ephemeral().parents(self.spec.parents).owned().await {
+        let create = create.ephemeral().parents(self.spec.parents).owned();
+        let node = match create.without_key_in_parent().await {
             Ok(node) => node,
             Err(error) if error.kind() == ErrorKind::NodeExists => {
                 let resolved = self

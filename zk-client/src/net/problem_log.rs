@@ -60,7 +60,7 @@ impl ProblemLog {
             ),
             #[cfg(feature = "tls")]
             ConnectProblem::Tls(server) => warn!(
-                target: "zk_client", %server, %reason,
+                target: "zk_client::security", %server, %reason,
                 "TLS failed; trying again: check the certificates on the client and on this server"
             ),
             ConnectProblem::Protocol(server) => warn!(
@@ -69,7 +69,7 @@ impl ProblemLog {
                  TLS, and reply_bytes_max"
             ),
             ConnectProblem::Login(server) => warn!(
-                target: "zk_client::login", %server, %reason,
+                target: "zk_client::security", %server, %reason,
                 "the login failed; trying again: check the credentials on the client and on this \
                  server"
             ),

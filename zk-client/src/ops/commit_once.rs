@@ -98,9 +98,10 @@ impl Txn {
     }
 
     /// Applies the transaction exactly once, and returns the Stat of its key. The `mzxid` and the
-    /// `mtime` in that Stat are those of the transaction.
-    pub(super) async fn commit_with_key_stat(self) -> Result<Stat> {
-        match self.apply_once(&self.marker_parents()).await? {
+    /// `mtime` in that Stat are those of the transaction. A missing key is created for `own_path`.
+    pub(super) async fn commit_with_key_stat(self, own_path: &str) -> Result<Stat> {
+        let own_path = self.handle().prepend_chroot_unchecked(own_path.to_owned());
+        match self.apply_once(&[&own_path]).await? {
             AppliedTxn::WithReply { key_stat, .. } => key_stat.ok_or_else(mismatched_results_error),
             AppliedTxn::WithoutReply { key } => Ok(key?.stat),
         }
@@ -111,7 +112,11 @@ impl Txn {
         self.check_ops()?;
         let mut retry = Retry::new(self.handle(), self.timeout);
         let results = match self.apply_with_key(own_paths, &mut retry).await {
-            Err(error) if is_quota_refusal(&error) && self.frees_space() => {
+            Err(error)
+                if is_key_refused(&error)
+                    && error.kind() == ErrorKind::QuotaExceeded
+                    && self.frees_space() =>
+            {
                 self.clone().with_handle(retry.retrying_handle()).await?
             }
             applied => return applied,
@@ -336,8 +341,10 @@ fn is_key_gone(error: &Error) -> bool {
     }
 }
 
-fn is_quota_refusal(error: &Error) -> bool {
-    error.kind() == ErrorKind::QuotaExceeded && error.outcome() == Outcome::NotApplied
+/// Whether ACLs or a quota have refused the key, and not an operation of the transaction.
+pub(super) fn is_key_refused(error: &Error) -> bool {
+    let is_refusal = is_parent_refused(error) || error.kind() == ErrorKind::QuotaExceeded;
+    is_refusal && error.txn_index().is_none() && error.outcome() == Outcome::NotApplied
 }
 
 const IDLE_KEYS_MAX: usize = 64;

@@ -98,7 +98,9 @@ impl Created {
 
 /// The number that the server has appended to a name.
 pub(crate) fn parse_sequence_number(requested_path: &str, created: &str) -> Option<i32> {
-    created.strip_prefix(requested_path)?.parse().ok()
+    let suffix = created.strip_prefix(requested_path)?;
+    let number = suffix.parse().ok()?;
+    (suffix == format!("{number:010}")).then_some(number)
 }
 
 /// Creates a znode. By default it is persistent and gets the client's default ACL.
@@ -125,6 +127,8 @@ pub struct Create {
     /// Creates the prefix by which the client finds the znode again.
     protection_prefix: Option<fn(&Uuid) -> String>,
     pub(crate) parents: Parents,
+    /// Whether the idempotency key for a fixed name may become a sibling of the znode.
+    pub(crate) allows_key_in_parent: bool,
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -169,7 +173,8 @@ impl Create {
     /// Makes sure that the client finds its znode after a lost reply, like Curator's protection.
     /// The client adds a prefix to the name, which consists of `_c_`, a UUID and `-`. After it has
     /// reconnected, it searches for this name. If it finds an ephemeral znode of another session,
-    /// it deletes that znode and creates a new one.
+    /// it deletes that znode and creates a new one. The search for a sequential znode needs the
+    /// permission to read its parent.
     ///
     /// If the client does not find a persistent znode, another client may have deleted it already,
     /// as the consumers of a queue do. The create then fails with
@@ -197,7 +202,9 @@ impl Create {
     /// The client must learn after a lost reply whether it has made the znode. A sequential znode
     /// is therefore always [`protected`](Self::protected). Any other znode must be protected or
     /// ephemeral. The client creates an ephemeral znode with a fixed name through
-    /// [`Txn::commit_once`](crate::Txn::commit_once), so later requests can overtake that create.
+    /// [`Txn::commit_once`](crate::Txn::commit_once), so later requests can overtake that create,
+    /// and `submit()` waits if there are too many requests. If ACLs or a quota allow no key, a lost
+    /// reply has an unknown outcome, and the znode can then stay until the session ends.
     pub fn owned(self) -> CreateOwned {
         let create = if self.sequential && !self.is_protected() {
             self.protected()
@@ -322,6 +329,7 @@ impl Create {
 impl_operation!(Create => Created);
 
 /// A create with its request.
+#[derive(Clone)]
 pub(crate) struct PreparedCreate(zk_proto::Create);
 
 impl PreparedCreate {
@@ -372,6 +380,14 @@ pub struct CreateOwned {
 }
 
 impl CreateOwned {
+    /// Does without an idempotency key if only the znode's parent accepts one. Curator and kazoo
+    /// would take the key for a member.
+    #[doc(hidden)]
+    pub fn without_key_in_parent(mut self) -> Self {
+        self.create.allows_key_in_parent = false;
+        self
+    }
+
     fn start(self, on_overload: OverloadPolicy) -> Pending<OwnedNode> {
         let create = self.into_create();
         if create.is_protected() {
@@ -405,6 +421,7 @@ impl Handle {
             acl: None,
             protection_prefix: None,
             parents: Parents::default(),
+            allows_key_in_parent: true,
             timeout: None,
         }
     }

@@ -3,21 +3,25 @@
 //! Other clients, and other tasks of this client, use the same name. So after a lost reply, the
 //! znode itself does not show which create has made it. The create is therefore a
 //! [`commit_once`](crate::Txn::commit_once), whose key shows the outcome and the czxid.
+//! A client that may not have a key sends a plain create, and reports a lost reply to its caller.
 //!
 //! A task runs each commit to its end. If the caller has stopped waiting, the task drops the
 //! [`OwnedNode`], which deletes the znode.
 
 use tokio::task::JoinHandle;
-use zk_proto::{OpCode, Stat};
+use zk_proto::path::parent_of;
+use zk_proto::{OpCode, Perms, Stat};
 
-use super::create::Create;
+use super::commit_once::is_key_refused;
+use super::create::{Create, Parents};
 use super::owned::OwnedNode;
-use super::parents::MissingParents;
-use super::pending::Pending;
+use super::parents::{MissingParents, is_present};
+use super::pending::{OverloadPolicy, Pending};
 use super::retry::Deadline;
 use super::txn::TxnOp;
 use crate::error::{ErrorKind, Outcome, Result};
-use crate::handle::SessionRef;
+use crate::handle::{Handle, SessionRef};
+use crate::state::State;
 
 /// Starts the first commit at once, and the others when the future is polled.
 pub(super) fn start(create: Create) -> Pending<OwnedNode> {
@@ -39,6 +43,7 @@ async fn run_until_created(
     mut commit: JoinHandle<Result<OwnedNode>>,
 ) -> Result<OwnedNode> {
     let mut missing_parents = MissingParents::default();
+    let mut retry = create.handle.retry();
     loop {
         let error = match commit.await {
             Ok(Ok(node)) => return Ok(node),
@@ -52,6 +57,9 @@ async fn run_until_created(
         match error.kind() {
             ErrorKind::NoNode => missing_parents.create(create, error).await?,
             ErrorKind::SessionEnded(_) if create.handle.pinned_session().is_none() => {}
+            ErrorKind::NotReadOnly if create.handle.is_retry_enabled() => {
+                retry.pause(error).await?
+            }
             _ => return Err(error),
         }
         commit = spawn_commit(create, create.handle.live_session().await?);
@@ -64,14 +72,56 @@ fn spawn_commit(create: &Create, session: SessionRef) -> JoinHandle<Result<Owned
 }
 
 async fn commit(create: Create, session: SessionRef) -> Result<OwnedNode> {
-    let op = create.prepare(None)?.into_op();
-    let mut txn = session.txn().op(TxnOp(Ok(op)));
-    txn.timeout = create.timeout;
-    let Stat { mzxid, mtime, .. } = txn.commit_with_key_stat().await.map_err(|error| {
+    let written = write_znode(&create, &session).await;
+    let Stat { mzxid, mtime, .. } = written.map_err(|error| {
         let outcome = error.outcome();
         let error = error.without_first_ops(1).with_root(session.root());
         error.for_outer_operation(OpCode::CREATE2, create.path.clone(), outcome)
     })?;
     let node = OwnedNode::with_fixed_name(session, create.path, &create.data, mzxid, mtime);
     Ok(node)
+}
+
+/// Returns a Stat whose `mzxid` and `mtime` are those of the create.
+async fn write_znode(create: &Create, session: &SessionRef) -> Result<Stat> {
+    let prepared = create.prepare(None)?;
+    check_preconditions(create, session).await?;
+
+    if let Some(key_parent) = lowest_key_parent(create) {
+        let mut txn = session.txn().op(TxnOp(Ok(prepared.clone().into_op())));
+        txn.timeout = create.timeout;
+        match txn.commit_with_key_stat(key_parent).await {
+            Err(error) if is_key_refused(&error) => {}
+            committed => return committed,
+        }
+    }
+    let reply = prepared.send(Handle::clone(session), OverloadPolicy::Wait, create.timeout);
+    Ok(*reply.await?.stat())
+}
+
+/// Returns the errors of a plain create that `commit_once` would hide. It waits for a quorum, and
+/// it creates a missing root for its key.
+async fn check_preconditions(create: &Create, session: &SessionRef) -> Result<()> {
+    if matches!(session.state(), State::Connected { read_only: true }) {
+        return Err(create.not_applied_error(ErrorKind::NotReadOnly));
+    }
+    let needs_root = create.parents == Parents::Require && session.root() != "/";
+    if needs_root && !is_present(session.exists("/").await)? {
+        return Err(create.not_applied_error(ErrorKind::NoNode));
+    }
+    Ok(())
+}
+
+/// Returns `None` if the ACL of the handle would make the key or its container unusable.
+fn lowest_key_parent(create: &Create) -> Option<&str> {
+    let needed = Perms::READ | Perms::WRITE | Perms::CREATE;
+    let acl = create.handle.acl();
+    let parent = parent_of(&create.path);
+    if !acl.iter().any(|entry| entry.perms.contains(needed)) {
+        None
+    } else if create.allows_key_in_parent {
+        Some(parent)
+    } else {
+        Some(parent_of(parent))
+    }
 }

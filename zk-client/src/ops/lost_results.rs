@@ -31,6 +31,7 @@ pub(super) async fn read_lost_results(txn: &Txn, zxid: Option<Zxid>) -> Vec<TxnR
     };
 
     let mut sequential_creates = BTreeMap::<_, Vec<_>>::new();
+    let mut fixed_paths = BTreeSet::new();
     let mut last_sets = BTreeMap::new();
     for (op, result) in txn.ops().iter().zip(&mut results) {
         if is_sequential_create(op) {
@@ -38,16 +39,19 @@ pub(super) async fn read_lost_results(txn: &Txn, zxid: Option<Zxid>) -> Vec<TxnR
                 .entry(op.path())
                 .or_default()
                 .push(result);
+        } else if matches!(op, MultiOp::Create(_)) {
+            fixed_paths.insert(op.path());
         } else if matches!(op, MultiOp::SetData { .. }) {
             last_sets.insert(op.path(), result);
         }
     }
 
-    // The number of lost connections has a limit, because a long list can be their cause.
+    // The reads end with the session. The number of lost connections has a limit too, because a
+    // long list can be their cause.
     let policy = RetryPolicy::until_answered().connection_losses_max(CONNECTION_LOSSES_MAX);
-    let zk = handle.without_chroot().with_retry(policy);
+    let zk = handle.session().without_chroot().with_retry(policy);
     for (prefix, creates) in sequential_creates {
-        let paths = find_sequential_znodes(&zk, prefix, creates.len(), zxid).await;
+        let paths = find_sequential_znodes(&zk, prefix, creates.len(), zxid, &fixed_paths).await;
         let paths = log_failed_read(paths).unwrap_or_default();
         for (result, path) in creates.into_iter().zip(paths) {
             *result = TxnResult::created(handle, prefix, path);
@@ -82,12 +86,13 @@ fn is_sequential_create(op: &MultiOp) -> bool {
 
 /// Returns the paths of the `count` znodes that transaction `zxid` has created with this prefix, in
 /// the order of their creation. Returns `None` if one is missing, because nothing then shows which
-/// operation has created which of the others.
+/// operation has created which of the others. The transaction has also created the `fixed_paths`.
 async fn find_sequential_znodes(
     zk: &Handle,
     prefix: &str,
     count: usize,
     zxid: Zxid,
+    fixed_paths: &BTreeSet<&str>,
 ) -> Result<Option<Vec<String>>> {
     let parent = parent_of(prefix);
     let mut candidates = BTreeSet::new();
@@ -95,7 +100,9 @@ async fn find_sequential_znodes(
     while let Some(page) = pages.try_next().await? {
         for child in page.children {
             let path = join(parent, &child.name);
-            if let Some(number) = parse_sequence_number(prefix, &path) {
+            if let Some(number) = parse_sequence_number(prefix, &path)
+                && !fixed_paths.contains(path.as_str())
+            {
                 // After an overflow, the numbers are negative.
                 candidates.insert((number.cast_unsigned(), path));
             }

@@ -63,7 +63,8 @@ pub struct Walk<T = ()> {
 /// # use zk_client::{ops::*, *};
 /// # zk_testkit::run_example(async |zk, _| {
 /// let mut walk = zk.walk_with("/", |zk, path| {
-///     let (node, children) = (zk.get(path).submit(), zk.children(path).submit());
+///     let node = zk.get(path).submit();
+///     let children = zk.children(path).submit();
 ///     async move { Ok((node.await?, children.await?.names)) }
 /// });
 /// while let Some(Visited { path, content, .. }) = walk.try_next().await? {

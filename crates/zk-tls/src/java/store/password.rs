@@ -22,8 +22,8 @@ const SHA1_WITH_RC2_40: &str = "1.2.840.113549.1.12.1.6";
 
 /// Limits for deriving one key. A damaged file could otherwise take hours, or all memory.
 const ITERATIONS_MAX: u32 = 1_000_000;
-const SCRYPT_BYTES_MAX: u64 = 1 << 30;
-const SCRYPT_PARALLELISM_MAX: u16 = 16;
+/// The product of the parameters N, r and p. Each block has 128 bytes.
+const SCRYPT_BLOCKS_MAX: u64 = 1 << 21;
 
 /// Why a protected store or key cannot be read.
 pub(super) enum StoreError {
@@ -123,11 +123,11 @@ impl StorePassword<'_> {
             check_iterations(pbkdf2.iteration_count)?;
         }
         if let Some(scrypt) = parameters.kdf.scrypt() {
-            let block_bytes = 128 * u64::from(scrypt.block_size);
-            let memory_bytes = scrypt.cost_parameter.saturating_mul(block_bytes);
-            if memory_bytes > SCRYPT_BYTES_MAX || scrypt.parallelization > SCRYPT_PARALLELISM_MAX {
-                return Err(StoreError::Unsupported("too costly a scrypt".to_owned()));
-            }
+            check_scrypt(
+                scrypt.cost_parameter,
+                scrypt.block_size,
+                scrypt.parallelization,
+            )?;
         }
         parameters
             .decrypt(self.utf8, encrypted)
@@ -225,6 +225,16 @@ fn check_iterations(count: u32) -> Result<(), StoreError> {
     Ok(())
 }
 
+/// The crate `pkcs5` panics if the cost is zero.
+fn check_scrypt(cost: u64, block_size: u16, parallelism: u16) -> Result<(), StoreError> {
+    let blocks = cost.saturating_mul(u64::from(block_size) * u64::from(parallelism));
+    if !(1..=SCRYPT_BLOCKS_MAX).contains(&blocks) {
+        let text = format!("scrypt with {blocks} blocks, expected 1 to {SCRYPT_BLOCKS_MAX}");
+        return Err(StoreError::Unsupported(text));
+    }
+    Ok(())
+}
+
 /// Repeats `bytes` up to the end of their last block.
 fn fill_blocks(bytes: &[u8], block_bytes: usize) -> Vec<u8> {
     let length = bytes.len().next_multiple_of(block_bytes);
@@ -239,5 +249,17 @@ fn add_and_increment(number: &mut [u8], addend: &[u8]) {
         let [high, low] = sum.to_be_bytes();
         *digit = low;
         carry = u16::from(high);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_scrypt;
+
+    #[test]
+    fn scrypt_is_refused_without_a_cost_or_with_too_high_a_cost() {
+        assert!(check_scrypt(1 << 14, 8, 1).is_ok());
+        assert!(check_scrypt(0, 8, 1).is_err());
+        assert!(check_scrypt(1 << 20, 8, 16).is_err());
     }
 }
