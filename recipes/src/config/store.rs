@@ -343,13 +343,15 @@ impl<T> ConfigStore<T> {
     /// Adds the deletion of the staged value. The version of the staged znode starts at zero in
     /// each rollout, so the version of the history counts the rollouts that have ended.
     async fn end_rollout(&self, txn: Txn) -> Result<Txn> {
-        let history = self.zk.get(self.history_path()).optional().await?;
         let txn = txn.delete(self.staged_path());
-        match history {
-            Some(history) => Ok(txn.set(self.history_path(), history.data)),
-            // Another program has staged the value, and no promotion has begun.
-            None => Ok(txn),
+        // The history is missing if another program has staged the value.
+        match self.zk.ensure(self.history_path()).await {
+            // A promotion cannot create the history either, so none is under way.
+            Err(error) if error.kind() == ErrorKind::QuotaExceeded => return Ok(txn),
+            ensured => ensured?,
         }
+        let history = self.zk.get(self.history_path()).await?;
+        Ok(txn.set(self.history_path(), history.data))
     }
 
     async fn is_staged(&self) -> Result<bool> {

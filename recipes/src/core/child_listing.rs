@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::task::coop::consume_budget;
 use zk_client::ops::{Child, ChildPages};
-use zk_client::{Handle, Stat, Zxid};
+use zk_client::{ErrorKind, Handle, Stat, Zxid};
 use zk_proto::unchanged_child_digest;
 
 use super::node_map::NodeMap;
@@ -214,9 +214,12 @@ impl DeletionSearch<'_> {
         // The server's digest includes the children that no cache keeps.
         let mut reserved = ChildSet::default();
         for name in &reserved_names {
-            let stat = self.reader.zk.exists(child_path(self.path, name)).await?;
-            if let Some(stat) = stat {
-                reserved.push(KnownChild::new(name, &stat));
+            match self.reader.zk.exists(child_path(self.path, name)).await {
+                Ok(Some(stat)) => reserved.push(KnownChild::new(name, &stat)),
+                Ok(None) => {}
+                // The digest leaves out a child that the client may not read.
+                Err(error) if error.kind() == ErrorKind::NoAuth => {}
+                Err(error) => return Err(error.into()),
             }
         }
         remaining.push(reserved);

@@ -20,7 +20,7 @@ use sync_wrapper::SyncWrapper;
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
-use zk_client::{ErrorKind, Handle, IntoData};
+use zk_client::{ErrorKind, Handle, IntoData, Outcome};
 
 use crate::core::attempts::{RetryExt, TaskBackoff, with_timeout};
 use crate::core::guard::guard;
@@ -368,7 +368,11 @@ impl LeaderGuard {
         let write = async { zk.set(self.path(), value).await };
         match self.run(write).await? {
             Err(error) if error.kind() == ErrorKind::NoNode => {
-                Err(self.rejected_write_loss().into())
+                let lost = self.rejected_write_loss();
+                match error.outcome() {
+                    Outcome::NotApplied => Err(lost.into()),
+                    Outcome::Unknown => Err(Error::after_write(lost)),
+                }
             }
             written => Ok(written.map(drop)?),
         }

@@ -12,7 +12,9 @@
 //!
 //! The numbers give the order of the declines without a clock. Work goes to a member that has not
 //! declined it, or else to the one that declined first. So all work always has a worker. A decline
-//! expires, because otherwise one outage would leave the division uneven forever.
+//! expires, because otherwise one outage would leave the division uneven forever. If the work
+//! returns and fails again, the next decline lasts twice as long. So work that fails slowly also
+//! reaches every member.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +37,9 @@ pub(super) const FAILURES_BEFORE_HANDOVER: u32 = 3;
 /// The most declines that wait for the next write of the member's znode.
 pub(super) const WAITING_DECLINES_MAX: usize = 1000;
 
-const DECLINE_LIFETIME: Duration = Duration::from_secs(600);
+const LIFETIME_MIN: Duration = Duration::from_secs(600);
+/// A member also remembers an expired decline for this time.
+const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
 
 /// The data of a member's znode.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -116,6 +120,28 @@ impl FailureCounter {
     }
 }
 
+/// When a decline of this member ends.
+#[derive(Debug, Clone, Copy)]
+struct DeclineExpiry {
+    at: Instant,
+    lifetime: Duration,
+}
+
+impl DeclineExpiry {
+    fn after(previous: Option<&Self>, now: Instant) -> Self {
+        let lifetime = match previous {
+            // All members have declined the work, so the cause is not local.
+            Some(previous) if now < previous.at => previous.lifetime,
+            Some(previous) => LIFETIME_MAX.min(previous.lifetime * 2),
+            None => LIFETIME_MIN,
+        };
+        Self {
+            at: now + lifetime,
+            lifetime,
+        }
+    }
+}
+
 /// Keeps the declines in the member's znode current. `failed_work` yields the names to decline.
 pub(super) async fn publish_declines(
     mut failed_work: mpsc::Receiver<String>,
@@ -124,10 +150,11 @@ pub(super) async fn publish_declines(
 ) {
     let path = member_node.path();
     let mut record = MemberRecord::default();
-    let mut expiries = BTreeMap::<String, Instant>::new();
+    let mut expiries = BTreeMap::<String, DeclineExpiry>::new();
     loop {
         let mut names = Vec::new();
-        let next_expiry = expiries.values().min().copied();
+        let published = record.declined.keys().filter_map(|work| expiries.get(work));
+        let next_expiry = published.map(|expiry| expiry.at).min();
         tokio::select! {
             biased;
             count = failed_work.recv_many(&mut names, WAITING_DECLINES_MAX) => if count == 0 {
@@ -137,6 +164,7 @@ pub(super) async fn publish_declines(
         }
 
         let declines = Declines::from_members(&members.snapshot()).await;
+        expiries.retain(|_, expiry| now() < expiry.at + LIFETIME_MAX);
         for work in names {
             warn!(
                 path,
@@ -144,17 +172,32 @@ pub(super) async fn publish_declines(
             );
             let number = declines.last_number(&work).saturating_add(1);
             record.declined.insert(work.clone(), number);
-            expiries.insert(work, now() + DECLINE_LIFETIME);
+            let expiry = DeclineExpiry::after(expiries.get(&work), now());
+            expiries.insert(work, expiry);
         }
-        expiries.retain(|_, expiry| *expiry > now());
         record
             .declined
-            .retain(|work, _| expiries.contains_key(work));
+            .retain(|work, _| expiries.get(work).is_some_and(|expiry| now() < expiry.at));
 
         let json = serde_json::to_vec(&record).expect("a map with text keys is valid JSON");
         let written = member_node.set_data(json.into()).await;
         if let Err(error) = written {
             warn!(path, %error, "cannot offer failing work to other members");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_decline_lasts_longer_only_if_the_last_one_has_expired() {
+        let start = now();
+        let first = DeclineExpiry::after(None, start);
+        let repeated = DeclineExpiry::after(Some(&first), start);
+        assert_eq!(repeated.lifetime, LIFETIME_MIN);
+        let returned = DeclineExpiry::after(Some(&first), first.at);
+        assert_eq!(returned.lifetime, LIFETIME_MIN * 2);
     }
 }

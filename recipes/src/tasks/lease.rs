@@ -250,7 +250,7 @@ impl TimeLease {
             let guard = self.acquire_one(&zk, directory, end, duration).await?;
             if let Some(guard) = guard {
                 return match guard.loss() {
-                    Some(lost) => Err(lost.into()),
+                    Some(lost) => Err(Error::after_write(lost)),
                     None => Ok(Some(guard)),
                 };
             }

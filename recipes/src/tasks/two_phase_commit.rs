@@ -29,7 +29,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::task::coop::consume_budget;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::task::task_tracker::TaskTrackerToken;
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::warn;
 use zk_client::{ErrorKind, Handle, Node};
 
@@ -370,6 +371,7 @@ pub struct Proposal {
     data: String,
     /// Wakes the background task that offers the proposal again.
     _signal_drop: DropGuard,
+    _open_offer: TaskTrackerToken,
 }
 
 impl Proposal {
@@ -503,19 +505,28 @@ impl SiteVoter {
     /// Wins the election of the site, and offers its proposals for one term.
     async fn lead_site(mut self, sender: Arc<GuardSender<Proposal>>) -> Result<LossReason> {
         let elected = self.election.acquire(LockKind::Latch).await?;
-        let _recall = RecallTermOnDrop::new(elected.term());
+        let recall = RecallTermOnDrop::new(elected.term());
         self.commit.zk = elected.session().until_answered();
         let leader = Arc::new(SiteLeader {
             voter: self,
             term: elected.term().observe(),
             sender,
-            open_offers: Arc::default(),
+            open_offers: TaskTracker::new(),
             resignation: CancellationToken::new(),
         });
         match leader.term.run(leader.deliver_proposals()).await {
-            Ok(resigned) => resigned.map(|()| LossReason::Released),
-            Err(lost) => Ok(lost.reason),
+            Ok(resigned) => resigned?,
+            Err(lost) => return Ok(lost.reason),
         }
+
+        // No other client may get a recalled proposal before the application has dropped it.
+        drop(recall);
+        leader.open_offers.close();
+        let session_end = elected.session().ended_token();
+        session_end
+            .run_until_cancelled(leader.open_offers.wait())
+            .await;
+        Ok(LossReason::Released)
     }
 }
 
@@ -524,8 +535,8 @@ struct SiteLeader {
     voter: SiteVoter,
     term: Term,
     sender: Arc<GuardSender<Proposal>>,
-    /// Each offer holds a clone until the application drops its proposal.
-    open_offers: Arc<()>,
+    /// Counts the proposals that the application has not dropped yet.
+    open_offers: TaskTracker,
     /// Cancelled when another client should vote for the site.
     resignation: CancellationToken,
 }
@@ -600,7 +611,10 @@ impl SiteLeader {
         let SiteVoter { commit, site, .. } = &self.voter;
         let zk = &commit.zk;
         let path = commit.proposal_path(id);
-        if zk.exists(child_path(&path, site)).await?.is_none() {
+        // A failed read counts only after the check for a resignation, because a standby may have
+        // the rights that this client lacks.
+        let vote = zk.exists(child_path(&path, site)).await;
+        if vote == Ok(None) {
             let entry = child_path(&commit.inbox_path(site), id);
             if zk.exists(&entry).await?.is_some() {
                 zk.delete(entry).optional().await?;
@@ -609,7 +623,6 @@ impl SiteLeader {
             return Ok(LossReason::Released);
         }
 
-        let record = ProposalRecord::from_node(&zk.get(&path).await?)?;
         if self.should_resign(failures).await? {
             warn!(
                 path,
@@ -619,6 +632,8 @@ impl SiteLeader {
             return Ok(LossReason::Released);
         }
 
+        vote?;
+        let record = ProposalRecord::from_node(&zk.get(&path).await?)?;
         let dropped = CancellationToken::new();
         let proposal = Proposal {
             commit: commit.clone(),
@@ -627,8 +642,8 @@ impl SiteLeader {
             id: id.to_owned(),
             data: record.data,
             _signal_drop: dropped.clone().drop_guard(),
+            _open_offer: self.open_offers.token(),
         };
-        let _open_offer = Arc::clone(&self.open_offers);
         let _slot = self.sender.offer(proposal).await;
         drop(start_next);
         dropped.cancelled().await;
@@ -642,7 +657,7 @@ impl SiteLeader {
             return Ok(false);
         }
         let has_standby = self.voter.election.participants().await?.len() > 1;
-        let is_idle = Arc::strong_count(&self.open_offers) == 1;
+        let is_idle = self.open_offers.is_empty();
         Ok(has_standby && (is_idle || failures >= FAILURES_BEFORE_INTERRUPTION))
     }
 }

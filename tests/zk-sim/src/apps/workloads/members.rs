@@ -77,7 +77,7 @@ async fn join_and_leave(mut task: AppTask, kind: MemberKind) {
                 return task.spawn_background(|_| member.stay());
             }
             state += 1;
-            if kind == MemberKind::Discovery || task.random.chance(300) {
+            if task.random.chance(300) {
                 break;
             }
             announce(&task, &id, state);
