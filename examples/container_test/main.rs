@@ -5,7 +5,7 @@ mod invoices;
 use zk_testkit::container::Ensemble;
 use zk_testkit::container::testcontainers::{GenericImage, ImageExt};
 
-use crate::invoices::InvoiceNumbers;
+use self::invoices::InvoiceNumbers;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invoice_numbers_continue_when_the_leader_fails() -> anyhow::Result<()> {

@@ -65,7 +65,7 @@ pub(crate) async fn serve(
         while connections.try_join_next().is_some() {}
         let (routes, fair_mutex, tls) = (routes.clone(), Arc::clone(&fair_mutex), tls.clone());
         connections.spawn(async move {
-            let client = &slot.owner;
+            let client = &slot.holder;
             let serving = async {
                 let handshake = accept_with(tls.as_ref(), stream, client);
                 let stream = timeout(idle_timeout, handshake).await??;

@@ -149,8 +149,8 @@ impl zk_console::HostServer for ConsoleHost {
         }
         let slot = self.sessions.take(SlotHolder::new(browser), 1);
         BrowserSlot {
-            displaced: slot.owner.displaced.clone(),
-            touch: Box::new(move || slot.owner.touch()),
+            displaced: slot.holder.displaced.clone(),
+            touch: Box::new(move || slot.holder.touch()),
         }
     }
 

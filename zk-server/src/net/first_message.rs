@@ -66,7 +66,7 @@ pub(super) async fn read(
     let serve = async {
         let deadline = server.config.limits.handshake_deadline;
         let read = async {
-            let stream = secure(stream, tls.as_deref(), &slot.owner, handle, server).await?;
+            let stream = secure(stream, tls.as_deref(), &slot.holder, handle, server).await?;
             read_until_complete(stream, handle, server).await
         };
         let read = timeout(deadline, read).await;
@@ -78,7 +78,7 @@ pub(super) async fn read(
                 bytes,
             }),
             (stream, _, FirstMessageKind::FourLetterWord(word, mask)) => {
-                Box::pin(answer(stream, word, mask, &slot.owner, handle, server)).await?;
+                Box::pin(answer(stream, word, mask, &slot.holder, handle, server)).await?;
                 Err(DisconnectReason::Closed)
             }
         }
@@ -87,7 +87,7 @@ pub(super) async fn read(
         biased;
         () = server.stop.cancelled() => Err(DisconnectReason::Stopped),
         message = serve => message,
-        () = slot.owner.displaced.cancelled() => Err(DisconnectReason::Closed),
+        () = slot.holder.displaced.cancelled() => Err(DisconnectReason::Closed),
     };
     // A newcomer checks the limits again when `slot` is dropped.
     message.inspect_err(|_| server.registry.remove(handle))

@@ -302,8 +302,8 @@ pub(super) async fn accept_connections(listener: TcpListener, peers: Arc<PeerCon
 /// Waits until the caller identifies itself, then serves the connection. Closes the connection if
 /// newer connections need its slot first.
 async fn serve_accepted(peers: &PeerContext, stream: TcpStream, peer: SocketAddr, slot: SlotGuard) {
-    let introduced = read_peer_identity(peers, stream, peer, &slot.owner);
-    let introduced = slot.owner.displaced.run_until_cancelled(introduced);
+    let introduced = read_peer_identity(peers, stream, peer, &slot.holder);
+    let introduced = slot.holder.displaced.run_until_cancelled(introduced);
     if let Some((link, stream, input, orders)) = introduced.await.flatten() {
         drop(slot);
         serve(peers, link, stream, input, orders).await;

@@ -159,8 +159,8 @@ async fn serve_accepted(
     slot: SlotGuard,
 ) {
     let mut input = BytesMut::new();
-    let introduced = read_peer_identity(peers, stream, peer, &slot.owner, &mut input);
-    let introduced = slot.owner.displaced.run_until_cancelled(introduced);
+    let introduced = read_peer_identity(peers, stream, peer, &slot.holder, &mut input);
+    let introduced = slot.holder.displaced.run_until_cancelled(introduced);
     let Some((stream, introduced)) = introduced.await.flatten() else {
         return;
     };
@@ -199,7 +199,7 @@ async fn serve_accepted(
         input,
     );
     let make_room = async {
-        let displaced = &slot.owner.displaced;
+        let displaced = &slot.holder.displaced;
         displaced.run_until_cancelled(outgoing.closed()).await;
         outgoing.close();
     };
