@@ -90,6 +90,7 @@
 //! | The vote or the round changes, or a wait ends. Each wait is twice as long | all voters |
 //! | A link is connected | that voter |
 //! | A LOOKING peer may not know the vote | that peer, at a limited rate |
+//! | A peer that is no voter reports LEADING | that peer, at a limited rate |
 //! | The election ends | all peers that are LOOKING |
 //!
 //! For the same reason, a vote that arrived shortly before an election counts in it.
@@ -427,8 +428,11 @@ impl Election {
             return;
         };
         if !membership.election_quorums().is_voter(from) {
-            // Two settled servers that are no voters to each other would answer each other forever.
-            if received.is_looking() {
+            // A removed voter gets no broadcasts, so it may lead with an outdated vote of this
+            // server. Two servers in the same settled state would answer each other forever.
+            let may_count_old_vote =
+                received.state == ServerState::Leading && self.state() != ServerState::Leading;
+            if received.is_looking() || may_count_old_vote {
                 self.answer_vote(membership, now, from, is_fresh);
             }
             return;
