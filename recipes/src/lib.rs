@@ -87,4 +87,5 @@ pub use tasks::{Partitioner, TaskPool, TimeLease, TwoPhaseCommit};
 pub use value::{
     AtomicInteger, AtomicLong, AtomicValue, IdAllocator, SharedCount, SharedValue, WorkerIds,
 };
+#[doc(inline)]
 pub use zk_client::layout::Layout;
