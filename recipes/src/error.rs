@@ -187,7 +187,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 #[error("lost the {resource} with token {token}: {reason}")]
 #[non_exhaustive]
 pub struct Lost {
-    /// What the client has lost.
+    /// The resource that the client has lost.
     pub resource: Resource,
     /// Why the client has lost it.
     pub reason: LossReason,

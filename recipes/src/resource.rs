@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What a client holds during a [`Term`](crate::Term).
+/// The kind of resource that a client holds during a [`Term`](crate::Term).
 ///
 /// ```
 /// # use zk_recipes::*;

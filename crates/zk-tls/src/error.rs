@@ -65,7 +65,7 @@ pub(crate) fn describe_problem(problem: &CertificateError) -> String {
             let expected = expected.to_str();
             return format!("has the wrong name: it names {presented:?}, expected {expected}");
         }
-        // Our verifier puts a text into an `io::Error`. That of rustls has only a code.
+        // Our verifier puts a text into an `io::Error`. rustls reports only a code.
         CertificateError::Other(other) if other.0.is::<io::Error>() => return other.0.to_string(),
         CertificateError::Other(other) => {
             return format!("breaks a rule of rustls ({other}): replace it, or try java_tls");

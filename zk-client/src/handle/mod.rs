@@ -118,7 +118,7 @@ impl Handle {
         &self.0.acl
     }
 
-    /// The time limit of a request. That of the retry policy replaces that of the handle.
+    /// The time limit of a request. A limit in the retry policy replaces the limit of the handle.
     pub(crate) fn timeout(&self) -> Option<Duration> {
         self.retry_policy().time_limit.unwrap_or(self.0.timeout)
     }
