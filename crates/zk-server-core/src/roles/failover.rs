@@ -37,6 +37,9 @@ pub(super) struct FailoverState {
     /// A commit of the leader that this learner lacks, and the running time at which it was
     /// announced.
     awaited_commit: Option<(Zxid, Duration)>,
+    /// Whether this server has given up a leader while connecting to it, since it last served.
+    /// Every connection may be slow, so the next leaders get the whole time for a connection.
+    has_abandoned_dial: bool,
     service: ClientService,
     /// How long clients stay connected while this server cannot serve them.
     grace_period: Duration,
@@ -71,6 +74,7 @@ impl FailoverState {
             detector: FailureDetector::new(settings.heartbeat_timeout(), limit_max, now.monotonic),
             health: RoleHealth::Healthy,
             awaited_commit: None,
+            has_abandoned_dial: false,
             service: ClientService::Unavailable,
             grace_period,
         }
@@ -155,9 +159,11 @@ impl QuorumPeer {
         now: InputTime,
     ) {
         if self.exchanges_heartbeats_with(from) {
+            let lacks_link =
+                self.dialled_leader() == Some(from) && !self.failover.has_abandoned_dial;
             let detector = &mut self.failover.detector;
             detector.advance_clock(now.monotonic);
-            detector.on_heartbeat(from, heartbeat, received_bytes);
+            detector.on_heartbeat(from, heartbeat, received_bytes, lacks_link);
             self.update_health(replica, now);
         }
     }
@@ -217,6 +223,14 @@ impl QuorumPeer {
         }
     }
 
+    /// The leader of this learner, while the learner has no link.
+    fn dialled_leader(&self) -> Option<ServerId> {
+        match &self.role {
+            MemberRole::Learning(learner) if learner.link().is_none() => Some(learner.leader()),
+            _ => None,
+        }
+    }
+
     /// Reports a new role, or the end of one, to the detector and to the other members.
     pub(super) fn announce_role(&mut self, replica: &mut Replica, now: InputTime) {
         let leader = self.leader();
@@ -265,6 +279,11 @@ impl QuorumPeer {
         }
         let before = self.failover.health;
         self.failover.health = self.assess_health(replica);
+        if self.has_serving_role() {
+            self.failover.has_abandoned_dial = false;
+        } else if self.failover.is_leader_abandoned() && self.dialled_leader().is_some() {
+            self.failover.has_abandoned_dial = true;
+        }
         if before.is_cut_off() != self.failover.health.is_cut_off() {
             self.send_heartbeats(replica);
         }

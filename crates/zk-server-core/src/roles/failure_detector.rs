@@ -5,7 +5,7 @@
 //!
 //! - The peer has last *answered*: it sent a new echo.
 //! - The peer has last *supported* this server's leader: it named that leader, and its link on the
-//!   quorum port was not stuck.
+//!   quorum port was connected and not stuck.
 //!
 //! The peer is *missing* if one of them is older than its limit. A peer that has never answered is
 //! never missing: it may be Apache's server.
@@ -129,12 +129,14 @@ impl FailureDetector {
     }
 
     /// Handles the heartbeat of a member. `received_bytes` is described at
-    /// [`Input::Heartbeat`](crate::Input::Heartbeat).
+    /// [`Input::Heartbeat`](crate::Input::Heartbeat). `lacks_link` means that this server should
+    /// have a link to the member, and is still connecting.
     pub(super) fn on_heartbeat(
         &mut self,
         from: ServerId,
         heartbeat: Heartbeat,
         received_bytes: Option<u64>,
+        lacks_link: bool,
     ) {
         self.timeout = self.timeout.max(heartbeat.timeout);
         let (now, limit) = (self.now, self.limit(from));
@@ -152,7 +154,7 @@ impl FailureDetector {
         let is_stuck = received_bytes == peer.received_bytes
             && received_bytes.is_some_and(|received| received < heartbeat.sent_bytes);
         let is_useless_leader = self.leader == Some(from) && heartbeat.is_cut_off;
-        if heartbeat.leader == self.leader && !is_stuck && !is_useless_leader {
+        if heartbeat.leader == self.leader && !is_stuck && !lacks_link && !is_useless_leader {
             peer.supported_at = now;
         }
         peer.last_heartbeat = Some(heartbeat);

@@ -94,6 +94,32 @@ fn a_leader_whose_quorum_links_are_stuck_is_replaced_and_not_reelected() {
 }
 
 #[test]
+fn a_new_leader_whose_quorum_port_is_blocked_is_replaced_as_quickly() {
+    for voters in [3, 5] {
+        let mut ensemble = CoreEnsemble::with_default_times(voters, 0);
+        let leader = ensemble.leader();
+        ensemble.faults.drops_dials = Some(leader);
+        ensemble.restart_all();
+        ensemble.run_for(FAILOVER_TIME);
+        ensemble.assert_replaced(leader);
+    }
+}
+
+#[test]
+fn the_next_leader_gets_more_time_if_every_connection_is_slow() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    ensemble.faults.drops_dials = Some(ServerId(3));
+    ensemble.restart_all();
+    ensemble.run_for(FAILOVER_TIMEOUT / 2);
+    ensemble.faults.drops_dials = Some(ServerId(2));
+    ensemble.run_for(FAILOVER_TIME);
+    assert_eq!(ensemble.core(ServerId(1)).leader(), Some(ServerId(2)));
+    ensemble.roles_left.clear();
+    ensemble.run_for(Duration::from_secs(5));
+    ensemble.assert_no_election();
+}
+
+#[test]
 fn a_minority_that_misses_the_leader_only_disconnects_its_clients() {
     let mut ensemble = CoreEnsemble::with_default_times(5, 0);
     let leader = ensemble.leader();
