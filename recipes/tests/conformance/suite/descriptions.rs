@@ -647,7 +647,12 @@ pub(super) fn pool(actor: &Actor) -> TaskPool {
 
 fn task_guards(actor: &Actor) -> LocalBoxStream<'static, zk_recipes::Result<ResourceGuard>> {
     let guards = pool(actor).join(actor.name()).and_then(async |guard| {
+        assert!(guard.is_held(), "the stream has returned a lost guard");
         guard.save("position").await?;
+        // The session can expire at a request of the background task that follows the save.
+        if let Some(lost) = guard.loss() {
+            return Err(lost.into());
+        }
         Ok(ResourceGuard::new(guard.name().to_owned(), guard))
     });
     guards.boxed_local()
