@@ -108,7 +108,8 @@ fn check_zxids(ensemble: &Ensemble) {
 /// An Apache server before 3.9.3 that loses its leader during synchronization forgets the
 /// transactions that it has not logged yet. It continues with its memory, and leaves a gap in its
 /// log (ZOOKEEPER-4712). On the data of such a member, and only there, our server must refuse to
-/// serve, and name the gap.
+/// serve, and name the gap. If the gap is at the end of an epoch, only the digests show it. Our
+/// server must then report the mismatch, and Apache's server must read the same incomplete tree.
 ///
 /// # Panics
 /// If a file cannot be read, or a tree differs.
@@ -120,25 +121,34 @@ pub fn check_files(ensemble: &Ensemble, tree: &TreeDump, readers: &[ServerKind])
         let data_dir = ensemble.data_dir(sid);
         check_files_with_tools(sid, ensemble.server_kind(sid), data_dir, classpath);
         let copy = |kind| ensemble.folder().join(format!("copy-{sid}-{kind:?}"));
-        let same = |kind, seen: &TreeDump| {
+        let same = |kind, seen: &TreeDump, expected: &TreeDump| {
             let what = format!("the data of member {sid} seen by a server of {kind:?}");
-            assert_same_tree(&what, seen, tree, &[CONFIG_PATH]);
+            assert_same_tree(&what, seen, expected, &[CONFIG_PATH]);
         };
-        match read_tree_from_copy(data_dir, &copy(ServerKind::Ours), ServerKind::Ours) {
-            Ok(seen) => same(ServerKind::Ours, &seen),
+        let lost_its_leader = ensemble.server_kind(sid) == ServerKind::Apache
+            && ensemble.output(sid).contains(LEADER_LOST_MESSAGE);
+        let read = read_tree_from_copy(data_dir, &copy(ServerKind::Ours), ServerKind::Ours);
+        let log = ServerSettings::new(&copy(ServerKind::Ours)).read_server_output();
+        let expected = match read {
+            Ok(seen) if lost_its_leader && log.contains("digest mismatch") => {
+                println!("the data of member {sid}, as Apache left it, contradicts its digests");
+                seen
+            }
+            Ok(seen) => {
+                same(ServerKind::Ours, &seen, tree);
+                seen
+            }
             Err(refusal) => {
-                let lost_its_leader = ensemble.server_kind(sid) == ServerKind::Apache
-                    && ensemble.output(sid).contains(LEADER_LOST_MESSAGE);
                 let named = lost_its_leader && refusal.contains("(ZOOKEEPER-4712)");
                 assert!(named, "the data of member {sid}: {refusal}");
                 println!("the data of member {sid}, as Apache left it: {refusal}");
                 continue;
             }
-        }
+        };
         if classpath.is_some() {
             let seen = read_tree_from_copy(data_dir, &copy(ServerKind::Apache), ServerKind::Apache);
             let seen = seen.unwrap_or_else(|refusal| panic!("the data of member {sid}: {refusal}"));
-            same(ServerKind::Apache, &seen);
+            same(ServerKind::Apache, &seen, &expected);
         }
     }
 }
