@@ -6,6 +6,8 @@
 
 mod constraints;
 mod handshake;
+#[cfg(test)]
+mod pkits;
 mod policies;
 mod revocation;
 mod scope;
