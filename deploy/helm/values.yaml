@@ -73,8 +73,8 @@ sasl:
   existingSecret: ""
 
 superUser:
-  # A secret with the key `password`, for the digest user `super`. Without it, each pod has a random
-  # password that only the pod knows.
+  # A secret with the key `password`, for the digest user `super`. Only its first line counts.
+  # Without a secret, each pod has a random password that only the pod knows.
   existingSecret: ""
 
 metrics:

@@ -191,7 +191,7 @@ data:
     }
 
     serve() {
-        local members digest
+        local members password digest
         trap exit TERM
         [[ -e $config ]] || echo "waiting until another server serves, all pods are empty, or a backup is restored"
         until [[ -e $config ]]; do
@@ -201,9 +201,10 @@ data:
         members=$(grep -E '^(server\.|dynamicConfigFile=)' $config) || exit
         printf '%s\n' "$(</chart/zoo.cfg)" "$members" | write_config || exit
         echo $own_id >/data/myid || exit
-        (umask 077 && echo "${SUPER_PASSWORD:-$(openssl rand -hex 24)}" >$password_file) || exit
-        digest=$(echo -n "super:$(<$password_file)" | openssl sha1 -binary | base64)
-        SERVER_JVMFLAGS="${SERVER_JVMFLAGS:-} -Dzookeeper.DigestAuthenticationProvider.superDigest=super:$digest" \
+        password=${SUPER_PASSWORD:+${SUPER_PASSWORD%%[$'\r\n']*}}
+        (umask 077 && echo "${password:-$(openssl rand -hex 24)}" >$password_file) || exit
+        digest=$(command zk digest super <$password_file) || exit
+        SERVER_JVMFLAGS="${SERVER_JVMFLAGS:-} -Dzookeeper.DigestAuthenticationProvider.superDigest=$digest" \
             exec zk-server start-foreground $config
     }
 
@@ -233,8 +234,9 @@ data:
 
     # ---- Clients
 
+    # Every user of the node can read the arguments of a process, so the password is in a variable.
     zk() {
-        command zk --server 127.0.0.1:2181 --timeout 5s --auth "digest:super:$(<$password_file)" "$@"
+        ZK_AUTH="digest:super:$(<$password_file)" command zk --server 127.0.0.1:2181 --timeout 5s "$@"
     }
 
     doctor() {
@@ -388,7 +390,7 @@ spec:
         app.kubernetes.io/instance: zookeeper
       annotations:
         kubectl.kubernetes.io/default-container: zookeeper
-        checksum/config: 7a8d2c065cdc4f51d2a599b87db22285f5e7800d19672cc2897929a1daec3bc3
+        checksum/config: 1d81b00c7ac7e9f70ac2a901ff82b784f7d688ee21aa14bf44c16b586e9b4684
     spec:
       serviceAccountName: zookeeper
       terminationGracePeriodSeconds: 90

@@ -38,7 +38,7 @@ for section in Client QuorumLearner; do
 done >>jaas.conf
 kubectl -n "$1" create secret generic tls --from-file tls.key --from-file tls.crt --from-file ca.crt
 kubectl -n "$1" create secret generic sasl --from-file jaas.conf
-kubectl -n "$1" create secret generic super --from-literal password=$'secret\n'
+echo secret | kubectl -n "$1" create secret generic super --from-file password=/dev/stdin
 "#;
 
 #[test]

@@ -121,7 +121,7 @@ find_membership() {
 }
 
 serve() {
-    local members digest
+    local members password digest
     trap exit TERM
     [[ -e $config ]] || echo "waiting until another server serves, all pods are empty, or a backup is restored"
     until [[ -e $config ]]; do
@@ -131,9 +131,10 @@ serve() {
     members=$(grep -E '^(server\.|dynamicConfigFile=)' $config) || exit
     printf '%s\n' "$(</chart/zoo.cfg)" "$members" | write_config || exit
     echo $own_id >/data/myid || exit
-    (umask 077 && echo "${SUPER_PASSWORD:-$(openssl rand -hex 24)}" >$password_file) || exit
-    digest=$(echo -n "super:$(<$password_file)" | openssl sha1 -binary | base64)
-    SERVER_JVMFLAGS="${SERVER_JVMFLAGS:-} -Dzookeeper.DigestAuthenticationProvider.superDigest=super:$digest" \
+    password=${SUPER_PASSWORD:+${SUPER_PASSWORD%%[$'\r\n']*}}
+    (umask 077 && echo "${password:-$(openssl rand -hex 24)}" >$password_file) || exit
+    digest=$(command zk digest super <$password_file) || exit
+    SERVER_JVMFLAGS="${SERVER_JVMFLAGS:-} -Dzookeeper.DigestAuthenticationProvider.superDigest=$digest" \
         exec zk-server start-foreground $config
 }
 
@@ -163,8 +164,9 @@ restore() {
 
 # ---- Clients
 
+# Every user of the node can read the arguments of a process, so the password is in a variable.
 zk() {
-    command zk --server 127.0.0.1:2181 --timeout 5s --auth "digest:super:$(<$password_file)" "$@"
+    ZK_AUTH="digest:super:$(<$password_file)" command zk --server 127.0.0.1:2181 --timeout 5s "$@"
 }
 
 doctor() {

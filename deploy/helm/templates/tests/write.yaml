@@ -15,7 +15,9 @@ spec:
       command:
         - bash
         - -c
-        - exec zk ${SUPER_PASSWORD:+--auth "digest:super:$(echo "$SUPER_PASSWORD")"} --waitforconnection create -e -s /helm-test-
+        - |
+          [[ -z $SUPER_PASSWORD ]] || export ZK_AUTH=digest:super:${SUPER_PASSWORD%%[$'\r\n']*}
+          exec zk --waitforconnection create -e -s /helm-test-
       env:
         - name: ZK_SERVER
           value: {{ .Release.Name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ include "zk.clientPort" . }}
