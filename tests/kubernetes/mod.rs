@@ -29,15 +29,20 @@ openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=ca -keyout ca.key -out ca.cr
 openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -days 90 -subj /CN=zookeeper \
   -addext basicConstraints=CA:FALSE -keyout tls.key -out tls.crt \
   -addext "subjectAltName=DNS:*.zookeeper-servers.$domain,DNS:zookeeper.$domain"
+openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -days 90 -subj /CN=client \
+  -addext basicConstraints=CA:FALSE -keyout client.key -out client.crt
 module='org.apache.zookeeper.server.auth.DigestLoginModule required'
-for section in Server QuorumServer; do
-  echo "$section { $module user_zk=\"secret\"; };"
-done >jaas.conf
-for section in Client QuorumLearner; do
-  echo "$section { $module username=\"zk\" password=\"secret\"; };"
-done >>jaas.conf
+cat >jaas.conf <<END
+QuorumServer { $module user_member="member-secret"; };
+QuorumLearner { $module username="member" password="member-secret"; };
+Server { $module user_zk="secret"; };
+Client { $module username="zk" password="secret"; };
+END
+grep ^Client jaas.conf >client.conf
 kubectl -n "$1" create secret generic tls --from-file tls.key --from-file tls.crt --from-file ca.crt
 kubectl -n "$1" create secret generic sasl --from-file jaas.conf
+kubectl -n "$1" create secret tls tls-client --key client.key --cert client.crt
+kubectl -n "$1" create secret generic sasl-client --from-file jaas.conf=client.conf
 echo secret | kubectl -n "$1" create secret generic super --from-file password=/dev/stdin
 "#;
 

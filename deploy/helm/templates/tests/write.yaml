@@ -10,6 +10,9 @@ spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   {{- include "zk.pod" . | nindent 2 }}
+  {{- with include "zk.clientVolumes" . | trim }}
+  volumes: {{- nindent 4 . }}
+  {{- end }}
   containers:
     - name: test
       command:
@@ -23,3 +26,6 @@ spec:
           value: {{ .Release.Name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ include "zk.clientPort" . }}
         {{- with include "zk.clientEnv" . | trim }}{{ nindent 8 . }}{{ end }}
       {{- include "zk.container" . | nindent 6 }}
+      {{- with include "zk.clientMounts" . | trim }}
+      volumeMounts: {{- nindent 8 . }}
+      {{- end }}
