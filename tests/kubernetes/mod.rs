@@ -100,6 +100,7 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     upgrade(&client, secure, THREE);
     namespace.helm("test zookeeper");
     namespace.kubectl("exec zookeeper-0 -- /chart/member.sh doctor");
+    assert_report_has_no_members(namespace);
     upgrade(&client, "replicas=1", &[1]);
     // The pods return with their old volumes.
     upgrade(&client, "replicas=3", THREE);
@@ -121,6 +122,13 @@ fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {
         pause <= PAUSE_MAX,
         "{name} has stopped writes for {pause:#}"
     );
+}
+
+fn assert_report_has_no_members(namespace: &TestNamespace) {
+    let mut stranger = namespace.command("kubectl", "exec zookeeper-0 -- bash -c");
+    stranger.arg("echo 2 | nc -w 10 127.0.0.1 2889");
+    let report = run_program(&mut stranger, "").0;
+    assert_eq!(report.trim_end(), "id 1\nunresolved\nserving");
 }
 
 /// Evicts only the leader, so that the client and the pods of others stay.
