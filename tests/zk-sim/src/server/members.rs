@@ -9,6 +9,7 @@ use std::time::Duration;
 use zk_proto::Zxid;
 use zk_proto::quorum::{EnsembleConfig, ServerRole};
 use zk_server_core::LocalSessions;
+use zk_startup::DataError;
 use zk_startup::config::{Config, ConfigError, ConfigSources, invalid};
 use zk_storage::{FileSystem, atomic};
 
@@ -116,7 +117,12 @@ impl SimServer {
 }
 
 pub(super) fn is_config_error(failure: &StorageFailure) -> bool {
-    failure.is::<ConfigError>()
+    // Reconfigs may have replaced all servers of an old configuration file.
+    let is_outdated = matches!(
+        failure.downcast_ref(),
+        Some(DataError::DataOfOtherServers { .. })
+    );
+    failure.is::<ConfigError>() || is_outdated
 }
 
 fn config_path() -> PathBuf {
