@@ -106,12 +106,17 @@ impl FailoverState {
     /// later one in time. `progress` is the last transaction that is in its tree and on its disk.
     fn check_lag(&mut self, leader: ServerId, progress: Zxid) -> bool {
         let (now, limit) = (self.detector.running_time(), self.detector.limit(leader));
+        let heartbeat = self.detector.current_heartbeat(leader);
+        let committed = heartbeat.map(|heartbeat| heartbeat.committed_zxid);
+        // A delayed heartbeat from before the leader's restart may name a commit of other data.
+        let is_withdrawn = |(awaited, _)| committed.is_some_and(|zxid| zxid < awaited);
+        if self.awaited_commit.is_some_and(is_withdrawn) {
+            self.awaited_commit = None;
+        }
         let is_late = (self.awaited_commit).is_some_and(|(_, since)| now - since > limit);
         if self.awaited_commit.is_some_and(|(zxid, _)| zxid > progress) {
             return is_late || self.health == RoleHealth::Degraded(DisconnectCause::Lagging);
         }
-        let heartbeat = self.detector.current_heartbeat(leader);
-        let committed = heartbeat.map(|heartbeat| heartbeat.committed_zxid);
         // A zxid with counter 0 is no transaction, so it never arrives.
         let lacking = committed.filter(|&zxid| zxid > progress && zxid.counter() != 0);
         self.awaited_commit = lacking.map(|zxid| (zxid, now));
@@ -387,6 +392,13 @@ impl QuorumPeer {
                 RoleHealth::Degraded(cause) => cause,
                 RoleHealth::CutOff | RoleHealth::Abandoned => DisconnectCause::CutOff,
             });
+        }
+        // This leader would answer the pings of held clients without counting them as activity.
+        if matches!(self.role, MemberRole::Leading(_))
+            && !self.state.settings.leader_serves
+            && replica.is_holding_connections()
+        {
+            replica.disconnect_clients(DisconnectCause::RoleEnded);
         }
         let has_serving_role = self.has_serving_role();
         if has_serving_role && let Some(held_epoch) = replica.held_epoch() {

@@ -1,6 +1,8 @@
 //! Heartbeats: a useless leader is replaced quickly, a working one never, and a server that cannot
 //! serve its clients disconnects them.
 
+use zk_proto::quorum::{Heartbeat, HeartbeatEcho};
+
 use super::*;
 
 pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -294,4 +296,31 @@ fn a_follower_that_stays_behind_accepts_no_clients_between_its_flushes() {
     ensemble.faults.hanging_log = None;
     ensemble.run_for(FAILOVER_TIMEOUT / 2);
     assert!(ensemble.core(follower).is_serving());
+}
+
+#[test]
+fn a_follower_does_not_wait_for_a_commit_from_an_earlier_run_of_its_leader() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let follower = ensemble.followers()[0];
+    let client = ensemble.connect_with_request(follower, connect_request(20_000));
+    let heartbeat = Heartbeat {
+        sent_at: Duration::ZERO,
+        timeout: FAILOVER_TIMEOUT,
+        committed_zxid: Zxid::of_epoch(99).next(),
+        sent_bytes: 0,
+        is_cut_off: false,
+        leader: None,
+        echo: Some(HeartbeatEcho {
+            sent_at: Duration::ZERO,
+            age: Duration::ZERO,
+        }),
+    };
+    let input = Input::Heartbeat {
+        from: ensemble.leader(),
+        heartbeat,
+        received_bytes: None,
+    };
+    ensemble.handle_input(follower, input);
+    ensemble.run_for((FAILOVER_TIME + GRACE_PERIOD) * 2);
+    assert!(!ensemble.is_closed(&client));
 }

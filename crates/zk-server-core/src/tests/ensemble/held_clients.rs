@@ -201,3 +201,20 @@ fn the_setting_turns_the_hold_off() {
     ensemble.kill(ensemble.leader());
     assert!(ensemble.is_closed(&client));
 }
+
+#[test]
+fn a_leader_that_serves_no_clients_ends_its_hold_at_once() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let followers: [_; 2] = ensemble.follower_array();
+    ensemble.settings.leader_serves = false;
+    for id in followers {
+        ensemble.kill(id);
+        ensemble.start(id);
+        ensemble.run_for(FAILOVER_TIME);
+    }
+    let clients = followers.map(|id| ensemble.connect(id));
+    ensemble.kill(ensemble.leader());
+    ensemble.run_for(GRACE_PERIOD / 2);
+    let closed = clients.iter().filter(|client| ensemble.is_closed(client));
+    assert_eq!(closed.count(), 1);
+}
