@@ -18,7 +18,8 @@ fn ensemble_settings() -> EnsembleSettings {
 }
 
 fn read_page(ensemble: &mut Ensemble) -> GuidePage {
-    let mut page = GuidePage::read("docs/operators/backup-and-restore.md");
+    let mut page =
+        GuidePage::read("docs/operators/backup-and-restore.md").replace("PASSWORD", "golden");
     page.follow("Before you begin", ensemble);
     page
 }

@@ -17,7 +17,6 @@ mod kazoo;
 mod learners;
 mod mixed;
 mod observer_masters;
-mod protection;
 pub(crate) mod recipes;
 mod reconfig;
 mod scenarios;

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use zk_proto::Zxid;
 use zk_server_core::{Core, CoreCounters};
 
-use crate::admin::{RateLimiter, snapshot};
+use crate::admin::snapshot::SnapshotLimits;
 use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::Config;
@@ -50,9 +50,7 @@ pub(crate) struct ServerContext {
     pub(crate) long_lists: FairMutex,
     /// The same for lists of connections and metrics, which are much shorter.
     pub(crate) short_lists: FairMutex,
-    /// One check of a caller waits for the loop at a time, because it may read many ACLs.
-    pub(crate) acl_checks: FairMutex,
-    pub(crate) snapshot_limiter: RateLimiter,
+    pub(crate) snapshot_limits: SnapshotLimits,
     /// HTTP bodies and answers to four-letter words, by their bytes.
     buffers: Arc<SlotPool>,
     /// The ordinary client port and the secure one.
@@ -90,8 +88,7 @@ impl ServerContext {
             memory,
             client_ports: ClientPort::both(&config.client_port),
             security: Arc::default(),
-            acl_checks: FairMutex::default(),
-            snapshot_limiter: snapshot::rate_limiter(&config.admin),
+            snapshot_limits: SnapshotLimits::new(&config.admin),
             config,
             stats,
             counters_at_reset: Mutex::default(),

@@ -9,7 +9,6 @@ mod backup;
 mod barrier;
 mod bench;
 mod client_config;
-mod credentials;
 mod doctor;
 mod ensemble;
 mod error;
@@ -83,14 +82,8 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<u8> {
-    let mut options = cli.options;
-    // The file may be a pipe, which zk can read only once.
-    let logins = credentials::read_logins(options.auth_file.as_deref())?;
-    options.auth.extend(logins);
+    let options = cli.options;
     match cli.command {
-        Some(CliCommand::Digest(args)) => {
-            credentials::print_digest(&args, Printer::new(options.json)).map(|()| 0)
-        }
         Some(CliCommand::Bench(args)) => run_bench(&options, &args).map(|()| 0),
         Some(CliCommand::SetAside(verb)) => {
             set_aside::run(&verb, Printer::new(options.json)).map(|()| 0)

@@ -19,7 +19,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use tracing::debug;
 use zk_server_core::Core;
 
-use crate::access::{Action, Credentials};
 use crate::context::ServerContext;
 use AnswerError::NotServing;
 use lists::ListWriter;
@@ -51,7 +50,7 @@ pub(crate) enum FourLetterWord {
 }
 
 impl FourLetterWord {
-    pub(crate) const ALL: [Self; 20] = [
+    const ALL: [Self; 20] = [
         Self::Conf,
         Self::Cons,
         Self::Crst,
@@ -79,31 +78,6 @@ impl FourLetterWord {
     pub(crate) fn parse(bytes: &[u8; 4]) -> Option<Self> {
         let matches = |word: &Self| word.as_str().as_bytes() == bytes;
         Self::ALL.into_iter().find(matches)
-    }
-
-    /// The purpose of the word, for the access policy.
-    pub(crate) const fn action(self) -> Action {
-        let name = self.as_str();
-        match self {
-            Self::Dirs
-            | Self::Gtmk
-            | Self::Hist
-            | Self::Isro
-            | Self::Ruok
-            | Self::Srvr
-            | Self::Wchs => Action::Monitor(name),
-            Self::Conf
-            | Self::Cons
-            | Self::Crst
-            | Self::Envi
-            | Self::Hash
-            | Self::Load
-            | Self::Mntr
-            | Self::Srst
-            | Self::Stat
-            | Self::Stmk => Action::Inspect(name),
-            Self::Dump | Self::Wchc | Self::Wchp => Action::ListPaths(name),
-        }
     }
 
     const fn as_str(self) -> &'static str {
@@ -154,8 +128,7 @@ pub(crate) fn parse_trace_mask(
     input: &[u8],
     server: &ServerContext,
 ) -> Option<i64> {
-    let whitelist = &server.config.client_port.four_letter_words;
-    if word == FourLetterWord::Stmk && whitelist.allows(word.as_str()) {
+    if word == FourLetterWord::Stmk && is_allowed(word, server) {
         let mask = input.get(4..)?.first_chunk()?;
         Some(i64::from_be_bytes(*mask))
     } else {
@@ -163,23 +136,29 @@ pub(crate) fn parse_trace_mask(
     }
 }
 
+fn is_allowed(word: FourLetterWord, server: &ServerContext) -> bool {
+    let whitelist = &server.config.client_port.four_letter_words;
+    // `hist` shows earlier values of `mntr`.
+    whitelist.allows(word.as_str()) || word == FourLetterWord::Hist && whitelist.allows("mntr")
+}
+
 /// The complete answer to a word. `mask` is the argument of `stmk`.
 pub(crate) async fn answer(
     word: FourLetterWord,
     mask: i64,
-    caller: &Credentials,
+    client: IpAddr,
     server: &Arc<ServerContext>,
 ) -> String {
-    if let Err(refusal) = caller.authorize(word.action()) {
-        debug!(%word, %refusal, "refusing a four-letter word");
-        return format!("{word} is not executed because {refusal}.\n");
+    if !is_allowed(word, server) {
+        debug!(%word, "refusing a four-letter word that is not in 4lw.commands.whitelist");
+        return format!("{word} is not executed because it is not in the whitelist.\n");
     }
     debug!(%word, "four-letter word");
-    answer_unchecked(word, mask, caller.peer, server).await
+    answer_without_whitelist(word, mask, client, server).await
 }
 
-/// The same without the access policy, for the console, which filters the answer.
-pub(crate) async fn answer_unchecked(
+/// The same, but without a check of the client port's whitelist.
+pub(crate) async fn answer_without_whitelist(
     word: FourLetterWord,
     mask: i64,
     client: IpAddr,
@@ -257,7 +236,7 @@ async fn render_list(
     let mut list = ListWriter::new(&server);
     match word {
         FourLetterWord::Load => return load::render(&server).await,
-        FourLetterWord::Mntr => return monitor::render_mntr(&server, true).await,
+        FourLetterWord::Mntr => return monitor::render_mntr(&server).await,
         FourLetterWord::Cons => report::write_connections(&mut list, false),
         FourLetterWord::Stat => {
             _ = writeln!(list, "{}Clients:", report::render_version(&state));

@@ -10,7 +10,6 @@ use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::request::Parts;
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -21,7 +20,6 @@ use tokio::task::JoinSet;
 
 use super::MetricsSnapshot;
 use super::exposition::PrometheusRenderer;
-use crate::access::{Action, Credentials, Entrance};
 use crate::config::MetricsConfig;
 use crate::context::ServerContext;
 use crate::error::ServerError;
@@ -78,13 +76,11 @@ pub(crate) fn serve(listeners: Vec<MetricsListener>, server: &Arc<ServerContext>
 
 /// Other paths than `/metrics` are not found.
 fn routes(server: Arc<ServerContext>) -> Router {
-    let exports_process_metrics = server.config.metrics.exports_process_metrics;
-    let new_cache = || Mutex::new((PrometheusRenderer::new(exports_process_metrics), None));
+    let exposition = PrometheusRenderer::new(server.config.metrics.exports_process_metrics);
     let charge = from_fn_with_state(Arc::clone(&server), http::charge_answer);
     let exporter = Exporter {
         server,
-        with_names: new_cache(),
-        without_names: new_cache(),
+        cache: Mutex::new((exposition, None)),
     };
     Router::new()
         .route("/metrics", get(get_metrics).layer(charge))
@@ -93,12 +89,8 @@ fn routes(server: Arc<ServerContext>) -> Router {
 
 struct Exporter {
     server: Arc<ServerContext>,
-    with_names: TextCache,
-    /// For readers that may not see the names of znodes and the addresses of clients.
-    without_names: TextCache,
+    cache: Mutex<(PrometheusRenderer, Option<CachedText>)>,
 }
-
-type TextCache = Mutex<(PrometheusRenderer, Option<CachedText>)>;
 
 /// All metrics at one moment.
 struct CachedText {
@@ -111,11 +103,8 @@ struct CachedText {
 async fn get_metrics(
     State(exporter): State<Arc<Exporter>>,
     Query(parameters): Query<Vec<(String, String)>>,
-    request: Parts,
 ) -> Response {
-    let reader = Credentials::of_request(&exporter.server, Entrance::Metrics, &request);
-    let shows_names = reader.authorize(Action::Inspect("mntr")).is_ok();
-    let Some(text) = exporter.cached_or_fresh_text(shows_names).await else {
+    let Some(text) = exporter.cached_or_fresh_text().await else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the server is stopping\n").into_response();
     };
     let names = parameters.iter().filter(|(key, _)| key == "name[]");
@@ -130,14 +119,9 @@ async fn get_metrics(
 
 impl Exporter {
     /// A text that is not older than [`CACHE_TTL`]; `None` if the server is stopping.
-    async fn cached_or_fresh_text(&self, shows_names: bool) -> Option<Arc<str>> {
-        let cache = if shows_names {
-            &self.with_names
-        } else {
-            &self.without_names
-        };
+    async fn cached_or_fresh_text(&self) -> Option<Arc<str>> {
         // Other requests wait here, and then find the text that this one made.
-        let mut cache = cache.lock().await;
+        let mut cache = self.cache.lock().await;
         let (exposition, text) = &mut *cache;
         let now = self.server.clock.elapsed();
         if let Some(text) = text
@@ -146,7 +130,7 @@ impl Exporter {
         {
             return Some(Arc::clone(&text.text));
         }
-        let mut view = MetricsSnapshot::of(&self.server, shows_names).await?;
+        let mut view = MetricsSnapshot::of(&self.server).await?;
         view.busiest_addresses = busiest_addresses(&self.server).await;
         let made: Arc<str> = exposition.render(&view, now).into();
         *text = Some(CachedText {
