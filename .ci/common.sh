@@ -25,9 +25,9 @@ install_tools() {
     install_debian_packages zookeeper libzookeeper-java default-jdk-headless libcurator-recipes-java \
         libcurator-discovery-java strace curl docker-compose shellcheck prometheus chromium chromium-driver \
         openssl krb5-kdc krb5-admin-server krb5-user libkrb5-dev libclang-dev python3-dev python3-venv
-    if ! "$ZK_TESTS_PYTHON" -c 'import kazoo, kerberos, puresasl, kubernetes_validate, selenium' 2>/dev/null; then
+    if ! "$ZK_TESTS_PYTHON" -c 'import kazoo, kerberos, puresasl, kubernetes_validate, selenium, cryptography_vectors' 2>/dev/null; then
         python3 -m venv "$python"
-        "$python/bin/pip" install --quiet kazoo kerberos pure-sasl kubernetes-validate selenium
+        "$python/bin/pip" install --quiet kazoo kerberos pure-sasl kubernetes-validate selenium cryptography_vectors
     fi
     [[ -x $tools/bin/helm ]] || micromamba create --yes --quiet --prefix "$tools" --channel conda-forge kubernetes-helm actionlint
     cargo nextest --version 2>/dev/null || cargo install --locked cargo-nextest

@@ -58,8 +58,10 @@ tls:
   clientAuth: need
   # A secret with tls.crt, tls.key and ca.crt. The certificate must name
   # *.RELEASE-servers.NAMESPACE.svc.cluster.local and RELEASE.NAMESPACE.svc.cluster.local.
+  # If clients need a certificate, the backup job and the test use tls.crt and tls.key of a second
+  # secret, which has the same name with the suffix -client.
   existingSecret: ""
-  # Without a secret, this issuer of cert-manager creates one, such as {kind: Issuer, name: my-ca}.
+  # Without a secret, this issuer of cert-manager creates both, such as {kind: Issuer, name: my-ca}.
   issuerRef: {}
 
 sasl:
@@ -68,13 +70,14 @@ sasl:
   # none, accept, use, or require. A running ensemble needs one upgrade for each of these steps.
   servers: none
   # A secret with jaas.conf, which appears in /sasl. Clients need its section Server, and servers
-  # its sections QuorumServer and QuorumLearner. With `clients: require`, the chart's own clients
-  # log in with its section Client.
+  # its sections QuorumServer and QuorumLearner. With `clients: require`, the pods of the servers
+  # log in with its section Client. The backup job and the test then use jaas.conf of a second
+  # secret, which has the same name with the suffix -client.
   existingSecret: ""
 
 superUser:
-  # A secret with the key `password`, for the digest user `super`. Without it, each pod has a random
-  # password that only the pod knows.
+  # A secret with the key `password`, for the digest user `super`. Only its first line counts.
+  # Without a secret, each pod has a random password that only the pod knows.
   existingSecret: ""
 
 metrics:

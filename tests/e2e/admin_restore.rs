@@ -100,8 +100,7 @@ fn members_are_restored_one_after_the_other_and_keep_their_old_files() {
     let settings = EnsembleSettings::new(&[Ours; 3]).set(RATE_LIMIT_KEY, "0");
     let installed_at = zk_server::backup::clock_epoch();
     let mut ensemble = start_with_backup(settings);
-    let mut page =
-        GuidePage::read("docs/operators/restoring-over-http.md").replace("PASSWORD", "golden");
+    let mut page = GuidePage::read("docs/operators/restoring-over-http.md");
     page.follow("Restore an ensemble", &mut ensemble);
     let epoch = assert_restored(&mut ensemble, &[1, 2, 3], 1);
     assert!(
@@ -242,13 +241,12 @@ fn a_restore_is_rate_limited_and_survives_a_crash() {
 }
 
 #[test]
-fn open_acls_admit_only_a_local_caller() {
-    // With `false`, the server treats a caller on loopback as a remote one.
-    for (is_trusted, status) in [("true", 200), ("false", 403)] {
+fn open_acls_admit_only_the_super_user() {
+    for is_trusted in ["true", "false"] {
         let settings = EnsembleSettings::standalone(Ours).set(RATE_LIMIT_KEY, "0");
         let ensemble = start_with_backup(settings.set("admin.trustRootAcl", is_trusted));
         let anybody = ["-HAuthorization: digest a:b", "--data-binary", "@backup.zk"];
-        assert_eq!(curl(&ensemble, 1, "restore", &anybody).0, status);
+        assert_eq!(curl(&ensemble, 1, "restore", &anybody).0, 403);
         restore(&ensemble, &[1]);
     }
 }

@@ -18,8 +18,7 @@ fn ensemble_settings() -> EnsembleSettings {
 }
 
 fn read_page(ensemble: &mut Ensemble) -> GuidePage {
-    let mut page =
-        GuidePage::read("docs/operators/backup-and-restore.md").replace("PASSWORD", "golden");
+    let mut page = GuidePage::read("docs/operators/backup-and-restore.md");
     page.follow("Before you begin", ensemble);
     page
 }

@@ -16,7 +16,7 @@ const MEMBER_SETTINGS: &str =
     "initLimit=50\nsyncLimit=10\nstandaloneEnabled=false\nreconfigEnabled=true\n";
 
 fn read_page() -> GuidePage {
-    GuidePage::read("docs/operators/changing-servers.md").replace("PASSWORD", "golden")
+    GuidePage::read("docs/operators/changing-servers.md")
 }
 
 /// Starts three members of this kind. The fourth server is stopped and is no member.

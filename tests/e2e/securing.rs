@@ -2,8 +2,10 @@
 #![expect(clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
+use std::net::TcpStream;
 use std::process::Command;
 
+use zk_testkit::raw::get_data;
 use zk_tests::ServerKind::Ours;
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, program_path, read_synced_tree};
 
@@ -89,7 +91,6 @@ fn a_running_ensemble_is_secured_without_losing_a_session_and_then_grows() {
     for heading in ["Give each server its files", "Secure a new ensemble"] {
         follow_at(4, heading, &mut page, &mut ensemble);
     }
-    let mut page = page.replace("SUPER_PASSWORD", "golden");
     let printed = page.follow("Add a server", &mut ensemble);
     assert!(
         printed.contains("without loss of the quorum: 1"),
@@ -98,8 +99,48 @@ fn a_running_ensemble_is_secured_without_losing_a_session_and_then_grows() {
 }
 
 #[test]
+fn a_reconfig_closes_the_plain_port_and_its_connections_but_never_the_last_port() {
+    let (mut page, mut ensemble) = prepare();
+    let last = "zk --server zk1:2181 --auth-file super.auth reconfig -add server.3=zk3:2888:3888";
+    page.run(last, &mut ensemble);
+    let has_warned = || ensemble.output(3).contains("but it stays open");
+    wait_for_value("a warning", &true, has_warned);
+    page.run(&format!("{last}';zk3:2181'"), &mut ensemble);
+    for sid in [1, 2, 3] {
+        follow_at(sid, "Round 1: accept", &mut page, &mut ensemble);
+        ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
+    }
+    assert_secured(&mut page, &mut ensemble);
+    let strangers = [1, 2, 3].map(|sid| (sid, connect(ensemble.address(sid))));
+    page.follow("Close the plain port", &mut ensemble);
+    for (sid, mut stranger) in strangers {
+        let has_closed = || ensemble.output(sid).contains("closed a client port");
+        wait_for_value("a closed port", &true, has_closed);
+        assert!(stranger.call(get_data("/")).is_err());
+        assert!(TcpStream::connect(ensemble.address(sid)).is_err());
+    }
+    page.run("zk create /after", &mut ensemble);
+}
+
+#[test]
+fn the_super_user_of_the_page_can_use_zk_and_curl() {
+    let settings = EnsembleSettings::new(&[Ours; 3]).with_admin_server();
+    let mut ensemble = Ensemble::start(&settings);
+    let mut page = read_page();
+    page.follow("Create the super user", &mut ensemble);
+    ensemble.wait_until_all_serve(WAIT_MAX);
+    let printed = page.run(
+        "zk --server zk1 --auth-file super.auth whoami",
+        &mut ensemble,
+    );
+    assert!(printed.contains("super: "), "{printed}");
+    let shed = r#"curl --fail -H @super.header -d '{"percentage": 0}' zk1:8080/commands/shed"#;
+    page.run(shed, &mut ensemble);
+}
+
+#[test]
 fn a_secured_ensemble_of_one_grows() {
-    let mut page = read_page().replace("SUPER_PASSWORD", "golden");
+    let mut page = read_page();
     let settings = EnsembleSettings::new(&[Ours]).with_reconfig_enabled();
     let mut ensemble = Ensemble::start(&settings.with_joining_member(Ours));
     create_persistent(&mut connect(ensemble.address(1)), "/kept", None);
@@ -136,9 +177,13 @@ fn the_command_that_dev_tls_prints_works() {
     let zk = Command::new(program_path("zk"))
         .args(line.unwrap_or_default().split(' '))
         .output();
+    let console = lines.find_map(|line| Some(line.ok()?.strip_prefix("Web console: ")?.to_owned()));
+    let url = console.unwrap_or_default() + "console/api/node?path=/";
+    let curl = Command::new("curl").args(["--fail", &url]).output();
     server.kill().unwrap();
     server.wait().unwrap();
     assert!(zk.as_ref().unwrap().status.success(), "{zk:?}");
+    assert!(curl.as_ref().unwrap().status.success(), "{curl:?}");
 }
 
 #[test]

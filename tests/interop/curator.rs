@@ -13,6 +13,7 @@ use zk_tests::{
     script_path,
 };
 
+use super::protection::{Deployment, Protection};
 use crate::common::{run_program, send_input, spawn_piped};
 
 const LOCK_ROUNDS: usize = 40;
@@ -20,15 +21,22 @@ const LOCK_ROUNDS: usize = 40;
 #[test]
 fn curator_tours_either_server() {
     let curator = CuratorProgram::compile("CuratorTour");
-    for kind in [ServerKind::Ours, ServerKind::Apache] {
+    for (kind, protection) in [
+        (ServerKind::Apache, Protection::None),
+        (ServerKind::Ours, Protection::None),
+        (ServerKind::Ours, Protection::TlsAndSasl),
+    ] {
         let folder = tempfile::tempdir().unwrap();
-        let server = ServerProcess::start(kind, &ServerSettings::new(folder.path()));
-        let (printed, errors) = run_program(&mut curator.command(server.address(), &["tour"]), "");
+        let deployment = Deployment::new(folder.path(), protection).without_pings();
+        let server = ServerProcess::start(kind, &deployment.settings);
+        let mut tour = curator.command(deployment.address(&server), &["tour"]);
+        tour.env("JDK_JAVA_OPTIONS", &deployment.java_flags);
+        let (printed, errors) = run_program(&mut tour, "");
         assert_eq!(
             printed,
             "first true\nagain true\nsecond false\nstill held true 1\nthen second true\n\
              leads true\nleader first false\nnext true second\n",
-            "{kind:?}: {errors}"
+            "{kind:?}, {protection:?}: {errors}"
         );
     }
 }

@@ -9,6 +9,7 @@ use std::process::Command;
 use zk_testkit::FaultProxy;
 use zk_tests::{ServerKind, ServerProcess, ServerSettings, python_interpreter};
 
+use super::protection::{Deployment, Protection, TIMEOUT_WITHOUT_PINGS_MS};
 use crate::common::{python_command, run_program, send_input, spawn_piped};
 
 /// The output of the tour, with any server.
@@ -16,25 +17,36 @@ const EXPECTED_OUTPUT: &str = include_str!("../scripts/kazoo_tour.expected");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kazoo_tours_our_server() {
-    run_kazoo_script(ServerKind::Ours).await;
+    run_kazoo_script(ServerKind::Ours, Protection::None).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kazoo_tours_apaches_server() {
-    run_kazoo_script(ServerKind::Apache).await;
+    run_kazoo_script(ServerKind::Apache, Protection::None).await;
 }
 
-async fn run_kazoo_script(kind: ServerKind) {
+#[tokio::test(flavor = "multi_thread")]
+async fn kazoo_tours_our_server_with_tls_and_sasl() {
+    run_kazoo_script(ServerKind::Ours, Protection::TlsAndSasl).await;
+}
+
+async fn run_kazoo_script(kind: ServerKind, protection: Protection) {
     let folder = tempfile::tempdir().unwrap();
+    let deployment = Deployment::new(folder.path(), protection);
     // Sessions may be as short as a second, so that an abandoned session ends soon.
-    let settings = ServerSettings::new(folder.path())
+    let settings = deployment
+        .settings
+        .clone()
         .set("tickTime", "500")
-        .set("maxSessionTimeout", "40000");
+        .set("maxSessionTimeout", TIMEOUT_WITHOUT_PINGS_MS);
     let mut server = Some(ServerProcess::start(kind, &settings));
     let address = server.as_ref().unwrap().address();
-    let proxy = FaultProxy::start(address).await.unwrap();
+    let proxy = FaultProxy::start(deployment.address(server.as_ref().unwrap()))
+        .await
+        .unwrap();
     let errors = folder.path().join("kazoo.err");
     let mut command = python_command("kazoo_tour.py", &proxy.connect_string());
+    command.env("KAZOO_OPTIONS", deployment.kazoo_options.to_string());
     command.env("PYTHONIOENCODING", "utf-8");
     let (mut kazoo, lines) = spawn_piped(command.stderr(fs::File::create(&errors).unwrap()));
     let mut printed = String::new();

@@ -17,6 +17,7 @@ mod kazoo;
 mod learners;
 mod mixed;
 mod observer_masters;
+mod protection;
 pub(crate) mod recipes;
 mod reconfig;
 mod scenarios;

@@ -1,10 +1,10 @@
 //! Java's client, kazoo and `zk` get the same identities from our server as from Apache's, with
 //! TLS, DIGEST-MD5 and Kerberos. Java's client and `zk` read the same flags.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
+#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -14,25 +14,10 @@ use zk_tests::{
     python_interpreter, reserve_address, script_path,
 };
 
+use super::protection::{
+    DIGEST_MODULE, JAAS_KEY, golden, java_tls_flags, sasl_settings, with_secure_port, write_file,
+};
 use crate::common::{python_command, run_program};
-
-const SASL_PROVIDER: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
-const JAAS_KEY: &str = "java.security.auth.login.config";
-const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule required";
-
-fn golden(name: &str) -> String {
-    format!("{}/golden/tls/{name}", env!("CARGO_MANIFEST_DIR"))
-}
-
-fn write_file(folder: &Path, name: &str, text: &str) -> String {
-    fs::write(folder.join(name), text).unwrap();
-    folder.join(name).to_str().unwrap().to_owned()
-}
-
-fn sasl_settings(folder: &Path, jaas: &str) -> ServerSettings {
-    let settings = ServerSettings::new(folder).set("authProvider.1", SASL_PROVIDER);
-    settings.with_system_property(JAAS_KEY, &write_file(folder, "server.jaas", jaas))
-}
 
 pub(super) fn kerberos_program(name: &str) -> PathBuf {
     program_path("kerberos").join(name)
@@ -91,24 +76,9 @@ fn clients_use_tls_with_apaches_server() {
 
 fn use_tls(kind: ServerKind) {
     let (folder, secure) = (tempfile::tempdir().unwrap(), reserve_address());
-    let settings = ServerSettings::new(folder.path())
-        .set(
-            "serverCnxnFactory",
-            "org.apache.zookeeper.server.NettyServerCnxnFactory",
-        )
-        .set("secureClientPort", &secure.port().to_string())
-        .set("secureClientPortAddress", "127.0.0.1")
-        .set("ssl.clientAuth", "want")
-        .set("ssl.keyStore.location", &golden("server.jks"))
-        .set("ssl.keyStore.password", "secret")
-        .set("ssl.trustStore.location", &golden("trust.p12"))
-        .set("ssl.trustStore.password", "secret");
+    let settings = with_secure_port(ServerSettings::new(folder.path()), secure);
     let _server = ServerProcess::start(kind, &settings);
-    let flags = format!(
-        "-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location={} \
-         -Dzookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
-        golden("ca.pem")
-    );
+    let flags = java_tls_flags();
     let options = json!({ "use_ssl": true, "ca": golden("ca.pem") });
     assert_identity(&secure.to_string(), &flags, "anonymous");
     assert_kazoo_identity(secure, &options, "anonymous");

@@ -10,10 +10,15 @@
 
 use std::time::Duration;
 
-use zk_tests::{Ensemble, EnsembleSettings, ServerKind, check_members};
+use zk_tests::{
+    Ensemble, EnsembleSettings, FaultyDisk, ServerKind, SyncFault, check_members, read_synced_tree,
+};
 
 use super::secure_quorum::{require_digest_md5, require_tls};
-use crate::common::{WAIT_MAX, python_command, send_input, spawn_piped, stop_and_check_files};
+use crate::common::{
+    WAIT_MAX, connect, create_persistent, python_command, send_input, spawn_piped,
+    stop_and_check_files, wait_for_value,
+};
 
 /// How long clients work before the next server is replaced.
 const TIME_BETWEEN_SWAPS: Duration = Duration::from_millis(1500);
@@ -29,6 +34,39 @@ fn the_same_works_with_tls_and_sasl_between_the_servers() {
     require_tls(&mut ensemble);
     require_digest_md5(&mut ensemble);
     swap_under_clients(ensemble);
+}
+
+/// The log thread of Apache's 3.8.0 dies if the leader disappears during a sync (ZOOKEEPER-4409).
+/// The follower has applied the queued transactions, and never logs them.
+#[test]
+fn our_server_repairs_the_log_of_an_apache_follower_that_lacks_the_end_of_an_epoch() {
+    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[ServerKind::Apache; 3]));
+    let leader = ensemble.wait_until_all_serve(WAIT_MAX);
+    let follower = ensemble.other_sids(leader)[0];
+    let mut writer = connect(ensemble.address(leader));
+    create_persistent(&mut writer, "/first", None);
+    _ = read_synced_tree(ensemble.address(follower));
+    let disk = FaultyDisk::new(ensemble.process(follower), SyncFault::Hangs(WAIT_MAX));
+    for number in 0..20 {
+        create_persistent(&mut writer, &format!("/{number}"), None);
+        _ = read_synced_tree(ensemble.address(follower));
+    }
+    // Without a quorum, the follower logs nothing else until its sync has ended.
+    let others = ensemble.other_sids(follower);
+    ensemble.kill_each(&others);
+    wait_for_value("an election", &true, || ensemble.status(follower).is_none());
+    drop(disk);
+    ensemble.spawn_each(&others);
+    ensemble.wait_until_all_serve(WAIT_MAX);
+    let tree = check_members(&ensemble, &[]);
+    stop_and_check_files(&mut ensemble, &tree);
+
+    ensemble.spawn_each(&others);
+    ensemble.wait_until_serving(&others, WAIT_MAX);
+    ensemble.set_server_kind(follower, ServerKind::Ours);
+    ensemble.spawn(follower);
+    ensemble.wait_until_all_serve(WAIT_MAX);
+    assert!(read_synced_tree(ensemble.address(follower)).contains_key("/19"));
 }
 
 fn apache_ensemble() -> Ensemble {

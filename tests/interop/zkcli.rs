@@ -9,10 +9,10 @@ use std::process::Command;
 
 use serde_json::Value;
 use zk_tests::{
-    APACHE_CLASS_PATH, ServerKind, ServerProcess, ServerSettings, compile_java, golden_folder,
-    java_command,
+    APACHE_CLASS_PATH, ServerKind, ServerProcess, compile_java, golden_folder, java_command,
 };
 
+use super::protection::{Deployment, Protection};
 use crate::common::run_program;
 
 const ZKCLI: &str = "/usr/share/zookeeper/bin/zkCli.sh";
@@ -20,7 +20,7 @@ const ZKCLI: &str = "/usr/share/zookeeper/bin/zkCli.sh";
 #[test]
 fn zkcli_prints_the_same_at_either_server() {
     let script = include_str!("../scripts/zkcli.txt");
-    let [ours, apache] = run_on_both_servers(script, |address, script| {
+    let [ours, apache] = run_on_both_servers(Protection::None, script, |address, _, script| {
         let mut command = Command::new(ZKCLI);
         command.arg("-server").arg(address.to_string());
         ZkCliOutput::parse(&run_program(&mut command, script))
@@ -34,14 +34,24 @@ fn zkcli_prints_the_same_at_either_server() {
 
 #[test]
 fn the_java_client_answers_the_same_at_either_server() {
+    compare_answers_of_java_client(Protection::None);
+}
+
+#[test]
+fn the_java_client_answers_the_same_with_tls_and_sasl() {
+    compare_answers_of_java_client(Protection::TlsAndSasl);
+}
+
+fn compare_answers_of_java_client(protection: Protection) {
     let source = golden_folder().join("make/InteropClient.java");
     let classes = compile_java(&source, APACHE_CLASS_PATH);
     let script = include_str!("../scripts/interop_client.txt");
     let asked: Vec<_> = script.lines().collect();
-    let [ours, apache] = run_on_both_servers(script, |_, script| {
+    let [ours, apache] = run_on_both_servers(protection, script, |_, flags, script| {
         let mut client = java_command(&format!("{}:{APACHE_CLASS_PATH}", classes.path().display()));
         client
             .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error")
+            .args(flags.split_whitespace())
             .arg("InteropClient");
         let printed = run_program(&mut client, script).0;
         let answers = printed
@@ -50,6 +60,11 @@ fn the_java_client_answers_the_same_at_either_server() {
         answers.collect::<Vec<_>>()
     });
     assert_eq!(apache.len(), asked.len());
+    assert!(
+        apache
+            .iter()
+            .any(|answer| answer.to_string().contains("mzxid"))
+    );
     for ((asked, ours), apache) in asked.iter().zip(&ours).zip(&apache) {
         assert_eq!(ours, apache, "{asked}");
     }
@@ -57,13 +72,22 @@ fn the_java_client_answers_the_same_at_either_server() {
 }
 
 /// The results of `talk` with a new server of ours, and with one of Apache's. `ADDRESS` in the
-/// script stands for the server's address.
-fn run_on_both_servers<T>(script: &str, talk: impl Fn(SocketAddr, &str) -> T) -> [T; 2] {
+/// script stands for the server's address. `talk` gets that address, Java's flags and the script.
+fn run_on_both_servers<T>(
+    protection: Protection,
+    script: &str,
+    talk: impl Fn(SocketAddr, &str, &str) -> T,
+) -> [T; 2] {
     [ServerKind::Ours, ServerKind::Apache].map(|kind| {
         let folder = tempfile::tempdir().unwrap();
-        let server = ServerProcess::start(kind, &ServerSettings::new(folder.path()));
-        let address = server.address();
-        talk(address, &script.replace("ADDRESS", &address.to_string()))
+        let deployment = Deployment::new(folder.path(), protection).without_pings();
+        let server = ServerProcess::start(kind, &deployment.settings);
+        let address = deployment.address(&server);
+        talk(
+            address,
+            &deployment.java_flags,
+            &script.replace("ADDRESS", &address.to_string()),
+        )
     })
 }
 

@@ -29,16 +29,21 @@ openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=ca -keyout ca.key -out ca.cr
 openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -days 90 -subj /CN=zookeeper \
   -addext basicConstraints=CA:FALSE -keyout tls.key -out tls.crt \
   -addext "subjectAltName=DNS:*.zookeeper-servers.$domain,DNS:zookeeper.$domain"
+openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -days 90 -subj /CN=client \
+  -addext basicConstraints=CA:FALSE -keyout client.key -out client.crt
 module='org.apache.zookeeper.server.auth.DigestLoginModule required'
-for section in Server QuorumServer; do
-  echo "$section { $module user_zk=\"secret\"; };"
-done >jaas.conf
-for section in Client QuorumLearner; do
-  echo "$section { $module username=\"zk\" password=\"secret\"; };"
-done >>jaas.conf
+cat >jaas.conf <<END
+QuorumServer { $module user_member="member-secret"; };
+QuorumLearner { $module username="member" password="member-secret"; };
+Server { $module user_zk="secret"; };
+Client { $module username="zk" password="secret"; };
+END
+grep ^Client jaas.conf >client.conf
 kubectl -n "$1" create secret generic tls --from-file tls.key --from-file tls.crt --from-file ca.crt
 kubectl -n "$1" create secret generic sasl --from-file jaas.conf
-kubectl -n "$1" create secret generic super --from-literal password=$'secret\n'
+kubectl -n "$1" create secret tls tls-client --key client.key --cert client.crt
+kubectl -n "$1" create secret generic sasl-client --from-file jaas.conf=client.conf
+echo secret | kubectl -n "$1" create secret generic super --from-file password=/dev/stdin
 "#;
 
 #[test]
@@ -95,6 +100,7 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     upgrade(&client, secure, THREE);
     namespace.helm("test zookeeper");
     namespace.kubectl("exec zookeeper-0 -- /chart/member.sh doctor");
+    assert_report_has_no_members(namespace);
     upgrade(&client, "replicas=1", &[1]);
     // The pods return with their old volumes.
     upgrade(&client, "replicas=3", THREE);
@@ -116,6 +122,13 @@ fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {
         pause <= PAUSE_MAX,
         "{name} has stopped writes for {pause:#}"
     );
+}
+
+fn assert_report_has_no_members(namespace: &TestNamespace) {
+    let mut stranger = namespace.command("kubectl", "exec zookeeper-0 -- bash -c");
+    stranger.arg("echo 2 | nc -w 10 127.0.0.1 2889");
+    let report = run_program(&mut stranger, "").0;
+    assert_eq!(report.trim_end(), "id 1\nunresolved\nserving");
 }
 
 /// Evicts only the leader, so that the client and the pods of others stay.

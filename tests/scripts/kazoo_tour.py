@@ -2,9 +2,11 @@
 
 The lines are the same with every server. At `restart` the script waits for a line on standard input. Meanwhile the test
 restarts the server, and the first session of the script survives that. With the argument `die`, the script only creates
-an ephemeral znode, and ends without closing its session.
+an ephemeral znode, and ends without closing its session. The variable KAZOO_OPTIONS has options of all clients, as JSON.
 """
 
+import faulthandler
+import json
 import os
 import subprocess
 import sys
@@ -16,7 +18,11 @@ from kazoo.security import make_acl, make_digest_acl, OPEN_ACL_UNSAFE
 from kazoo.recipe.watchers import PatientChildrenWatch
 
 HOSTS = sys.argv[1]
+OPTIONS = json.loads(os.environ.get("KAZOO_OPTIONS", "{}"))
 WAIT = 30
+# No client sends a ping during the tour. So a wait that only a ping would end fails the tour.
+SESSION_TIMEOUT = 3600
+faulthandler.dump_traceback_later(300, exit=True)
 
 
 def say(*words):
@@ -25,7 +31,7 @@ def say(*words):
 
 def client(**options):
     # A server may take long to start on a busy machine.
-    c = KazooClient(HOSTS, timeout=40, connection_retry={"max_tries": -1, "delay": 0.05, "max_delay": 0.5}, **options)
+    c = KazooClient(HOSTS, timeout=SESSION_TIMEOUT, connection_retry={"max_tries": -1, "delay": 0.05, "max_delay": 0.5}, **OPTIONS, **options)
     c.start(timeout=WAIT)
     return c
 
@@ -266,7 +272,7 @@ def crowd(c):
 
 def main():
     if sys.argv[2:] == ["die"]:
-        dying = KazooClient(HOSTS, timeout=4)
+        dying = KazooClient(HOSTS, timeout=4, **OPTIONS)
         dying.start(timeout=WAIT)
         dying.create("/dead", ephemeral=True)
         os._exit(0)

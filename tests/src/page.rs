@@ -20,6 +20,10 @@ use crate::{Ensemble, program_path};
 const LOCAL_SSH: &str = r#"ssh() { shift; bash -euc "$*"; }
 runuser() { shift 3; "$@"; }; chown() { ls "$2" >/dev/null; }; export -f runuser chown
 "#;
+/// Creates the files of the ensemble's super user, unless the page has done so.
+const SUPER_USER_FILES: &str = "[[ -e super.auth ]] || echo digest:super:golden > super.auth
+[[ -e super.header ]] || echo 'Authorization: digest super:golden' > super.header
+";
 const MEMBER_FOLDERS: [&str; 2] = ["/var/lib/zk-server", "/etc/zk-server"];
 
 /// A Markdown page with commands in blocks of the language `sh`.
@@ -40,7 +44,7 @@ impl GuidePage {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         Self {
             text: fs::read_to_string(root.join(path)).expect("the page exists"),
-            prelude: LOCAL_SSH.to_owned(),
+            prelude: [LOCAL_SSH, SUPER_USER_FILES].concat(),
         }
     }
 

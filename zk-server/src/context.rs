@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use zk_proto::Zxid;
 use zk_server_core::{Core, CoreCounters};
 
-use crate::admin::snapshot::SnapshotLimits;
+use crate::admin::{RateLimiter, snapshot};
 use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::Config;
@@ -50,7 +50,9 @@ pub(crate) struct ServerContext {
     pub(crate) long_lists: FairMutex,
     /// The same for lists of connections and metrics, which are much shorter.
     pub(crate) short_lists: FairMutex,
-    pub(crate) snapshot_limits: SnapshotLimits,
+    /// One check of a caller waits for the loop at a time, because it may read many ACLs.
+    pub(crate) acl_checks: FairMutex,
+    pub(crate) snapshot_limiter: RateLimiter,
     /// HTTP bodies and answers to four-letter words, by their bytes.
     buffers: Arc<SlotPool>,
     /// The ordinary client port and the secure one.
@@ -88,7 +90,8 @@ impl ServerContext {
             memory,
             client_ports: ClientPort::both(&config.client_port),
             security: Arc::default(),
-            snapshot_limits: SnapshotLimits::new(&config.admin),
+            acl_checks: FairMutex::default(),
+            snapshot_limiter: snapshot::rate_limiter(&config.admin),
             config,
             stats,
             counters_at_reset: Mutex::default(),

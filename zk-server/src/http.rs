@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, STRICT_TRANSPORT_SECURITY, USER_AGENT};
+use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
@@ -44,9 +44,17 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Time limit from a request to the start of its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The certificates that the client has shown. Only a request over HTTPS has this extension.
-#[derive(Debug, Clone)]
-pub(crate) struct PeerChain(pub(crate) Arc<[CertificateDer<'static>]>);
+/// The connection on which a request has arrived. Each request has it as an extension, in an `Arc`.
+#[derive(Debug)]
+pub(crate) struct HttpConnection {
+    pub(crate) peer: SocketAddr,
+    /// The address on which the port listens. It may be a wildcard.
+    pub(crate) listening: IpAddr,
+    /// The address to which the client has connected.
+    pub(crate) dialled: IpAddr,
+    /// The certificates that the client has shown, and that this port trusts.
+    pub(crate) chain: Vec<CertificateDer<'static>>,
+}
 
 /// Answers the requests that arrive at `listener`. Closes a connection if the client sends no
 /// request or reads no part of the answer for `idle_timeout`.
@@ -64,6 +72,7 @@ pub(crate) async fn serve(
         let (stream, peer, slot) = net::accept(&listener, &slots, |_| false).await;
         while connections.try_join_next().is_some() {}
         let (routes, fair_mutex, tls) = (routes.clone(), Arc::clone(&fair_mutex), tls.clone());
+        let listening = listener.local_addr();
         connections.spawn(async move {
             let client = &slot.holder;
             let serving = async {
@@ -72,8 +81,20 @@ pub(crate) async fn serve(
                 if let Some(tls) = tls.as_ref().filter(|_| !stream.is_tls()) {
                     tls.count_plain_http();
                 }
-                let served =
-                    serve_connection(stream, peer, client, &fair_mutex, &routes, idle_timeout);
+                let connection = Arc::new(HttpConnection {
+                    peer,
+                    listening: listening?.ip(),
+                    dialled: stream.socket().local_addr()?.ip().to_canonical(),
+                    chain: stream.peer_chain().into(),
+                });
+                let served = serve_connection(
+                    stream,
+                    &connection,
+                    client,
+                    &fair_mutex,
+                    &routes,
+                    idle_timeout,
+                );
                 served.await.map_err(io::Error::other)
             };
             if let Some(Err(error)) = client.displaced.run_until_cancelled(serving).await {
@@ -85,13 +106,15 @@ pub(crate) async fn serve(
 
 async fn serve_connection(
     stream: MaybeTlsStream,
-    peer: SocketAddr,
+    connection: &Arc<HttpConnection>,
     client: &Arc<SlotHolder>,
     fair_mutex: &FairMutex,
     routes: &Router,
     idle_timeout: Duration,
 ) -> Result<(), hyper::Error> {
-    let chain = &(stream.is_tls()).then(|| PeerChain(stream.peer_chain().into()));
+    let https_headers = stream
+        .is_tls()
+        .then_some([("strict-transport-security", "max-age=86400")]);
     let touch = |_: &[u8]| client.touch();
     let mut stream =
         TimeoutWriter::new(InspectWriter::new(InspectReader::new(stream, touch), touch));
@@ -102,12 +125,9 @@ async fn serve_connection(
         yield_now().await;
         drop(permit);
         request.extensions_mut().insert(Arc::clone(client));
-        let Some(chain) = chain else {
-            return handle_request(routes.clone(), peer, request.map(Body::new)).await;
-        };
-        request.extensions_mut().insert(chain.clone());
-        let answer = handle_request(routes.clone(), peer, request.map(Body::new)).await;
-        Ok(([(STRICT_TRANSPORT_SECURITY, "max-age=86400")], answer).into_response())
+        request.extensions_mut().insert(Arc::clone(connection));
+        let answer = handle_request(routes.clone(), connection.peer, request.map(Body::new)).await;
+        answer.map(|answer| (https_headers, answer).into_response())
     });
     http1::Builder::new()
         .timer(TokioTimer::new())

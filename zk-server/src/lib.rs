@@ -8,6 +8,7 @@
 //! what a request does, zk-storage decides what survives a crash, and zk-startup reads the
 //! configuration and decides how a server starts.
 
+mod access;
 mod admin;
 mod clients;
 mod clock;
@@ -29,6 +30,7 @@ mod stats;
 mod storage;
 mod version;
 
+pub use access::describe_access;
 pub use error::ServerError;
 pub use lifecycle::local_ensemble::{LocalMember, local_ensemble};
 pub use lifecycle::server::{RunningServer, Server, ServerBuilder};

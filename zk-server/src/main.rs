@@ -23,7 +23,7 @@ use zk_server::config::{FourLetterWords, JVM_VARIABLES, ListenAddress, LoadedCon
 use zk_server::logging::{LogFormat, LogWriter};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
-    ServerError, describe_security, local_ensemble, query_role,
+    ServerError, describe_access, describe_security, local_ensemble, query_role,
 };
 use zk_startup::{DataError, restart_with_krb5_conf, write_manuals};
 use zk_storage::OpenError;
@@ -58,7 +58,8 @@ struct ServerArgs {
 enum ServerCommand {
     /// Run a server with a configuration file until SIGTERM or SIGINT.
     StartForeground(ConfigArgs),
-    /// Check a configuration file and its stores, and print the effective configuration.
+    /// Check a configuration file and its stores. Print the effective configuration, and who can
+    /// read and write through each port.
     Check(ConfigArgs),
     /// Print the role of the running server with this configuration file, such as `Mode: leader`.
     /// The exit code is 1 if the server does not serve clients.
@@ -221,7 +222,9 @@ fn check_config(args: &ConfigArgs) -> Result<(), ServerError> {
     export_krb5_conf(&loaded.config)?;
     let security = describe_security(&loaded.config)?;
     _ = write!(io::stdout(), "{}", loaded.effective);
-    (security.iter()).for_each(|line| print_line(io::stdout(), line));
+    for line in describe_access(&loaded.config).iter().chain(&security) {
+        print_line(io::stdout(), line);
+    }
     Ok(())
 }
 
@@ -293,6 +296,7 @@ fn run_dev_servers(args: &DevArgs, log: &LogWriter) -> Result<ExitCode, ServerEr
 fn dev_config(data: &Path, port: u16, tls: Option<&GeneratedFiles>) -> Config {
     let mut config = Config::dev(data, port);
     config.admin.is_enabled = true;
+    config.admin.trusts_every_caller = true;
     config.admin.port = match port.checked_add(DEV_CONSOLE_OFFSET) {
         _ if port == 0 => 0,
         above => above.unwrap_or_else(|| port - DEV_CONSOLE_OFFSET),

@@ -12,11 +12,14 @@ use crate::common::{
     resume_request, start_temp_server, start_with_session, try_handshake,
 };
 
+const SUPER_USER: &str = "digest super:test";
 const ALL: &str = r#"{"percentage": 100}"#;
 
 fn enable_admin_server(config: &mut Config) {
     config.admin.is_enabled = true;
     config.admin.port = 0;
+    config.admin.trusts_root_acl = true;
+    config.core.auth.super_digest = Some("super:D/InIHSb7yEEbrWz8b9l71RjZJU=".into());
 }
 
 /// Runs the command, and returns the status and the answer.
@@ -45,7 +48,10 @@ async fn shedding_closes_the_requested_part_of_the_connections() {
             "connections_shed": closed, "percentage_requested": percentage,
             "command": "shed_connections", "error": null,
         });
-        assert_eq!(shed(&server, "POST", "ip", &body).await, (200, expected));
+        assert_eq!(
+            shed(&server, "POST", SUPER_USER, &body).await,
+            (200, expected)
+        );
     }
     let mut open = 0;
     for client in &mut clients {
@@ -67,7 +73,7 @@ async fn shedding_cancels_the_disconnect_timeout_and_keeps_the_session() {
     let mut client = try_handshake(server.local_addr(), &request).await.unwrap();
     assert!(client.session().disconnect.is_some());
     create_ephemeral(&mut client, "/lock").await;
-    assert_eq!(shed(&server, "POST", "ip", ALL).await.0, 200);
+    assert_eq!(shed(&server, "POST", SUPER_USER, ALL).await.0, 200);
 
     let frame = client.receive_frame().await.unwrap().unwrap();
     let reader = &mut Reader::new(&frame);
@@ -101,5 +107,14 @@ async fn shedding_needs_an_administrator_and_a_valid_percentage() {
         assert_contains(&answer.to_string(), error);
     }
     client.call_ok(exists("/", false)).await.unwrap();
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_address_in_the_acl_of_the_root_makes_no_administrator() {
+    let (_dir, server, mut client) = start_with_session(enable_admin_server).await;
+    let acl = vec![Acl::new(Perms::ALL, Id::new("ip", "127.0.0.1"))];
+    client.call_ok(set_acl("/", acl, -1)).await.unwrap();
+    assert_eq!(shed(&server, "POST", "ip", ALL).await.0, 403);
     server.shutdown().await.unwrap();
 }

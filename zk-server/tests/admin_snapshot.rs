@@ -93,7 +93,7 @@ async fn create_large_znodes(client: &mut AsyncRawClient, count: usize) -> Vec<S
 
 #[tokio::test]
 async fn a_snapshot_shows_protected_znodes_only_to_administrators() {
-    for (trusts_root_acl, root_status) in [(None, 200), (Some(false), 403)] {
+    for (trusts_root_acl, root_status) in [(true, 200), (false, 403)] {
         let (_dir, server) = start_temp_server(|config| {
             enable_snapshots(config);
             config.admin.trusts_root_acl = trusts_root_acl;

@@ -2,6 +2,7 @@
 //! once.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 
+mod access;
 mod admin;
 mod admin_shed;
 mod admin_snapshot;

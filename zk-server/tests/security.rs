@@ -2,58 +2,29 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use tempfile::{TempDir, tempdir};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zk_client::{
     Acl, Client, ClientBuilder, ClientLogin, ErrorCode, ErrorKind, Id, Perms, TlsConfig,
 };
 use zk_proto::quorum::{FromLearner, InitialMessage, InitialMessageFormat};
-use zk_proto::{Record as _, ServerId, Zxid};
-use zk_server::config::ConfigSources;
+use zk_proto::{OpCode, Record as _, RequestHeader, ServerId, Xid, Zxid, write_frame};
 use zk_server::{Config, RunningServer, Server, ServerError, describe_security, query_role};
 use zk_testkit::Ensemble;
 use zk_testkit::raw::AsyncRawClient;
 use zk_tls::TlsContext;
 
-use crate::common::{WAIT_MAX, assert_contains, send_four_letter_word, wait_until};
-
-const TLS_LINES: &str = "secureClientPort=0 secureClientPortAddress=127.0.0.1 \
-    ssl.keyStore.location=@server.jks ssl.keyStore.password=secret ssl.trustStore.location=@ca.pem";
-const SASL_LINES: &str = "java.security.auth.login.config=jaas \
-    authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
-const ADMIN_LINES: &str = "admin.enableServer=true admin.serverPort=0 \
-    ssl.quorum.keyStore.location=@server.pem ssl.quorum.trustStore.location=@ca.pem";
-const JAAS: &str = "Server { M required user_bob=secret user_admin=secret; };";
-
-fn golden(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../tests/golden/tls")
-        .join(name)
-}
-
-/// Blanks separate the lines, and `@` stands for the folder of the certificates.
-fn parse_config(dir: &Path, lines: &str) -> Config {
-    let lines = lines
-        .replace(' ', "\n")
-        .replace('@', golden("").to_str().unwrap());
-    let text = format!(
-        "dataDir={}\nforceSync=no\n4lw.commands.whitelist=*\nadmin.enableServer=false\n{lines}",
-        dir.display()
-    );
-    let sources = ConfigSources {
-        path: Path::new("zoo.cfg"),
-        text: text.as_bytes(),
-        jvm_flags: &[],
-        overrides: &[],
-    };
-    let read = |path: &Path| Ok(path.ends_with("jaas").then(|| JAAS.to_owned()));
-    Config::parse(&sources, read).unwrap().config
-}
+use crate::common::secured::{
+    ADMIN_LINES, SASL_LINES, TLS_LINES, exchange, golden, http_get, parse_config, tls,
+};
+use crate::common::{
+    WAIT_MAX, assert_contains, connect_request, send_four_letter_word, wait_until,
+};
 
 async fn try_start(lines: &str) -> Result<(TempDir, RunningServer), ServerError> {
     let dir = tempdir().unwrap();
@@ -67,12 +38,6 @@ async fn start(lines: &str) -> (TempDir, RunningServer, SocketAddr) {
     let (dir, server) = try_start(&lines).await.unwrap();
     let address = server.local_addr();
     (dir, server, address)
-}
-
-fn tls(key_store: Option<&str>) -> TlsConfig {
-    let mut config = TlsConfig::default().trust_store(golden("ca.pem"));
-    config.key_store = key_store.map(|name| golden(name).into());
-    config
 }
 
 fn client(address: SocketAddr) -> ClientBuilder {
@@ -99,30 +64,6 @@ async fn identities(builder: ClientBuilder) -> Vec<String> {
     proved
         .map(|id| format!("{}:{}", id.scheme, id.id))
         .collect()
-}
-
-/// Sends bytes, and returns all that the server sends until it closes the connection.
-async fn exchange(address: SocketAddr, tls: Option<TlsConfig>, bytes: &[u8]) -> String {
-    let socket = TcpStream::connect(address).await.unwrap();
-    let mut stream: Box<dyn zk_client::Transport> = match tls.map(TlsContext::load) {
-        Some(tls) => Box::new(tls.unwrap().connect("localhost", socket).await.unwrap()),
-        None => Box::new(socket),
-    };
-    let mut answer = Vec::new();
-    let talk = async {
-        stream.write_all(bytes).await?;
-        stream.flush().await?;
-        stream.read_to_end(&mut answer).await
-    };
-    _ = timeout(WAIT_MAX, talk)
-        .await
-        .expect("the server closes the connection");
-    String::from_utf8_lossy(&answer).into_owned()
-}
-
-async fn http_get(address: SocketAddr, tls: Option<TlsConfig>, path: &str, header: &str) -> String {
-    let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n{header}\r\n\r\n");
-    exchange(address, tls, request.as_bytes()).await
 }
 
 #[tokio::test]
@@ -183,6 +124,44 @@ async fn long_messages_pass_tls_in_both_directions() {
     let reads: Vec<_> = (0..20).map(|_| zk.get("/long").submit()).collect();
     for read in reads {
         assert!(read.await.unwrap().data == data);
+    }
+}
+
+#[tokio::test]
+async fn each_message_has_a_tls_record_of_its_own() {
+    const PINGS: usize = 5_000;
+    let (_dir, server, _) = start(TLS_LINES).await;
+    let socket = TcpStream::connect(server.secure_addr().unwrap())
+        .await
+        .unwrap();
+    let context = TlsContext::load(tls(Some("client.pem"))).unwrap();
+    let mut stream = context.connect("localhost", socket).await.unwrap();
+    let mut requests = bytes::BytesMut::new();
+    write_frame(&mut requests, |out| connect_request().encode(out));
+    let ping = RequestHeader {
+        xid: Xid::PING,
+        op: OpCode::PING,
+    };
+    for _ in 0..PINGS {
+        write_frame(&mut requests, |out| ping.encode(out));
+    }
+    stream.write_all(&requests).await.unwrap();
+    stream.flush().await.unwrap();
+    for _ in 0..=PINGS {
+        // A full buffer can split a message. Its last record must still end with it.
+        let mut message = Vec::new();
+        let length_of = |bytes: &[u8]| Some(4 + u32::from_be_bytes(*bytes.first_chunk()?) as usize);
+        while length_of(&message).is_none_or(|length| message.len() < length) {
+            let record = timeout(WAIT_MAX, stream.fill_buf())
+                .await
+                .unwrap()
+                .unwrap()
+                .to_vec();
+            assert!(!record.is_empty());
+            stream.consume(record.len());
+            message.extend(record);
+        }
+        assert_eq!(Some(message.len()), length_of(&message));
     }
 }
 
@@ -285,7 +264,7 @@ async fn a_server_with_only_a_secure_port_reports_its_role_and_hides_its_console
     assert_eq!(query_role(&config).await.unwrap(), "standalone");
     assert_contains(
         &http_get(server.admin_addr().unwrap(), None, "/", "A: b").await,
-        " 404 ",
+        " 403 ",
     );
     let report = describe_security(&config).unwrap().join("\n");
     assert_contains(&report, "hosts: localhost, 127.0.0.1; expires 21");

@@ -282,6 +282,7 @@ async fn the_console_is_writable_only_on_loopback_unless_it_is_configured() {
     ] {
         let (_dir, server) = start_temp_server(|config| {
             enable_http(config);
+            config.client_port.address = AnyIpv4;
             (config.admin.console, config.admin.address) = (mode, address);
         })
         .await;

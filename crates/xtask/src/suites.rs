@@ -12,14 +12,14 @@ use crate::cargo::{
 use crate::dist::build_dist;
 use crate::tools::{
     self, APACHE, BROWSER, CARGO_DEB, CURATOR, CURL, DOCKER, ExternalTool, GSSAPI, KAZOO, KERBEROS,
-    KUBERNETES, MMDEBSTRAP, MOUNT_NAMESPACES, NEXTEST, PROMETHEUS, STRACE,
+    KUBERNETES, MMDEBSTRAP, MOUNT_NAMESPACES, NEXTEST, PKITS, PROMETHEUS, STRACE,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Suite {
     /// Server processes under crashes, partitions and attacks, and the examples.
     E2e,
-    /// Apache ZooKeeper's server and tools, Curator, kazoo and a browser.
+    /// Apache ZooKeeper's server and tools, Curator, kazoo, a browser and NIST's certificates.
     Interop,
     /// Hundreds of simulated worlds with fixed seeds, and power cuts on simulated disks.
     Sim,
@@ -128,6 +128,7 @@ impl Suite {
                 KAZOO,
                 KERBEROS,
                 BROWSER,
+                PKITS,
             ],
             Self::Sim | Self::Planted => &[NEXTEST],
             Self::Containers => &[NEXTEST, DOCKER, APACHE],
@@ -147,6 +148,7 @@ impl Suite {
                 KAZOO,
                 KERBEROS,
                 BROWSER,
+                PKITS,
                 DOCKER,
             ],
         }

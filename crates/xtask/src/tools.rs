@@ -70,6 +70,11 @@ pub(crate) const BROWSER: ExternalTool = ExternalTool {
     probe: r#"test -x /usr/bin/chromedriver && "${ZK_TESTS_PYTHON:-python3}" -c 'import selenium'"#,
     install_hint: "apt-get install chromium chromium-driver && pip install selenium",
 };
+pub(crate) const PKITS: ExternalTool = ExternalTool {
+    name: "NIST's test certificates",
+    probe: r#""${ZK_TESTS_PYTHON:-python3}" -c 'import cryptography_vectors'"#,
+    install_hint: "pip install cryptography_vectors",
+};
 pub(crate) const DOCKER: ExternalTool = ExternalTool {
     name: "a running Docker engine and docker-compose",
     probe: "docker version && docker-compose version",

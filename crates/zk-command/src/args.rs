@@ -15,6 +15,7 @@ use crate::acl::parse_acl;
 use crate::backup::BackupArgs;
 use crate::bench::BenchArgs;
 use crate::client_config::ClientProperties;
+use crate::credentials::{DigestArgs, parse_auth};
 use crate::error::CliError;
 use crate::help;
 use crate::inspect::{SnapshotDiffArgs, SnapshotTopArgs};
@@ -86,9 +87,13 @@ pub(crate) struct GlobalOptions {
         value_name = "D"
     )]
     pub(crate) timeout: Duration,
-    /// Log in with this identity, such as digest:user:password. Can be repeated
+    /// Log in with this identity, such as digest:user:password. Can be repeated. Other users of
+    /// this machine can read it, so prefer --auth-file or the variable ZK_AUTH
     #[arg(long, value_parser = parse_auth, value_name = "SCHEME:AUTH")]
     pub(crate) auth: Vec<(String, String)>,
+    /// Log in with the identities in this file, one SCHEME:AUTH per line
+    #[arg(long, global = true, env = "ZK_AUTH_FILE", value_name = "FILE")]
+    pub(crate) auth_file: Option<PathBuf>,
     /// Also connect to a read-only server, which has lost its quorum
     #[arg(short, long)]
     pub(crate) read_only: bool,
@@ -116,7 +121,14 @@ impl GlobalOptions {
         config.request_timeout = Some(self.timeout);
         config.read_only = self.read_only;
         let properties = ClientProperties::read(self.client_configuration.as_deref())?;
+        let suggests_tls = properties.suggests_tls();
         self.security.apply(properties, &mut config)?;
+        let has_secret = !self.auth.is_empty() || config.sasl.is_some();
+        if suggests_tls && has_secret && config.java_tls.is_none() {
+            let text = "refusing to log in without TLS, because there are TLS settings: set \
+                        zookeeper.client.secure to true or false";
+            return Err(CliError::Usage(text.to_owned()));
+        }
         Ok(config)
     }
 
@@ -179,6 +191,8 @@ pub(crate) enum CliCommand {
     Doctor,
     /// Show the clients that cause the most load on the servers in --server
     Top,
+    /// Print the hash of a password, for superDigest or an ACL
+    Digest(DigestArgs),
     /// Measure the speed of a server
     Bench(BenchArgs),
     /// Write manual pages and shell completions into a folder such as /usr/local/share
@@ -786,13 +800,6 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     }
     humantime::parse_duration(text)
         .map_err(|error| format!("{error}; expected such as 500ms or 10s"))
-}
-
-fn parse_auth(text: &str) -> Result<(String, String), String> {
-    match text.split_once(':') {
-        Some((scheme, auth)) if !scheme.is_empty() => Ok((scheme.to_owned(), auth.to_owned())),
-        _ => Err("expected scheme:auth, such as digest:user:password".to_owned()),
-    }
 }
 
 pub(crate) fn parse_hex(text: &str) -> Result<i64, String> {

@@ -68,6 +68,15 @@ impl ClientProperties {
         Ok(properties)
     }
 
+    /// Whether the client has TLS properties, and none that turns TLS on or off.
+    pub(crate) fn suggests_tls(&self) -> bool {
+        let has_tls_property = self.0.iter().any(|(key, value)| {
+            let is_for_client = value.is_from_file || value.origin == "CLIENT_JVMFLAGS";
+            is_for_client && key.starts_with("zookeeper.ssl.")
+        });
+        has_tls_property && !self.0.contains_key("zookeeper.client.secure")
+    }
+
     /// Applies the properties, and warns once about unused ones. `jaas` replaces the JAAS file
     /// that they name. If `config` already has TLS, its properties count without `client.secure`.
     pub(crate) fn apply(mut self, jaas: Option<&Path>, config: &mut ClientConfig) -> Result {

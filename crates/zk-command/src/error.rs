@@ -273,9 +273,9 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
         ErrorKind::BadVersion => {
             format!("it has changed; read it again with zk stat {path}, and use the new version")
         }
-        ErrorKind::NoAuth => format!(
-            "list who may do it: zk getAcl {path}; log in with --auth scheme:auth or addauth"
-        ),
+        ErrorKind::NoAuth => {
+            format!("list who may do it: zk getAcl {path}; log in with --auth-file or addauth")
+        }
         ErrorKind::InvalidAcl => {
             "write scheme:id:perms, such as digest:user:hash:cdrwa; the scheme auth needs --auth"
                 .to_owned()

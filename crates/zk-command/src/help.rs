@@ -18,7 +18,7 @@ const GROUPS: [(&str, &str); 4] = [
     (
         "Operating",
         "doctor ensemble top member reconfig backup restore listquota setquota delquota bench \
-         version",
+         digest version",
     ),
     (
         "Files of a server",

@@ -9,6 +9,7 @@ mod backup;
 mod barrier;
 mod bench;
 mod client_config;
+mod credentials;
 mod doctor;
 mod ensemble;
 mod error;
@@ -82,8 +83,14 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<u8> {
-    let options = cli.options;
+    let mut options = cli.options;
+    // The file may be a pipe, which zk can read only once.
+    let logins = credentials::read_logins(options.auth_file.as_deref())?;
+    options.auth.extend(logins);
     match cli.command {
+        Some(CliCommand::Digest(args)) => {
+            credentials::print_digest(&args, Printer::new(options.json)).map(|()| 0)
+        }
         Some(CliCommand::Bench(args)) => run_bench(&options, &args).map(|()| 0),
         Some(CliCommand::SetAside(verb)) => {
             set_aside::run(&verb, Printer::new(options.json)).map(|()| 0)

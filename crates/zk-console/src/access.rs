@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use axum::Extension;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
-use crate::HostServer;
-use crate::browser_sessions::BrowserKey;
 use crate::error::ApiError;
+use crate::{HostServer, VisitorAccess};
 
 /// Rejects a request if a page of another origin has caused it. A browser sends such requests with
 /// the user's cookie or from inside the user's network.
@@ -28,12 +28,11 @@ pub(crate) async fn reject_foreign_origin(
 }
 
 pub(crate) async fn reject_if_read_only(
-    State(server): State<Arc<dyn HostServer>>,
-    key: BrowserKey,
+    Extension(access): Extension<VisitorAccess>,
     request: Request,
     next: Next,
 ) -> Response {
-    if server.is_writable(key.browser) {
+    if access.may_write {
         next.run(request).await
     } else {
         let text = "The console is read-only. The server's setting admin.console changes that.";

@@ -31,7 +31,7 @@ use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Client, Connect, Handle, RetryPolicy, Transport, async_trait};
 
 use crate::error::{ApiError, Result};
-use crate::{BrowserSlot, ConsoleState, HostServer};
+use crate::{BrowserSlot, ConsoleState, HostServer, VisitorAccess};
 
 const COOKIE_NAME: &str = "zk-console";
 /// A session keeps the name and the password.
@@ -258,6 +258,7 @@ pub(crate) async fn login(
 /// Returns the name of the current user, or null without a login, and whether the console is
 /// writable.
 pub(crate) async fn current_user(
+    Extension(access): Extension<VisitorAccess>,
     State(console): State<Arc<ConsoleState>>,
     key: BrowserKey,
 ) -> impl IntoResponse {
@@ -268,7 +269,7 @@ pub(crate) async fn current_user(
     // If the login has ended, delete its cookie. Otherwise the console would reject the next
     // requests.
     let forget = user.is_none().then(|| set_cookie(""));
-    let writable = console.server.is_writable(key.browser);
+    let writable = access.may_write;
     (forget, Json(json!({ "user": user, "writable": writable })))
 }
 

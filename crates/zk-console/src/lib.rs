@@ -32,7 +32,7 @@ use std::{fmt, io};
 
 use axum::Router;
 use axum::http::HeaderMap;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::routing::{get, post};
 use futures::future::BoxFuture;
 use tokio::net::TcpStream;
@@ -66,9 +66,6 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
     /// Gives a browser a slot for a session. Another session may have to make room.
     fn admit_session(&self, browser: IpAddr) -> BrowserSlot;
 
-    /// Whether this browser may send changes.
-    fn is_writable(&self, browser: IpAddr) -> bool;
-
     /// Calls `visit` with the name of each child, without a copy of the list. The user has read
     /// `checked` from this znode, and so may list it. Returns false, and visits nothing, if the
     /// znode or its ACL has been replaced since.
@@ -93,6 +90,13 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
     -> BoxFuture<'_, String>;
 }
 
+/// The server's decision about the sender of a request. The ACLs apply in addition.
+#[derive(Debug, Clone, Copy)]
+pub struct VisitorAccess {
+    /// Whether the visitor may send changes.
+    pub may_write: bool,
+}
+
 /// The slot of a browser's session, which becomes free when this value is dropped.
 pub struct BrowserSlot {
     /// Cancelled when the session must make room for another.
@@ -110,7 +114,7 @@ struct ConsoleState {
 
 /// Returns the routes of the console. The page is at `/`, and all other routes begin with
 /// `/console/`. Each request must have the browser's address as the extension
-/// `ConnectInfo<SocketAddr>`.
+/// `ConnectInfo<SocketAddr>`, and the extension [`VisitorAccess`].
 ///
 /// `limit` receives the routes that use the ensemble or read a body. Each of their requests can
 /// take some MiB and compute for a while, so `limit` should run one at a time, on another thread.
@@ -120,7 +124,6 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         members: EnsembleMonitor::new(Arc::clone(&server)),
         server: Arc::clone(&server),
     });
-    let check_writable = from_fn_with_state(Arc::clone(&server), access::reject_if_read_only);
     let limited = Router::new()
         .route("/set", post(tree::set))
         .route("/create", post(tree::create))
@@ -130,7 +133,7 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         .route("/revoke", post(recipe_actions::revoke))
         .route("/requeue", post(recipe_actions::requeue))
         .route("/rollback", post(recipe_actions::rollback))
-        .route_layer(check_writable)
+        .route_layer(from_fn(access::reject_if_read_only))
         .route("/login", post(browser_sessions::login))
         .route("/node", get(tree::get_node))
         .route("/children", get(tree::list_children))

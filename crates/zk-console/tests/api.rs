@@ -53,10 +53,6 @@ impl zk_console::HostServer for StandaloneHost {
         zk_console::BrowserSlot { displaced, touch }
     }
 
-    fn is_writable(&self, _: IpAddr) -> bool {
-        true
-    }
-
     fn visit_children<'a>(
         &'a self,
         path: String,
@@ -162,7 +158,8 @@ async fn open_console(server: TestServer, address: SocketAddr) -> (Client, Brows
     let zk = server.client().await.unwrap();
     let host = StandaloneHost(server, address, zk.clone());
     let router = zk_console::router(Arc::new(host), |routes| routes);
-    (zk, Browser::new(router))
+    let access = axum::Extension(zk_console::VisitorAccess { may_write: true });
+    (zk, Browser::new(router.layer(access)))
 }
 
 async fn create_znodes(zk: &Handle, paths: impl Iterator<Item = String>) {

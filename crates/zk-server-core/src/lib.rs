@@ -50,7 +50,7 @@ pub use input::{
 };
 pub use roles::MemberSettings;
 pub use scheduler::rates::{RateLimit, RateLimits};
-pub use server_core::{AdminAccess, Core};
+pub use server_core::{Core, TreeRights};
 pub use session::passwords::SessionPasswords;
 pub use stats::{
     ChangeCounts, ClientLoad, CoreCounters, DigestSample, LearnerStatus, SessionInfo, WatchSummary,

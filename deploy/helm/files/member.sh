@@ -16,6 +16,7 @@ set -uo pipefail
 config=/data/conf/zoo.cfg
 password_file=/dev/shm/super-password
 report_port=2889
+tls_options=(--tls-ca /tls/ca.crt --tls-cert /tls/tls.crt --tls-key /tls/tls.key)
 own_id=$((${HOSTNAME##*-} + 1))
 [[ $HOSTNAME != "$NAME"-observer-* ]] || own_id=$((own_id + 100))
 
@@ -67,25 +68,36 @@ print_wanted_ids() {
 
 # ---- Reports between pods
 
-# Answers another pod, which sends its id.
+# Answers another pod, which sends its id and its addresses. Anybody can call this without a login.
+# So a report has only the id of this pod, and the words unresolved, serving and empty.
 report() {
-    local id
-    read -r -t 2 id && [[ $id =~ ^[1-9][0-9]{0,2}$ ]] || return
+    local id addresses
+    read -r -t 2 -n 200 id addresses && [[ $id =~ ^[1-9][0-9]{0,2}$ ]] || return
     echo "id $own_id"
-    # Name servers cache answers, and the cluster may have several of them.
-    for _ in 1 2 3 4 5 6; do getent hosts "$(print_host "$id")" || echo unknown; done | awk '{ print "address", $1 }'
+    resolves_to "$(print_host "$id")" "$addresses" || echo unresolved
     if wget --quiet --timeout 2 --tries 1 --output-document /dev/null http://127.0.0.1:8080/readyz; then
         echo serving
-        print_own_members
     elif [[ ! -e $config && (! -e /data/version-2 || -e /data/restore.zk) ]]; then
         echo empty
     fi
 }
 
+# Succeeds if the host $1 has only addresses from the list $2.
+resolves_to() {
+    local found address
+    # Name servers cache answers, and the cluster may have several of them.
+    for _ in 1 2 3 4 5 6; do
+        found=$(getent hosts "$1") || return
+        while read -r address _; do
+            [[ ,$2, == *",$address,"* ]] || return
+        done <<<"$found"
+    done
+}
+
 # Prints the report of the server $1. Fails if it does not answer, or if its name leads to another pod.
 ask() {
     local answer
-    answer=$(echo $own_id | nc -w 2 "$(print_host "$1")" $report_port 2>/dev/null)
+    answer=$(echo "$own_id $POD_IPS" | nc -w 2 "$(print_host "$1")" $report_port 2>/dev/null)
     grep -qx "id $1" <<<"$answer" && echo "$answer"
 }
 
@@ -101,16 +113,26 @@ write_config() {
     mkdir -p /data/conf && cat >$config.new && sync $config.new && mv $config.new $config && sync /data/conf
 }
 
+# Prints the ids of the members, from the client port of the server $1. The super user's password
+# stays in this pod, because the name may lead to a stranger.
+fetch_member_ids() {
+    local port=2181 options=()
+    if grep -qxF clientPortAddress=127.0.0.1 /chart/zoo.cfg; then
+        port=2281 options=("${tls_options[@]}")
+    fi
+    command zk --server "$(print_host "$1"):$port" --timeout 5s "${options[@]}" config | print_ids | grep .
+}
+
 # Copies the membership of a server that serves, and adds this server, which then follows without a
 # vote. Begins an ensemble of one only if all pods are empty: one that does not answer may have data.
 find_membership() {
-    local wanted answer id is_new=true
+    local wanted answer id members member is_new=true
     wanted=$(print_wanted_ids) || return
     for id in $wanted; do
         ((id != own_id)) || continue
         answer=$(ask "$id")
-        if grep -q '^server\.' <<<"$answer"; then
-            { grep '^server\.' <<<"$answer" && print_line $own_id; } | sort -u | write_config
+        if grep -qx serving <<<"$answer" && members=$(fetch_member_ids "$id"); then
+            for member in $members $own_id; do print_line "$member"; done | sort -u | write_config
             return
         fi
         grep -qx empty <<<"$answer" || is_new=false
@@ -121,7 +143,7 @@ find_membership() {
 }
 
 serve() {
-    local members digest
+    local members password digest
     trap exit TERM
     [[ -e $config ]] || echo "waiting until another server serves, all pods are empty, or a backup is restored"
     until [[ -e $config ]]; do
@@ -131,9 +153,10 @@ serve() {
     members=$(grep -E '^(server\.|dynamicConfigFile=)' $config) || exit
     printf '%s\n' "$(</chart/zoo.cfg)" "$members" | write_config || exit
     echo $own_id >/data/myid || exit
-    (umask 077 && echo "${SUPER_PASSWORD:-$(openssl rand -hex 24)}" >$password_file) || exit
-    digest=$(echo -n "super:$(<$password_file)" | openssl sha1 -binary | base64)
-    SERVER_JVMFLAGS="${SERVER_JVMFLAGS:-} -Dzookeeper.DigestAuthenticationProvider.superDigest=super:$digest" \
+    password=${SUPER_PASSWORD:+${SUPER_PASSWORD%%[$'\r\n']*}}
+    (umask 077 && echo "${password:-$(openssl rand -hex 24)}" >$password_file) || exit
+    digest=$(command zk digest super <$password_file) || exit
+    SERVER_JVMFLAGS="${SERVER_JVMFLAGS:-} -Dzookeeper.DigestAuthenticationProvider.superDigest=$digest" \
         exec zk-server start-foreground $config
 }
 
@@ -163,13 +186,14 @@ restore() {
 
 # ---- Clients
 
+# Every user of the node can read the arguments of a process, so the password is in a variable.
 zk() {
-    command zk --server 127.0.0.1:2181 --timeout 5s --auth "digest:super:$(<$password_file)" "$@"
+    ZK_AUTH="digest:super:$(<$password_file)" command zk --server 127.0.0.1:2181 --timeout 5s "$@"
 }
 
 doctor() {
     if grep -q ^secureClientPort /chart/zoo.cfg; then
-        zk --server "$(print_host $own_id):2281" --tls-ca /tls/ca.crt --tls-cert /tls/tls.crt --tls-key /tls/tls.key doctor "$@"
+        zk --server "$(print_host $own_id):2281" "${tls_options[@]}" doctor "$@"
     else
         zk doctor "$@"
     fi
@@ -210,11 +234,10 @@ manage() {
 
 # A restarted pod has a new address. Until the other voters find it by its name, it cannot replace the next pod.
 is_joined() {
-    local id answer
+    local id
     is_member || { echo "the ensemble has not added this server yet" && return 1; }
     for id in $(print_own_members | grep :participant | print_ids); do
-        answer=$(ask "$id") || continue
-        if sed -n 's/^address //p' <<<"$answer" | grep -vxF "${POD_IPS//,/$'\n'}" >/dev/null; then
+        if has_state "$id" unresolved; then
             echo "$(print_host "$id") does not find this pod by its name yet"
             return 1
         fi

@@ -20,11 +20,15 @@ app.kubernetes.io/name: zk-server, app: {{ quote .Release.Name }}
 {{ .Values.tls.existingSecret | default (printf "%s-tls" .Release.Name) }}
 {{- end }}
 
+{{- define "zk.needsClientCertificate" -}}
+{{ if and (ne .Values.tls.clients "none") (eq .Values.tls.clientAuth "need") }}true{{ end }}
+{{- end }}
+
 {{- define "zk.clientPort" -}}
 {{ eq .Values.tls.clients "none" | ternary 2181 2281 }}
 {{- end }}
 
-{{- /* The fields that all pods share. The list of volumes comes last. */ -}}
+{{- /* The fields that all pods share. */ -}}
 {{- define "zk.pod" -}}
 enableServiceLinks: false
 securityContext: {{ toJson .Values.podSecurityContext }}
@@ -43,20 +47,9 @@ tolerations: {{ toJson . }}
 {{- with .Values.priorityClassName }}
 priorityClassName: {{ . }}
 {{- end }}
-volumes:
-  - name: chart
-    configMap: {name: {{ .Release.Name }}, defaultMode: 365} # r-xr-xr-x
-  {{- if include "zk.hasTls" . }}
-  - name: tls
-    secret: {secretName: {{ include "zk.tlsSecret" . }}}
-  {{- end }}
-  {{- if include "zk.hasSasl" . }}
-  - name: sasl
-    secret: {secretName: {{ .Values.sasl.existingSecret }}}
-  {{- end }}
 {{- end }}
 
-{{- /* The fields that all containers share. The list of mounts comes last. */ -}}
+{{- /* The fields that all containers share. */ -}}
 {{- define "zk.container" -}}
 image: {{ .Values.image.repository }}{{ with .Values.image.tag }}:{{ . }}{{ end }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -64,14 +57,6 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
-volumeMounts:
-  - {name: chart, mountPath: /chart}
-  {{- if include "zk.hasTls" . }}
-  - {name: tls, mountPath: /tls}
-  {{- end }}
-  {{- if include "zk.hasSasl" . }}
-  - {name: sasl, mountPath: /sasl}
-  {{- end }}
 {{- end }}
 
 {{- /* The variables with which zk logs in. */ -}}
@@ -89,9 +74,30 @@ volumeMounts:
 {{- define "zk.clientEnv" -}}
 {{- include "zk.loginEnv" . }}
 {{- if ne .Values.tls.clients "none" }}
-- {name: ZK_TLS_CA, value: /tls/ca.crt}
+- {name: ZK_TLS_CA, value: /ca/ca.crt}
+{{- end }}
+{{- if include "zk.needsClientCertificate" . }}
 - {name: ZK_TLS_CERT, value: /tls/tls.crt}
 - {name: ZK_TLS_KEY, value: /tls/tls.key}
+{{- end }}
+{{- end }}
+
+{{- /* The files for zk.clientEnv. With the key or the JAAS file of the members, a pod could join the ensemble. */ -}}
+{{- define "zk.clientVolumes" -}}
+{{- if ne .Values.tls.clients "none" }}
+- {name: ca, secret: {secretName: {{ include "zk.tlsSecret" . }}, items: [{key: ca.crt, path: ca.crt}]}}
+{{- end }}
+{{- if include "zk.needsClientCertificate" . }}
+- {name: tls, secret: {secretName: {{ include "zk.tlsSecret" . }}-client}}
+{{- end }}
+{{- if eq .Values.sasl.clients "require" }}
+- {name: sasl, secret: {secretName: {{ .Values.sasl.existingSecret }}-client}}
+{{- end }}
+{{- end }}
+
+{{- define "zk.clientMounts" -}}
+{{- range include "zk.clientVolumes" . | fromYamlArray }}
+- {name: {{ .name }}, mountPath: /{{ .name }}}
 {{- end }}
 {{- end }}
 

@@ -25,6 +25,7 @@ spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 1
       {{- include "zk.pod" . | nindent 6 }}
+      volumes:
         - {name: backups, persistentVolumeClaim: {claimName: {{ $name }}}}
       containers:
         - name: files
@@ -33,6 +34,7 @@ spec:
           resources:
             requests: {cpu: 1m, memory: 4Mi}
           {{- include "zk.container" . | nindent 10 }}
+          volumeMounts:
             - {name: backups, mountPath: /backups}
 ---
 apiVersion: batch/v1
@@ -60,6 +62,10 @@ spec:
               requiredDuringSchedulingIgnoredDuringExecution:
                 - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app.kubernetes.io/name: zk-server-backups, app: {{ $name }}}}}
           {{- include "zk.pod" . | nindent 10 }}
+          volumes:
+            {{- with include "zk.clientVolumes" . | trim }}{{ nindent 12 . }}{{ end }}
+            - name: chart
+              configMap: {name: {{ .Release.Name }}, items: [{key: backup.sh, path: backup.sh}], defaultMode: 365} # r-xr-xr-x
             - {name: backups, persistentVolumeClaim: {claimName: {{ $name }}}}
           containers:
             - name: backup
@@ -75,5 +81,8 @@ spec:
                 {{- include "zk.clientEnv" . | trim | nindent 16 }}
               resources: {{ toJson .Values.backup.resources }}
               {{- include "zk.container" . | nindent 14 }}
+              volumeMounts:
+                {{- with include "zk.clientMounts" . | trim }}{{ nindent 16 . }}{{ end }}
+                - {name: chart, mountPath: /chart}
                 - {name: backups, mountPath: /backups}
 {{- end }}

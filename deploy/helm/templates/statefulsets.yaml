@@ -46,6 +46,17 @@ spec:
       topologySpreadConstraints: {{ toJson . }}
       {{- end }}
       {{- include "zk.pod" . | nindent 6 }}
+      volumes:
+        - name: chart
+          configMap: {name: {{ $name }}, defaultMode: 365} # r-xr-xr-x
+        {{- if include "zk.hasTls" . }}
+        - name: tls
+          secret: {secretName: {{ include "zk.tlsSecret" . }}}
+        {{- end }}
+        {{- if include "zk.hasSasl" . }}
+        - name: sasl
+          secret: {secretName: {{ .Values.sasl.existingSecret }}}
+        {{- end }}
       containers:
         - name: zookeeper
           command: [/chart/member.sh, serve]
@@ -100,6 +111,14 @@ spec:
 
 {{- define "zk.memberContainer" -}}
 {{ include "zk.container" . }}
+volumeMounts:
+  - {name: chart, mountPath: /chart}
+  {{- if include "zk.hasTls" . }}
+  - {name: tls, mountPath: /tls}
+  {{- end }}
+  {{- if include "zk.hasSasl" . }}
+  - {name: sasl, mountPath: /sasl}
+  {{- end }}
   - {name: data, mountPath: /data}
   {{- if .Values.storage.logSize }}
   - {name: log, mountPath: /datalog}

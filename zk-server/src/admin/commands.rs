@@ -1,6 +1,5 @@
 //! The commands, by the names that `Commands.java` (3.9.5) gives them.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -17,7 +16,7 @@ use tokio::time::sleep;
 use tracing::debug;
 use zk_server_core::Core;
 
-use super::access::AdminError;
+use super::AdminError;
 use super::ensemble::{LeaderResponse, ObserversResponse, VotingViewResponse, ZabStateResponse};
 use super::responses::{
     ConnectionWithSession, ConnectionsResponse, DumpResponse, HashResponse, LastSnapshot,
@@ -26,6 +25,8 @@ use super::responses::{
 };
 use super::restore::RestoreCommand;
 use super::{host_names, json, shed, snapshot};
+use crate::access::Action::{self, Administer, Backup, Inspect, ListPaths, Monitor};
+use crate::access::{Credentials, Entrance};
 use crate::context::ServerContext;
 use crate::four_letter::AnswerError::{self, NotServing};
 use crate::four_letter::dump::SessionDump;
@@ -40,37 +41,37 @@ use crate::limits::slots::SlotHolder;
 /// Minimum time between two commands. Further commands wait.
 const COMMAND_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// Each command with its other names, in the order of the alphabet.
-const COMMANDS: [(&str, &[&str]); 29] = [
-    ("configuration", &["conf", "config"]),
-    ("connection_stat_reset", &["crst"]),
-    ("connections", &["cons"]),
-    ("dirs", &[]),
-    ("dump", &[]),
-    ("environment", &["env", "envi"]),
-    ("get_trace_mask", &["gtmk"]),
-    ("hash", &[]),
-    ("initial_configuration", &["icfg"]),
-    ("is_read_only", &["isro"]),
-    ("last_snapshot", &["lsnp"]),
-    ("leader", &["lead"]),
-    ("monitor", &["mntr"]),
-    ("observer_connection_stat_reset", &["orst"]),
-    ("observers", &["obsr"]),
-    ("restore", &["rest"]),
-    ("ruok", &[]),
-    ("server_stats", &["srvr"]),
-    ("set_trace_mask", &["stmk"]),
-    ("shed_connections", &["shed"]),
-    ("snapshot", &["snap"]),
-    ("stat_reset", &["srst"]),
-    ("stats", &["stat"]),
-    ("system_properties", &["sysp"]),
-    ("voting_view", &[]),
-    ("watch_summary", &["wchs"]),
-    ("watches", &["wchc"]),
-    ("watches_by_path", &["wchp"]),
-    ("zabstate", &[]),
+/// Each command with its other names and its purpose, in the order of the alphabet.
+const COMMANDS: [(&str, &[&str], Action); 29] = [
+    ("configuration", &["conf", "config"], Inspect("conf")),
+    ("connection_stat_reset", &["crst"], Inspect("crst")),
+    ("connections", &["cons"], Inspect("cons")),
+    ("dirs", &[], Monitor("dirs")),
+    ("dump", &[], ListPaths("dump")),
+    ("environment", &["env", "envi"], Inspect("envi")),
+    ("get_trace_mask", &["gtmk"], Monitor("gtmk")),
+    ("hash", &[], Inspect("hash")),
+    ("initial_configuration", &["icfg"], Inspect("icfg")),
+    ("is_read_only", &["isro"], Monitor("isro")),
+    ("last_snapshot", &["lsnp"], Monitor("lsnp")),
+    ("leader", &["lead"], Inspect("conf")),
+    ("monitor", &["mntr"], Monitor("mntr")),
+    ("observer_connection_stat_reset", &["orst"], Inspect("orst")),
+    ("observers", &["obsr"], Inspect("obsr")),
+    ("restore", &["rest"], Administer),
+    ("ruok", &[], Monitor("ruok")),
+    ("server_stats", &["srvr"], Monitor("srvr")),
+    ("set_trace_mask", &["stmk"], Inspect("stmk")),
+    ("shed_connections", &["shed"], Administer),
+    ("snapshot", &["snap"], Backup),
+    ("stat_reset", &["srst"], Inspect("srst")),
+    ("stats", &["stat"], Inspect("stat")),
+    ("system_properties", &["sysp"], Inspect("sysp")),
+    ("voting_view", &[], Inspect("conf")),
+    ("watch_summary", &["wchs"], Monitor("wchs")),
+    ("watches", &["wchc"], ListPaths("wchc")),
+    ("watches_by_path", &["wchp"], ListPaths("wchp")),
+    ("zabstate", &[], Monitor("srvr")),
 ];
 
 /// Commands that change the server. They would need authentication.
@@ -121,8 +122,9 @@ pub(super) async fn handle_request(
                     server's IP address in the browser, or add the name to admin.hostNames";
         return (StatusCode::FORBIDDEN, error_response(name, text)).into_response();
     }
-    let matches = |(full, others): &&(&str, &[&str])| *full == name || others.contains(&name);
-    let known = COMMANDS.iter().find(matches).map(|&(full, _)| full);
+    let mut table = COMMANDS.into_iter();
+    let command = table.find(|(full, others, _)| *full == name || others.contains(&name));
+    let known = command.map(|(full, ..)| full);
     let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
     if let Some(name) = known.filter(|name| REJECTED_COMMANDS.contains(name)) {
         let status = if is_read {
@@ -137,35 +139,53 @@ pub(super) async fn handle_request(
         return (StatusCode::METHOD_NOT_ALLOWED, text).into_response();
     }
     if name.is_empty() {
-        let link = |(name, _): &(&str, _)| format!("<a href=\"{url}/{name}\">{name}</a>\n<br/>\n");
+        let link =
+            |(name, ..): &(&str, _, _)| format!("<a href=\"{url}/{name}\">{name}</a>\n<br/>\n");
         return Html(COMMANDS.iter().map(link).collect::<String>()).into_response();
     }
     debug!(name, "admin command");
     let permit = commands.rate_limiter.lock(client.address).await;
     sleep(COMMAND_INTERVAL_MIN).await;
     drop(permit);
-    let Some(name) = known else {
+    let Some((name, _, action)) = command else {
         return error_response(name, &format!("Unknown command: {name}"));
     };
+    let (head, body) = request.into_parts();
+    let caller = Credentials::of_request(server, Entrance::AdminCommands, &head);
+    if let Err(refusal) = authorize(server, &caller, action).await {
+        return refusal_response(name, refusal);
+    }
     let answer = match name {
-        "snapshot" => {
-            let (request, _) = request.into_parts();
-            snapshot::run(server, &request).await
-        }
-        "restore" => commands.restore.run(server, request).await,
-        "shed_connections" => shed::run(server, request).await,
+        "snapshot" => snapshot::run(server, &caller, &head).await,
+        "restore" => commands.restore.run(server, caller, &head, body).await,
+        "shed_connections" => shed::run(server, &caller, &head, body).await,
         _ => {
-            let answer = run_command(server, name, client.address).await;
+            let answer = run_command(server, name, &caller).await;
             Ok(answer.unwrap_or_else(|error| error_response(name, &error.to_string())))
         }
     };
     answer.unwrap_or_else(|refusal| refusal_response(name, refusal))
 }
 
+/// Applies the access policy. It waits for the core only if the result depends on the ACLs.
+pub(super) async fn authorize(
+    server: &ServerContext,
+    caller: &Credentials,
+    action: Action,
+) -> Result<(), AdminError> {
+    if caller.authorize(action).is_ok() {
+        return Ok(());
+    }
+    let _permit = server.acl_checks.lock(caller.peer).await;
+    let caller = caller.clone();
+    let checked = server.query_core(move |core| caller.authorize_with_acls(core, action));
+    Ok(checked.await.ok_or_else(AdminError::stopping)??)
+}
+
 async fn run_command(
     server: &Arc<ServerContext>,
     name: &'static str,
-    client: IpAddr,
+    caller: &Credentials,
 ) -> Result<Response, AnswerError> {
     Ok(match name {
         "environment" => success_response(name, &OrderedMap(environment::entries().into())),
@@ -181,13 +201,18 @@ async fn run_command(
                 .await;
             success_response(name, &state.ok_or(NotServing)?)
         }
+        "monitor" => {
+            let shows_names = authorize(server, caller, Inspect("mntr")).await.is_ok();
+            let text = monitor::render_mntr(server, shows_names).await?;
+            success_response(name, &parse_mntr(&text))
+        }
         "connections" | "stats" => {
             let list = render_list(name, Arc::clone(server));
-            json_response(server.short_lists.run(client, list).await?)
+            json_response(server.short_lists.run(caller.peer, list).await?)
         }
         "dump" | "watches" | "watches_by_path" => {
             let list = render_list(name, Arc::clone(server));
-            json_response(server.long_lists.run(client, list).await?)
+            json_response(server.long_lists.run(caller.peer, list).await?)
         }
         _ => {
             query_if_serving(server, |_| ()).await?;
@@ -226,7 +251,6 @@ async fn run_short_command(
             Some(leader) => success_response(name, &leader),
             None => error_response(name, "server is not initialized"),
         },
-        "monitor" => success_response(name, &parse_mntr(&monitor::render_mntr(server).await?)),
         "observers" => {
             let learners = query_if_serving(server, Core::learners).await?;
             let links = &server.stats.quorum.learner_links;

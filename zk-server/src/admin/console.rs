@@ -5,7 +5,7 @@
 )]
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,10 +19,11 @@ use futures::{FutureExt, TryStreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use zk_console::{BrowserSlot, Transport};
+use zk_console::{BrowserSlot, Transport, VisitorAccess};
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ServerId, Stat};
 
+use crate::access::{Action, Credentials, Entrance};
 use crate::config::ConsoleMode;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
@@ -43,16 +44,10 @@ const EXCLUSIVE_RUN_TIMEOUT: Duration = Duration::from_secs(15);
 /// Returns the routes of the console. `connections` are the tasks of client connections, to which
 /// the console adds its own.
 pub(crate) fn console_routes(server: Arc<ServerContext>, connections: TaskTracker) -> Router {
-    // The console is a client without a certificate.
-    let admin = &server.config.admin;
-    let admits_strangers = !admin.is_private() && !admin.needs_client_auth;
-    let is_off_by_default = admits_strangers && server.config.requires_client_certificates();
-    if admin
-        .console
-        .map_or(is_off_by_default, |mode| mode == ConsoleMode::Off)
-    {
+    if server.config.admin.console == Some(ConsoleMode::Off) {
         return Router::new();
     }
+    let admission = from_fn_with_state(Arc::clone(&server), admit_visitor);
     let host = Arc::new(ConsoleHost {
         server,
         connections,
@@ -60,7 +55,22 @@ pub(crate) fn console_routes(server: Arc<ServerContext>, connections: TaskTracke
         requests: FairMutex::default(),
     });
     let exclusively = from_fn_with_state(Arc::clone(&host), run_exclusively);
-    zk_console::router(host, |routes| routes.route_layer(exclusively))
+    zk_console::router(host, |routes| routes.route_layer(exclusively)).route_layer(admission)
+}
+
+/// Applies the access policy. The console's sessions pass no client port, and so no TLS handshake.
+async fn admit_visitor(
+    State(server): State<Arc<ServerContext>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, (StatusCode, String)> {
+    let (mut head, body) = request.into_parts();
+    let visitor = Credentials::of_request(&server, Entrance::Console, &head);
+    let admitted = visitor.authorize(Action::Read);
+    admitted.map_err(|refusal| (StatusCode::FORBIDDEN, format!("{refusal}\n")))?;
+    let may_write = visitor.authorize(Action::Write).is_ok();
+    head.extensions.insert(VisitorAccess { may_write });
+    Ok(next.run(Request::from_parts(head, body)).await)
 }
 
 /// Runs one request at a time, on another thread. A request waits for the lock only when its body
@@ -154,16 +164,6 @@ impl zk_console::HostServer for ConsoleHost {
         }
     }
 
-    fn is_writable(&self, browser: IpAddr) -> bool {
-        // Sidecar proxies and port forwarding make strangers look local, so the browser's address
-        // alone is not enough.
-        let is_local =
-            |address: IpAddr| address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST;
-        let admin = &self.server.config.admin;
-        admin.console == Some(ConsoleMode::Writable)
-            || (admin.console.is_none() && admin.is_private() && is_local(browser))
-    }
-
     fn visit_children<'a>(
         &'a self,
         path: String,
@@ -214,7 +214,7 @@ impl zk_console::HostServer for ConsoleHost {
                 .first_chunk()
                 .and_then(FourLetterWord::parse);
             let word = word.expect("the console sends only known words");
-            four_letter::answer_without_whitelist(word, 0, browser, &self.server).await
+            four_letter::answer_unchecked(word, 0, browser, &self.server).await
         }
         .boxed()
     }

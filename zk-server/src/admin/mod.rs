@@ -7,13 +7,14 @@
 //! all else ──────── the web console, with the feature `console`
 //! ```
 
-mod access;
 mod commands;
 #[cfg(feature = "console")]
 pub(crate) mod console;
 mod ensemble;
+mod error;
 mod health;
 mod json;
+mod rate_limiter;
 mod responses;
 mod restore;
 mod shed;
@@ -32,8 +33,9 @@ use tokio::task::JoinSet;
 use tower::{ServiceExt as _, service_fn};
 use tracing::{info, warn};
 
-pub(crate) use access::{AdminCaller, AdminError};
 use commands::CommandHandler;
+pub(crate) use error::AdminError;
+pub(crate) use rate_limiter::RateLimiter;
 use restore::RestoreCommand;
 
 use crate::config::{Config, ListenAddress};

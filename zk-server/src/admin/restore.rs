@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use axum::body::Body;
-use axum::extract::{Query, Request};
+use axum::extract::Query;
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::Response;
 use serde_json::json;
@@ -19,9 +20,10 @@ use tracing::warn;
 use zk_proto::Zxid;
 use zk_storage::RealFileSystem;
 
-use super::access::{AdminCaller, AdminError, RateLimiter, authorize};
 use super::commands::success_response;
 use super::upload::UploadFile;
+use super::{AdminError, RateLimiter};
+use crate::access::{Action, Credentials};
 use crate::backup::{Backup, RestoreTicket, clock_epoch, generate_history_id};
 use crate::config::Config;
 use crate::context::ServerContext;
@@ -76,14 +78,14 @@ impl RestoreCommand {
     pub(super) async fn run(
         &self,
         server: &Arc<ServerContext>,
-        request: Request,
+        caller: Credentials,
+        head: &Parts,
+        body: Body,
     ) -> Result<Response, AdminError> {
-        let (head, body) = request.into_parts();
         if head.method != Method::POST {
             let text = "send the snapshot with POST";
             return Err(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, text));
         }
-        let caller = authorize(server, &head, AdminCaller::check_change_access).await?;
         if !server.config.admin.is_restore_enabled {
             let text = "this command is disabled: set admin.restore.enabled=true";
             return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
@@ -92,7 +94,7 @@ impl RestoreCommand {
         let permit = (self.limiter.try_acquire(server.clock.elapsed())).inspect_err(|_| {
             server.stats.restores_rate_limited.fetch_add(1, Relaxed);
         })?;
-        http::lift_answer_timeout(&head);
+        http::lift_answer_timeout(head);
         let peer = caller.peer;
         let restored = self.restore(server, caller, options, body, permit).await;
         restored.inspect_err(|AdminError(_, error)| {
@@ -104,7 +106,7 @@ impl RestoreCommand {
     async fn restore(
         &self,
         server: &Arc<ServerContext>,
-        caller: AdminCaller,
+        caller: Credentials,
         options: RestoreOptions,
         body: Body,
         permit: OwnedSemaphorePermit,
@@ -159,13 +161,13 @@ impl RestoreCommand {
 /// procedure moves the files away before the upload.
 async fn obtain_ticket(
     server: &ServerContext,
-    caller: AdminCaller,
+    caller: Credentials,
     backup: &Backup,
     given: Option<RestoreTicket>,
 ) -> Result<RestoreTicket, AdminError> {
     let state = server.query_core(move |core| {
         // The ACLs may have changed during the upload.
-        caller.check_change_access(core)?;
+        caller.authorize_with_acls(core, Action::Administer)?;
         let old_id = core.history_status().and_then(|status| status.final_id());
         // The accepted epoch is ahead of the last zxid until its first write.
         let epoch_start = Zxid::of_epoch(core.accepted_epoch().unwrap_or(0));

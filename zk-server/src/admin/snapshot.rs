@@ -27,11 +27,11 @@ use zk_proto::Zxid;
 use zk_server_core::Core;
 use zk_startup::SnapshotViewSource;
 
-use super::access::{AdminCaller, AdminError, RateLimiter};
-use super::commands::success_response;
+use super::commands::{authorize, success_response};
+use super::{AdminError, RateLimiter};
+use crate::access::{Action, Credentials};
 use crate::config::AdminConfig;
 use crate::context::ServerContext;
-use crate::limits::fair_mutex::FairMutex;
 
 /// Chunks that wait for the client. Each has about 64 KiB, or one larger znode.
 const QUEUED_CHUNKS_MAX: usize = 4;
@@ -41,23 +41,11 @@ pub(super) const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 /// Pause between two queries while the core cannot begin a snapshot.
 const BUSY_RETRY_DELAY: Duration = Duration::from_millis(2);
 
-/// The limits that the snapshots of all ports share.
-#[derive(Debug)]
-pub(crate) struct SnapshotLimits {
-    /// One check of a caller waits for the loop at a time, because it may read many ACLs.
-    checks: FairMutex,
-    runs: RateLimiter,
-}
-
-impl SnapshotLimits {
-    pub(crate) fn new(config: &AdminConfig) -> Self {
-        Self {
-            checks: FairMutex::default(),
-            // Apache's server reads `admin.rateLimiterIntervalInMS` as microseconds for this
-            // command. Backup jobs that work there rely on the shorter interval.
-            runs: RateLimiter::new(config.rate_limit_interval / 1000),
-        }
-    }
+/// The limit that the snapshots of all ports share.
+pub(crate) fn rate_limiter(config: &AdminConfig) -> RateLimiter {
+    // Apache's server reads `admin.rateLimiterIntervalInMS` as microseconds for this command.
+    // Backup jobs that work there rely on the shorter interval.
+    RateLimiter::new(config.rate_limit_interval / 1000)
 }
 
 /// The bytes of a snapshot file, which another thread encodes. Dropping this value ends the thread.
@@ -115,45 +103,37 @@ impl SnapshotChunks {
 /// Answers a request on the admin port.
 pub(super) async fn run(
     server: &Arc<ServerContext>,
+    caller: &Credentials,
     request: &Parts,
 ) -> Result<Response, AdminError> {
-    let caller = AdminCaller::of_request(server, request)?;
     let Query(query) = Query::<BTreeMap<String, String>>::try_from_uri(&request.uri)
         .map_err(|error| AdminError::new(StatusCode::BAD_REQUEST, error.body_text()))?;
-    let permit = admit(server, &caller).await?;
+    let permit = acquire_permit(server)?;
     match query.get("streaming") {
-        Some(value) if !value.eq_ignore_ascii_case("true") => write_to_disk(server, &caller).await,
-        _ => stream_to_client(server, &caller, permit).await,
+        Some(value) if !value.eq_ignore_ascii_case("true") => write_to_disk(server, caller).await,
+        _ => stream_to_client(server, caller, permit).await,
     }
 }
 
 /// Begins a download on a client port.
 pub(crate) async fn begin_download(
     server: &Arc<ServerContext>,
-    caller: AdminCaller,
+    caller: Credentials,
 ) -> Result<SnapshotChunks, AdminError> {
-    let permit = admit(server, &caller).await?;
+    authorize(server, &caller, Action::Backup).await?;
+    let permit = acquire_permit(server)?;
     let view = when_core_is_ready(server, &caller, |core| core.view_between_txns()).await?;
     let source = SnapshotViewSource(view);
     Ok(SnapshotChunks::spawn(server, caller.peer, source, permit))
 }
 
-/// Checks the caller, and then the limits. No other snapshot begins until the permit is dropped.
-async fn admit(
-    server: &ServerContext,
-    caller: &AdminCaller,
-) -> Result<OwnedSemaphorePermit, AdminError> {
-    let limits = &server.snapshot_limits;
-    let check_permit = limits.checks.lock(caller.peer).await;
-    let caller = caller.clone();
-    let checked = server.query_core(move |core| caller.check_access(core));
-    checked.await.ok_or_else(AdminError::stopping)??;
-    drop(check_permit);
+/// Checks the limits. No other snapshot begins until the permit is dropped.
+fn acquire_permit(server: &ServerContext) -> Result<OwnedSemaphorePermit, AdminError> {
     if !server.config.admin.is_snapshot_enabled {
         let text = "this command is disabled: set admin.snapshot.enabled=true";
         return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
     }
-    let permit = limits.runs.try_acquire(server.clock.elapsed());
+    let permit = server.snapshot_limiter.try_acquire(server.clock.elapsed());
     if permit.is_err() {
         server.stats.snapshots_rate_limited.fetch_add(1, Relaxed);
     }
@@ -163,7 +143,7 @@ async fn admit(
 /// Writes a snapshot into `dataDir`, and answers when it is durable.
 async fn write_to_disk(
     server: &ServerContext,
-    caller: &AdminCaller,
+    caller: &Credentials,
 ) -> Result<Response, AdminError> {
     let begin = |core: &mut Core| core.begin_snapshot().then(|| core.last_zxid());
     let begun = when_core_is_ready(server, caller, begin).await?;
@@ -180,7 +160,7 @@ async fn write_to_disk(
 
 async fn stream_to_client(
     server: &Arc<ServerContext>,
-    caller: &AdminCaller,
+    caller: &Credentials,
     permit: OwnedSemaphorePermit,
 ) -> Result<Response, AdminError> {
     let view = when_core_is_ready(server, caller, |core| core.view_between_txns()).await?;
@@ -208,7 +188,7 @@ async fn stream_to_client(
 /// the checked ACLs are those of the snapshot. The time limit of the request ends the attempts.
 async fn when_core_is_ready<T: Send + 'static>(
     server: &ServerContext,
-    caller: &AdminCaller,
+    caller: &Credentials,
     action: fn(&mut Core) -> Option<T>,
 ) -> Result<T, AdminError> {
     loop {
@@ -218,7 +198,8 @@ async fn when_core_is_ready<T: Send + 'static>(
                 let text = "this server does not serve clients under a leader: use another member";
                 return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
             }
-            caller.check_access(core).map(|()| action(core))
+            caller.authorize_with_acls(core, Action::Backup)?;
+            Ok(action(core))
         });
         if let Some(result) = attempt.await.ok_or_else(AdminError::stopping)?? {
             return Ok(result);

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 use zk_storage::{FileSystem as _, OpenMode, RealFileSystem, atomic};
 
-use super::access::AdminError;
+use super::AdminError;
 use super::snapshot::BYTES_PER_SECOND_MIN;
 use crate::metrics::unused_memory_bytes;
 

@@ -1,7 +1,7 @@
 //! State that the loop and a connection's task share: replies, commands and statistics.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::Context;
 
@@ -60,6 +60,7 @@ pub(crate) struct ConnectionHandle {
     pub(crate) established_ms: i64,
     /// It is set after a TLS handshake, to the subject of the client's certificate if there is one.
     pub(crate) tls_subject: OnceLock<Option<String>>,
+    is_on_secure_port: AtomicBool,
     session: AtomicI64,
     session_timeout_ms: AtomicI32,
     outstanding: AtomicUsize,
@@ -83,6 +84,7 @@ impl ConnectionHandle {
             peer,
             established_ms,
             tls_subject: OnceLock::new(),
+            is_on_secure_port: AtomicBool::new(false),
             session: AtomicI64::new(0),
             session_timeout_ms: AtomicI32::new(0),
             outstanding: AtomicUsize::new(0),
@@ -94,6 +96,15 @@ impl ConnectionHandle {
             waker: AtomicWaker::new(),
             stats: Mutex::new(ConnectionStats::default()),
         }
+    }
+
+    /// Whether `secureClientPort` has accepted the connection.
+    pub(crate) fn is_on_secure_port(&self) -> bool {
+        self.is_on_secure_port.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_on_secure_port(&self, is_secure: bool) {
+        self.is_on_secure_port.store(is_secure, Ordering::Relaxed);
     }
 
     /// Posts `items`, charges their [size](ToClient::size_bytes), and wakes the task.

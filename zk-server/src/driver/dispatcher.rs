@@ -182,9 +182,9 @@ impl EffectDispatcher {
             QuorumEffect::ReadLog { link, after, to } => self.storage.read_log(link, after, to),
             QuorumEffect::MembershipChanged(known) => {
                 let now = self.server.clock.elapsed();
-                let moves = ensemble.set_membership(now, known);
-                for (port, moved) in self.server.client_ports.iter().zip(moves) {
-                    moved.inspect(|address| port.move_to(address));
+                let [old, new] = ensemble.set_membership(now, known);
+                for port in &self.server.client_ports {
+                    port.follow_server_line(&old, &new, &self.server);
                 }
             }
             QuorumEffect::Warn(warning) => log_warning(&warning),

@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 use zk_proto::ServerId;
-use zk_proto::quorum::{Address, EnsembleConfig};
+use zk_proto::quorum::{EnsembleConfig, EnsembleServer};
 use zk_server_core::membership::KnownMemberships;
 use zk_server_core::{LearnerPort, QuorumInput, QuorumLink};
 
@@ -147,22 +147,22 @@ impl EnsembleLinks {
         snapshot.unwrap_or_else(SnapshotStream::already_closed)
     }
 
-    /// Applies a changed or proposed membership. Returns this server's client address if it has
-    /// changed.
+    /// Applies a changed or proposed membership. Returns this server's line before and after it.
     pub(super) fn set_membership(
         &mut self,
         now: Duration,
         known: KnownMemberships,
-    ) -> [Option<Address>; 2] {
+    ) -> [EnsembleServer; 2] {
         info!(
             active = %known.active().version(),
             proposed = ?known.proposed().map(EnsembleConfig::version),
             announced = ?known.announced().map(EnsembleConfig::version),
             "the membership of the ensemble is changing"
         );
-        let moved_client_port = self.peers.set_membership(known);
+        let old = self.peers.own_line();
+        self.peers.set_membership(known);
         self.election.set_members(now);
-        moved_client_port
+        [old, self.peers.own_line()]
     }
 
     pub(super) fn dial(&self, to: ServerId, port: LearnerPort, attempt: u64) {

@@ -19,6 +19,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tracing::debug;
 use zk_server_core::Core;
 
+use crate::access::{Action, Credentials};
 use crate::context::ServerContext;
 use AnswerError::NotServing;
 use lists::ListWriter;
@@ -50,7 +51,7 @@ pub(crate) enum FourLetterWord {
 }
 
 impl FourLetterWord {
-    const ALL: [Self; 20] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::Conf,
         Self::Cons,
         Self::Crst,
@@ -78,6 +79,31 @@ impl FourLetterWord {
     pub(crate) fn parse(bytes: &[u8; 4]) -> Option<Self> {
         let matches = |word: &Self| word.as_str().as_bytes() == bytes;
         Self::ALL.into_iter().find(matches)
+    }
+
+    /// The purpose of the word, for the access policy.
+    pub(crate) const fn action(self) -> Action {
+        let name = self.as_str();
+        match self {
+            Self::Dirs
+            | Self::Gtmk
+            | Self::Hist
+            | Self::Isro
+            | Self::Ruok
+            | Self::Srvr
+            | Self::Wchs => Action::Monitor(name),
+            Self::Conf
+            | Self::Cons
+            | Self::Crst
+            | Self::Envi
+            | Self::Hash
+            | Self::Load
+            | Self::Mntr
+            | Self::Srst
+            | Self::Stat
+            | Self::Stmk => Action::Inspect(name),
+            Self::Dump | Self::Wchc | Self::Wchp => Action::ListPaths(name),
+        }
     }
 
     const fn as_str(self) -> &'static str {
@@ -128,7 +154,8 @@ pub(crate) fn parse_trace_mask(
     input: &[u8],
     server: &ServerContext,
 ) -> Option<i64> {
-    if word == FourLetterWord::Stmk && is_allowed(word, server) {
+    let whitelist = &server.config.client_port.four_letter_words;
+    if word == FourLetterWord::Stmk && whitelist.allows(word.as_str()) {
         let mask = input.get(4..)?.first_chunk()?;
         Some(i64::from_be_bytes(*mask))
     } else {
@@ -136,29 +163,23 @@ pub(crate) fn parse_trace_mask(
     }
 }
 
-fn is_allowed(word: FourLetterWord, server: &ServerContext) -> bool {
-    let whitelist = &server.config.client_port.four_letter_words;
-    // `hist` shows earlier values of `mntr`.
-    whitelist.allows(word.as_str()) || word == FourLetterWord::Hist && whitelist.allows("mntr")
-}
-
 /// The complete answer to a word. `mask` is the argument of `stmk`.
 pub(crate) async fn answer(
     word: FourLetterWord,
     mask: i64,
-    client: IpAddr,
+    caller: &Credentials,
     server: &Arc<ServerContext>,
 ) -> String {
-    if !is_allowed(word, server) {
-        debug!(%word, "refusing a four-letter word that is not in 4lw.commands.whitelist");
-        return format!("{word} is not executed because it is not in the whitelist.\n");
+    if let Err(refusal) = caller.authorize(word.action()) {
+        debug!(%word, %refusal, "refusing a four-letter word");
+        return format!("{word} is not executed because {refusal}.\n");
     }
     debug!(%word, "four-letter word");
-    answer_without_whitelist(word, mask, client, server).await
+    answer_unchecked(word, mask, caller.peer, server).await
 }
 
-/// The same, but without a check of the client port's whitelist.
-pub(crate) async fn answer_without_whitelist(
+/// The same without the access policy, for the console, which filters the answer.
+pub(crate) async fn answer_unchecked(
     word: FourLetterWord,
     mask: i64,
     client: IpAddr,
@@ -236,7 +257,7 @@ async fn render_list(
     let mut list = ListWriter::new(&server);
     match word {
         FourLetterWord::Load => return load::render(&server).await,
-        FourLetterWord::Mntr => return monitor::render_mntr(&server).await,
+        FourLetterWord::Mntr => return monitor::render_mntr(&server, true).await,
         FourLetterWord::Cons => report::write_connections(&mut list, false),
         FourLetterWord::Stat => {
             _ = writeln!(list, "{}Clients:", report::render_version(&state));

@@ -8,8 +8,14 @@ use crate::context::ServerContext;
 use crate::metrics::{MetricsSnapshot, mntr_values};
 use crate::version::FULL_VERSION;
 
-pub(crate) async fn render_mntr(server: &ServerContext) -> Result<String, AnswerError> {
-    let view = MetricsSnapshot::of(server).await.ok_or(NotServing)?;
+/// See [`MetricsSnapshot::of`] for `shows_names`.
+pub(crate) async fn render_mntr(
+    server: &ServerContext,
+    shows_names: bool,
+) -> Result<String, AnswerError> {
+    let view = MetricsSnapshot::of(server, shows_names)
+        .await
+        .ok_or(NotServing)?;
     let mode = &view.serving.as_ref().ok_or(NotServing)?.core.mode;
     let mut text = format!(
         "zk_version\t{FULL_VERSION}\nzk_server_state\t{}\n",

@@ -10,6 +10,7 @@ use axum::Router;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -20,6 +21,7 @@ use tokio::task::JoinSet;
 
 use super::MetricsSnapshot;
 use super::exposition::PrometheusRenderer;
+use crate::access::{Action, Credentials, Entrance};
 use crate::config::MetricsConfig;
 use crate::context::ServerContext;
 use crate::error::ServerError;
@@ -76,11 +78,13 @@ pub(crate) fn serve(listeners: Vec<MetricsListener>, server: &Arc<ServerContext>
 
 /// Other paths than `/metrics` are not found.
 fn routes(server: Arc<ServerContext>) -> Router {
-    let exposition = PrometheusRenderer::new(server.config.metrics.exports_process_metrics);
+    let exports_process_metrics = server.config.metrics.exports_process_metrics;
+    let new_cache = || Mutex::new((PrometheusRenderer::new(exports_process_metrics), None));
     let charge = from_fn_with_state(Arc::clone(&server), http::charge_answer);
     let exporter = Exporter {
         server,
-        cache: Mutex::new((exposition, None)),
+        with_names: new_cache(),
+        without_names: new_cache(),
     };
     Router::new()
         .route("/metrics", get(get_metrics).layer(charge))
@@ -89,8 +93,12 @@ fn routes(server: Arc<ServerContext>) -> Router {
 
 struct Exporter {
     server: Arc<ServerContext>,
-    cache: Mutex<(PrometheusRenderer, Option<CachedText>)>,
+    with_names: TextCache,
+    /// For readers that may not see the names of znodes and the addresses of clients.
+    without_names: TextCache,
 }
+
+type TextCache = Mutex<(PrometheusRenderer, Option<CachedText>)>;
 
 /// All metrics at one moment.
 struct CachedText {
@@ -103,8 +111,11 @@ struct CachedText {
 async fn get_metrics(
     State(exporter): State<Arc<Exporter>>,
     Query(parameters): Query<Vec<(String, String)>>,
+    request: Parts,
 ) -> Response {
-    let Some(text) = exporter.cached_or_fresh_text().await else {
+    let reader = Credentials::of_request(&exporter.server, Entrance::Metrics, &request);
+    let shows_names = reader.authorize(Action::Inspect("mntr")).is_ok();
+    let Some(text) = exporter.cached_or_fresh_text(shows_names).await else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the server is stopping\n").into_response();
     };
     let names = parameters.iter().filter(|(key, _)| key == "name[]");
@@ -119,9 +130,14 @@ async fn get_metrics(
 
 impl Exporter {
     /// A text that is not older than [`CACHE_TTL`]; `None` if the server is stopping.
-    async fn cached_or_fresh_text(&self) -> Option<Arc<str>> {
+    async fn cached_or_fresh_text(&self, shows_names: bool) -> Option<Arc<str>> {
+        let cache = if shows_names {
+            &self.with_names
+        } else {
+            &self.without_names
+        };
         // Other requests wait here, and then find the text that this one made.
-        let mut cache = self.cache.lock().await;
+        let mut cache = cache.lock().await;
         let (exposition, text) = &mut *cache;
         let now = self.server.clock.elapsed();
         if let Some(text) = text
@@ -130,7 +146,7 @@ impl Exporter {
         {
             return Some(Arc::clone(&text.text));
         }
-        let mut view = MetricsSnapshot::of(&self.server).await?;
+        let mut view = MetricsSnapshot::of(&self.server, shows_names).await?;
         view.busiest_addresses = busiest_addresses(&self.server).await;
         let made: Arc<str> = exposition.render(&view, now).into();
         *text = Some(CachedText {

@@ -93,6 +93,11 @@ impl Metric {
         }
     }
 
+    /// Whether the label has the names of top-level znodes, or the addresses of clients.
+    fn has_names(&self) -> bool {
+        self.name.ends_with("_per_namespace") || self.label() == Some("address")
+    }
+
     /// Passes each sample to `visit`, with the value of its label.
     fn visit_samples(
         &self,
@@ -100,6 +105,9 @@ impl Metric {
         mut visit: impl FnMut(Option<&str>, MetricSample<'_>),
     ) {
         use MetricSample::{Distribution, Value};
+        if self.has_names() && !view.shows_names {
+            return;
+        }
         match self.source {
             MetricSource::Counter(read) => visit(None, Value(read(view.stats).into())),
             MetricSource::CoreCounter(read) => {

@@ -30,6 +30,7 @@ pub(crate) struct MetricsSnapshot<'a> {
     pub(crate) serving: Option<ServingStats>,
     /// Only `/metrics` fills this. In `mntr`, each address would be the name of a metric.
     pub(super) busiest_addresses: Vec<(IpAddr, u64)>,
+    pub(super) shows_names: bool,
 }
 
 /// The state that exists only while the server serves clients.
@@ -50,8 +51,9 @@ pub(super) struct QuotaTotals {
 }
 
 impl<'a> MetricsSnapshot<'a> {
-    /// Reads the state of the server; `None` if it is stopping.
-    pub(crate) async fn of(server: &'a ServerContext) -> Option<Self> {
+    /// Reads the state of the server; `None` if it is stopping. Without `shows_names`, the metrics
+    /// that name znodes or clients have no samples.
+    pub(crate) async fn of(server: &'a ServerContext, shows_names: bool) -> Option<Self> {
         let query = |core: &Core| {
             let serving = core.is_serving().then(|| ServingStats::of(core));
             (core.counters(), serving)
@@ -65,6 +67,7 @@ impl<'a> MetricsSnapshot<'a> {
             counters_at_reset: server.counters_at_reset(),
             serving,
             busiest_addresses: Vec::new(),
+            shows_names,
         })
     }
 

@@ -1,21 +1,22 @@
-//! The two ports for clients. A reconfig can move them.
+//! The two ports for clients. A reconfig can move and close them.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
-use tracing::{error, info};
-use zk_proto::quorum::Address;
+use tracing::{error, info, warn};
+use zk_proto::quorum::{Address, EnsembleServer};
 
 use super::listener::{accept_connections, bind};
+use crate::clients::shed_connections;
 use crate::config::{ClientPortConfig, ListenAddress};
 use crate::context::ServerContext;
 use crate::error::ServerError;
+use crate::mutex::lock;
 use crate::security::PortTls;
 
 /// `clientPort` or `secureClientPort`.
@@ -23,8 +24,8 @@ use crate::security::PortTls;
 pub(crate) struct ClientPort {
     /// The configured address. It is [`ListenAddress::Nowhere`] if the server lacks this port.
     address: watch::Sender<(ListenAddress, u16)>,
-    /// The port on which clients connect. It is 0 until the port is open.
-    number: AtomicU16,
+    /// The address of the listening socket, while the port is open.
+    local_addr: Mutex<Option<SocketAddr>>,
     backlog: Option<NonZeroU32>,
     is_secure: bool,
 }
@@ -38,7 +39,7 @@ impl ClientPort {
         [(ordinary, false), (secure, true)].map(|(address, is_secure)| {
             Arc::new(Self {
                 address: watch::Sender::new(address),
-                number: AtomicU16::new(0),
+                local_addr: Mutex::default(),
                 backlog: config.backlog,
                 is_secure,
             })
@@ -47,7 +48,11 @@ impl ClientPort {
 
     /// The port on which clients connect, if it is open.
     pub(crate) fn number(&self) -> Option<u16> {
-        Some(self.number.load(Relaxed)).filter(|&number| number != 0)
+        self.local_addr().map(|address| address.port())
+    }
+
+    pub(crate) fn local_addr(&self) -> Option<SocketAddr> {
+        *lock(&self.local_addr)
     }
 
     pub(crate) fn address(&self) -> ListenAddress {
@@ -64,7 +69,7 @@ impl ClientPort {
         let listeners = bind(&address, port, self.backlog).await.map_err(failed)?;
         let local = listeners.first().map(TcpListener::local_addr).transpose();
         let local_addr = local.map_err(failed)?;
-        (self.number).store(local_addr.map_or(0, |it| it.port()), Relaxed);
+        *lock(&self.local_addr) = local_addr;
         Ok(BoundClientPort {
             listeners,
             local_addr,
@@ -72,8 +77,55 @@ impl ClientPort {
         })
     }
 
-    /// Moves the port to the address in a new membership.
-    pub(crate) fn move_to(&self, there: &Address) {
+    /// Moves or closes the port, if this server's line in the membership has changed it.
+    pub(crate) fn follow_server_line(
+        &self,
+        old: &EnsembleServer,
+        new: &EnsembleServer,
+        server: &ServerContext,
+    ) {
+        match (self.address_in(old), self.address_in(new)) {
+            (before, Some(there)) if before != Some(there) => self.move_to(there),
+            (Some(_), None) if self.may_close(new, server) => {
+                self.address.send_replace((ListenAddress::Nowhere, 0));
+            }
+            (Some(before), None) => warn!(
+                port = before.port,
+                "the new server.N line lacks this client port, but it stays open: to close it, \
+                 restart the server without the setting {}",
+                self.key()
+            ),
+            _ => {}
+        }
+    }
+
+    /// The last port stays open. Otherwise nobody could undo a reconfig that has left it out.
+    fn may_close(&self, line: &EnsembleServer, server: &ServerContext) -> bool {
+        let is_configured = |port: &Self| {
+            let mut settings = server.config.explicit_settings.iter();
+            port.address_in(line).is_some() || settings.any(|(key, _)| key == port.key())
+        };
+        let mut ports = server.client_ports.iter();
+        !is_configured(self) && ports.any(|port| is_configured(port) && port.number().is_some())
+    }
+
+    fn address_in<'a>(&self, line: &'a EnsembleServer) -> Option<&'a Address> {
+        if self.is_secure {
+            line.secure_client_address()
+        } else {
+            line.client_address()
+        }
+    }
+
+    const fn key(&self) -> &'static str {
+        if self.is_secure {
+            "secureClientPort"
+        } else {
+            "clientPort"
+        }
+    }
+
+    fn move_to(&self, there: &Address) {
         let to = (ListenAddress::from(&there.host), there.port);
         self.address.send_if_modified(|address| {
             // A server without IPv6 listens on all IPv4 addresses.
@@ -117,6 +169,14 @@ impl ClientPort {
             // The new address may use the same port, so the old socket must be closed first.
             acceptors.shutdown().await;
             let moved = match self.bind().await {
+                Ok(closed) if closed.local_addr.is_none() => {
+                    let mut handles = server.registry.handles();
+                    handles.retain(|handle| handle.is_on_secure_port() == self.is_secure);
+                    let sessions = shed_connections(&server, &handles).await;
+                    let port = bound.configured.1;
+                    info!(port, sessions, "closed a client port and its connections");
+                    Ok(closed)
+                }
                 Ok(moved) => {
                     let (address, port) = &moved.configured;
                     info!(%address, port, "listening for clients on a new port");

@@ -39,6 +39,7 @@ use zk_tls::MaybeTlsStream;
 use super::first_message::{self, FirstMessage};
 use super::login::ConnectionLogin;
 use super::snapshot_download::{self, ConnectionDownload};
+use super::tls_records::RecordWriter;
 use crate::clients::ConnectionHandle;
 use crate::clients::blocking_worker::{LONG_MESSAGE_BYTES, encode_long_replies, has_long_reply};
 use crate::clients::handle::{ConnectionCommand, ToClient};
@@ -228,6 +229,8 @@ struct UnansweredRequest {
 
 struct ConnectionTask {
     stream: MaybeTlsStream,
+    /// `None` without TLS, and for a client with the extensions, which reads packed records.
+    record_writer: Option<RecordWriter>,
     login: ConnectionLogin,
     download: ConnectionDownload,
     handle: Arc<ConnectionHandle>,
@@ -265,6 +268,7 @@ impl ConnectionTask {
     ) -> Self {
         Self {
             stream,
+            record_writer: None,
             login: ConnectionLogin::default(),
             download: ConnectionDownload::default(),
             handle: Arc::clone(handle),
@@ -310,6 +314,9 @@ impl ConnectionTask {
     }
 
     async fn run(&mut self, request: Box<ConnectRequest>, bytes: usize) -> DisconnectReason {
+        if self.stream.is_tls() && !request.has_extensions {
+            self.record_writer = Some(RecordWriter::default());
+        }
         let latency_class = match request.session_id.0 {
             0 => LatencyClass::Update,
             _ => LatencyClass::Untimed,
@@ -635,6 +642,9 @@ impl ConnectionTask {
 
     /// Writes up to [`WRITE_BYTES_PER_YIELD`] of the output.
     fn poll_write_some(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if let Some(writer) = &mut self.record_writer {
+            return writer.poll_write(context, &mut self.stream, &mut self.output);
+        }
         let mut slices = [IoSlice::new(&[]); SLICES_PER_WRITE];
         let (mut count, mut left) = (0, WRITE_BYTES_PER_YIELD);
         for (slice, piece) in slices.iter_mut().zip(self.output.iter()) {

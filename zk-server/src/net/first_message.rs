@@ -18,11 +18,12 @@ use zk_proto::{ConnectRequest, Reader, Record, split_frame};
 use zk_tls::MaybeTlsStream;
 
 use super::connection::{DisconnectReason, LINGER_TIMEOUT};
+use crate::access::{Credentials, Entrance};
 use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
 use crate::limits::slots::{SlotGuard, SlotHolder};
-use crate::security::{PortTls, accept_with};
+use crate::security::{PortTls, accept_with, check_client_certificate};
 
 /// The longest frame of a connection without a session.
 const FRAME_BYTES_MAX: usize = 4096;
@@ -106,17 +107,8 @@ async fn secure(
     let stream = accept_with(tls, stream, client).await?;
     let certificate = stream.peer_certificate();
     if let Some(certificate) = &certificate {
-        let needs_address = server.config.client_port.tls.checks_client_host();
-        if needs_address && !certificate.addresses.contains(&peer) {
-            return Err(DisconnectReason::BadCertificate(
-                "it does not name the client's address",
-            ));
-        }
-        if certificate.subject.len() > server.config.core.limits.identity_bytes_max {
-            return Err(DisconnectReason::BadCertificate(
-                "its subject exceeds limits.identityBytes",
-            ));
-        }
+        check_client_certificate(&server.config, certificate, peer)
+            .map_err(DisconnectReason::BadCertificate)?;
     } else if server.security.clients.is_some() {
         let [remote, local] = &server.security.anonymous_connections;
         (if peer.is_loopback() { local } else { remote }).fetch_add(1, Relaxed);
@@ -139,7 +131,8 @@ async fn answer(
     server: &Arc<ServerContext>,
 ) -> Result<(), DisconnectReason> {
     let deadline = server.config.limits.handshake_deadline;
-    let text = four_letter::answer(word, mask, client.address, server);
+    let caller = Credentials::of_connection(server, Entrance::FourLetterWords, handle);
+    let text = four_letter::answer(word, mask, &caller, server);
     let text = timeout(deadline, text).await;
     let text = text.unwrap_or_else(|_| "The server is too busy to answer\n".to_owned());
     if !text.is_empty() {

@@ -9,6 +9,7 @@ mod first_message;
 mod listener;
 mod login;
 mod snapshot_download;
+mod tls_records;
 
 pub(crate) use client_port::{BoundClientPort, ClientPort};
 pub(crate) use connection::serve;

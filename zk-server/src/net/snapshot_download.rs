@@ -12,8 +12,9 @@ use tokio::time::timeout;
 use zk_proto::{ErrorCode, Request};
 use zk_server_core::{IncomingRequest, PreparedAnswer};
 
+use crate::access::{Credentials, Entrance};
+use crate::admin::AdminError;
 use crate::admin::snapshot::{self, SnapshotChunks};
-use crate::admin::{AdminCaller, AdminError};
 use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::limits::log_limit::warn_limited;
@@ -75,7 +76,7 @@ impl RunningDownload {
         handle: &ConnectionHandle,
         server: &Arc<ServerContext>,
     ) -> Result<Self, ErrorCode> {
-        let caller = AdminCaller::of_connection(server, handle);
+        let caller = Credentials::of_connection(server, Entrance::Session, handle);
         let begun = snapshot::begin_download(server, caller);
         let begun = timeout(server.config.admin.idle_timeout, begun).await;
         match begun.or(Err(ErrorCode::OPERATION_TIMEOUT))? {

@@ -288,18 +288,10 @@ impl PeerContext {
     }
 
     /// Applies a changed or proposed membership. If it moves this server's ports, the server opens
-    /// the new ones. Returns this server's ordinary and secure client address, if they have
-    /// changed.
-    pub(crate) fn set_membership(&self, known: KnownMemberships) -> [Option<Address>; 2] {
-        let mut moved_client_ports = [None, None];
+    /// the new ones.
+    pub(crate) fn set_membership(&self, known: KnownMemberships) {
         if let Some(line) = known.active().servers().get(&self.own_id) {
             self.own_server.send_if_modified(|own| {
-                let ports = [
-                    EnsembleServer::client_address,
-                    EnsembleServer::secure_client_address,
-                ];
-                moved_client_ports =
-                    ports.map(|of| of(line).filter(|_| of(own) != of(line)).cloned());
                 let before = std::mem::replace(own, line.clone());
                 before != *own
             });
@@ -311,12 +303,16 @@ impl PeerContext {
             }
         }
         *self.members() = known;
-        moved_client_ports
+    }
+
+    /// This server's line in the last active membership that had one.
+    pub(crate) fn own_line(&self) -> EnsembleServer {
+        self.own_server.borrow().clone()
     }
 
     /// The membership with which this server would start now.
     pub(crate) fn membership(&self) -> Membership {
-        let own = Some(self.own_server.borrow().clone());
+        let own = Some(self.own_line());
         let known = self.members();
         Membership::from_files(
             self.own_id,

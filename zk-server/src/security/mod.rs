@@ -7,6 +7,7 @@ mod handshake_worker;
 mod port_tls;
 mod report;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -16,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::{error, info};
 use zk_sasl::{ClientLogin, NameRules, ServerLogin};
-use zk_tls::{ClientAuth, TlsConfig, TlsContext};
+use zk_tls::{CertificateInfo, ClientAuth, TlsConfig, TlsContext};
 
 use crate::config::{Config, ConfigError, SaslConfig, invalid};
 use crate::limits::slots::SlotPool;
@@ -86,11 +87,7 @@ impl Security {
                 Some(this.load_context("ssl.quorum", quorum.tls.for_dialling(), true)?);
         }
         if admin.has_tls() {
-            let auth = if admin.needs_client_auth {
-                ClientAuth::Need
-            } else {
-                ClientAuth::None
-            };
+            let auth = admin.client_auth();
             let mut tls = this.load_port("ssl.quorum", quorum.tls.for_accepting(), auth)?;
             tls.accepts_plain = !admin.forces_https;
             this.admin = Some(tls);
@@ -183,6 +180,21 @@ impl Security {
         }
         self.has_stale_stores.store(is_stale, Relaxed);
     }
+}
+
+/// Checks that a trusted certificate suits a client at `peer`. The error is the reason.
+pub(crate) fn check_client_certificate(
+    config: &Config,
+    certificate: &CertificateInfo,
+    peer: IpAddr,
+) -> Result<(), &'static str> {
+    if config.client_port.tls.checks_client_host() && !certificate.addresses.contains(&peer) {
+        return Err("it does not name the client's address");
+    }
+    if certificate.subject.len() > config.core.limits.identity_bytes_max {
+        return Err("its subject exceeds limits.identityBytes");
+    }
+    Ok(())
 }
 
 #[expect(

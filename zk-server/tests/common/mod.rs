@@ -1,6 +1,7 @@
 //! Servers, requests and waits that the tests share.
 
 pub(crate) mod gated_disk;
+pub(crate) mod secured;
 
 use std::net::SocketAddr;
 use std::path::Path;

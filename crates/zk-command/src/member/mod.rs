@@ -172,8 +172,8 @@ fn explain_refusal(error: zk_client::Error) -> CliError {
              standaloneEnabled=false"
         }
         ErrorCode::NO_AUTH => {
-            "it needs permission to write /zookeeper/config; log in with --auth \
-             digest:super:PASSWORD"
+            "it needs permission to write /zookeeper/config; log in as the super user, with \
+             --auth-file"
         }
         _ => return error.into(),
     };

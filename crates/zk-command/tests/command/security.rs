@@ -110,3 +110,55 @@ async fn a_backup_needs_only_the_options_of_every_other_command() {
     }
     assert!(file.exists());
 }
+
+#[tokio::test]
+async fn a_login_from_a_file_or_a_variable_matches_the_printed_digest() {
+    let server = TestServer::start().await.unwrap();
+    let (digest, mut stdin) = spawn_zk_with_stdin(&server, &["digest", "super"]);
+    stdin.write_all(b"test\n").await.unwrap();
+    let id = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+    assert_eq!(wait_for_output(digest).await.text().trim_end(), id);
+    run_zk(&server, "digest super")
+        .await
+        .assert_exit(2, "expected the password");
+    run_zk(&server, &format!("create /a x digest:{id}:r"))
+        .await
+        .assert_exit(0, "");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "digest:a:b\r\n\ndigest:super:test\r\n").unwrap();
+    for (variable, value, code) in [
+        ("ZK_AUTH", "", 1),
+        ("ZK_AUTH", "digest:super:test", 0),
+        ("ZK_AUTH", "hush", 2),
+        ("ZK_AUTH_FILE", file.path().to_str().unwrap(), 0),
+        ("ZK_AUTH_FILE", "/nowhere", 2),
+    ] {
+        let mut zk = zk_command(&server, &["get", "/a"]);
+        let output = wait_for_output(zk.env(variable, value).spawn().unwrap()).await;
+        output.assert_exit(code, "");
+        assert!(!output.err.contains("hush"), "{}", output.err);
+    }
+}
+
+/// The server has no TLS, so each of these commands could succeed only in plain text.
+#[tokio::test]
+async fn zk_with_tls_settings_never_logs_in_without_tls() {
+    let server = TestServer::start().await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("backup");
+    for (variable, value, code) in [
+        ("ZK_TLS_CA", "@ca.pem", 3),
+        (
+            "CLIENT_JVMFLAGS",
+            "-Dzookeeper.ssl.trustStore.location=@ca.pem",
+            2,
+        ),
+    ] {
+        let mut zk = zk_command(&server, &["--timeout=2s", "backup", file.to_str().unwrap()]);
+        zk.env("ZK_AUTH", "digest:super:hush")
+            .env(variable, expand(value));
+        wait_for_output(zk.spawn().unwrap())
+            .await
+            .assert_exit(code, "");
+    }
+}

@@ -10,11 +10,15 @@ use sha2::{Sha224, Sha256, Sha384, Sha512};
 
 use crate::DigestAlgorithm;
 
-/// The identity that `user:password` proves. Bytes that are no UTF-8 read as U+FFFD, as in Java.
-pub(super) fn identity(algorithm: DigestAlgorithm, auth: &[u8]) -> String {
-    let text = String::from_utf8_lossy(auth);
-    let user = text.split(':').next().unwrap_or_default();
-    format!("{user}:{}", hash(algorithm, text.as_bytes()))
+impl DigestAlgorithm {
+    /// The identity `user:hash` that `user:password` proves. Bytes that are no UTF-8 read as
+    /// U+FFFD, as in Java.
+    #[must_use]
+    pub fn identity(self, auth: &[u8]) -> String {
+        let text = String::from_utf8_lossy(auth);
+        let user = text.split(':').next().unwrap_or_default();
+        format!("{user}:{}", hash(self, text.as_bytes()))
+    }
 }
 
 fn hash(algorithm: DigestAlgorithm, text: &[u8]) -> String {
@@ -47,7 +51,7 @@ mod tests {
 
     #[test]
     fn every_algorithm_gives_its_own_hash() {
-        let id = |algorithm| identity(algorithm, b"a:b");
+        let id = |algorithm: DigestAlgorithm| algorithm.identity(b"a:b");
         assert_eq!(id(DigestAlgorithm::Sha1), "a:3OptnM09ILoVSfbZtd3mB0IViII=");
         for (algorithm, length) in [
             (DigestAlgorithm::Sha224, 40),

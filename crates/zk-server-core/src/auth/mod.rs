@@ -334,7 +334,7 @@ impl AccessPolicy {
             "ip" => Ok(()),
             "x509" if who.ids.iter().any(|id| id.scheme == "x509") => Ok(()),
             "digest" if self.config.digest_enabled => {
-                let id = digest::identity(self.config.digest_algorithm, &auth.auth);
+                let id = self.config.digest_algorithm.identity(&auth.auth);
                 let is_super = self.config.super_digest.as_ref() == Some(&id);
                 let id = Id::new("digest", id);
                 if who.total_bytes() + id_bytes(&id) > self.identity_bytes_max
@@ -388,7 +388,7 @@ mod tests {
     use bytes::Bytes;
 
     fn default_policy() -> AccessPolicy {
-        let super_digest = digest::identity(DigestAlgorithm::Sha1, b"root:secret");
+        let super_digest = DigestAlgorithm::Sha1.identity(b"root:secret");
         policy_with(AuthConfig {
             super_digest: Some(super_digest),
             ..AuthConfig::default()

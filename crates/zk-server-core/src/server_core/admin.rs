@@ -9,53 +9,50 @@ use crate::auth::Identities;
 use crate::tree::SharedAcl;
 use crate::{ConnId, SnapshotView};
 
-/// One check reads at most this many ACL entries. In a tree with more, only the super user has
-/// [`AdminAccess::WholeTree`].
+/// One check reads at most this many ACL entries. In a tree with more, only the super user counts
+/// as the administrator of every znode.
 const CHECKED_ACL_ENTRIES_MAX: usize = 10_000;
 
-/// The permissions of the caller of an admin command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AdminAccess {
-    /// The server does not accept the credentials.
-    Unauthenticated,
-    /// The caller lacks a permission on `/`.
-    Denied,
-    /// The caller has all permissions on `/`, but every client can get them.
-    OpenRoot,
-    /// The caller has all permissions on `/`, and the ACL of `/` excludes other clients.
-    ProtectedRoot,
-    /// The caller has all permissions on `/`, and may also administer every other znode.
-    WholeTree,
-    /// Like `WholeTree`, but only because `/` is open to every client, as in an empty tree.
-    OpenTree,
+/// The rights that the ACLs give a caller over the whole tree. The default has none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct TreeRights {
+    /// The caller has proved that it is a super user.
+    pub is_super: bool,
+    /// The caller has all permissions on `/`, and nobody administers `/` without credentials.
+    pub owns_root: bool,
+    /// The caller has all permissions on `/`, and may change the ACL of every other znode.
+    pub administers_every_znode: bool,
 }
 
 impl Core {
-    /// The permissions of a caller that connects from `peer` with the certificate of `subject`, and
-    /// presents `auth`.
+    /// The rights of a caller that connects from `peer` with the certificate of `subject`, and
+    /// presents `auth`. Returns `None` if the server does not accept `auth`.
     #[must_use]
-    pub fn admin_access(&self, peer: IpAddr, subject: Option<&str>, auth: &Auth) -> AdminAccess {
+    pub fn tree_rights(
+        &self,
+        peer: IpAddr,
+        subject: Option<&str>,
+        auth: Option<&Auth>,
+    ) -> Option<TreeRights> {
         let policy = &self.replica.policy;
         let mut who = policy.identities_of(peer, subject.map(Into::into));
-        // HTTP has no SASL. If clients need it, only the super user is accepted.
-        let is_accepted = policy.authenticate(&mut who, auth).is_ok();
-        if !is_accepted || !(who.is_super || policy.has_required_auth(&who)) {
-            return AdminAccess::Unauthenticated;
+        if let Some(auth) = auth {
+            policy.authenticate(&mut who, auth).ok()?;
         }
-        self.admin_access_of(&who)
+        Some(self.tree_rights_of(&who))
     }
 
-    /// The permissions of the identities that a client has proved on its connection so far.
+    /// The rights of the identities that a client has proved on its connection so far. Returns
+    /// `None` if the connection is closed, or lacks a required login.
     #[must_use]
-    pub fn admin_access_of_connection(&self, conn: ConnId) -> AdminAccess {
+    pub fn tree_rights_of_connection(&self, conn: ConnId) -> Option<TreeRights> {
         let conns = &self.replica.conns;
-        match conns.slot_of(conn).map(|slot| &conns.get(slot).identities) {
-            Some(who) if self.replica.policy.has_required_auth(who) => self.admin_access_of(who),
-            Some(_) | None => AdminAccess::Unauthenticated,
-        }
+        let who = &conns.get(conns.slot_of(conn)?).identities;
+        let is_served = self.replica.policy.has_required_auth(who);
+        is_served.then(|| self.tree_rights_of(who))
     }
 
-    fn admin_access_of(&self, who: &Identities) -> AdminAccess {
+    fn tree_rights_of(&self, who: &Identities) -> TreeRights {
         let policy = &self.replica.policy;
         let root = self.replica.tree.get("/");
         let root = root.expect("every tree has a root").acl();
@@ -67,17 +64,15 @@ impl Core {
             Perms::ADMIN,
         ];
         let is_granted = |perms| policy.authorize(who, root, perms);
-        let is_open =
-            |entry: &Acl| entry.id == Id::anyone() && entry.perms.intersects(Perms::ADMIN);
-        if !each_permission.into_iter().all(is_granted) {
-            return AdminAccess::Denied;
-        }
-        let is_root_open = root.is_empty() || root.iter().any(is_open);
-        match (self.administers_every_znode(who), is_root_open) {
-            (true, true) if !policy.ignores_acls(who) => AdminAccess::OpenTree,
-            (true, _) => AdminAccess::WholeTree,
-            (false, true) => AdminAccess::OpenRoot,
-            (false, false) => AdminAccess::ProtectedRoot,
+        let has_all_permissions = each_permission.into_iter().all(is_granted);
+        let is_open = |entry: &Acl| {
+            matches!(&*entry.id.scheme, "world" | "ip") && entry.perms.intersects(Perms::ADMIN)
+        };
+        let is_root_open = policy.ignores_acls(who) || root.is_empty() || root.iter().any(is_open);
+        TreeRights {
+            is_super: who.is_super,
+            owns_root: has_all_permissions && !is_root_open,
+            administers_every_znode: has_all_permissions && self.administers_every_znode(who),
         }
     }
 

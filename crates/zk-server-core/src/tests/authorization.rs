@@ -21,7 +21,7 @@ use super::{
     get_ephemerals_request, reconfig_request, remove_watches_request, set_acl_request, set_data_op,
     set_data_request, strings, sync_request,
 };
-use crate::{AdminAccess, AuthConfig, CoreConfig, Effect};
+use crate::{AuthConfig, CoreConfig, Effect, TreeRights};
 
 /// The parent and the znode. Both have the same ACL.
 const PARENT: &str = "/p";
@@ -399,15 +399,14 @@ fn only_an_administrator_of_every_znode_has_access_to_a_snapshot() {
         for perms in [Perms::READ | Perms::WRITE, Perms::ADMIN] {
             let fixture = AclFixture::new(perms.0, granted, false);
             let core = &fixture.world.server;
-            let expected = if is_held && perms == Perms::ADMIN {
-                AdminAccess::OpenTree
-            } else {
-                AdminAccess::OpenRoot
+            let expected = TreeRights {
+                administers_every_znode: is_held && perms == Perms::ADMIN,
+                ..TreeRights::default()
             };
-            let access = core.admin_access_of_connection(fixture.requester.conn);
-            assert_eq!(access, expected, "{granted:?} with {perms:?}");
-            let access = core.admin_access_of_connection(fixture.admin.conn);
-            assert_eq!(access, AdminAccess::WholeTree);
+            let rights = core.tree_rights_of_connection(fixture.requester.conn);
+            assert_eq!(rights, Some(expected), "{granted:?} with {perms:?}");
+            let rights = core.tree_rights_of_connection(fixture.admin.conn).unwrap();
+            assert!(rights.is_super && rights.administers_every_znode);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::address::ListenAddress;
 use std::time::Duration;
+use zk_tls::ClientAuth;
 
 /// Settings of the admin server, which answers operators over HTTP.
 #[derive(Debug, Clone)]
@@ -29,9 +30,11 @@ pub struct AdminConfig {
     pub is_restore_enabled: bool,
     /// The minimum time between two restores. A thousandth of it applies to snapshots.
     pub rate_limit_interval: Duration,
-    /// Whether the administrators of `/` may copy and replace znodes whose ACLs exclude them.
-    /// `None` allows this only on loopback connections.
-    pub trusts_root_acl: Option<bool>,
+    /// Whether the administrators of `/` may copy and replace all data, like a super user.
+    pub trusts_root_acl: bool,
+    /// Whether every caller of the admin port counts as an administrator. No key sets this: it is
+    /// for `zk-server dev`.
+    pub trusts_every_caller: bool,
     /// Whether the port accepts only HTTPS, with the stores of the quorum.
     pub forces_https: bool,
     /// Whether the port accepts HTTPS besides HTTP.
@@ -45,6 +48,16 @@ impl AdminConfig {
     #[must_use]
     pub const fn has_tls(&self) -> bool {
         self.is_enabled && (self.forces_https || self.accepts_https)
+    }
+
+    /// Whether HTTPS requests a certificate.
+    #[must_use]
+    pub const fn client_auth(&self) -> ClientAuth {
+        if self.needs_client_auth {
+            ClientAuth::Need
+        } else {
+            ClientAuth::None
+        }
     }
 
     /// Whether only programs on this machine can connect.
@@ -81,7 +94,8 @@ impl Default for AdminConfig {
             is_snapshot_enabled: true,
             is_restore_enabled: true,
             rate_limit_interval: Duration::from_secs(300),
-            trusts_root_acl: None,
+            trusts_root_acl: false,
+            trusts_every_caller: false,
             forces_https: false,
             accepts_https: false,
             needs_client_auth: false,

@@ -15,7 +15,7 @@ use zk_server_core::DigestAlgorithm;
 const SECRET_CHARS_MIN: usize = 16;
 
 /// The hashes of `digest` identities, with their names in Java's `MessageDigest`.
-pub(super) const DIGEST_ALGORITHMS: [(&str, DigestAlgorithm); 7] = [
+pub const DIGEST_ALGORITHMS: [(&str, DigestAlgorithm); 7] = [
     ("SHA1", DigestAlgorithm::Sha1),
     ("SHA", DigestAlgorithm::Sha1),
     ("SHA-1", DigestAlgorithm::Sha1),

@@ -65,6 +65,7 @@ pub use client_port::{ClientPortConfig, SecurePortConfig};
 pub use document::reference_markdown;
 pub use effective::{EffectiveConfig, EffectiveSetting};
 pub use error::{ConfigError, invalid};
+pub use format::DIGEST_ALGORITHMS;
 pub use four_letter::FourLetterWords;
 pub use jvm_flags::{JVM_VARIABLES, JvmFlags};
 pub use limits::LimitsConfig;

@@ -24,14 +24,6 @@ impl Config {
         (self.quorum.dials_tls, self.core.auth.x509_enabled) = (true, true);
     }
 
-    /// Whether no client can connect without a certificate.
-    #[must_use]
-    pub fn requires_client_certificates(&self) -> bool {
-        let port = &self.client_port;
-        let has_only_tls = port.address == super::ListenAddress::Nowhere && port.secure.is_some();
-        has_only_tls && port.tls.client_auth == ClientAuth::Need
-    }
-
     /// The passwords of sessions: random ones if the members authenticate each other, or if a
     /// server that runs alone authenticates its clients (ADR 1).
     pub(crate) fn effective_session_passwords(&self) -> SessionPasswords {

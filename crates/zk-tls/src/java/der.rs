@@ -35,6 +35,15 @@ impl<'a> DerReader<'a> {
         self.read(tag).map(Self)
     }
 
+    /// Returns all unread values, each with its tag and length.
+    pub(crate) fn into_values(mut self) -> Result<Vec<Vec<u8>>, DerError> {
+        let mut values = Vec::new();
+        while let Some(&tag) = self.0.first() {
+            values.push(encode_value(tag, self.read(tag)?));
+        }
+        Ok(values)
+    }
+
     /// Returns an object identifier as numbers with dots.
     pub(crate) fn read_oid(&mut self) -> Result<String, DerError> {
         let (rest, oid) = Oid::from_der(self.0).map_err(|_| DerError)?;

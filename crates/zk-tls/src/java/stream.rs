@@ -1,6 +1,6 @@
 //! A TCP connection with or without TLS.
 
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, Write as _};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -50,6 +50,21 @@ impl MaybeTlsStream {
     #[must_use]
     pub fn peer_certificate(&self) -> Option<CertificateInfo> {
         CertificateInfo::parse(self.peer_chain().first()?)
+    }
+
+    /// Encrypts bytes into records of their own, which the next flush sends. Returns the number of
+    /// bytes for which the buffer had room.
+    ///
+    /// # Errors
+    /// If the connection has no TLS.
+    pub fn queue_records(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Self::Tls(stream) = self else {
+            return Err(io::ErrorKind::Unsupported.into());
+        };
+        match &mut **stream {
+            TlsStream::Client(stream) => stream.get_mut().1.writer().write(bytes),
+            TlsStream::Server(stream) => stream.get_mut().1.writer().write(bytes),
+        }
     }
 
     /// Waits until a read may succeed, so that an idle connection needs no buffer for it.

@@ -10,14 +10,22 @@ spec:
   restartPolicy: Never
   automountServiceAccountToken: false
   {{- include "zk.pod" . | nindent 2 }}
+  {{- with include "zk.clientVolumes" . | trim }}
+  volumes: {{- nindent 4 . }}
+  {{- end }}
   containers:
     - name: test
       command:
         - bash
         - -c
-        - exec zk ${SUPER_PASSWORD:+--auth "digest:super:$(echo "$SUPER_PASSWORD")"} --waitforconnection create -e -s /helm-test-
+        - |
+          [[ -z $SUPER_PASSWORD ]] || export ZK_AUTH=digest:super:${SUPER_PASSWORD%%[$'\r\n']*}
+          exec zk --waitforconnection create -e -s /helm-test-
       env:
         - name: ZK_SERVER
           value: {{ .Release.Name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ include "zk.clientPort" . }}
         {{- with include "zk.clientEnv" . | trim }}{{ nindent 8 . }}{{ end }}
       {{- include "zk.container" . | nindent 6 }}
+      {{- with include "zk.clientMounts" . | trim }}
+      volumeMounts: {{- nindent 8 . }}
+      {{- end }}

@@ -15,8 +15,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("admin.serverAddress", Property, Host).field(
         |c| Address(&mut c.admin.address),
         "The address of the admin server. If it is not set, only this machine can connect. \
-         `0.0.0.0` or `::` means all interfaces. Everybody who can connect can read paths and \
-         session ids.",
+         `0.0.0.0` or `::` means all interfaces. `zk-server check` prints what its callers may do.",
     ),
     key("admin.serverPort", Property, PORT).field(
         |c| Port(&mut c.admin.port),
@@ -39,8 +38,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         },
         "What the web console allows, as far as the ACLs do. Not set, it is writable only if the \
          admin server listens on 127.0.0.1 or ::1 and the browser connects from there, and \
-         otherwise read-only. It is then off if it would admit strangers without the certificate \
-         that all clients need.",
+         otherwise read-only. In every mode, it refuses visitors whom the client ports refuse.",
     ),
     key("admin.hostNames", Extension, Names).field(
         |c| List(&mut c.admin.host_names),
@@ -89,13 +87,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Milliseconds between two calls of the admin command `restore`. For `snapshot`, the \
          number means microseconds, as in Apache's server.",
     ),
-    key("admin.trustRootAcl", Extension, Bool).setter(
-        None,
-        |c, v| c.admin.trusts_root_acl = Some(v.bool()),
+    key("admin.trustRootAcl", Extension, Bool).field(
+        |c| Switch(&mut c.admin.trusts_root_acl),
         "Whether the administrators in the ACL of `/` may use `snapshot`, `restore` and \
-         `shed_connections` although the ACLs of other znodes exclude them. If it is not set, they \
-         may do so only over loopback. Restrict the ACL of `/` first: by default, every client can \
-         change that ACL.",
+         `shed_connections`, like a super user. That ACL counts only if it gives ADMIN to no \
+         `world` or `ip` entry. Restrict it first: by default, every client can change it.",
     ),
     key("audit.enable", Property, Bool).field(
         |c| Switch(&mut c.core.is_audited),

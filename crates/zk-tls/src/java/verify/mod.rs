@@ -6,7 +6,11 @@
 
 mod constraints;
 mod handshake;
+#[cfg(test)]
+mod pkits;
+mod policies;
 mod revocation;
+mod scope;
 mod signature;
 
 use std::sync::Arc;
@@ -149,6 +153,8 @@ impl ChainSearch<'_> {
         check_may_issue(issuer, is_anchor, chain)?;
         if is_anchor {
             revocation::check_not_listed(self.store.revocation_lists.as_deref(), issuer)?;
+            check_anchor_extensions(issuer)?;
+            policies::check_policies(chain)?;
         } else {
             check_dates(issuer, self.now_s)?;
             check_extensions(issuer)?;
@@ -174,8 +180,9 @@ fn check_dates(certificate: &X509Certificate<'_>, now_s: i64) -> Result<(), Cert
     }
 }
 
-/// Refuses critical extensions that this module does not apply. Every policy is acceptable.
+/// Refuses repeated extensions, and critical extensions that this module does not apply.
 fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), CertificateError> {
+    well_formed(certificate.extensions_map())?;
     let is_known = |extension: &ParsedExtension<'_>| {
         matches!(
             extension,
@@ -185,11 +192,30 @@ fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), Certificate
                 | ParsedExtension::SubjectAlternativeName(_)
                 | ParsedExtension::NameConstraints(_)
                 | ParsedExtension::CertificatePolicies(_)
+                | ParsedExtension::PolicyConstraints(_)
+                | ParsedExtension::PolicyMappings(_)
+                | ParsedExtension::InhibitAnyPolicy(_)
         )
     };
     let mut critical = certificate.iter_extensions().filter(|it| it.critical);
     let is_handled = critical.all(|it| is_known(it.parsed_extension()));
     (is_handled.then_some(())).ok_or(CertificateError::UnhandledCriticalExtension)
+}
+
+/// As in Java, a CA in the trust store may have unknown critical extensions. A key identifier must
+/// never be critical (RFC 5280 §4.2.1.1 and §4.2.1.2).
+fn check_anchor_extensions(anchor: &X509Certificate<'_>) -> Result<(), CertificateError> {
+    let mut critical = anchor.iter_extensions().filter(|it| it.critical);
+    let has_identifier = critical.any(|extension| {
+        matches!(
+            extension.parsed_extension(),
+            ParsedExtension::AuthorityKeyIdentifier(_) | ParsedExtension::SubjectKeyIdentifier(_)
+        )
+    });
+    if has_identifier {
+        return Err(other_problem("has a CA with a critical key identifier"));
+    }
+    Ok(())
 }
 
 fn check_usage(leaf: &X509Certificate<'_>, role: PeerRole) -> Result<(), CertificateError> {
