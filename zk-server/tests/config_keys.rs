@@ -521,6 +521,24 @@ async fn a_lower_limit_refuses_a_request_that_the_default_accepts() {
 }
 
 #[tokio::test]
+async fn only_a_higher_limit_lets_auth_stand_for_a_long_identity() {
+    let login = format!("{}:secret", "x".repeat(2_000)).leak();
+    let set_acl = Request::SetAcl {
+        path: "/".into(),
+        acl: vec![Acl::new(Perms::ALL, Id::new("auth", ""))],
+        version: -1,
+    };
+    for (line, expected) in [
+        ("", ErrorCode::INVALID_ACL),
+        ("limits.authAclBytes=4000", ErrorCode::OK),
+    ] {
+        let (_disk, _server, mut client) = start_with_config_lines(line).await;
+        client.call_ok(digest_auth_request(login)).await.unwrap();
+        assert_eq!(reply_code(&mut client, set_acl.clone()).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn a_lower_limit_refuses_a_list_that_the_default_accepts() {
     for (line, expected) in [
         ("", ErrorCode::OK),

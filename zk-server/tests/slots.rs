@@ -43,6 +43,10 @@ async fn send_from(host: u8, to: SocketAddr, text: &str) -> TcpStream {
     stream
 }
 
+async fn open_session_from(host: u8, to: SocketAddr) -> std::io::Result<AsyncRawClient> {
+    AsyncRawClient::connect_on(send_from(host, to, "").await).await
+}
+
 async fn read_answer(mut stream: TcpStream) -> String {
     let mut answer = String::new();
     let read = timeout(WAIT_MAX, stream.read_to_string(&mut answer));
@@ -115,6 +119,58 @@ async fn http_ports_answer_beside_more_silent_connections_than_they_have_slots()
         assert_contains(&answer, "200 OK");
     }
     get_console(&server, "children?path=/").await;
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_address_that_fills_the_server_shares_its_connections_with_another_one() {
+    let (_dir, server) = start_temp_server(|config| {
+        config.limits.connections_max = NonZeroU32::new(6);
+    })
+    .await;
+    let port = server.local_addr();
+    let mut crowd = Vec::new();
+    for _ in 0..6 {
+        crowd.push(open_session_from(STRANGER, port).await.unwrap());
+    }
+    let mut others = Vec::new();
+    for _ in 0..3 {
+        others.push(open_session(port).await);
+        crowd.pop().unwrap().wait_for_close().await.unwrap();
+    }
+    for host in [OPERATOR, STRANGER] {
+        assert!(open_session_from(host, port).await.is_err());
+    }
+    for client in crowd.iter_mut().chain(&mut others) {
+        client.call_ok(get_data("/")).await.unwrap();
+    }
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn small_connections_of_one_address_do_not_evict_a_larger_client_of_another_one() {
+    let (_dir, server, mut application) = start_with_session(|config| {
+        config.limits.memory_bytes_max = NonZeroUsize::new(16 << 20);
+    })
+    .await;
+    watch_long_paths(&mut application).await;
+    let mut crowd = Vec::new();
+    for member in 0..40 {
+        let client = open_session_from(STRANGER, server.local_addr()).await;
+        let mut client = client.unwrap();
+        for number in 0..10 {
+            let path = format!("/{member}-{number}{}", "x".repeat(60_000));
+            // The server may disconnect this client.
+            _ = client.call(exists(&path, true)).await;
+        }
+        crowd.push(client);
+    }
+    let mut open = 0;
+    for client in &mut crowd {
+        open += usize::from(client.call(get_data("/")).await.is_ok());
+    }
+    assert!(open < 20, "{open}");
+    application.call_ok(get_data("/")).await.unwrap();
     server.shutdown().await.unwrap();
 }
 

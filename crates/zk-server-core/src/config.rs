@@ -101,6 +101,9 @@ pub struct Limits {
     /// Bytes of an ACL after the server has replaced `auth` with the client's identities. A longer
     /// one fails with INVALIDACL.
     pub acl_bytes_max: usize,
+    /// Bytes of the entries that replace `auth` in one ACL. More fail with INVALIDACL. The client
+    /// does not send these bytes, but the tree keeps them.
+    pub auth_acl_bytes_max: usize,
     /// Length in bytes of a path that a client creates or watches. A longer one fails with
     /// BADARGUMENTS.
     pub path_bytes_max: usize,
@@ -244,6 +247,7 @@ impl Default for Limits {
             identities_per_connection_max: 64,
             identity_bytes_max: 8 << 10,
             acl_bytes_max: 64 << 10,
+            auth_acl_bytes_max: 1 << 10,
             path_bytes_max: 64 << 10,
             path_depth_max: 1_000,
             ephemeral_bytes_max: 8 << 20,

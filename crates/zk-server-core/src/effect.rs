@@ -163,6 +163,14 @@ pub enum Limit {
     /// The bytes of one ACL: [`Limits::acl_bytes_max`](crate::Limits).
     #[error("limits.aclBytes")]
     AclBytes,
+    /// The bytes of the entries that replace `auth` in one ACL:
+    /// [`Limits::auth_acl_bytes_max`](crate::Limits).
+    #[error("limits.authAclBytes")]
+    AuthAclBytes,
+    /// The work for the watches and the long ACLs in one multiRead of ClickHouse: about 3,000
+    /// watches, or 100,000 entries.
+    #[error("watches and ACL entries of one multiRead")]
+    MultiReadChecks,
     /// The text in a limits or statistics node of a quota: 256 bytes.
     #[error("bytes of a quota's text")]
     QuotaTextBytes,
@@ -184,10 +192,11 @@ impl Limit {
             Self::Path
             | Self::MultiReadOps
             | Self::MultiReadBytes
+            | Self::MultiReadChecks
             | Self::ListBytes
             | Self::QuotaTextBytes => ErrorCode::BAD_ARGUMENTS,
             Self::Identities | Self::IdentityBytes | Self::AuthTextBytes => ErrorCode::AUTH_FAILED,
-            Self::AclEntries | Self::AclBytes => ErrorCode::INVALID_ACL,
+            Self::AclEntries | Self::AclBytes | Self::AuthAclBytes => ErrorCode::INVALID_ACL,
             Self::TxnBytes => ErrorCode::MARSHALLING_ERROR,
         }
     }

@@ -45,7 +45,7 @@ pub(crate) enum ConnectionCommand {
     Serve,
     /// Write all posted items, then close.
     Close,
-    /// Close at once, because the client holds too much memory or the server has failed.
+    /// Close at once, because the client exceeds its share or the server has failed.
     Abort,
 }
 

@@ -5,10 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 
+use tokio::sync::Notify;
 use zk_server_core::ConnId;
 
 use super::ConnectionHandle;
-use crate::limits::slots::SlotPool;
+use crate::limits::log_limit::warn_limited;
+use crate::limits::slots::{SMALL_SHARE_DIVISOR, SlotPool};
 use crate::mutex::lock;
 
 /// The reason why a connection is refused.
@@ -33,6 +35,7 @@ pub(crate) struct ConnectionRegistry {
     per_address_max: Option<NonZeroU32>,
     total_max: Option<NonZeroU32>,
     connections: Mutex<OpenConnections>,
+    removed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +54,7 @@ impl ConnectionRegistry {
             per_address_max,
             total_max,
             connections: Mutex::default(),
+            removed: Notify::new(),
         }
     }
 
@@ -107,6 +111,24 @@ impl ConnectionRegistry {
                 connections.per_address.remove(&address);
             }
         }
+        self.removed.notify_waiters();
+    }
+
+    /// Frees a connection for a newcomer on a full server, and waits until it is closed. Returns
+    /// `false` if no other address has to make room.
+    pub(crate) async fn displace_for(&self, newcomer: IpAddr) -> bool {
+        let removed = self.removed.notified();
+        let Some(handle) = lock(&self.connections).choose_displaced(newcomer) else {
+            return false;
+        };
+        let peer = handle.peer;
+        warn_limited!(
+            %peer, %newcomer,
+            "the server is full; disconnecting a client of the address that has most connections"
+        );
+        handle.abort();
+        removed.await;
+        true
     }
 
     /// All listed connections, the oldest first.
@@ -128,6 +150,22 @@ impl ConnectionRegistry {
     /// Number of listed connections.
     pub(crate) fn len(&self) -> usize {
         lock(&self.connections).handles.len()
+    }
+}
+
+impl OpenConnections {
+    /// The newest connection of the address that has most. That address keeps at least as many as
+    /// the newcomer's, so two addresses never displace each other in turns. It also keeps a small
+    /// share, so a server that is full of ordinary clients disconnects none of them.
+    fn choose_displaced(&self, newcomer: IpAddr) -> Option<Arc<ConnectionHandle>> {
+        let (&largest, &count) = self.per_address.iter().max_by_key(|&(_, count)| count)?;
+        let newcomer_count = self.per_address.get(&newcomer).copied().unwrap_or(0);
+        let is_small = count as usize <= self.handles.len() / SMALL_SHARE_DIVISOR;
+        if is_small || count <= newcomer_count + 1 {
+            return None;
+        }
+        let mut handles = self.handles.values();
+        handles.rfind(|handle| handle.peer.ip() == largest).cloned()
     }
 }
 
@@ -163,6 +201,23 @@ mod tests {
         assert!(registry.admit(peer_address("127.0.0.2:2"), 0).is_err());
         registry.remove(&first);
         registry.admit(peer_address("127.0.0.1:3"), 0).unwrap();
+    }
+
+    #[test]
+    fn only_an_address_with_a_large_share_makes_room_for_another_one() {
+        let registry = ConnectionRegistry::new(None, None);
+        let admit = |host: u8| registry.admit(([10, 0, 0, host], 1).into(), 0).unwrap();
+        let displaced = |host: u8| {
+            let connections = lock(&registry.connections);
+            let handle = connections.choose_displaced([10, 0, 0, host].into());
+            handle.map(|handle| handle.id)
+        };
+        let [_, newest, _] = [1, 1, 2].map(admit);
+        assert_eq!([1, 2, 3].map(displaced), [None, None, Some(newest.id)]);
+        for host in 10..200 {
+            admit(host);
+        }
+        assert_eq!(displaced(3), None);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::mutex::lock;
 const CANDIDATES_MAX: usize = 256;
 /// Addresses with at most one of this many parts count as equal. Otherwise a flood from many
 /// addresses would always displace the client that has two connections.
-const SMALL_SHARE_DIVISOR: usize = 64;
+pub(crate) const SMALL_SHARE_DIVISOR: usize = 64;
 
 /// Orders the uses of all holders.
 static USE_COUNT: AtomicU64 = AtomicU64::new(0);

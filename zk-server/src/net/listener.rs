@@ -176,7 +176,7 @@ fn check_open_files(socket: &impl AsRawFd) -> Result<(), ConnectionLimitError> {
 }
 
 /// Serves a client's connection. At a limit, a connection without a session makes room. If there is
-/// none, this closes the new connection.
+/// none, the address with most connections makes room, or this closes the new connection.
 pub(crate) async fn admit_connection(
     mut stream: TcpStream,
     peer: SocketAddr,
@@ -193,10 +193,17 @@ pub(crate) async fn admit_connection(
         };
         let address = matches!(refusal, ConnectionLimitError::PerAddress(_)).then(|| peer.ip());
         server.stats.connections_rejected.fetch_add(1, Relaxed);
-        let Some(closed) = sessionless.displace(address) else {
-            return warn_limited!(%peer, %refusal, "connection refused");
+        let has_made_room = match sessionless.displace(address) {
+            Some(closed) => {
+                _ = closed.await;
+                true
+            }
+            None if address.is_some() => false,
+            None => server.registry.displace_for(peer.ip()).await,
         };
-        _ = closed.await;
+        if !has_made_room {
+            return warn_limited!(%peer, %refusal, "connection refused");
+        }
         if matches!(refusal, ConnectionLimitError::OpenFiles(_)) {
             // A copy of the socket gets the number that has become free.
             let copy = SockRef::from(&stream).try_clone();

@@ -68,6 +68,10 @@ impl Identities {
         }
     }
 
+    pub(crate) const fn peer(&self) -> IpAddr {
+        self.peer
+    }
+
     /// All identities. The first one of this server's own clients is the address.
     pub(crate) fn ids(&self) -> &[Id] {
         &self.ids
@@ -133,6 +137,7 @@ pub(crate) struct AccessPolicy {
     acl_entries_compared: Cell<usize>,
     identity_bytes_max: usize,
     acl_bytes_max: usize,
+    auth_acl_bytes_max: usize,
 }
 
 impl AccessPolicy {
@@ -144,6 +149,7 @@ impl AccessPolicy {
             acl_entries_compared: Cell::new(0),
             identity_bytes_max: config.limits.identity_bytes_max,
             acl_bytes_max: config.limits.acl_bytes_max,
+            auth_acl_bytes_max: config.limits.auth_acl_bytes_max,
         }
     }
 
@@ -288,6 +294,7 @@ impl AccessPolicy {
             fixed.push(Acl::new(perms, id.clone()));
             Ok(())
         };
+        let mut auth_bytes = 0;
         for entry in acl.iter().filter(|entry| seen.insert(*entry)) {
             if entry.id.scheme == "auth" {
                 let is_proven = |id: &&Id| match id.scheme.as_str() {
@@ -297,7 +304,13 @@ impl AccessPolicy {
                 };
                 let mut proven = who.ids.iter().filter(is_proven).peekable();
                 proven.peek().ok_or(AuthError::Invalid)?;
-                proven.try_for_each(|id| add(entry.perms, id))?;
+                for id in proven {
+                    auth_bytes += PERMS_BYTES + id_bytes(id);
+                    if auth_bytes > self.auth_acl_bytes_max {
+                        return Err(AuthError::Limit(Limit::AuthAclBytes));
+                    }
+                    add(entry.perms, id)?;
+                }
             } else if self.is_valid_id(&entry.id) {
                 add(entry.perms, &entry.id)?;
             } else {
@@ -580,22 +593,20 @@ mod tests {
     }
 
     #[test]
-    fn an_acl_is_limited_in_bytes_once_auth_is_expanded() {
+    fn the_entries_that_replace_auth_are_limited_in_bytes() {
         let mut who = anonymous_client();
         for user in ["a", "b"] {
-            authenticate(&mut who, &format!("{}:p", user.repeat(4_000))).unwrap();
+            authenticate(&mut who, &format!("{}:p", user.repeat(80))).unwrap();
         }
         let auth = |entries| {
             (1..=entries)
                 .map(|perms| acl_entry(Perms(perms), "auth", ""))
                 .collect()
         };
-        assert_eq!(
-            default_policy().resolve_acl(&who, auth(8)).unwrap().len(),
-            16
-        );
-        let resolved = default_policy().resolve_acl(&who, auth(9));
-        assert_eq!(resolved, Err(AuthError::Limit(Limit::AclBytes)));
+        let resolved = default_policy().resolve_acl(&who, auth(4));
+        assert_eq!(resolved.unwrap().len(), 8);
+        let resolved = default_policy().resolve_acl(&who, auth(5));
+        assert_eq!(resolved, Err(AuthError::Limit(Limit::AuthAclBytes)));
     }
 
     #[test]

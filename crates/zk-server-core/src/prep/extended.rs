@@ -3,32 +3,43 @@
 //! An operation that changes nothing becomes a check, which every server applies as nothing. An
 //! operation with several parts ends with a check, so the client's server finds its end.
 
+use alloc::boxed::Box;
 use alloc::string::String;
-use alloc::vec::Vec;
+use alloc::vec::{self, Vec};
 
 use bytes::Bytes;
-use zk_proto::path::{join, split};
 use zk_proto::{
-    Acl, Add, ChildEntry, Create, CreateMode, EphemeralOwner, ErrorCode, ExtendedOp, Id, MultiOp,
-    OpCode, Perms, Stat, Take, Txn, Writer as _, Zxid,
+    Add, Create, CreateMode, EphemeralOwner, ErrorCode, ExtendedOp, Id, MultiOp, OpCode, Perms,
+    Stat, Txn, Zxid,
 };
 
 use super::outstanding_changes::PendingNode;
-use super::pending_children::{PendingChildren, SearchBudget};
+use super::remove_recursive::SubtreeSearch;
+use super::take::TakeSearch;
 use super::{PrepProcessor, WriteContext, next_version, validate_path};
-use crate::scheduler::cost::{BYTES_PER_STEP, encoded_bytes, lookup_steps};
 use crate::tree::{Tree, client_stat};
 
 /// Bytes of a delete or a check in a multi, without its path.
-const SHORT_PART_BYTES_MAX: usize = 16;
+pub(super) const SHORT_PART_BYTES_MAX: usize = 16;
 
 /// The result of an expansion.
 pub(super) enum Expansion {
     /// The operation is prepared, and this is its part.
     Part((OpCode, Txn)),
     /// These operations follow, and then a [check](no_change) of this path.
-    Ops(Vec<MultiOp>, String),
+    Ops(ExpandedOps, String),
 }
+
+/// The ordinary operations of an expansion, or the search that finds them.
+#[derive(Debug)]
+pub(super) enum ExpandedOps {
+    SearchingSubtree(SubtreeSearch),
+    SearchingChildren(Box<TakeSearch>),
+    Found(vec::IntoIter<MultiOp>),
+}
+
+/// The result of one short step of a search. It has the operations after the last step.
+pub(super) type SearchResult = Result<Option<Vec<MultiOp>>, ErrorCode>;
 
 impl PrepProcessor {
     /// Expands an operation. `bytes_left` is the room in the transaction.
@@ -36,7 +47,6 @@ impl PrepProcessor {
         &mut self,
         context: &mut WriteContext<'_>,
         op: ExtendedOp,
-        budget: &mut SearchBudget,
         bytes_left: usize,
     ) -> Result<Expansion, ErrorCode> {
         let (path, zxid) = (String::from(op.path()), self.last_zxid.next());
@@ -77,16 +87,19 @@ impl PrepProcessor {
                 ],
             ),
             ExtendedOp::RemoveRecursive { count_max, .. } => {
-                let limits = (count_max as usize, bytes_left);
-                let ops = self.expand_remove_recursive(context, &path, limits, budget)?;
-                return Ok(Expansion::Ops(ops, path));
+                let outstanding = &mut self.outstanding;
+                let count_max = count_max as usize;
+                let search =
+                    SubtreeSearch::begin(outstanding, context, &path, count_max, bytes_left)?;
+                return Ok(Expansion::Ops(ExpandedOps::SearchingSubtree(search), path));
             }
             ExtendedOp::Add(add) => {
-                return Ok(Expansion::Ops(self.expand_add(context, add)?, path));
+                let ops = self.expand_add(context, add)?.into_iter();
+                return Ok(Expansion::Ops(ExpandedOps::Found(ops), path));
             }
             ExtendedOp::Take(take) => {
-                let ops = self.expand_take(context, take, bytes_left / 2, budget)?;
-                return Ok(Expansion::Ops(ops, path));
+                let search = Box::new(TakeSearch::begin(self, context, take, bytes_left / 2)?);
+                return Ok(Expansion::Ops(ExpandedOps::SearchingChildren(search), path));
             }
         };
         match result {
@@ -94,38 +107,6 @@ impl PrepProcessor {
             result => result,
         }
         .map(Expansion::Part)
-    }
-
-    /// Deletes children before their parent. The client must be able to list each parent.
-    fn expand_remove_recursive(
-        &mut self,
-        context: &WriteContext<'_>,
-        top: &str,
-        (count_max, bytes_max): (usize, usize),
-        budget: &mut SearchBudget,
-    ) -> Result<Vec<MultiOp>, ErrorCode> {
-        let (mut ops, mut stack) = (Vec::new(), Vec::new());
-        let mut next = (self.outstanding.node(context.tree, top)).map(|node| (top.into(), node));
-        let mut bytes = SHORT_PART_BYTES_MAX + top.len();
-        loop {
-            if let Some((path, node)) = next.take() {
-                let path: String = path;
-                if node.child_count > 0 {
-                    context.check_permission(&node.acl, Perms::READ)?;
-                }
-                bytes += SHORT_PART_BYTES_MAX + path.len();
-                stack.push(PendingChildren::new(context.tree, path, &node));
-                if ops.len() + stack.len() > count_max || bytes > bytes_max {
-                    return Err(ErrorCode::NOT_EMPTY);
-                }
-            }
-            let Some(children) = stack.last_mut() else {
-                return Ok(ops);
-            };
-            next = children.next(&mut self.outstanding, budget)?;
-            let finished = stack.pop_if(|_| next.is_none());
-            ops.extend(finished.map(|children| delete_op(children.into_parent())));
-        }
     }
 
     fn expand_add(
@@ -146,67 +127,7 @@ impl PrepProcessor {
         Ok(paths.map(|path| set_op(path, sum.clone())).collect())
     }
 
-    /// Takes at least one child if there is one, and further ones up to `bytes_max`.
-    fn expand_take(
-        &mut self,
-        context: &WriteContext<'_>,
-        take: Take,
-        bytes_max: usize,
-        budget: &mut SearchBudget,
-    ) -> Result<Vec<MultiOp>, ErrorCode> {
-        let parent = self.readable_node(context, &take.path)?;
-        let receipt = self.receipt_node(context, &take.receipt)?;
-        if take.claim_acl.is_some() && take.claims.is_none() {
-            return Err(ErrorCode::BAD_ARGUMENTS);
-        }
-        if (context.tree.get(&take.path)).is_some_and(|it| !it.has_children_in_sequence()) {
-            return Err(ErrorCode::NOT_EMPTY);
-        }
-        let mut children = PendingChildren::new(context.tree, take.path.clone(), &parent);
-        let acl = take.claim_acl.as_deref().unwrap_or_default();
-        let acl_bytes = 2 * SHORT_PART_BYTES_MAX + encoded_bytes(|out| out.put_records(acl));
-        let (mut ops, mut entries, mut bytes, mut reply_bytes) = (Vec::new(), Vec::new(), 0, 0);
-        while entries.len() < take.count_max as usize
-            && let Some((path, node)) = children.next(&mut self.outstanding, budget)?
-        {
-            let name = split(&path).map_or("", |(_, name)| name);
-            let claim = take.claims.as_ref().map(|claims| join(claims, name));
-            budget.spend(claim.as_deref().map_or(0, lookup_steps))?;
-            let is_claimed = |claim: &String| self.outstanding.contains(context.tree, claim);
-            if !take.selects(name) || claim.as_ref().is_some_and(is_claimed) {
-                continue;
-            }
-            context.check_permission(&node.acl, Perms::READ)?;
-            check_copy(&node, &receipt)?;
-            budget.spend(node.acl.len() + node.data_bytes / BYTES_PER_STEP)?;
-            let node = Some((data_of(context.tree, &path, &node), self.stat_of(&node)));
-            let entry = ChildEntry {
-                name: name.into(),
-                node,
-            };
-            let op = match claim.zip(take.claim_acl.as_ref()) {
-                Some((claim, acl)) => claim_op(claim, acl.clone()),
-                None => delete_op(path),
-            };
-            bytes += entry.encoded_bytes() + op.path().len() + acl_bytes;
-            reply_bytes += entry.encoded_bytes();
-            let is_receivable = reply_bytes <= take.bytes_max as usize;
-            if !entries.is_empty() && (bytes > bytes_max || !is_receivable) {
-                break;
-            } else if !is_receivable {
-                return Err(ErrorCode::NOT_EMPTY);
-            }
-            entries.push(entry);
-            ops.push(op);
-        }
-        let mut data = Vec::new();
-        data.put_records(&entries);
-        data.put_long(self.last_zxid.next().0);
-        ops.push(set_op(take.receipt, data.into()));
-        Ok(ops)
-    }
-
-    fn readable_node(
+    pub(super) fn readable_node(
         &mut self,
         context: &WriteContext<'_>,
         path: &str,
@@ -216,7 +137,7 @@ impl PrepProcessor {
         Ok(node)
     }
 
-    fn receipt_node(
+    pub(super) fn receipt_node(
         &mut self,
         context: &WriteContext<'_>,
         path: &str,
@@ -227,7 +148,7 @@ impl PrepProcessor {
         Ok(node)
     }
 
-    fn stat_of(&self, node: &PendingNode) -> Stat {
+    pub(super) fn stat_of(&self, node: &PendingNode) -> Stat {
         client_stat(
             &node.stat,
             node.child_count,
@@ -244,7 +165,7 @@ pub(super) fn no_change(path: &str) -> (OpCode, Txn) {
 }
 
 /// Refuses a copy that more clients could read than its source.
-fn check_copy(source: &PendingNode, copy: &PendingNode) -> Result<(), ErrorCode> {
+pub(super) fn check_copy(source: &PendingNode, copy: &PendingNode) -> Result<(), ErrorCode> {
     let anyone = Id::anyone();
     let is_public =
         (source.acl.iter()).any(|it| it.id == anyone && it.perms.intersects(Perms::READ));
@@ -253,7 +174,7 @@ fn check_copy(source: &PendingNode, copy: &PendingNode) -> Result<(), ErrorCode>
         .ok_or(ErrorCode::INVALID_ACL)
 }
 
-fn data_of(tree: &Tree, path: &str, node: &PendingNode) -> Bytes {
+pub(super) fn data_of(tree: &Tree, path: &str, node: &PendingNode) -> Bytes {
     let data = node.written_data.clone();
     data.or_else(|| tree.get(path)?.data_bytes())
         .unwrap_or_default()
@@ -286,26 +207,14 @@ fn with_op_code_for_flags(create: Create) -> Result<Create, ErrorCode> {
     Ok(Create { op, ..create })
 }
 
-const fn delete_op(path: String) -> MultiOp {
+pub(super) const fn delete_op(path: String) -> MultiOp {
     MultiOp::Delete { path, version: -1 }
 }
 
-const fn set_op(path: String, data: Bytes) -> MultiOp {
+pub(super) const fn set_op(path: String, data: Bytes) -> MultiOp {
     MultiOp::SetData {
         path,
         data: Some(data),
         version: -1,
     }
-}
-
-const fn claim_op(path: String, acl: Vec<Acl>) -> MultiOp {
-    let flags = CreateMode::Ephemeral.to_flags();
-    MultiOp::Create(Create {
-        op: OpCode::CREATE,
-        path,
-        data: Some(Take::CLAIM_DATA),
-        acl,
-        flags,
-        ttl_ms: 0,
-    })
 }

@@ -16,6 +16,8 @@ mod multi;
 mod outstanding_changes;
 mod pending_children;
 mod quotas;
+mod remove_recursive;
+mod take;
 
 use alloc::string::String;
 use alloc::vec::Vec;

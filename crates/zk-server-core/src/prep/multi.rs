@@ -5,7 +5,7 @@ use alloc::vec::{self, Vec};
 
 use zk_proto::{ErrorCode, MultiOp, OpCode, Txn};
 
-use super::extended::{Expansion, no_change};
+use super::extended::{ExpandedOps, Expansion, no_change};
 use super::pending_children::SearchBudget;
 use super::{PrepProcessor, TXN_OVERHEAD_BYTES, WriteContext, with_op_code_from_flags};
 use crate::Limit;
@@ -23,7 +23,7 @@ pub(super) struct PartialMulti {
     ops: vec::IntoIter<MultiOp>,
     ops_begun: usize,
     /// The rest of the expansion of the current operation, and that operation's path.
-    expansion: Option<(vec::IntoIter<MultiOp>, String)>,
+    expansion: Option<(ExpandedOps, String)>,
     budget: SearchBudget,
     parts: Vec<(OpCode, Txn)>,
     /// Length of the transaction's record with the parts so far.
@@ -84,7 +84,8 @@ impl PrepProcessor {
         None
     }
 
-    /// Prepares one part, or expands the next operation. Returns `None` at the end of the multi.
+    /// Prepares one part, or does one step towards the next one. Returns `None` at the end of the
+    /// multi.
     fn prepare_next_part(
         &mut self,
         context: &mut WriteContext<'_>,
@@ -92,12 +93,19 @@ impl PrepProcessor {
         steps: &mut usize,
     ) -> Option<Result<Option<(OpCode, Txn)>, ErrorCode>> {
         let op = match &mut multi.expansion {
-            Some((ops, path)) if ops.len() == 0 => {
+            Some((ExpandedOps::Found(ops), path)) if ops.len() == 0 => {
                 let part = no_change(path);
                 multi.expansion = None;
                 return Some(Ok(Some(part)));
             }
-            Some((ops, _)) => ops.next()?,
+            Some((ExpandedOps::Found(ops), _)) => ops.next()?,
+            Some((search, _)) => {
+                let budget_before = multi.budget.0;
+                let result = self.advance_search(context, search, &mut multi.budget);
+                *steps += budget_before - multi.budget.0;
+                *context.steps += budget_before - multi.budget.0;
+                return Some(result.map(|()| None));
+            }
             None => multi.ops.next().inspect(|_| multi.ops_begun += 1)?,
         };
         *steps += multi_op_steps(&op);
@@ -106,14 +114,11 @@ impl PrepProcessor {
             MultiOp::Extended(op) => {
                 let bytes_left =
                     (self.config.limits.txn_bytes_max).saturating_sub(multi.record_bytes);
-                let steps_left = multi.budget.0;
-                let expansion = self.expand(context, *op, &mut multi.budget, bytes_left);
-                *steps += steps_left - multi.budget.0;
-                *context.steps += steps_left - multi.budget.0;
+                let expansion = self.expand(context, *op, bytes_left);
                 expansion.map(|expansion| match expansion {
                     Expansion::Part(part) => Some(part),
                     Expansion::Ops(ops, path) => {
-                        multi.expansion = Some((ops.into_iter(), path));
+                        multi.expansion = Some((ops, path));
                         None
                     }
                 })
@@ -121,5 +126,25 @@ impl PrepProcessor {
             op => (self.prepare_op(context, self.last_zxid.next(), with_op_code_from_flags(op)))
                 .map(Some),
         })
+    }
+
+    /// Does one step of a search. After the last one, the operations replace the search.
+    fn advance_search(
+        &mut self,
+        context: &WriteContext<'_>,
+        ops: &mut ExpandedOps,
+        budget: &mut SearchBudget,
+    ) -> Result<(), ErrorCode> {
+        let found = match ops {
+            ExpandedOps::SearchingSubtree(search) => {
+                search.advance(&mut self.outstanding, context, budget)?
+            }
+            ExpandedOps::SearchingChildren(search) => search.advance(self, context, budget)?,
+            ExpandedOps::Found(_) => None,
+        };
+        if let Some(found) = found {
+            *ops = ExpandedOps::Found(found.into_iter());
+        }
+        Ok(())
     }
 }

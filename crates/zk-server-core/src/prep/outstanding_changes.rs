@@ -15,7 +15,6 @@ use bytes::Bytes;
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use smol_str::SmolStr;
-use zk_proto::path::parent_of;
 use zk_proto::{SessionId, StatPersisted, Zxid};
 
 use crate::ChangeCounts;
@@ -168,25 +167,10 @@ impl OutstandingChanges {
         }
     }
 
-    /// The paths of the children of `parent` whose creation is outstanding, in the order of the
-    /// tree. This takes a step for each outstanding change.
-    pub(super) fn created_children(&self, parent: &str) -> Vec<SmolStr> {
-        let is_creation = |queued: &&QueuedChange| {
-            let newest = self
-                .changes
-                .find(queued.hash, |newest| queued.has_same_path(newest));
-            let node = newest.and_then(|newest| newest.change.node.as_ref());
-            node.is_some_and(|node| node.stat.czxid == queued.zxid)
-        };
-        let children = self
-            .queue
-            .iter()
-            .filter(|queued| parent_of(&queued.path) == parent);
-        let created = children.filter(is_creation);
-        let mut keys: Vec<_> = created.map(|queued| (queued.zxid, &queued.path)).collect();
-        keys.sort_unstable();
-        keys.dedup();
-        keys.into_iter().map(|(_, path)| path.clone()).collect()
+    /// The zxid and the path of an outstanding change. The oldest one has the index 0.
+    pub(super) fn change_at(&self, index: usize) -> Option<(Zxid, &SmolStr)> {
+        let queued = self.queue.get(index)?;
+        Some((queued.zxid, &queued.path))
     }
 
     fn latest_change(&mut self, path: &str) -> Option<&ChangeRecord> {

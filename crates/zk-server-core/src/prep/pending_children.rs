@@ -1,28 +1,31 @@
 //! The children of a znode after the outstanding changes.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
-use alloc::vec;
 
 use smol_str::SmolStr;
-use zk_proto::ErrorCode;
-use zk_proto::path::join;
+use zk_proto::path::{join, parent_of};
+use zk_proto::{ErrorCode, Zxid};
 
 use super::outstanding_changes::{OutstandingChanges, PendingNode};
 use crate::scheduler::cost::lookup_steps;
-use crate::tree::{NodeRef, Tree};
+use crate::tree::{ChildCursor, Tree};
 
-/// The steps that the searches of one multi may still take. A search cannot pause.
+/// The steps that the searches of one multi may still take. Other writes wait meanwhile.
 #[derive(Debug)]
 pub(super) struct SearchBudget(pub(super) usize);
 
-/// Returns the children in the order of the tree.
-pub(super) struct PendingChildren<'a> {
-    tree: &'a Tree,
+/// Finds the children in the order of the tree, in short steps. The tree and the outstanding
+/// changes must stay the same until the last one.
+#[derive(Debug)]
+pub(super) struct PendingChildren {
     parent: String,
     remaining: usize,
-    next_in_tree: Option<NodeRef<'a>>,
-    /// The children that follow those of the tree. `None` until they are needed.
-    created: Option<vec::IntoIter<SmolStr>>,
+    in_tree: ChildCursor,
+    /// The number of outstanding changes that were examined for further children.
+    examined_changes: usize,
+    /// The changes of children among them. A creation has the child's czxid.
+    changed: BTreeSet<(Zxid, SmolStr)>,
 }
 
 impl SearchBudget {
@@ -33,14 +36,15 @@ impl SearchBudget {
     }
 }
 
-impl<'a> PendingChildren<'a> {
-    pub(super) fn new(tree: &'a Tree, parent: String, node: &PendingNode) -> Self {
+impl PendingChildren {
+    pub(super) fn new(tree: &Tree, parent: String, node: &PendingNode) -> Self {
+        let in_tree = tree.get(&parent);
         Self {
-            tree,
-            next_in_tree: tree.get(&parent).and_then(|node| node.first_child()),
+            in_tree: in_tree.map_or(ChildCursor::END, |node| node.child_cursor()),
             parent,
             remaining: node.child_count,
-            created: None,
+            examined_changes: 0,
+            changed: BTreeSet::new(),
         }
     }
 
@@ -48,42 +52,42 @@ impl<'a> PendingChildren<'a> {
         self.parent
     }
 
-    /// The next child with its path.
-    pub(super) fn next(
+    pub(super) const fn is_finished(&self) -> bool {
+        self.remaining == 0
+    }
+
+    /// Examines the next candidate. Returns it with its path if it is a child.
+    ///
+    /// # Panics
+    /// If all children are [found](Self::is_finished).
+    pub(super) fn examine_next(
         &mut self,
+        tree: &Tree,
         outstanding: &mut OutstandingChanges,
         budget: &mut SearchBudget,
     ) -> Result<Option<(String, PendingNode)>, ErrorCode> {
-        while self.remaining > 0 {
-            let in_tree = self.next_in_tree;
-            self.next_in_tree = in_tree.and_then(|node| node.next_sibling());
-            let path = match in_tree {
-                Some(node) => join(&self.parent, node.name()),
-                None => self.next_created(outstanding, budget)?.into(),
-            };
-            budget.spend(lookup_steps(&path))?;
-            // A child that was deleted and created again has a later position.
-            let is_same =
-                |node: &PendingNode| in_tree.is_none_or(|old| old.order_key().0 == node.stat.czxid);
-            if let Some(node) = outstanding.node(self.tree, &path).filter(is_same) {
-                self.remaining -= 1;
-                return Ok(Some((path, node)));
+        let nodes = tree.node_view();
+        let (czxid, path) = if let Some(child) = nodes.next_child(&mut self.in_tree) {
+            (child.order_key().0, join(&self.parent, child.name()))
+        } else if let Some((zxid, path)) = outstanding.change_at(self.examined_changes) {
+            budget.spend(lookup_steps(path) / 4)?;
+            self.examined_changes += 1;
+            if parent_of(path) == self.parent {
+                self.changed.insert((zxid, path.clone()));
             }
-        }
-        Ok(None)
-    }
-
-    fn next_created(
-        &mut self,
-        outstanding: &OutstandingChanges,
-        budget: &mut SearchBudget,
-    ) -> Result<SmolStr, ErrorCode> {
-        if self.created.is_none() {
-            let changes = usize::try_from(outstanding.counts().outstanding).unwrap_or(usize::MAX);
-            budget.spend(changes.saturating_mul(lookup_steps(&self.parent) / 4))?;
-            self.created = Some(outstanding.created_children(&self.parent).into_iter());
-        }
-        let next = self.created.as_mut().and_then(Iterator::next);
-        Ok(next.expect("each child is in the tree, or its creation is outstanding"))
+            return Ok(None);
+        } else {
+            let next = self.changed.pop_first();
+            let (zxid, path) = next.expect("each child is in the tree, or its creation is pending");
+            (zxid, path.into())
+        };
+        budget.spend(lookup_steps(&path))?;
+        // A child that was deleted and created again has a later position.
+        let node = outstanding.node(tree, &path);
+        let Some(node) = node.filter(|node| node.stat.czxid == czxid) else {
+            return Ok(None);
+        };
+        self.remaining -= 1;
+        Ok(Some((path, node)))
     }
 }

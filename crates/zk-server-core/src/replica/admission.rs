@@ -6,7 +6,9 @@ use zk_proto::Request;
 
 use super::Replica;
 use crate::IncomingRequest;
-use crate::scheduler::cost::{CHANGE_STEPS, encoded_bytes, request_steps, search_steps};
+use crate::scheduler::cost::{
+    CHANGE_STEPS, ESTIMATE_NAMES_MAX, encoded_bytes, request_steps, search_steps,
+};
 use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
 use crate::session::ConnSlot;
 
@@ -40,20 +42,14 @@ impl Replica {
         has_long_txn: bool,
     ) -> Result<(), WaitReason> {
         let conn = self.conns.get(slot);
-        let (session, queue, who) = (conn.session, &conn.queue, &conn.identities);
+        let (session, queue) = (conn.session, &conn.queue);
         // The core will have to serve the reads that this write passes ahead of schedule.
         if !queue.behind_writes.is_empty()
             && queue.pipelined_steps + queue.forced_steps > FORCED_STEPS_MAX / 4
         {
             return Err(WaitReason::OwnInput);
         }
-        let request = self.next_request(slot);
-        let mut steps = request_steps(request) + who.forwarding_steps();
-        if request.is_extension() {
-            let search_steps = search_steps(request, &self.tree);
-            steps += search_steps;
-            self.steps += search_steps / CHANGE_STEPS;
-        }
+        let steps = self.estimate_write(slot);
         let open = self.session_of(slot);
         let (is_pipelined, answer_number) = (open.has_unanswered(), open.submitted_count() + 1);
         let scheduler = &mut self.scheduler;
@@ -74,13 +70,36 @@ impl Replica {
         // Later turns count the other chunks of a long multi, but its client pays for them now.
         let steps_now = steps.min(scheduler.turn_steps);
         self.steps += steps_now;
-        let queue = &mut self.conns.get_mut(slot).queue;
-        queue.charge(steps - steps_now, self.scheduler.now);
+        let conn = self.conns.get_mut(slot);
+        scheduler.charge(conn, steps - steps_now);
+        let queue = &mut conn.queue;
         if !is_pipelined {
             (queue.pipelined_steps, queue.forced_steps) = (0, 0);
         }
         queue.pipelined_steps += steps;
         Ok(())
+    }
+
+    /// The steps of the connection's next request. The estimate of a long write is long too, so the
+    /// connection keeps it while the write waits.
+    fn estimate_write(&mut self, slot: ConnSlot) -> usize {
+        let conn = self.conns.get(slot);
+        if let Some(steps) = conn.queue.long_write_steps {
+            return steps;
+        }
+        let request = self.next_request(slot);
+        let own_steps = request_steps(request) + conn.identities.forwarding_steps();
+        let search_steps = if request.is_extension() {
+            search_steps(request, &self.tree)
+        } else {
+            0
+        };
+        let steps = own_steps + search_steps;
+        if steps > self.config.long_write_steps {
+            self.steps += own_steps / CHANGE_STEPS + search_steps.min(ESTIMATE_NAMES_MAX);
+            self.conns.get_mut(slot).queue.long_write_steps = Some(steps);
+        }
+        steps
     }
 
     fn next_request(&self, slot: ConnSlot) -> &Request {
@@ -95,6 +114,7 @@ impl Replica {
         let incoming = conn.queue.requests.pop_front();
         let incoming = incoming.expect("the caller has seen a request");
         conn.queue.rate_deadline = None;
+        conn.queue.long_write_steps = None;
         if conn.queue.requests.is_empty() {
             // An idle connection keeps no memory.
             conn.queue.requests = VecDeque::new();

@@ -151,7 +151,7 @@ impl Replica {
         let Some(slot) = slot else {
             return;
         };
-        self.conns.get_mut(slot).queue.charge(steps, now);
+        self.scheduler.charge(self.conns.get_mut(slot), steps);
         if self.conns.get(slot).id == answered.conn {
             if is_session_moved(&result) {
                 self.close_connection(slot, CloseReason::SessionMoved);

@@ -3,7 +3,9 @@
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::{ConnectRequest, ConnectResponse, DisconnectTimeout, SessionId, Zxid};
+use zk_proto::{
+    ConnectRequest, ConnectResponse, DisconnectTimeout, PASSWORD_BYTES, SessionId, Zxid,
+};
 
 use super::Replica;
 use crate::auth::Identities;
@@ -48,11 +50,27 @@ impl Replica {
             self.refuse_connection(conn, CloseReason::ClientAhead { seen, ours });
             return None;
         }
+        let is_resuming = request.session_id != SessionId(0);
+        let (session, password) = if is_resuming {
+            self.counters.resume_attempts += 1;
+            let passwords = self.config.session_passwords;
+            let Some(password) = passwords.check(request.session_id, &request.password) else {
+                self.refuse_session(conn, request.read_only.is_some());
+                return None;
+            };
+            self.close_old_connection(request.session_id);
+            (request.session_id, password)
+        } else if self.has_room_for_session() {
+            self.choose_id_and_password(has_only_our_members)
+        } else {
+            self.refuse_connection(conn, CloseReason::TooManySessions);
+            return None;
+        };
         let session_timeout = self.granted_timeout(request.timeout_ms);
-        let mut connection = ClientConnection {
+        let connection = ClientConnection {
             id: conn,
-            session: request.session_id,
-            is_resuming: request.session_id != SessionId(0),
+            session,
+            is_resuming,
             session_slot: None,
             session_timeout,
             disconnect_timeout: self
@@ -63,8 +81,9 @@ impl Replica {
                     epoch: epoch.epoch(),
                 }),
             has_sent_request: false,
+            share: self.scheduler.ready.add_connection(identities.peer()),
             identities,
-            password: Default::default(),
+            password,
             has_read_only_byte: request.read_only.is_some(),
             has_extensions,
             wants_extensions: request.has_extensions,
@@ -72,48 +91,35 @@ impl Replica {
             queue: ConnectionQueue::default(),
             is_closing: false,
         };
-        let passwords = self.config.session_passwords;
-        if request.session_id == SessionId(0) {
-            if self.sessions.len() + self.conns.handshake_count() >= self.config.limits.sessions_max
-            {
-                self.refuse_connection(conn, CloseReason::TooManySessions);
-                return None;
-            }
-            let Self {
-                session_ids,
-                sessions,
-                conns,
-                ..
-            } = self;
-            let is_taken = |id| sessions.slot_of(id).is_some() || conns.has_handshake(id);
-            let (session, password) =
-                if passwords == SessionPasswords::RANDOM && has_only_our_members {
-                    session_ids.next_id_with_password(is_taken)
-                } else {
-                    let session = session_ids.next_id(is_taken);
-                    (session, passwords.password_of(session))
-                };
-            (connection.session, connection.password) = (session, password);
-            let timeout_ms = connection.session_timeout_ms();
-            let slot = self.wait_for_session(connection);
-            return Some(RequestedSession::New {
+        let timeout_ms = connection.session_timeout_ms();
+        let slot = self.wait_for_session(connection);
+        Some(if is_resuming {
+            RequestedSession::Existing { session, slot }
+        } else {
+            RequestedSession::New {
                 session,
                 slot,
                 timeout_ms,
-            });
-        }
-        self.counters.resume_attempts += 1;
-        let Some(password) = passwords.check(request.session_id, &request.password) else {
-            self.refuse_session(conn, request.read_only.is_some());
-            return None;
-        };
-        connection.password = password;
-        self.close_old_connection(request.session_id);
-        let slot = self.wait_for_session(connection);
-        Some(RequestedSession::Existing {
-            session: request.session_id,
-            slot,
+            }
         })
+    }
+
+    fn has_room_for_session(&self) -> bool {
+        self.sessions.len() + self.conns.handshake_count() < self.config.limits.sessions_max
+    }
+
+    fn choose_id_and_password(
+        &mut self,
+        has_only_our_members: bool,
+    ) -> (SessionId, [u8; PASSWORD_BYTES]) {
+        let is_taken = |id| self.sessions.slot_of(id).is_some() || self.conns.has_handshake(id);
+        let passwords = self.config.session_passwords;
+        if passwords == SessionPasswords::RANDOM && has_only_our_members {
+            self.session_ids.next_id_with_password(is_taken)
+        } else {
+            let session = self.session_ids.next_id(is_taken);
+            (session, passwords.password_of(session))
+        }
     }
 
     /// Closes the connection that the session's client has left. Requests that still arrive on it

@@ -124,6 +124,7 @@ impl Replica {
         requests.extend(reads.into_iter().map(read_to_incoming));
         requests.append(&mut conn.queue.requests);
         conn.queue.requests = requests;
+        conn.queue.long_write_steps = None;
         conn.is_closing = false;
     }
 

@@ -21,6 +21,9 @@ const READ_FLAGS: [u8; 5] = [0, 1, 5, 10, 14];
 const WRITE_FLAGS: [u8; 5] = [2, 3, 4, 6, 9];
 /// ClickHouse reads all rows of a block in one multiRead, so its limit is this many times higher.
 const OPS_LIMIT_FACTOR: usize = 32;
+/// The most steps for the watches and the long ACLs of one multiRead, about 5 ms. This work cannot
+/// pause, because each watch must begin at the state that the reply shows.
+const CHECK_STEPS_MAX: usize = 100_000;
 
 impl Replica {
     /// Answers a getData of one of Keeper's znodes. Returns `None` for every other request.
@@ -66,11 +69,14 @@ impl Replica {
         if ops.len() > limits.multi_read_ops_max.saturating_mul(OPS_LIMIT_FACTOR) {
             return Err(self.reject_over_limit(slot, Limit::MultiReadOps));
         }
-        let requests = ops.into_iter().map(ReadOp::into_request);
-        let parts = requests.map(|request| (request.op(), self.read(slot, &request)));
-        Ok(LongRead::for_parts(
-            parts.collect(),
-            limits.multi_read_bytes_max,
-        ))
+        let steps_end = self.steps_done() + CHECK_STEPS_MAX;
+        let mut parts = Vec::with_capacity(ops.len());
+        for request in ops.into_iter().map(ReadOp::into_request) {
+            if self.steps_done() > steps_end {
+                return Err(self.reject_over_limit(slot, Limit::MultiReadChecks));
+            }
+            parts.push((request.op(), self.read(slot, &request)));
+        }
+        Ok(LongRead::for_parts(parts, limits.multi_read_bytes_max))
     }
 }

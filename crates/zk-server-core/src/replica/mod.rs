@@ -238,6 +238,7 @@ impl Replica {
         self.drop_unserved_work(slot);
         self.watches.remove_all(slot);
         let conn = self.conns.remove(slot);
+        self.scheduler.ready.remove_connection(&conn.share);
         if let Some(session) = conn.session_slot {
             let session = self.sessions.get_mut(session);
             if session.conn == Some(slot) {

@@ -1,81 +1,142 @@
-//! Reads one page of children. A page has limits in children, bytes and steps, so it never pauses.
+//! Reads one page of children. It has limits in children, bytes and steps.
+//!
+//! A page may pass many children that it leaves out. So it pauses like a
+//! [long read](super::long_read), and continues on a copy-on-write view.
 
 use zk_proto::{ChildEntry, ErrorCode, Page, PageCursor, PageRequest, unchanged_child_digest};
 
 use super::reader::TreeReader;
 use crate::scheduler::cost::{BYTES_PER_STEP, ITEM_STEPS, SEARCH_STEPS_MAX};
-use crate::tree::NodeRef;
+use crate::tree::{ChildCursor, NodeView, Tree, ViewedChild};
 
 const PAGE_BYTES_MAX: u32 = 1 << 20;
 /// Steps for passing a child. Siblings are mostly neighbours in memory.
 const PASS_STEPS: usize = 2;
 
-impl TreeReader<'_> {
-    /// Returns the page and its steps.
-    pub(super) fn read_page(self, request: &PageRequest) -> Result<(Page, usize), ErrorCode> {
-        let parent = self.readable_node(&request.path)?;
-        let after = (request.after.as_ref()).map(|after| (after.czxid, after.name.as_bytes()));
-        let is_covered = |child: &NodeRef<'_>| Some(child.order_key()) <= after;
-        let start = (request.after.as_ref()).and_then(|after| parent.child(&after.resume_at));
-        let mut next = start.filter(is_covered).or_else(|| parent.first_child());
-        let mut page = Page {
-            stat: parent.stat(),
-            ..Page::default()
-        };
-        let (mut steps, mut bytes, mut last) = (0, 0, None);
-        let compared = self.policy.acl_entries_compared();
-        while let Some(child) = next
-            && steps + self.policy.acl_entries_compared() - compared < SEARCH_STEPS_MAX
-        {
-            steps += PASS_STEPS + child.order_key().1.len() / BYTES_PER_STEP;
-            match (!is_covered(&child)).then(|| self.to_entry(request, child)) {
-                None => {}
-                Some(Err(digest)) => {
-                    page.unchanged_digest = page.unchanged_digest.wrapping_add(digest)
-                }
-                Some(Ok(entry)) => {
-                    bytes += entry.encoded_bytes();
-                    let is_full = page.children.len() >= request.count_max as usize
-                        || bytes > request.bytes_max.min(PAGE_BYTES_MAX) as usize;
-                    if is_full && !page.children.is_empty() {
-                        break;
-                    }
-                    steps += if request.has_data {
-                        ITEM_STEPS
-                    } else {
-                        PASS_STEPS
-                    };
-                    page.children.push(entry);
-                }
-            }
-            (last, next) = (Some(child), child.next_sibling());
-        }
-        page.next = next.and(last).map(|last| {
-            let resume_at = last.name().into();
-            match request.after.clone().filter(|_| is_covered(&last)) {
-                Some(after) => PageCursor { resume_at, ..after },
-                None => PageCursor {
-                    czxid: last.order_key().0,
-                    name: last.name().into(),
-                    resume_at,
-                },
-            }
+/// A page that is read in chunks.
+#[derive(Debug)]
+pub(super) struct PageRead {
+    request: PageRequest,
+    /// The children at the beginning of the read. `None` until it pauses.
+    view: Option<NodeView<'static>>,
+    next: ChildCursor,
+    /// The last child that the page has passed or contains.
+    last: ChildCursor,
+    page: Page,
+    bytes: usize,
+    steps: usize,
+}
+
+impl PageRead {
+    pub(super) fn begin(reader: TreeReader<'_>, request: PageRequest) -> Result<Self, ErrorCode> {
+        let parent = reader.readable_node(&request.path)?;
+        let start = request.after.as_ref().and_then(|after| {
+            let child = parent.child(&after.resume_at)?;
+            let is_covered = child.order_key() <= (after.czxid, after.name.as_bytes());
+            is_covered.then(|| child.cursor())
         });
-        Ok((page, steps))
+        Ok(Self {
+            request,
+            view: None,
+            next: start.unwrap_or_else(|| parent.child_cursor()),
+            last: ChildCursor::END,
+            page: Page {
+                stat: parent.stat(),
+                ..Page::default()
+            },
+            bytes: 0,
+            steps: 0,
+        })
+    }
+
+    /// Keeps later transactions out of the page. Returns the memory of the read, in bytes.
+    pub(super) fn pause(&mut self, tree: &Tree) -> usize {
+        self.view.get_or_insert_with(|| tree.node_view().to_view());
+        self.bytes + self.page.children.capacity() * size_of::<ChildEntry>()
+    }
+
+    /// Reads the next child. Returns its steps, and after the last one the page.
+    pub(super) fn read_next(&mut self, reader: TreeReader<'_>) -> (usize, Option<Page>) {
+        let view = self.view.take();
+        let steps_before = self.steps;
+        let page = self.read_child(reader, view.as_ref().unwrap_or(&reader.tree.node_view()));
+        self.view = view;
+        (self.steps - steps_before, page)
+    }
+
+    fn read_child(&mut self, reader: TreeReader<'_>, nodes: &NodeView<'_>) -> Option<Page> {
+        let position = self.next;
+        let Some(child) = nodes.next_child(&mut self.next) else {
+            return Some(core::mem::take(&mut self.page));
+        };
+        self.steps += PASS_STEPS + child.name().len() / BYTES_PER_STEP;
+        if self.steps > SEARCH_STEPS_MAX {
+            return Some(self.finish_with_cursor(nodes));
+        }
+        if !self.is_covered(&child) {
+            match self.to_entry(reader, &child) {
+                Ok(entry) if self.has_room_for(&entry) => self.add(entry),
+                Ok(_) => return Some(self.finish_with_cursor(nodes)),
+                Err(digest) => {
+                    self.page.unchanged_digest = self.page.unchanged_digest.wrapping_add(digest);
+                }
+            }
+        }
+        self.last = position;
+        None
+    }
+
+    /// Whether an earlier page has covered a child.
+    fn is_covered(&self, child: &ViewedChild<'_>) -> bool {
+        let after = self.request.after.as_ref();
+        after.is_some_and(|after| child.order_key() <= (after.czxid, after.name.as_bytes()))
     }
 
     /// Returns the entry of a child, or its digest if the page leaves it out.
-    fn to_entry(self, request: &PageRequest, child: NodeRef<'_>) -> Result<ChildEntry, u64> {
+    fn to_entry(&self, reader: TreeReader<'_>, child: &ViewedChild<'_>) -> Result<ChildEntry, u64> {
         let mut node = None;
-        if request.has_data && self.may_read(child.acl()) {
+        if self.request.has_data && reader.may_read(child.acl()) {
             let stat = child.stat();
-            let is_parent = request.includes_parents && stat.num_children > 0;
-            if !is_parent && Some(stat.mzxid) <= request.changed_since {
+            let is_parent = self.request.includes_parents && stat.num_children > 0;
+            if !is_parent && Some(stat.mzxid) <= self.request.changed_since {
                 return Err(unchanged_child_digest(stat.mzxid, stat.mtime));
             }
             node = Some((child.data_bytes().unwrap_or_default(), stat));
         }
         let name = child.name().into();
         Ok(ChildEntry { name, node })
+    }
+
+    fn has_room_for(&self, entry: &ChildEntry) -> bool {
+        let count = self.page.children.len();
+        let bytes_max = self.request.bytes_max.min(PAGE_BYTES_MAX) as usize;
+        let fits = self.bytes + entry.encoded_bytes() <= bytes_max;
+        count == 0 || count < self.request.count_max as usize && fits
+    }
+
+    fn add(&mut self, entry: ChildEntry) {
+        self.bytes += entry.encoded_bytes();
+        self.steps += match entry.node {
+            Some(_) => ITEM_STEPS,
+            None => PASS_STEPS,
+        };
+        self.page.children.push(entry);
+    }
+
+    /// Ends a page that further children follow.
+    fn finish_with_cursor(&mut self, nodes: &NodeView<'_>) -> Page {
+        let last = nodes.next_child(&mut self.last);
+        let last = last.expect("the first child fits into each page");
+        let resume_at = last.name().into();
+        let next = match self.request.after.clone() {
+            Some(after) if self.is_covered(&last) => PageCursor { resume_at, ..after },
+            _ => PageCursor {
+                czxid: last.order_key().0,
+                name: last.name().into(),
+                resume_at,
+            },
+        };
+        self.page.next = Some(next);
+        core::mem::take(&mut self.page)
     }
 }

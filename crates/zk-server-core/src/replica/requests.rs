@@ -8,6 +8,7 @@ use zk_proto::{ErrorCode, OpCode, ReadOp, Request, Response, SessionId, Xid, Zxi
 
 use super::Replica;
 use super::long_read::LongRead;
+use super::page::PageRead;
 use super::serve::RemainingWork;
 use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
 use crate::scheduler::cost::{ITEM_STEPS, forced_read_steps, request_steps};
@@ -265,9 +266,8 @@ impl Replica {
                 return Ok(RequestProgress::Chunked(RemainingWork::Read(read)));
             }
             Request::Page(request) => {
-                let (page, steps) = self.tree_reader(slot).read_page(&request)?;
-                self.steps += steps;
-                Response::Page(Box::new(page))
+                let read = Box::new(PageRead::begin(self.tree_reader(slot), *request)?);
+                return Ok(RequestProgress::Chunked(RemainingWork::Page(read)));
             }
             request => match self.read(slot, &request)? {
                 ReadAnswer::Complete(response) => response,

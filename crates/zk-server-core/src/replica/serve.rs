@@ -1,9 +1,10 @@
 //! Serves the work of a connection that has already begun: a paused request, events, and reads
 //! behind the session's writes.
 //!
-//! A list, a multiRead and a setWatches can take long, so they pause when the connection's slice
-//! ends. The reply has the zxid at which the request began, and later events follow the reply. With
-//! a later zxid, a client that loses its connection after the reply would never receive them.
+//! A list, a page, a multiRead and a setWatches can take long, so they pause when the connection's
+//! slice ends. The reply has the zxid at which the request began, and later events follow the
+//! reply. With a later zxid, a client that loses its connection after the reply would never receive
+//! them.
 //!
 //! A read must not see a later write of its own session, but a write may pass a few reads on its
 //! way to the disk. The core then serves these reads ahead of schedule, before it applies the
@@ -15,6 +16,7 @@ use zk_proto::{ErrorCode, ReplyHeader, Response, SessionId, Xid, Zxid};
 
 use super::Replica;
 use super::long_read::LongRead;
+use super::page::PageRead;
 use super::watch_requests::ResentWatches;
 use crate::scheduler::memory::HeldBytes;
 use crate::scheduler::queue::{DeferredRequest, RequestAction};
@@ -38,6 +40,7 @@ pub(crate) struct PausedRequest {
 pub(super) enum RemainingWork {
     SetWatches(ResentWatches),
     Read(LongRead),
+    Page(Box<PageRead>),
 }
 
 impl PausedRequest {
@@ -119,7 +122,7 @@ impl Replica {
             let steps = self.steps_done() - start;
             if let Some(conn) = self.conns.try_get_mut(slot) {
                 conn.queue.forced_steps += steps;
-                conn.queue.charge(steps, self.scheduler.now);
+                self.scheduler.charge(conn, steps);
             }
         }
     }
@@ -157,6 +160,11 @@ impl Replica {
                     self.steps += steps;
                     result.unwrap_or_else(|limit| Some(Err(self.reject_over_limit(slot, limit))))
                 }
+                RemainingWork::Page(read) => {
+                    let (steps, page) = read.read_next(self.tree_reader(slot));
+                    self.steps += steps;
+                    page.map(|page| Ok(Response::Page(Box::new(page))))
+                }
             };
             if let Some(result) = result {
                 let (header, response) = split_result(xid, zxid, result);
@@ -169,6 +177,7 @@ impl Replica {
         let bytes = match &mut work {
             RemainingWork::SetWatches(_) => 0,
             RemainingWork::Read(read) => read.pause(&self.tree),
+            RemainingWork::Page(read) => read.pause(&self.tree),
         };
         let bytes = self.held_bytes.hold(bytes);
         self.conns.get_mut(slot).queue.paused_request = Some(Box::new(PausedRequest {

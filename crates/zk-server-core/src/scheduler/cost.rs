@@ -1,7 +1,7 @@
 //! The cost of work, in *steps*. A step takes about 0.05 µs. The comparison of one entry of a long
 //! ACL is one step too, which [`AccessPolicy`](crate::auth::AccessPolicy) counts itself.
 
-use zk_proto::{ExtendedOp, List, MultiOp, ReadOp, Request, SessionId, Txn, Writer};
+use zk_proto::{ExtendedOp, List, MultiOp, ReadOp, Request, SessionId, Take, Txn, Writer};
 
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::tree::{NodeRef, Tree};
@@ -15,8 +15,11 @@ pub(crate) const ITEM_STEPS: usize = 8;
 pub(crate) const CHANGE_STEPS: usize = 32;
 /// Steps for each slice of a connection, which usually causes a write to its socket.
 pub(crate) const SOCKET_STEPS: usize = 256;
-/// The most steps for the searches of one multi, or for one page. Neither can pause.
+/// The most steps for the searches of one multi, or for one page. Both pause, but other writes wait
+/// for the multi.
 pub(crate) const SEARCH_STEPS_MAX: usize = 400_000;
+/// The most names that the estimate for one request reads. It cannot pause.
+pub(crate) const ESTIMATE_NAMES_MAX: usize = 1_024;
 
 /// The steps for finding a znode. Every second byte of a path can begin another level.
 pub(crate) const fn lookup_steps(path: &str) -> usize {
@@ -48,29 +51,44 @@ fn extended_op_steps(op: &ExtendedOp) -> usize {
     2 * change_steps(op.path()) + encoded_bytes(|out| op.encode(out)) / ITEM_STEPS
 }
 
-/// Estimates the further steps that the leader takes to search the tree for a write. Each znode
-/// that this function visits counts too.
+/// Estimates the further steps that the leader takes to search the tree for a write.
 pub(crate) fn search_steps(request: &Request, tree: &Tree) -> usize {
     let mut steps = 0;
+    let mut names_left = ESTIMATE_NAMES_MAX;
     for op in request.extended_ops() {
-        let (path, each) = (op.path(), change_steps(op.path()));
-        let count_max = SEARCH_STEPS_MAX.saturating_sub(steps) / ITEM_STEPS;
-        steps += match op {
-            ExtendedOp::RemoveRecursive { .. } => each * tree.descendant_count(path).unwrap_or(0),
-            ExtendedOp::Take(take) => {
-                let claims = take.claims.as_ref().and_then(|claims| tree.get(claims));
-                let mut wanted = take.count_max as usize + claims.map_or(0, |it| it.num_children());
-                let names = tree.get(path).into_iter().flat_map(|node| node.children());
-                let visited = names.take(count_max).take_while(|name| {
-                    wanted = wanted.saturating_sub(usize::from(take.selects(name)));
-                    wanted > 0
-                });
-                each * visited.count()
-            }
-            _ => 0,
+        let visited = match op {
+            ExtendedOp::RemoveRecursive { path, .. } => tree.descendant_count(path).unwrap_or(0),
+            ExtendedOp::Take(take) => count_visited_children(take, tree, &mut names_left),
+            ExtendedOp::CheckNotExists { .. }
+            | ExtendedOp::CreateIfNotExists(_)
+            | ExtendedOp::CheckStat { .. }
+            | ExtendedOp::TryRemove { .. }
+            | ExtendedOp::Add(_) => 0,
         };
+        steps += visited * change_steps(op.path());
+        if steps >= SEARCH_STEPS_MAX {
+            return SEARCH_STEPS_MAX;
+        }
     }
-    steps.min(SEARCH_STEPS_MAX)
+    steps
+}
+
+/// The children that a take visits at most. All of them count, unless the first `names_left` have
+/// enough that the take selects.
+fn count_visited_children(take: &Take, tree: &Tree, names_left: &mut usize) -> usize {
+    let Some(parent) = tree.get(&take.path) else {
+        return 0;
+    };
+    let claims = take.claims.as_ref().and_then(|claims| tree.get(claims));
+    let mut wanted = take.count_max as usize + claims.map_or(0, |claims| claims.num_children());
+    for (visited, name) in parent.children().take(*names_left).enumerate() {
+        if wanted == 0 {
+            return visited;
+        }
+        *names_left -= 1;
+        wanted -= usize::from(take.selects(name));
+    }
+    parent.num_children()
 }
 
 /// The steps that a request takes, whatever the tree contains.

@@ -6,26 +6,25 @@
 //!                  └─ one connection: events, reads, writes      up to a quarter of that
 //! ```
 //!
-//! All work is measured in [steps](cost). Each connection has a *virtual time*, which grows by the
-//! steps that its client causes. The connection with the lowest virtual time is next. An idle
-//! connection saves no credit: when it has work again, it starts at the virtual time of the
-//! connection that was served last. This is start-time fair queueing (Goyal, Vin, Cheng, 1996).
+//! All work is measured in [steps](cost). The [fair queue](fair_queue) shares them first among the
+//! addresses of the clients, and then among the connections of each address.
 //!
 //! This module does not know what the work is.
 
 pub(crate) mod cost;
+pub(crate) mod fair_queue;
 pub(crate) mod long_writes;
 pub(crate) mod memory;
 pub(crate) mod queue;
 pub(crate) mod rates;
 
-use alloc::collections::{BTreeSet, BinaryHeap, VecDeque};
-use core::cmp::Reverse;
+use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
 
 use crate::session::ConnSlot;
-use crate::session::connections::ConnectionTable;
+use crate::session::connections::{ClientConnection, ConnectionTable};
 use crate::{ConnId, Input};
+use fair_queue::FairQueue;
 use long_writes::LongWriteThrottle;
 
 /// The default of [`CoreConfig::turn_steps`](crate::CoreConfig), about 0.4 ms.
@@ -51,10 +50,8 @@ pub(crate) struct Scheduler {
     /// The time of the current input.
     pub(crate) now: Duration,
     pub(crate) turn_steps: usize,
-    /// The connections that have work, by virtual time. Entries of closed connections stay.
-    ready: BinaryHeap<Reverse<(usize, ConnId, ConnSlot)>>,
-    /// The virtual time at which the last slice of a connection began.
-    virtual_time: usize,
+    /// The connections that have work.
+    pub(crate) ready: FairQueue,
     waiting_for_txns: BTreeSet<ConnId>,
     waiting_for_time: BTreeSet<(Duration, ConnId)>,
     pub(crate) long_writes: LongWriteThrottle,
@@ -73,8 +70,7 @@ impl Scheduler {
         Self {
             now,
             turn_steps,
-            ready: BinaryHeap::new(),
-            virtual_time: 0,
+            ready: FairQueue::default(),
             waiting_for_txns: BTreeSet::new(),
             waiting_for_time: BTreeSet::new(),
             long_writes: LongWriteThrottle::default(),
@@ -99,7 +95,7 @@ impl Scheduler {
     pub(crate) fn begin_turn(&mut self, conns: &mut ConnectionTable, steps_done: usize) {
         // Transactions pay back an overdraft while connections have work. Otherwise they could
         // cause events faster than the connections send them.
-        let start = if self.ready.is_empty() {
+        let start = if self.ready.len() == 0 {
             steps_done
         } else {
             steps_done.min(self.txn_steps_end)
@@ -119,12 +115,15 @@ impl Scheduler {
     /// Lets a connection compete for a slice. `delay` puts it behind connections that wake later.
     pub(crate) fn wake(&mut self, conns: &mut ConnectionTable, slot: ConnSlot, delay: usize) {
         let conn = conns.get_mut(slot);
-        let queue = &mut conn.queue;
-        if !queue.is_ready && !queue.awaits_written && queue.has_work() {
-            queue.is_ready = true;
-            queue.virtual_time = queue.virtual_time.max(self.virtual_time);
-            (self.ready).push(Reverse((queue.virtual_time + delay, conn.id, slot)));
+        if !conn.queue.awaits_written && conn.queue.has_work() {
+            self.ready.push(conn, slot, delay);
         }
+    }
+
+    /// Charges a client for work that it has caused.
+    pub(crate) fn charge(&mut self, conn: &mut ClientConnection, steps: usize) {
+        self.ready.charge(&mut conn.share, steps);
+        conn.queue.count_load(steps, self.now);
     }
 
     fn wake_by_id(&mut self, conns: &mut ConnectionTable, conn: ConnId) {
@@ -136,18 +135,6 @@ impl Scheduler {
     pub(crate) fn wake_txn_waiters(&mut self, conns: &mut ConnectionTable) {
         for conn in core::mem::take(&mut self.waiting_for_txns) {
             self.wake_by_id(conns, conn);
-        }
-    }
-
-    /// Takes the connection whose slice is next.
-    pub(crate) fn pop_ready(&mut self, conns: &mut ConnectionTable) -> Option<ConnSlot> {
-        loop {
-            let Reverse((due, id, slot)) = self.ready.pop()?;
-            if let Some(conn) = conns.try_get_mut(slot).filter(|conn| conn.id == id) {
-                conn.queue.is_ready = false;
-                self.virtual_time = self.virtual_time.max(due.min(conn.queue.virtual_time));
-                return Some(slot);
-            }
         }
     }
 

@@ -25,14 +25,12 @@ pub(crate) struct ConnectionQueue {
     /// Requests that have not begun.
     pub(crate) requests: VecDeque<IncomingRequest>,
 
-    /// See [the scheduler](super).
-    pub(super) virtual_time: usize,
-    /// Whether the connection competes for a slice.
-    pub(super) is_ready: bool,
     /// Whether the connection waits for [`Input::Written`](crate::Input::Written).
     pub(crate) awaits_written: bool,
     /// The time at which the next request begins even above a rate.
     pub(crate) rate_deadline: Option<Duration>,
+    /// The estimated steps of the next request, if it is a long write that waits.
+    pub(crate) long_write_steps: Option<usize>,
     /// The number of a period, and the steps that the client has caused in it and in the one
     /// before.
     recent_steps: (u64, [usize; 2]),
@@ -58,9 +56,8 @@ impl ConnectionQueue {
             || self.paused_request.is_some()
     }
 
-    /// Charges the client for work that it has caused.
-    pub(crate) const fn charge(&mut self, steps: usize, now: Duration) {
-        self.virtual_time += steps;
+    /// Counts steps for the load that operators see.
+    pub(super) const fn count_load(&mut self, steps: usize, now: Duration) {
         let (period, [current, previous]) = self.recent_steps_at(now);
         self.recent_steps = (period, [current + steps, previous]);
     }

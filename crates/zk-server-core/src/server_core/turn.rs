@@ -53,7 +53,7 @@ impl Core {
         self.advance_txns(now);
         let start = self.replica.steps_done();
         while self.replica.steps_done() - start < self.replica.scheduler.turn_steps
-            && let Some(slot) = self.replica.scheduler.pop_ready(&mut self.replica.conns)
+            && let Some(slot) = self.replica.scheduler.ready.pop(&mut self.replica.conns)
         {
             self.serve_connection(now, slot);
         }
@@ -119,7 +119,7 @@ impl Core {
         replica.steps += SOCKET_STEPS + bytes / BYTES_PER_STEP;
         let steps = replica.steps_done() - start;
         let conn = replica.conns.get_mut(slot);
-        conn.queue.charge(steps, now.monotonic);
+        replica.scheduler.charge(conn, steps);
         match result {
             Ok(()) => replica.scheduler.wake(&mut replica.conns, slot, 0),
             Err(reason) => replica.scheduler.suspend(conn.id, reason),

@@ -9,6 +9,7 @@ use zk_proto::{DisconnectTimeout, SessionId};
 
 use crate::ConnId;
 use crate::auth::Identities;
+use crate::scheduler::fair_queue::ConnectionShare;
 use crate::scheduler::queue::ConnectionQueue;
 use crate::session::{ConnSlot, SessionSlot};
 use crate::util::slab::Slab;
@@ -40,6 +41,7 @@ pub(crate) struct ClientConnection {
     /// Whether the client has read the feature flags of ClickHouse Keeper.
     pub(crate) is_keeper_client: bool,
     pub(crate) queue: ConnectionQueue,
+    pub(crate) share: ConnectionShare,
     /// Whether the server closes the connection after answering the waiting requests. It accepts no
     /// more requests.
     pub(crate) is_closing: bool,

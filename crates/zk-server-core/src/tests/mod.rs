@@ -4,6 +4,7 @@ mod arbitrary_requests;
 mod authorization;
 mod determinism;
 mod ensemble;
+mod expensive_requests;
 mod extensions;
 mod long_txns;
 mod model;

@@ -1,8 +1,8 @@
 //! No client makes the others wait long, or makes the server hold much. These tests use the default
 //! size of a turn, and count steps and bytes.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
 use core::num::NonZeroU32;
@@ -10,12 +10,16 @@ use core::time::Duration;
 
 use proptest::prelude::*;
 use zk_proto::{
-    AddWatchMode, CreateMode, MultiOp, MultiResult, OpCode, Perms, Request, Response, SetWatches,
-    Xid, Zxid,
+    AddWatchMode, CreateMode, ErrorCode, MultiResult, OpCode, PageRequest, Request, Response, Xid,
+    Zxid,
 };
 
-use super::standalone::{StandaloneClient, StandaloneWorld, decode_response, incoming_request};
+use super::expensive_requests::{blank_requests, child, expensive_request, long_acl};
+use super::standalone::{
+    StandaloneClient, StandaloneWorld, connect_request, decode_response, incoming_request,
+};
 use super::*;
+use crate::scheduler::TURN_STEPS;
 use crate::tree::{LogReplay, TreeOptions};
 use crate::{ConnId, CoreConfig, Effect, Input};
 
@@ -30,6 +34,8 @@ struct MeasuredWorld {
     asked_at: Option<usize>,
     /// The clients that read nothing.
     lazy: BTreeSet<ConnId>,
+    /// The most steps of one turn.
+    turn_steps_max: usize,
     held_bytes_max: usize,
     event_count: usize,
     replies: Vec<(ConnId, Response)>,
@@ -38,10 +44,10 @@ struct MeasuredWorld {
 
 impl MeasuredWorld {
     fn new() -> Self {
-        Self::with_config(CoreConfig::default())
-    }
-
-    fn with_config(config: CoreConfig) -> Self {
+        let config = CoreConfig {
+            announces_keeper_features: true,
+            ..CoreConfig::default()
+        };
         let empty = LogReplay::empty(TreeOptions::default()).finish();
         let mut world = StandaloneWorld::start(config, empty);
         let bystander = world.connect();
@@ -51,6 +57,7 @@ impl MeasuredWorld {
             bystander,
             asked_at: None,
             lazy: BTreeSet::new(),
+            turn_steps_max: 0,
             held_bytes_max: 0,
             event_count: 0,
             replies: Vec::new(),
@@ -59,9 +66,20 @@ impl MeasuredWorld {
     }
 
     fn connect(&mut self) -> StandaloneClient {
+        self.connect_from("127.0.0.1")
+    }
+
+    fn connect_from(&mut self, address: &str) -> StandaloneClient {
         // The world's own log lacks the measured transactions.
         self.world.log.clear();
-        self.world.connect()
+        self.world.connect_from(address, connect_request(10_000))
+    }
+
+    /// Connects a client that sends Keeper's form of multiRead.
+    fn connect_keeper_client(&mut self, address: &str) -> StandaloneClient {
+        let client = self.connect_from(address);
+        self.call(&client, get_data_request("/keeper/feature_flags", false));
+        client
     }
 
     fn connect_watchers(&mut self, count: usize) -> Vec<StandaloneClient> {
@@ -90,7 +108,9 @@ impl MeasuredWorld {
             self.send(&self.bystander.clone(), [get_data_request("/quiet", false)]);
         }
         let (core, now) = (&mut self.world.server, self.world.now);
+        let steps_before = core.steps_done();
         core.handle(now, Input::Tick);
+        self.turn_steps_max = self.turn_steps_max.max(core.steps_done() - steps_before);
         let waited = core.steps_done() - self.asked_at.unwrap();
         assert!(waited < PAUSE_STEPS_MAX, "{waited} steps");
         self.held_bytes_max = self.held_bytes_max.max(core.held_bytes());
@@ -145,10 +165,7 @@ impl MeasuredWorld {
     /// Gives the first children different ACLs, of which only the last entry matches a client.
     fn set_long_acls(&mut self, client: &StandaloneClient, count: usize) {
         for node in 0..count {
-            let entry = |it| acl_entry(Perms::READ, "digest", &format!("{node}.{it}:x"));
-            let anyone = acl_entry(Perms::ALL, "world", "anyone");
-            let acl = (0..999).map(entry).chain([anyone]).collect();
-            self.call(client, set_acl_request(&child(node), acl));
+            self.call(client, set_acl_request(&child(node), long_acl(node)));
         }
     }
 
@@ -156,10 +173,6 @@ impl MeasuredWorld {
         self.run_turns();
         (self.appended).map_or(0, |zxid| zxid.0 - self.world.server.last_zxid().0)
     }
-}
-
-fn child(number: usize) -> String {
-    format!("/p/{number}")
 }
 
 fn writes(count: usize, nodes: usize) -> Request {
@@ -290,6 +303,119 @@ fn clients_get_equal_shares_of_steps_whatever_they_request() {
     let [lists, reads] = [lister, reader].map(|it| load(it.conn).work_us_per_second);
     assert!(lists > 3_000, "{lists}");
     assert!(lists.abs_diff(reads) < lists / 10, "{reads}");
+}
+
+#[test]
+fn addresses_get_equal_shares_of_steps_however_many_connections_they_have() {
+    let mut measured = MeasuredWorld::new();
+    let crowd: Vec<_> = (0..20).map(|_| measured.connect_from("10.0.0.1")).collect();
+    let single = measured.connect_from("10.0.0.2");
+    for client in &crowd {
+        measured.send(client, vec![exists_request("/p", false); 10_000]);
+    }
+    measured.send(&single, vec![exists_request("/p", false); 100_000]);
+    (0..100).for_each(|_| measured.turn());
+    let replies = |client: &StandaloneClient| {
+        let conns = measured.replies.iter().map(|(conn, _)| *conn);
+        conns.filter(|&conn| conn == client.conn).count()
+    };
+    let share = replies(&single) / crowd.len();
+    assert!(share > 1_000, "{share}");
+    for count in crowd.iter().map(replies) {
+        assert!(count.abs_diff(share) < share / 4, "{count}, {share}");
+    }
+}
+
+#[test]
+fn an_address_saves_no_credit_while_it_is_idle() {
+    let mut measured = MeasuredWorld::new();
+    let clients = ["10.0.0.1", "10.0.0.2"].map(|address| measured.connect_from(address));
+    for client in &clients {
+        measured.replies.clear();
+        measured.send(client, vec![exists_request("/p", false); 100_000]);
+        (0..30).for_each(|_| measured.turn());
+    }
+    let replies = &measured.replies;
+    let first = replies.iter().filter(|(conn, _)| *conn == clients[0].conn);
+    assert!(first.count() > replies.len() * 2 / 5);
+}
+
+#[test]
+fn each_request_on_a_large_directory_causes_only_short_turns() {
+    let mut measured = MeasuredWorld::new();
+    let creator = measured.connect();
+    measured.create_children(&creator, 40_000, CreateMode::Persistent);
+    measured.set_long_acls(&creator, 20);
+    for blank in blank_requests() {
+        let client = measured.connect_keeper_client("10.0.0.1");
+        measured.turn_steps_max = 0;
+        measured.call(&client, expensive_request(&blank, 4_997));
+        let (op, steps) = (blank.op(), measured.turn_steps_max);
+        assert!(steps < 5 * TURN_STEPS, "{op}: {steps} steps");
+    }
+}
+
+#[test]
+fn searches_from_many_addresses_let_reads_pass() {
+    let mut measured = MeasuredWorld::new();
+    let creator = measured.connect();
+    measured.create_children(&creator, 20_000, CreateMode::Persistent);
+    let connect = |host| measured.connect_from(&format!("10.0.0.{host}"));
+    let clients: Vec<_> = (0..20).map(connect).collect();
+    let searches = [OpCode::TAKE, OpCode::REMOVE_RECURSIVE, OpCode::PAGE];
+    let mut blanks = blank_requests();
+    blanks.retain(|blank| searches.contains(&blank.op()));
+    for blank in blanks {
+        measured.replies.clear();
+        for client in &clients {
+            measured.send(client, [expensive_request(&blank, 4_000)]);
+        }
+        measured.run();
+        assert_eq!(measured.replies.len(), clients.len());
+    }
+}
+
+#[test]
+fn a_page_shows_one_state_of_the_tree() {
+    let mut measured = MeasuredWorld::new();
+    let [creator, writer, reader] = [(); 3].map(|()| measured.connect());
+    measured.create_children(&creator, 20_000, CreateMode::Persistent);
+    let request = Request::Page(Box::new(PageRequest {
+        path: "/p".into(),
+        count_max: u32::MAX,
+        bytes_max: u32::MAX,
+        ..PageRequest::default()
+    }));
+    measured.replies.clear();
+    measured.send(&reader, [request]);
+    measured.turn();
+    measured.send(&writer, [delete_request(&child(19_999))]);
+    while measured.replies.len() < 2 {
+        measured.turn();
+        measured.flush();
+    }
+    let (_, Response::Page(page)) = measured.replies.pop().unwrap() else {
+        panic!("the write has not passed the read");
+    };
+    assert_eq!((page.children.len(), page.next), (20_000, None));
+}
+
+#[test]
+fn keepers_multi_read_is_refused_if_its_watches_or_acls_take_long() {
+    let mut measured = MeasuredWorld::new();
+    let client = measured.connect_keeper_client("10.0.0.1");
+    measured.create_children(&client, 5_000, CreateMode::Persistent);
+    measured.set_long_acls(&client, 200);
+    measured.world.log.clear();
+    let reads = |numbers: core::ops::Range<usize>, watch| {
+        let ops = numbers.map(|number| get_data_op(&child(number), watch));
+        Request::MultiRead(ops.collect())
+    };
+    let world = &mut measured.world;
+    world.call_ok(&client, reads(200..5_000, false));
+    world.call_ok(&client, reads(200..2_000, true));
+    world.assert_error(&client, reads(200..5_000, true), ErrorCode::BAD_ARGUMENTS);
+    world.assert_error(&client, reads(0..200, false), ErrorCode::BAD_ARGUMENTS);
 }
 
 #[test]
@@ -440,57 +566,29 @@ fn a_client_above_its_rate_is_answered_before_it_gives_up() {
     }
 }
 
-/// An expensive request of one of ten kinds. The last ones change what the others cost.
-fn expensive_request(kind: u8, size: usize) -> Request {
-    let paths = || (0..size).map(child).collect();
-    let deep = "/d".repeat(size % 1_000 + 1);
-    match kind {
-        0 => get_children_request("/p", true),
-        1 => Request::MultiRead(vec![get_children_op("/p", false); size % 20]),
-        2 => Request::MultiRead(
-            (0..size % 1_000)
-                .map(|it| get_data_op(&child(it), false))
-                .collect(),
-        ),
-        3 => Request::SetWatches(SetWatches {
-            data: paths(),
-            persistent: Some((paths(), Vec::new())),
-            ..SetWatches::default()
-        }),
-        4 => writes(size, 20),
-        5 => Request::Multi(vec![
-            MultiOp::Check {
-                path: deep,
-                version: -1
-            };
-            size % 400
-        ]),
-        6 => get_ephemerals_request("/"),
-        7 => add_watch_request("/p", AddWatchMode::PersistentRecursive),
-        8 => Request::Multi(vec![
-            create_mode_op("/p/e", CreateMode::EphemeralSequential);
-            size
-        ]),
-        _ => Request::CloseSession,
-    }
-}
-
 proptest! {
     #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
 
     /// [`MeasuredWorld::turn`] checks the pauses. In half of the runs, no client reads.
     #[test]
     fn any_mix_of_expensive_requests_causes_short_pauses_and_little_memory(
-        requests in prop::collection::vec((0..6_usize, 0..10_u8, 0..5_000_usize, 0..4), 10..40),
+        requests in prop::collection::vec(
+            (0..6_usize, prop::sample::select(blank_requests()), 0..5_000_usize, 0..4),
+            40..100,
+        ),
         are_lazy: bool,
     ) {
         let mut measured = MeasuredWorld::new();
-        let clients: Vec<_> = (0..6).map(|_| measured.connect()).collect();
+        let mut clients = Vec::new();
+        for address in ["127.0.0.1", "10.0.0.1", "10.0.0.2"] {
+            clients.push(measured.connect_from(address));
+            clients.push(measured.connect_keeper_client(address));
+        }
         measured.create_children(&clients[0], 3_000, CreateMode::Persistent);
         measured.set_long_acls(&clients[0], 20);
         measured.lazy = clients.iter().filter(|_| are_lazy).map(|it| it.conn).collect();
-        for (client, kind, size, turns) in requests {
-            measured.send(&clients[client], [expensive_request(kind, size)]);
+        for (client, blank, size, turns) in requests {
+            measured.send(&clients[client], [expensive_request(&blank, size)]);
             for _ in 0..turns * 20 {
                 measured.turn();
                 measured.flush();

@@ -259,7 +259,8 @@ fn a_transaction_that_is_too_long_for_the_log_is_refused() {
 
 #[test]
 fn a_multi_is_refused_at_the_operation_that_makes_it_too_long() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut world, client) =
+        configured_world(|config| config.limits.auth_acl_bytes_max = usize::MAX);
     for user in ["a", "b"] {
         let proof = format!("{}:p", user.repeat(4_000));
         world.call_ok(&client, add_auth_request(&proof));

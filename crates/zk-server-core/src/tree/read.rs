@@ -230,11 +230,6 @@ impl<'a> NodeRef<'a> {
         node::siblings(self.tree.nodes.pages(), first).map(|(_, child)| child.name())
     }
 
-    /// The last part of the path.
-    pub(crate) fn name(&self) -> &'a str {
-        self.record.name()
-    }
-
     /// The key by which siblings are ordered.
     pub(crate) fn order_key(&self) -> (Zxid, &'a [u8]) {
         (self.record.czxid, self.record.name_bytes())
@@ -244,14 +239,9 @@ impl<'a> NodeRef<'a> {
         Some(self.tree.node(self.tree.child(self.id, name)?))
     }
 
-    pub(crate) fn first_child(&self) -> Option<Self> {
-        let first = self.record.extras().first_child;
-        (first != NO_SLOT).then(|| self.tree.node(first))
-    }
-
-    pub(crate) fn next_sibling(&self) -> Option<Self> {
-        let next = self.record.next_sibling;
-        (next != NO_SLOT).then(|| self.tree.node(next))
+    /// The position before this znode among its siblings, for [`NodeView::next_child`].
+    pub(crate) const fn cursor(&self) -> ChildCursor {
+        ChildCursor(self.id)
     }
 
     /// The current names of the children, to be read in chunks.
@@ -341,7 +331,7 @@ impl ChildNames {
 }
 
 /// A position in a list of children. It is valid for the state of the tree at which it was taken.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct ChildCursor(u32);
 
 impl ChildCursor {
@@ -361,6 +351,11 @@ pub(crate) struct ViewedChild<'a>(&'a NodeView<'a>, &'a NodeRecord);
 impl<'a> ViewedChild<'a> {
     pub(crate) fn name(&self) -> &'a str {
         self.1.name()
+    }
+
+    /// The key by which siblings are ordered.
+    pub(crate) fn order_key(&self) -> (Zxid, &'a [u8]) {
+        (self.1.czxid, self.1.name_bytes())
     }
 
     pub(crate) fn stat(&self) -> Stat {

@@ -40,26 +40,40 @@ impl AsyncRawClient {
     /// Opens a connection and sends nothing.
     pub async fn open(address: SocketAddr) -> io::Result<Self> {
         let socket = timeout(ANSWER_TIMEOUT, TcpStream::connect(address)).await??;
-        Ok(Self {
+        Ok(Self::new(socket))
+    }
+
+    fn new(socket: TcpStream) -> Self {
+        Self {
             socket,
             codec: ClientCodec::default(),
             session: ConnectResponse::expired(None),
-        })
+        }
     }
 
     /// Opens or resumes a session with this handshake.
     pub async fn handshake(address: SocketAddr, request: &ConnectRequest) -> io::Result<Self> {
-        let mut client = Self::open(address).await?;
-        client.codec.push_frame(&request.to_bytes());
-        client.flush().await?;
-        let frame = client.read_until(ClientCodec::next_frame).await?;
-        client.session = expect_session(client.codec.decode(&frame))?;
-        Ok(client)
+        Self::open(address).await?.send_handshake(request).await
+    }
+
+    async fn send_handshake(mut self, request: &ConnectRequest) -> io::Result<Self> {
+        self.codec.push_frame(&request.to_bytes());
+        self.flush().await?;
+        let frame = self.read_until(ClientCodec::next_frame).await?;
+        self.session = expect_session(self.codec.decode(&frame))?;
+        Ok(self)
     }
 
     /// Opens a session, and requests a timeout of a minute.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
         Self::handshake(address, &ConnectRequest::new(SESSION_TIMEOUT)).await
+    }
+
+    /// Like [`connect`](Self::connect), on a socket that the caller has connected, for example from
+    /// another address.
+    pub async fn connect_on(socket: TcpStream) -> io::Result<Self> {
+        let request = ConnectRequest::new(SESSION_TIMEOUT);
+        Self::new(socket).send_handshake(&request).await
     }
 
     /// Resumes a session. Apache's servers derive the password from the session id, and so does

@@ -35,16 +35,17 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("maxCnxns", Property, ANY_INT).field(
         |c| OptionalCount(&mut c.limits.connections_max),
-        "Most connections in total, with the same rule as `maxClientCnxns`. 0 means no limit, \
-         which is Apache ZooKeeper's default. The server also refuses clients when only 256 of \
-         its open files, or a quarter of them, are left. It needs these for logs, snapshots and \
-         other servers.",
+        "Most connections in total, which the addresses \
+         [share](operating.md#connections-and-logins-at-their-limits). 0 means no limit, which is \
+         Apache ZooKeeper's default. The same rule applies when only 256 of the server's open \
+         files, or a quarter of them, are left. It needs these for logs, snapshots and other \
+         servers.",
     ),
     key("limits.memoryBytes", Extension, between(1 << 20, i64::MAX)).setter(
         None,
         |c, v| c.limits.memory_bytes_max = v.positive(),
         "Most bytes that the server holds for all clients together. At the limit, it disconnects \
-         the client that holds most. Not set, it is a quarter of \
+         the largest client of the address that holds most. Not set, it is a quarter of \
          the container's memory limit. Without such a limit, it is a quarter of the machine's \
          memory, and at most 512 MiB.",
     ),
@@ -105,6 +106,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| Limit(&mut c.core.limits.acl_bytes_max),
         "Bytes of one ACL after `auth` is replaced by the identities of the client. A longer one \
          is refused with INVALIDACL.",
+    ),
+    key("limits.authAclBytes", Extension, POSITIVE).field(
+        |c| Limit(&mut c.core.limits.auth_acl_bytes_max),
+        "Bytes of the identities that replace `auth` in one ACL. The default is enough for about \
+         18 `digest` users. More are refused with INVALIDACL.",
     ),
     key("limits.ephemeralBytes", Extension, POSITIVE).field(
         |c| Limit(&mut c.core.limits.ephemeral_bytes_max),

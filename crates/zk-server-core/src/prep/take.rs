@@ -1,0 +1,144 @@
+//! Finds the children that a take removes or claims.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use zk_proto::path::{join, split};
+use zk_proto::{
+    Acl, ChildEntry, Create, CreateMode, ErrorCode, MultiOp, OpCode, Perms, Take, Writer as _,
+};
+
+use super::extended::{SHORT_PART_BYTES_MAX, SearchResult, check_copy, data_of, delete_op, set_op};
+use super::outstanding_changes::PendingNode;
+use super::pending_children::{PendingChildren, SearchBudget};
+use super::{PrepProcessor, WriteContext};
+use crate::scheduler::cost::{BYTES_PER_STEP, encoded_bytes, lookup_steps};
+
+/// Takes at least one child if there is one, and further ones while the transaction has room.
+#[derive(Debug)]
+pub(super) struct TakeSearch {
+    take: Take,
+    receipt: PendingNode,
+    children: PendingChildren,
+    /// The taken children, and the deletion or the claim of each.
+    entries: Vec<ChildEntry>,
+    ops: Vec<MultiOp>,
+    /// The bytes of one of these operations, without its path.
+    op_bytes: usize,
+    txn_bytes: usize,
+    txn_bytes_max: usize,
+    reply_bytes: usize,
+}
+
+impl TakeSearch {
+    pub(super) fn begin(
+        prep: &mut PrepProcessor,
+        context: &WriteContext<'_>,
+        take: Take,
+        txn_bytes_max: usize,
+    ) -> Result<Self, ErrorCode> {
+        let parent = prep.readable_node(context, &take.path)?;
+        let receipt = prep.receipt_node(context, &take.receipt)?;
+        if take.claim_acl.is_some() && take.claims.is_none() {
+            return Err(ErrorCode::BAD_ARGUMENTS);
+        }
+        let in_tree = context.tree.get(&take.path);
+        if in_tree.is_some_and(|parent| !parent.has_children_in_sequence()) {
+            return Err(ErrorCode::NOT_EMPTY);
+        }
+        let acl = take.claim_acl.as_deref().unwrap_or_default();
+        Ok(Self {
+            op_bytes: 2 * SHORT_PART_BYTES_MAX + encoded_bytes(|out| out.put_records(acl)),
+            children: PendingChildren::new(context.tree, take.path.clone(), &parent),
+            take,
+            receipt,
+            entries: Vec::new(),
+            ops: Vec::new(),
+            txn_bytes: 0,
+            txn_bytes_max,
+            reply_bytes: 0,
+        })
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        prep: &mut PrepProcessor,
+        context: &WriteContext<'_>,
+        budget: &mut SearchBudget,
+    ) -> SearchResult {
+        if self.children.is_finished() || self.entries.len() >= self.take.count_max as usize {
+            return Ok(Some(self.finish(prep)));
+        }
+        let Some((entry, op)) = self.examine_next(prep, context, budget)? else {
+            return Ok(None);
+        };
+        self.txn_bytes += entry.encoded_bytes() + op.path().len() + self.op_bytes;
+        self.reply_bytes += entry.encoded_bytes();
+        let is_receivable = self.reply_bytes <= self.take.bytes_max as usize;
+        if !self.entries.is_empty() && (self.txn_bytes > self.txn_bytes_max || !is_receivable) {
+            return Ok(Some(self.finish(prep)));
+        }
+        if !is_receivable {
+            return Err(ErrorCode::NOT_EMPTY);
+        }
+        self.entries.push(entry);
+        self.ops.push(op);
+        Ok(None)
+    }
+
+    /// Returns the next child and the operation that takes it, unless the take skips that child.
+    fn examine_next(
+        &mut self,
+        prep: &mut PrepProcessor,
+        context: &WriteContext<'_>,
+        budget: &mut SearchBudget,
+    ) -> Result<Option<(ChildEntry, MultiOp)>, ErrorCode> {
+        let (tree, take) = (context.tree, &self.take);
+        let child = (self.children).examine_next(tree, &mut prep.outstanding, budget)?;
+        let Some((path, node)) = child else {
+            return Ok(None);
+        };
+        let name = split(&path).map_or("", |(_, name)| name);
+        let claim = take.claims.as_ref().map(|claims| join(claims, name));
+        budget.spend(claim.as_deref().map_or(0, lookup_steps))?;
+        let is_claimed = |claim: &String| prep.outstanding.contains(tree, claim);
+        if !take.selects(name) || claim.as_ref().is_some_and(is_claimed) {
+            return Ok(None);
+        }
+        context.check_permission(&node.acl, Perms::READ)?;
+        check_copy(&node, &self.receipt)?;
+        let copied_bytes = node.data_bytes + self.op_bytes;
+        budget.spend(node.acl.len() + copied_bytes / BYTES_PER_STEP)?;
+        let entry = ChildEntry {
+            name: name.into(),
+            node: Some((data_of(tree, &path, &node), prep.stat_of(&node))),
+        };
+        let op = match claim.zip(take.claim_acl.as_ref()) {
+            Some((claim, acl)) => claim_op(claim, acl.clone()),
+            None => delete_op(path),
+        };
+        Ok(Some((entry, op)))
+    }
+
+    /// Returns the operations. The last one writes the receipt.
+    fn finish(&mut self, prep: &PrepProcessor) -> Vec<MultiOp> {
+        let mut data = Vec::new();
+        data.put_records(&self.entries);
+        data.put_long(prep.last_zxid.next().0);
+        let receipt = core::mem::take(&mut self.take.receipt);
+        self.ops.push(set_op(receipt, data.into()));
+        core::mem::take(&mut self.ops)
+    }
+}
+
+const fn claim_op(path: String, acl: Vec<Acl>) -> MultiOp {
+    let flags = CreateMode::Ephemeral.to_flags();
+    MultiOp::Create(Create {
+        op: OpCode::CREATE,
+        path,
+        data: Some(Take::CLAIM_DATA),
+        acl,
+        flags,
+        ttl_ms: 0,
+    })
+}
