@@ -632,9 +632,11 @@ impl SimServer {
             let request = request.expect("clients of this world send well-formed handshakes");
             let process = self.process.as_mut().expect("it is up");
             process.connections.insert(conn, RemotePeer::Client);
+            // The scheduler treats addresses differently from the connections of one address.
+            let host = conn.to_le_bytes()[0] % 5;
             let connect = Input::Connect {
                 conn: id,
-                peer: [10, 0, 1, 1].into(),
+                peer: [10, 0, 1, host].into(),
                 subject: None,
                 request,
             };
