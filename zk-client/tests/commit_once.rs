@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use zk_client::ops::CreateOwned;
 use zk_client::{
-    Acl, Client, ErrorCode, ErrorKind, Handle, Id, OpCode, Outcome, Perms, Result, RetryPolicy,
-    Stat, TxnResult,
+    Acl, Client, ErrorCode, ErrorKind, Handle, Id, OpCode, Outcome, Parents, Perms, Result,
+    RetryPolicy, Stat, TxnResult,
 };
 use zk_proto::{MultiResult, Response};
 use zk_testkit::{FaultProxy, TestServer};
@@ -232,6 +232,32 @@ async fn similar_names_are_not_confused_after_a_lost_reply() {
             "{results:?}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_sequential_znode_without_a_prefix_stays_in_the_chroot() {
+    let (_server, proxy, admin) = start().await;
+    let zk = admin.chroot("/jobs/plain").unwrap();
+    let create = zk.create("/", "").sequential();
+    let first = create.clone().parents(Parents::Persistent).await.unwrap();
+    assert_eq!((first.path(), first.seq()), ("/0000000000", Some(0)));
+
+    // The first call creates the key, whose directory takes a number.
+    zk.txn().set("/", "").commit_once().await.unwrap();
+    let fault = proxy.drop_reply(OpCode::MULTI);
+    let results = zk.txn().op(create).commit_once().await.unwrap();
+    fault.wait_until_triggered().await;
+    let second = TxnResult::Created {
+        path: "/0000000002".to_owned(),
+        seq: Some(2),
+    };
+    assert_eq!(results, [second]);
+
+    let zk = admin.chroot("/jobs/protected").unwrap();
+    let create = zk.create("/", "").sequential().protected();
+    create.parents(Parents::Persistent).await.unwrap();
+    assert_eq!(child_count(&zk, "/").await, 1);
+    assert_eq!(child_count(&admin, "/jobs").await, 2);
 }
 
 // --- owned znodes with a fixed name ---

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+use zk_proto::path::join;
 use zk_proto::{Acl, CreateMode, MultiOp, OpCode, Path, Request, Response, Stat};
 
 use super::{create_loop, fixed_name, impl_operation};
@@ -290,12 +291,24 @@ impl Create {
         let default_acl = || self.handle.acl().to_vec();
         Ok(PreparedCreate(zk_proto::Create {
             op,
-            path: self.handle.prepend_chroot_unchecked(path),
+            path: self.prepend_chroot(path),
             data: Some(self.data.clone()),
             acl: self.acl.clone().unwrap_or_else(default_acl),
             flags: mode.to_flags(),
             ttl_ms,
         }))
+    }
+
+    /// Converts the path of this create into an absolute one.
+    ///
+    /// With a number or a UUID, `/` names a child of the handle's root. The slash must then stay.
+    /// Otherwise the server would append the number to the name of the root, outside the chroot.
+    pub(crate) fn prepend_chroot(&self, path: String) -> String {
+        if path == "/" && (self.sequential || self.is_protected()) {
+            join(self.handle.root(), "")
+        } else {
+            self.handle.prepend_chroot_unchecked(path)
+        }
     }
 
     fn create_mode(&self) -> Result<CreateMode> {

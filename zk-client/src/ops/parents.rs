@@ -30,7 +30,7 @@ impl MissingParents {
 /// This costs one round trip, but avoids a transaction for each existing ancestor.
 async fn create_ancestors(create: &Create) -> Result<()> {
     let zk = create.handle.without_chroot();
-    let path = create.handle.prepend_chroot_unchecked(create.path.clone());
+    let path = create.prepend_chroot(create.path.clone());
 
     let mut reads = Vec::new();
     for ancestor in ancestors_of(&path).skip(1) {
