@@ -28,11 +28,13 @@ pub const LEASE_HOLDER: &str = "lease_holder";
 
 /// The library whose names the contenders use. All clients of a lock or election must use
 /// the same layout, because Curator and kazoo do not recognise each other's names.
+/// `LockOptions::layout` sets it, and a configuration file names it in lower case.
 ///
 /// ```
-/// use zk_client::layout::{Layout, LockKind};
-/// assert_eq!(Layout::Curator.label(LockKind::Lock), "lock-");
-/// assert_eq!(Layout::Kazoo.label(LockKind::Lock), "__lock__");
+/// # use zk_client::layout::Layout;
+/// let layout: Layout = serde_json::from_str(r#""kazoo""#)?;
+/// assert_eq!(layout, Layout::Kazoo);
+/// # Ok::<(), serde_json::Error>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -50,6 +52,8 @@ pub enum Layout {
 /// ```
 /// use zk_client::layout::{Layout, LockKind};
 /// assert_eq!(Layout::Curator.label(LockKind::Read), "__READ__");
+/// assert_eq!(Layout::Curator.label(LockKind::Lock), "lock-");
+/// assert_eq!(Layout::Kazoo.label(LockKind::Lock), "__lock__");
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockKind {

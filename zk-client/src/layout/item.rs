@@ -14,14 +14,14 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-/// The format of the names and the data of a queue's items.
+/// The format of the names and the data of a queue's items. `QueueOptions::format` sets it, and a
+/// configuration file names it in snake case.
 ///
 /// ```
-/// use zk_client::layout::QueueFormat;
-/// let data = QueueFormat::Curator.encode("job".into());
-/// assert_eq!(QueueFormat::Curator.decode(data), Some(vec!["job".into()]));
-/// assert_eq!(QueueFormat::Curator.decode("job".into()), None);
-/// assert_eq!(QueueFormat::Kazoo.encode("job".into()), "job");
+/// # use zk_client::layout::QueueFormat;
+/// let format: QueueFormat = serde_json::from_str(r#""kazoo_locking""#)?;
+/// assert_eq!(format, QueueFormat::KazooLocking);
+/// # Ok::<(), serde_json::Error>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
