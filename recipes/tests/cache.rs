@@ -379,10 +379,10 @@ async fn a_poll_reads_only_the_children_that_the_cache_lacks() {
         .proxy
         .frames()
         .into_iter()
-        .filter(|it| it.is_reply(OpCode::PAGE));
+        .filter(|frame| frame.is_reply(OpCode::PAGE));
     assert_eq!(
         replies
-            .filter(|it| format!("{it:?}").contains("Entry { name: \"below"))
+            .filter(|frame| format!("{frame:?}").contains("Entry { name: \"below"))
             .count(),
         1
     );

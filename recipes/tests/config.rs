@@ -387,7 +387,7 @@ async fn a_withdrawn_value_does_not_stay_without_a_valid_published_one() {
     let options = ConfigOptions::default().file(folder.path().join("c.json"));
     let config = Config::<u32>::with_options(&zk, "/c", options);
     let wait_for =
-        async |value| wait_for_condition(|| config.current().map(|it| *it) == value).await;
+        async |value| wait_for_condition(|| config.current().map(|limit| *limit) == value).await;
     for last_valid in [None, Some(1)] {
         store.stage(&9, 1.0).await.unwrap();
         wait_for(Some(9)).await;

@@ -238,7 +238,7 @@ async fn each_method_has_the_same_result_with_and_without_the_extensions() {
         );
 
         let data = |taken: Vec<(_, zk_client::Node)>| {
-            Vec::from_iter(taken.into_iter().map(|it| it.1.data))
+            Vec::from_iter(taken.into_iter().map(|(_, node)| node.data))
         };
         let take = || zk.take("/q", "job-").skip_claimed("/claims");
         assert_eq!(data(take().claim("/claims").await.unwrap()), ["0"]);

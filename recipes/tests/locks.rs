@@ -358,7 +358,10 @@ async fn each_lock_of_a_multi_lock_has_a_token_below_that_of_its_next_holder() {
     let guard = or_timeout(lock.lock()).await.unwrap();
     let next = other.enqueue_for_lock().await;
     let participants = lock.participants().await.unwrap();
-    let tokens: Vec<_> = participants.iter().map(|it| Some(it.token)).collect();
+    let tokens: Vec<_> = participants
+        .iter()
+        .map(|participant| Some(participant.token))
+        .collect();
     assert_eq!(
         [guard.token_of(LOCK_DIR), guard.token_of("/second")],
         [tokens[0], tokens[2]]
