@@ -32,7 +32,8 @@ impl Snowflake {
     pub(crate) fn next(&mut self) -> Result<u64, SystemTimeError> {
         // If the clock stops or goes back, the count continues.
         self.last = (now_ms()? << SEQUENCE_BITS).max(self.last + 1);
-        let (ms, count) = (self.last >> SEQUENCE_BITS, self.last % (1 << SEQUENCE_BITS));
+        let ms = self.last >> SEQUENCE_BITS;
+        let count = self.last % (1 << SEQUENCE_BITS);
         Ok(ms << (WORKER_BITS + SEQUENCE_BITS) | self.worker << SEQUENCE_BITS | count)
     }
 }

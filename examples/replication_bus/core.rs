@@ -25,7 +25,8 @@ pub(crate) async fn run(servers: &str, name: &str, folder: &Path) -> anyhow::Res
         .await?;
     let mut tasks = TaskPool::new(&zk, TASKS_PATH).join(name);
     while let Some(task) = tasks.next().await {
-        let (task, databases) = (task?, Databases::open(folder)?);
+        let task = task?;
+        let databases = Databases::open(folder)?;
         tokio::spawn(async move {
             // After the task is dropped, another core can begin.
             let Err(error) = task.try_run(copy_table(&task, databases)).await;

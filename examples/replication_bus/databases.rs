@@ -62,10 +62,10 @@ impl Databases {
     /// One transaction contains the rows and the position. So each row is copied once, even if the
     /// process is killed or another core still copies the same table.
     pub(crate) fn copy_next_rows(&mut self, table: &str) -> Result<i64> {
-        let (source, behavior) = (&self.source, TransactionBehavior::Immediate);
+        let behavior = TransactionBehavior::Immediate;
         let txn = self.target.transaction_with_behavior(behavior)?;
         let position = read_last_copied_row(&txn, table)?;
-        let rows = read_rows(source, table, position, BATCH_ROWS_MAX)?;
+        let rows = read_rows(&self.source, table, position, BATCH_ROWS_MAX)?;
         let Some((last, _)) = rows.last() else {
             return Ok(position);
         };

@@ -48,10 +48,8 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
         timeline.print_until(|line| line.name == name).await?;
     }
     let zk = Client::connect(servers).await?;
-    let (from, to) = (
-        balance(&zk.get(SOURCE_ACCOUNT).await?)?,
-        balance(&zk.get(TARGET_ACCOUNT).await?)?,
-    );
+    let from = balance(&zk.get(SOURCE_ACCOUNT).await?)?;
+    let to = balance(&zk.get(TARGET_ACCOUNT).await?)?;
     ensure!((from, to) == (0, 100), "the balances are {from} and {to}");
     println!("Each of the 10 transfers was done once.");
     Ok(())

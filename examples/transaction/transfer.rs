@@ -37,11 +37,10 @@ async fn open_accounts(zk: &Client) -> anyhow::Result<()> {
 async fn transfer(zk: &Client, name: &str) -> anyhow::Result<bool> {
     loop {
         // The client sends both requests at once.
-        let (from, to) = (
-            zk.get(SOURCE_ACCOUNT).submit(),
-            zk.get(TARGET_ACCOUNT).submit(),
-        );
-        let (from, to) = (from.await?, to.await?);
+        let from = zk.get(SOURCE_ACCOUNT).submit();
+        let to = zk.get(TARGET_ACCOUNT).submit();
+        let from = from.await?;
+        let to = to.await?;
         let done = zk
             .txn()
             // The znode with the name of the transfer stays. So a second transfer with the same

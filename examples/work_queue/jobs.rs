@@ -46,7 +46,8 @@ pub(crate) async fn enqueue_images(
 /// Prints the number of jobs after each change.
 pub(crate) async fn print_counts(servers: &str) -> anyhow::Result<()> {
     let zk = Client::connect(servers).await?;
-    let (queue, dead) = (job_queue(&zk), Queue::new(&zk, DEAD_LETTER_PATH));
+    let queue = job_queue(&zk);
+    let dead = Queue::new(&zk, DEAD_LETTER_PATH);
     let mut counts = None;
     loop {
         let now = (queue.len().await?, dead.len().await?);
