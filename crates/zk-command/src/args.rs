@@ -5,6 +5,7 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::{ArgAction, Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
@@ -15,7 +16,7 @@ use crate::acl::parse_acl;
 use crate::backup::BackupArgs;
 use crate::bench::BenchArgs;
 use crate::client_config::ClientProperties;
-use crate::credentials::{DigestArgs, parse_auth};
+use crate::credentials::{DigestArgs, parse_auth, read_logins};
 use crate::error::CliError;
 use crate::help;
 use crate::inspect::{SnapshotDiffArgs, SnapshotTopArgs};
@@ -94,6 +95,9 @@ pub(crate) struct GlobalOptions {
     /// Log in with the identities in this file, one SCHEME:AUTH per line
     #[arg(long, global = true, env = "ZK_AUTH_FILE", value_name = "FILE")]
     pub(crate) auth_file: Option<PathBuf>,
+    /// The result of [`Self::logins`]. The file may be a pipe, which zk can read only once.
+    #[arg(skip)]
+    pub(crate) known_logins: Arc<OnceLock<Vec<(String, String)>>>,
     /// Also connect to a read-only server, which has lost its quorum
     #[arg(short, long)]
     pub(crate) read_only: bool,
@@ -121,15 +125,34 @@ impl GlobalOptions {
         config.request_timeout = Some(self.timeout);
         config.read_only = self.read_only;
         let properties = ClientProperties::read(self.client_configuration.as_deref())?;
-        let suggests_tls = properties.suggests_tls();
         self.security.apply(properties, &mut config)?;
-        let has_secret = !self.auth.is_empty() || config.sasl.is_some();
-        if suggests_tls && has_secret && config.java_tls.is_none() {
+        if config.sasl.is_some() {
+            self.check_tls_for_login()?;
+        }
+        Ok(config)
+    }
+
+    /// The logins of `--auth`, of the variable and of the file.
+    pub(crate) fn logins(&self) -> Result<Vec<(String, String)>, CliError> {
+        if let Some(logins) = self.known_logins.get() {
+            return Ok(logins.clone());
+        }
+        let logins = [self.auth.clone(), read_logins(self.auth_file.as_deref())?].concat();
+        if !logins.is_empty() {
+            self.check_tls_for_login()?;
+        }
+        Ok(self.known_logins.get_or_init(|| logins).clone())
+    }
+
+    /// Refuses a login in plain text, if the settings suggest that the user expects TLS.
+    pub(crate) fn check_tls_for_login(&self) -> Result<(), CliError> {
+        let properties = ClientProperties::read(self.client_configuration.as_deref())?;
+        if properties.suggests_tls() && !self.security.uses_tls() {
             let text = "refusing to log in without TLS, because there are TLS settings: set \
                         zookeeper.client.secure to true or false";
             return Err(CliError::Usage(text.to_owned()));
         }
-        Ok(config)
+        Ok(())
     }
 
     /// Opens connections with the TLS settings of a client.
@@ -723,7 +746,8 @@ pub(crate) struct BarrierJoinArgs {
 #[command(after_help = "\
 The command runs with two environment variables. ZK_TOKEN is a number that grows with every
 holder: a system that the command writes to can refuse writes with an older number. ZK_NODE is
-the znode that represents the lock.
+the znode that represents the lock. The command does not inherit the passwords in ZK_AUTH,
+ZK_SASL_PASSWORD and ZK_TLS_PASSWORD.
 
 If zk loses the lock, it sends SIGTERM to the command and all processes that the command
 started, and SIGKILL after --grace. zk sends SIGTERM one sixth of the session timeout, or of

@@ -12,6 +12,11 @@ use crate::error::{CliError, Result, usage_error};
 use crate::output::{Printer, TextOrJson};
 
 const AUTH_VARIABLE: &str = "ZK_AUTH";
+pub(crate) const SASL_PASSWORD_VARIABLE: &str = "ZK_SASL_PASSWORD";
+pub(crate) const TLS_PASSWORD_VARIABLE: &str = "ZK_TLS_PASSWORD";
+/// The variables with passwords. A command that zk runs does not inherit them.
+pub(crate) const SECRET_VARIABLES: [&str; 3] =
+    [AUTH_VARIABLE, SASL_PASSWORD_VARIABLE, TLS_PASSWORD_VARIABLE];
 
 #[derive(Debug, Args)]
 pub(crate) struct DigestArgs {

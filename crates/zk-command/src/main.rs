@@ -83,10 +83,7 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<u8> {
-    let mut options = cli.options;
-    // The file may be a pipe, which zk can read only once.
-    let logins = credentials::read_logins(options.auth_file.as_deref())?;
-    options.auth.extend(logins);
+    let options = cli.options;
     match cli.command {
         Some(CliCommand::Digest(args)) => {
             credentials::print_digest(&args, Printer::new(options.json)).map(|()| 0)
@@ -238,7 +235,7 @@ fn run_bench(options: &GlobalOptions, args: &BenchArgs) -> Result {
         servers: addresses,
         session_timeout: options.timeout,
         read_only: options.read_only,
-        auth: options.auth.clone(),
+        auth: options.logins()?,
         sasl: config.sasl,
         connector: security::Connector::new(config.java_tls)?,
     };

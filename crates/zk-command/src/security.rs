@@ -14,11 +14,8 @@ use zk_client::{ClientConfig, ClientLogin, StoreFile, TlsConfig};
 use zk_tls::{MaybeTlsStream, TlsContext};
 
 use crate::client_config::ClientProperties;
+use crate::credentials::{SASL_PASSWORD_VARIABLE, TLS_PASSWORD_VARIABLE};
 use crate::error::{CliError, Result};
-
-/// Passwords are not options, because other users can read the command line of a process.
-const TLS_PASSWORD_VARIABLE: &str = "ZK_TLS_PASSWORD";
-const SASL_PASSWORD_VARIABLE: &str = "ZK_SASL_PASSWORD";
 
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "TLS and SASL")]
@@ -50,14 +47,19 @@ pub(crate) struct SecurityOptions {
 }
 
 impl SecurityOptions {
+    /// Whether one of these options turns TLS on.
+    pub(crate) const fn uses_tls(&self) -> bool {
+        let has_file = self.tls_ca.is_some() || self.tls_cert.is_some();
+        self.tls || has_file || self.tls_server_name.is_some()
+    }
+
     /// Applies the settings for zkCli, and the options on top of them.
     pub(crate) fn apply(&self, properties: ClientProperties, config: &mut ClientConfig) -> Result {
         // clap cannot check this, because the two options may be on different sides of the command.
         if self.tls_key.is_some() && self.tls_cert.is_none() {
             return Err(CliError::Usage("--tls-key needs --tls-cert".to_owned()));
         }
-        let has_file = self.tls_ca.is_some() || self.tls_cert.is_some();
-        if self.tls || has_file || self.tls_server_name.is_some() {
+        if self.uses_tls() {
             config.java_tls = Some(TlsConfig::default());
         }
         properties.apply(self.jaas.as_deref(), config)?;

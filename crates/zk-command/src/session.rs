@@ -31,7 +31,7 @@ pub(crate) struct CliSession {
     zk: Client,
     watches: Vec<ActiveWatch>,
     events: mpsc::Sender<WatchItem>,
-    json: bool,
+    options: GlobalOptions,
 }
 
 /// A watch. A task forwards its events. When this value is dropped, the task forwards the events
@@ -54,8 +54,8 @@ impl CliSession {
         let hosts: Vec<String> = servers.hosts().iter().map(ToString::to_string).collect();
         let mut builder =
             ClientBuilder::from_config(options.client_config()?).servers(hosts.join(","));
-        for (scheme, auth) in &options.auth {
-            builder = builder.auth(scheme.clone(), auth.clone());
+        for (scheme, auth) in options.logins()? {
+            builder = builder.auth(scheme, auth);
         }
         let mut connecting = pin!(builder.connect());
         let probed = async {
@@ -83,13 +83,19 @@ impl CliSession {
             zk,
             watches: Vec::new(),
             events,
-            json: options.json,
+            options: options.clone(),
         })
+    }
+
+    /// Adds a login to the session.
+    pub(crate) async fn add_auth(&self, scheme: String, auth: String) -> Result {
+        self.options.check_tls_for_login()?;
+        Ok(self.root.add_auth(scheme, auth).await?)
     }
 
     /// Prints a message whenever there has been no connection for a while.
     pub(crate) fn report_outages(&self) -> impl Future<Output = Infallible> + use<> {
-        let (zk, json) = (self.root.clone(), self.json);
+        let (zk, json) = (self.root.clone(), self.options.json);
         async move {
             let mut changes = zk.states();
             loop {

@@ -41,6 +41,7 @@ use zk_recipes::{
 };
 
 use crate::args::{GlobalOptions, LockArgs};
+use crate::credentials::SECRET_VARIABLES;
 use crate::error::{CliError, Result, print_notice};
 use crate::session::{self, CliSession, WAIT_NOTICE_DELAY};
 
@@ -246,6 +247,9 @@ async fn run_and_release(
     }
     let mut command = Command::new(program);
     command.args(arguments);
+    for variable in SECRET_VARIABLES {
+        command.env_remove(variable);
+    }
     command.env("ZK_TOKEN", term.token().to_string());
     command.env("ZK_NODE", term.path());
     if !args.foreground {

@@ -26,6 +26,8 @@ struct DoctorReport {
 
 /// Prints the findings, the worst first. Returns the exit code.
 pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
+    // A wrong option is no finding about the ensemble.
+    options.logins()?;
     let spinner = start_spinner("checking the ensemble".to_owned());
     let survey = survey::survey_ensemble(options).await?;
     spinner.finish_and_clear();

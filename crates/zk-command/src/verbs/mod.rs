@@ -30,10 +30,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
     match verb {
         Verb::Addauth { scheme, auth } => {
             let auth = auth.unwrap_or_default();
-            session
-                .chroot_handle()
-                .add_auth(scheme.clone(), auth)
-                .await?;
+            session.add_auth(scheme.clone(), auth).await?;
             Ok(out.print_if_json(json!({ "scheme": scheme }))?)
         }
         Verb::AddWatch { mode, path } => add_watch(session, &path, mode).await,

@@ -162,3 +162,32 @@ async fn zk_with_tls_settings_never_logs_in_without_tls() {
             .assert_exit(code, "");
     }
 }
+
+#[tokio::test]
+async fn addauth_needs_tls_as_every_other_login_does() {
+    let server = TestServer::start().await.unwrap();
+    let flags = expand("-Dzookeeper.ssl.trustStore.location=@ca.pem");
+    let mut zk = zk_command(&server, &["addauth", "digest", "super:hush"]);
+    let output = wait_for_output(zk.env("CLIENT_JVMFLAGS", flags).spawn().unwrap()).await;
+    output.assert_exit(2, "refusing to log in without TLS");
+}
+
+#[tokio::test]
+async fn the_command_under_a_lock_inherits_no_password() {
+    let server = TestServer::start().await.unwrap();
+    let mut zk = zk_command(&server, &["lock", "/lock", "--", "env"]);
+    for variable in ["ZK_AUTH", "ZK_SASL_PASSWORD", "ZK_TLS_PASSWORD"] {
+        zk.env(variable, "digest:a:planted-password");
+    }
+    let output = wait_for_output(zk.spawn().unwrap()).await;
+    assert!(output.text().contains("ZK_TOKEN="));
+    assert!(!output.text().contains("planted-password"));
+}
+
+#[tokio::test]
+async fn a_command_without_a_session_needs_no_file_of_logins() {
+    let server = TestServer::start().await.unwrap();
+    let mut zk = zk_command(&server, &["version"]);
+    let output = wait_for_output(zk.env("ZK_AUTH_FILE", "/nowhere").spawn().unwrap()).await;
+    output.assert_exit(0, "");
+}
