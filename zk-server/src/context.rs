@@ -21,7 +21,7 @@ use crate::messages::{CoreQuery, ToCore};
 use crate::metrics::recent::RecentMetrics;
 use crate::monitoring::quota_log::QuotaRefusals;
 use crate::mutex::lock;
-use crate::net::ClientPort;
+use crate::net::ClientPorts;
 use crate::security::Security;
 use crate::stats::ServerStats;
 
@@ -55,8 +55,7 @@ pub(crate) struct ServerContext {
     pub(crate) snapshot_limiter: RateLimiter,
     /// HTTP bodies and answers to four-letter words, by their bytes.
     buffers: Arc<SlotPool>,
-    /// The ordinary client port and the secure one.
-    pub(crate) client_ports: [Arc<ClientPort>; 2],
+    pub(crate) client_ports: ClientPorts,
     pub(crate) security: Arc<Security>,
     /// The status that the loop reported last.
     pub(crate) status: watch::Sender<ServerStatus>,
@@ -88,7 +87,7 @@ impl ServerContext {
         Self {
             buffers: SlotPool::new("a quarter of limits.memoryBytes", memory.limit_bytes() / 4),
             memory,
-            client_ports: ClientPort::both(&config.client_port),
+            client_ports: ClientPorts::new(&config.client_port),
             security: Arc::default(),
             acl_checks: FairMutex::default(),
             snapshot_limiter: snapshot::rate_limiter(&config.admin),

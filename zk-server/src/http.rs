@@ -7,8 +7,8 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
@@ -54,6 +54,9 @@ pub(crate) struct HttpConnection {
     pub(crate) dialled: IpAddr,
     /// The certificates that the client has shown, and that this port trusts.
     pub(crate) chain: Vec<CertificateDer<'static>>,
+    /// The subject, if the secure client port would accept `chain`. Only the first request verifies
+    /// the chain, because that costs far more than a request costs its sender.
+    pub(crate) client_subject: OnceLock<Option<String>>,
 }
 
 /// Answers the requests that arrive at `listener`. Closes a connection if the client sends no
@@ -86,6 +89,7 @@ pub(crate) async fn serve(
                     listening: listening?.ip(),
                     dialled: stream.socket().local_addr()?.ip().to_canonical(),
                     chain: stream.peer_chain().into(),
+                    client_subject: OnceLock::new(),
                 });
                 let served = serve_connection(
                     stream,

@@ -8,7 +8,9 @@ use zk_client::{Acl, Client, ClientLogin, ErrorKind, Id, Perms, TlsConfig};
 use zk_server::config::ListenAddress;
 use zk_server::{Config, RunningServer, describe_access};
 
-use crate::common::secured::{ADMIN_LINES, SASL_LINES, TLS_LINES, exchange, parse_config, tls};
+use crate::common::secured::{
+    ADMIN_LINES, SASL_LINES, TLS_LINES, exchange, http_get, parse_config, tls,
+};
 use crate::common::{assert_contains, start_server, start_when_unlocked};
 
 /// Protections, the credentials of a caller, and all that this caller gets: on a client port, on
@@ -60,6 +62,12 @@ const TABLE: &[(&str, &[(&str, &str)])] = &[
         ("super", "srvr | srvr |"),
         ("certificate", "srvr read | srvr |"),
     ]),
+    ("tls https x509", &[
+        ("certificate", "srvr read | srvr names cons | names"),
+    ]),
+    ("plain disabled", &[
+        ("super", "srvr read | srvr names cons dump console shed | names"),
+    ]),
     ("plain sasl writable trusted-root", &[
         ("", "srvr | srvr |"),
         ("root", "srvr | srvr |"),
@@ -109,14 +117,78 @@ async fn each_entrance_gives_each_caller_what_the_table_says() {
 
 #[test]
 fn the_check_names_the_credentials_that_a_port_needs() {
-    let config = protected_config(Path::new("/data"), "tls sasl https");
-    let report = describe_access(&config).join("\n");
-    for line in [
-        "write znodes that the ACLs allow: a client certificate and a SASL login\n",
-        "replace all data: a client certificate and the super user\n",
-        "read znodes that the ACLs allow: nobody\n",
+    let (read, write) = (
+        "read znodes that the ACLs allow",
+        "write znodes that the ACLs allow",
+    );
+    let (copy, replace) = ("copy protected data", "replace all data");
+    for (protections, purpose, callers) in [
+        (
+            "tls sasl https",
+            write,
+            "a client certificate and a SASL login",
+        ),
+        (
+            "tls sasl https",
+            replace,
+            "a client certificate and the super user",
+        ),
+        ("tls sasl https", read, "nobody"),
+        ("tls x509 https", read, "nobody"),
+        (
+            "plain",
+            copy,
+            "the super user, or an administrator of every znode",
+        ),
+        ("plain disabled", copy, "nobody"),
+        ("plain disabled", replace, "nobody"),
     ] {
-        assert_contains(&report, line);
+        let report = describe_access(&protected_config(Path::new("/data"), protections));
+        assert_contains(&report.join("\n"), &format!("{purpose}: {callers}\n"));
+    }
+}
+
+#[tokio::test]
+async fn the_console_shows_nothing_before_a_required_login() {
+    let dir = tempdir().unwrap();
+    let config = protected_config(dir.path(), "plain digest");
+    let server = start_when_unlocked(config).await.unwrap();
+    let admin = on_loopback(server.admin_addr().unwrap());
+    let body = r#"{"user": "a", "password": "b"}"#;
+    let login = format!(
+        "POST /console/api/login HTTP/1.0\r\nHost: localhost\r\n\
+         Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let answer = exchange(admin, None, login.as_bytes()).await;
+    let cookie = answer.lines().find_map(|line| line.strip_prefix("set-"));
+    for name in ["ensemble", "history", "clients", "node?path=/"] {
+        let path = format!("/console/api/{name}");
+        for (header, status) in [
+            ("Authorization: digest a:b", " 401 "),
+            ("Cookie: zk-console=guess", " 401 "),
+            (cookie.unwrap(), " 200 OK"),
+        ] {
+            assert_contains(&http_get(admin, None, &path, header).await, status);
+        }
+    }
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn dump_ignores_the_header_of_a_proxy_and_its_refusal_names_the_whitelist() {
+    let (open, protected) = (tempdir().unwrap(), tempdir().unwrap());
+    create_tree(protected.path()).await;
+    for (dir, expected) in [
+        (open, " 200 OK"),
+        (protected, "add dump to 4lw.commands.whitelist"),
+    ] {
+        let config = protected_config(dir.path(), "plain");
+        let server = start_when_unlocked(config).await.unwrap();
+        let admin = on_loopback(server.admin_addr().unwrap());
+        let answer = http_get(admin, None, "/commands/dump", "Authorization: Basic YTpi").await;
+        assert_contains(&answer, expected);
+        server.shutdown().await.unwrap();
     }
 }
 
@@ -174,6 +246,8 @@ fn protected_config(dir: &Path, protections: &str) -> Config {
             "optional" => vec!["ssl.clientAuth=want"],
             "other-ca" => vec!["ssl.trustStore.location=@other-ca.pem"],
             "x509" => vec!["enforce.auth.enabled=true enforce.auth.schemes=x509"],
+            "digest" => vec!["enforce.auth.enabled=true enforce.auth.schemes=digest"],
+            "disabled" => vec!["admin.snapshot.enabled=false admin.restore.enabled=false"],
             "sasl" => vec![SASL_LINES, "sessionRequireClientSASLAuth=true"],
             "https" => vec![HTTPS_LINES],
             "words" => vec!["4lw.commands.whitelist=*"],

@@ -553,6 +553,43 @@ async fn secrets_and_forged_lines_appear_in_no_output() {
 }
 
 #[test]
+fn the_error_for_a_malformed_secret_does_not_show_it() {
+    let dir = tempdir().unwrap();
+    let assert_hidden = |lines: &str| {
+        let output = run_to_exit(&["check", &write_config(dir.path(), dir.path(), lines)]);
+        let printed = to_text(&output.stdout) + &to_text(&output.stderr);
+        assert!(
+            !printed.is_empty() && !printed.contains("hush"),
+            "{printed}"
+        );
+    };
+    for lines in [
+        "DigestAuthenticationProvider.superDigest=super:hush",
+        "DigestAuthenticationProvider.superDigest=hush",
+        "sessionPasswords.secret=hush",
+        "ssl.keyStore.password=hush\\u12",
+        "ssl.keyStore.password=a\nssl.keyStore.password=hush",
+        "ssl.keyStore.passwordPath=/nowhere\nssl.keyStore.password=hush",
+    ] {
+        assert_hidden(lines);
+    }
+    let jaas = dir.path().join("jaas.conf");
+    for option in [
+        r#"user_a="hush"#,
+        r#"user_a "hush";"#,
+        "user_a=1hush;",
+        r#"user_a="${hush}";"#,
+        r#"user_a="x"hush";"#,
+    ] {
+        std::fs::write(&jaas, format!("Server {{ M required {option} }};")).unwrap();
+        assert_hidden(&format!(
+            "java.security.auth.login.config={}",
+            jaas.display()
+        ));
+    }
+}
+
+#[test]
 fn check_prints_the_effective_configuration_and_starts_no_server() {
     let dir = tempdir().unwrap();
     let config = dir.path().join("zoo.cfg");

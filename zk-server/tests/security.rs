@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tempfile::{TempDir, tempdir};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zk_client::{
@@ -385,6 +385,43 @@ async fn an_admin_command_accepts_the_certificate_of_an_administrator() {
                 .contains("HTTP")
         );
     }
+}
+
+/// A second verification would use the new trust store, and fail.
+#[tokio::test]
+async fn an_http_port_verifies_a_certificate_once_for_each_connection() {
+    let files = tempdir().unwrap();
+    let ca = files.path().join("ca.pem");
+    fs::copy(golden("ca.pem"), &ca).unwrap();
+    let lines = format!(
+        "{TLS_LINES} {ADMIN_LINES} admin.forceHttps=true admin.needClientAuth=true \
+         ssl.trustStore.location={}",
+        ca.display()
+    );
+    let (_dir, server) = try_start(&lines).await.unwrap();
+    let (admin, path) = (server.admin_addr().unwrap(), "/console/api/me");
+    let client_tls = tls(Some("client.pem"));
+    let context = TlsContext::load(client_tls.clone()).unwrap();
+    let socket = TcpStream::connect(admin).await.unwrap();
+    let mut stream = BufReader::new(context.connect("localhost", socket).await.unwrap());
+    let mut read_status = async || {
+        let request = format!("HEAD {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            assert_ne!(stream.read_line(&mut head).await.unwrap(), 0, "{head}");
+        }
+        head
+    };
+    assert_contains(&read_status().await, " 200 OK");
+    fs::copy(golden("other-ca.pem"), &ca).unwrap();
+    wait_until("a reload", async || {
+        let answer = http_get(admin, Some(client_tls.clone()), path, "A: b").await;
+        answer.contains("clients need a certificate")
+    })
+    .await;
+    assert_contains(&read_status().await, " 200 OK");
 }
 
 #[tokio::test]

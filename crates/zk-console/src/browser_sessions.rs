@@ -109,6 +109,11 @@ impl BrowserSessions {
         Ok(handle)
     }
 
+    /// The name with which this browser has logged in.
+    pub(crate) fn user(&self, key: &BrowserKey) -> Option<String> {
+        self.find(key).and_then(|(_, user)| user)
+    }
+
     fn find(&self, key: &BrowserKey) -> Option<(Handle, Option<String>)> {
         let mut sessions = self.lock();
         let session = sessions.get_mut(key)?;
@@ -262,10 +267,7 @@ pub(crate) async fn current_user(
     State(console): State<Arc<ConsoleState>>,
     key: BrowserKey,
 ) -> impl IntoResponse {
-    let user = console
-        .browser_sessions
-        .find(&key)
-        .and_then(|(_, user)| user);
+    let user = console.browser_sessions.user(&key);
     // If the login has ended, delete its cookie. Otherwise the console would reject the next
     // requests.
     let forget = user.is_none().then(|| set_cookie(""));

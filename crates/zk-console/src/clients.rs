@@ -72,7 +72,7 @@ impl ListCommand {
     ) -> Result<String, String> {
         let name = member.name();
         let ask = async |word| match members.query_member(member, word, browser).await {
-            Ok(text) if text.contains("is not in the whitelist") => Err(format!(
+            Err(problem) if problem.contains("is not in the whitelist") => Err(format!(
                 "{name} does not show its {}. Allow {} and {} in its 4lw.commands.whitelist.",
                 self.item_label, self.count_word, self.word
             )),

@@ -93,6 +93,8 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
 /// The server's decision about the sender of a request. The ACLs apply in addition.
 #[derive(Debug, Clone, Copy)]
 pub struct VisitorAccess {
+    /// Whether the visitor gets nothing before a login.
+    pub needs_login: bool,
     /// Whether the visitor may send changes.
     pub may_write: bool,
 }
@@ -124,6 +126,7 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         members: EnsembleMonitor::new(Arc::clone(&server)),
         server: Arc::clone(&server),
     });
+    let check_login = from_fn_with_state(Arc::clone(&console), access::reject_without_login);
     let limited = Router::new()
         .route("/set", post(tree::set))
         .route("/create", post(tree::create))
@@ -134,7 +137,6 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         .route("/requeue", post(recipe_actions::requeue))
         .route("/rollback", post(recipe_actions::rollback))
         .route_layer(from_fn(access::reject_if_read_only))
-        .route("/login", post(browser_sessions::login))
         .route("/node", get(tree::get_node))
         .route("/children", get(tree::list_children))
         .route("/search", get(tree::search))
@@ -145,9 +147,12 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         .route("/client", get(clients::get_session))
         .route("/quotas", get(quotas::list))
         .route("/subtrees", get(quotas::largest_subtrees))
+        .route_layer(check_login.clone())
+        .route("/login", post(browser_sessions::login))
         .with_state(Arc::clone(&console));
     let api = Router::new()
         .route("/ensemble", get(members::get_ensemble))
+        .route_layer(check_login)
         .route("/me", get(browser_sessions::current_user))
         .route("/logout", post(browser_sessions::logout))
         .route("/leave", post(browser_sessions::on_page_closed))

@@ -115,7 +115,10 @@ impl EnsembleMonitor {
             {
                 Err("the list is too long".to_owned())
             }
-            Ok(Ok(text)) => Ok(text),
+            Ok(Ok(text)) => match parse_refusal(word, &text) {
+                Some(reason) => Err(reason.to_owned()),
+                None => Ok(text),
+            },
             Ok(Err(error)) => Err(format!("no connection: {error}")),
             Err(_) => Err(format!("no answer within {ANSWER_TIMEOUT:?}")),
         }
@@ -150,6 +153,12 @@ impl EnsembleMonitor {
         }
         report
     }
+}
+
+/// Returns the reason, if `answer` is the refusal of a four-letter word.
+fn parse_refusal<'a>(word: &str, answer: &'a str) -> Option<&'a str> {
+    let rest = answer.strip_prefix(word)?;
+    Some(rest.strip_prefix(" is not executed because ")?.trim_end())
 }
 
 /// Returns the members with their client addresses. If the configuration does not list the client
@@ -349,6 +358,16 @@ mod tests {
         Latency min/avg/max: 0/0.5/9\n\
         Received: 10\nSent: 9\nConnections: 3\nOutstanding: 0\nZxid: 0x30000000a\nMode: leader\n\
         Node count: 5\n";
+
+    #[test]
+    fn a_refusal_for_any_reason_is_no_list() {
+        for reason in ["it is not in the whitelist.", "clients must log in."] {
+            let answer = format!("wchc is not executed because {reason}\n");
+            assert_eq!(parse_refusal("wchc", &answer), Some(reason));
+        }
+        let list = "0x1\n\t/wchc is not executed because\n";
+        assert_eq!(parse_refusal("wchc", list), None);
+    }
 
     #[test]
     fn four_letter_words_go_to_the_client_ports_of_members() {

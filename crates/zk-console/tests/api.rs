@@ -158,7 +158,10 @@ async fn open_console(server: TestServer, address: SocketAddr) -> (Client, Brows
     let zk = server.client().await.unwrap();
     let host = StandaloneHost(server, address, zk.clone());
     let router = zk_console::router(Arc::new(host), |routes| routes);
-    let access = axum::Extension(zk_console::VisitorAccess { may_write: true });
+    let access = axum::Extension(zk_console::VisitorAccess {
+        needs_login: false,
+        may_write: true,
+    });
     (zk, Browser::new(router.layer(access)))
 }
 

@@ -47,16 +47,15 @@ impl Credentials {
         let connection = request.extensions.get::<Arc<HttpConnection>>();
         let connection = connection.expect("http::serve adds it to each request");
         let peer = connection.peer.ip();
-        let subject = client_subject(server, connection);
-        let auth = parse_authorization(request);
-        // The console has a form for this login, and the core enforces it on the console's session.
-        let has_digest = entrance == Entrance::Console
-            || auth.as_ref().is_some_and(|auth| auth.scheme == "digest");
+        let verify = || client_subject(server, connection);
+        let subject = connection.client_subject.get_or_init(verify).clone();
+        // The console's sessions do not use this header.
+        let auth = parse_authorization(request).filter(|_| entrance != Entrance::Console);
+        let has_digest = auth.as_ref().is_some_and(|auth| auth.scheme == "digest");
         let mut schemes = Vec::from_iter(has_digest.then_some("digest"));
         schemes.extend(subject.is_some().then_some("x509"));
-        let reaches = server.client_ports.each_ref().map(|port| {
-            port.local_addr()
-                .is_some_and(|port| can_reach(port.ip(), connection.listening, connection.dialled))
+        let reaches = server.client_ports.local_addrs().map(|port| {
+            port.is_some_and(|port| can_reach(port.ip(), connection.listening, connection.dialled))
         });
         Self {
             peer,
@@ -67,7 +66,7 @@ impl Credentials {
                 is_local: is_local(peer),
                 has_port_certificate: !connection.chain.is_empty(),
                 has_client_certificate: subject.is_some(),
-                has_required_login: accepts_login(&server.config, &schemes),
+                has_required_login: accepts_login(&server.config, entrance, &schemes),
                 rights: TreeRights::default(),
             },
             proof: Proof::Http { subject, auth },
@@ -93,11 +92,19 @@ impl Credentials {
                 is_local: is_local(peer),
                 has_port_certificate: has_certificate,
                 has_client_certificate: has_certificate,
-                has_required_login: accepts_login(&server.config, scheme.as_slice()),
+                has_required_login: accepts_login(&server.config, entrance, scheme.as_slice()),
                 rights: TreeRights::default(),
             },
             proof: Proof::Connection(handle.id),
         }
+    }
+
+    /// The credentials that the caller has after any digest login.
+    #[cfg(feature = "console")]
+    pub(crate) fn with_digest_login(mut self) -> Self {
+        let (config, entrance) = (&self.server.config, self.caller.entrance);
+        self.caller.has_required_login |= accepts_login(config, entrance, &["digest"]);
+        self
     }
 
     /// Decides as if the ACLs gave the caller nothing. This does not wait for the core.
@@ -112,15 +119,16 @@ impl Credentials {
         }
         let mut caller = self.caller;
         let rights = match &self.proof {
-            // As in Apache's server. A page of another site cannot add the header, but the browser
-            // would add its certificate.
-            Proof::Http { auth: None, .. }
-                if matches!(action, Action::Backup | Action::Administer) =>
-            {
-                None
-            }
             Proof::Http { subject, auth } => {
-                core.tree_rights(self.peer, subject.as_deref(), auth.as_ref())
+                let rights_with = |auth| core.tree_rights(self.peer, subject.as_deref(), auth);
+                let rights = auth.as_ref().and_then(|auth| rights_with(Some(auth)));
+                match action {
+                    // These need the header, as in Apache's server. A page of another site cannot
+                    // add it, but the browser would add its certificate.
+                    Action::Backup | Action::Restore | Action::Administer => rights,
+                    // A proxy may have added a header of its own, such as `Basic`.
+                    _ => rights.or_else(|| rights_with(None)),
+                }
             }
             Proof::Connection(conn) => {
                 let rights = core.tree_rights_of_connection(*conn);

@@ -35,7 +35,9 @@ pub(crate) enum Action {
     Write,
     /// Copy all data.
     Backup,
-    /// Replace all data, or disconnect clients.
+    /// Replace all data.
+    Restore,
+    /// Disconnect clients.
     Administer,
 }
 
@@ -84,11 +86,32 @@ pub(crate) enum Refusal {
         "this needs the super user, or an administrator of / together with admin.trustRootAcl=true"
     )]
     NoAdministrator,
+    #[error(
+        "this lists paths that an ACL may hide: add {0} to 4lw.commands.whitelist, or log in as \
+         the super user"
+    )]
+    ProtectedPaths(&'static str),
+    #[error("this command is disabled: set {0}=true")]
+    Disabled(&'static str),
 }
 
 /// Decides whether `caller` may do `action`.
 pub(super) fn authorize(config: &Config, caller: &Caller, action: Action) -> Result<(), Refusal> {
     check_entrance(config, caller, action)?;
+    check_caller(config, caller, action)?;
+    match action {
+        Action::Backup if !config.admin.is_snapshot_enabled => {
+            Err(Refusal::Disabled("admin.snapshot.enabled"))
+        }
+        Action::Restore if !config.admin.is_restore_enabled => {
+            Err(Refusal::Disabled("admin.restore.enabled"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Compares what the caller has proved with what the action needs.
+fn check_caller(config: &Config, caller: &Caller, action: Action) -> Result<(), Refusal> {
     let is_admin_port = matches!(caller.entrance, Entrance::AdminCommands | Entrance::Console);
     if is_admin_port && config.admin.trusts_every_caller {
         return Ok(());
@@ -106,11 +129,15 @@ pub(super) fn authorize(config: &Config, caller: &Caller, action: Action) -> Res
         Action::Inspect(_) | Action::Read | Action::Write => true,
         Action::ListPaths(word) => may_read_all || is_whitelisted(config, word),
         Action::Backup => may_read_all,
-        Action::Administer => is_administrator,
+        Action::Restore | Action::Administer => is_administrator,
     };
     check_login(config, caller)?;
     check_connection(config, caller)?;
-    has_rights.then_some(()).ok_or(Refusal::NoAdministrator)
+    match action {
+        _ if has_rights => Ok(()),
+        Action::ListPaths(word) => Err(Refusal::ProtectedPaths(word)),
+        _ => Err(Refusal::NoAdministrator),
+    }
 }
 
 /// Applies the settings that restrict one entrance.
@@ -154,15 +181,20 @@ fn check_login(config: &Config, caller: &Caller) -> Result<(), Refusal> {
     // HTTP has no SASL, so the credentials of a super user replace that login.
     let replaces_sasl = caller.entrance == Entrance::AdminCommands
         && caller.rights.is_super
-        && accepts_login(config, &["sasl"]);
+        && accepts_login(config, caller.entrance, &["sasl"]);
     let has_login = caller.has_required_login || replaces_sasl;
     has_login.then_some(()).ok_or(Refusal::NoLogin)
 }
 
 /// Whether the core serves a client that has identities in these schemes, besides its address.
-pub(super) fn accepts_login(config: &Config, schemes: &[&str]) -> bool {
+/// The sessions of the console have no certificate.
+pub(super) fn accepts_login(config: &Config, entrance: Entrance, schemes: &[&str]) -> bool {
     let required = &config.core.auth.enforced_schemes;
-    let is_proved = |scheme: &String| scheme == "ip" || schemes.contains(&scheme.as_str());
+    let is_proved = |scheme: &String| match scheme.as_str() {
+        "ip" => true,
+        "x509" if entrance == Entrance::Console => false,
+        scheme => schemes.contains(&scheme),
+    };
     required.is_empty() || required.iter().any(is_proved)
 }
 

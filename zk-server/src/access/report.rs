@@ -9,14 +9,15 @@ use super::policy::{Action, Caller, Entrance, accepts_login, authorize, can_reac
 use crate::config::{Config, ListenAddress};
 use crate::four_letter::FourLetterWord;
 
-/// The credentials that a caller can combine. `super` and `root` stand for rights, and the other
-/// names are schemes.
-const CREDENTIALS: [(&str, &str); 5] = [
+/// The credentials that a caller can combine. The first three names are schemes, and the others
+/// stand for rights.
+const CREDENTIALS: [(&str, &str); 6] = [
     ("x509", "a client certificate"),
     ("sasl", "a SASL login"),
     ("digest", "any digest login"),
     ("super", "the super user"),
     ("root", "an administrator of /"),
+    ("all", "an administrator of every znode"),
 ];
 
 /// An open port.
@@ -143,7 +144,7 @@ fn purposes(entrance: Entrance) -> Vec<(&'static str, Vec<Action>)> {
     let read = ("read znodes that the ACLs allow", vec![Action::Read]);
     let write = ("write znodes that the ACLs allow", vec![Action::Write]);
     let backup = ("copy protected data", vec![Action::Backup]);
-    let administer = ("replace all data", vec![Action::Administer]);
+    let restore = ("replace all data", vec![Action::Restore]);
     let monitor = ("read statistics", vec![Action::Monitor("srvr")]);
     let names = (
         "read top-level names and addresses",
@@ -161,7 +162,7 @@ fn purposes(entrance: Entrance) -> Vec<(&'static str, Vec<Action>)> {
         Entrance::Session => vec![read, write, backup],
         Entrance::FourLetterWords => vec![list, inspect, monitor],
         Entrance::Console => vec![read, write],
-        Entrance::AdminCommands => vec![backup, administer, list, inspect, monitor],
+        Entrance::AdminCommands => vec![backup, restore, list, inspect, monitor],
         Entrance::Metrics => vec![names, monitor],
     }
 }
@@ -222,11 +223,11 @@ fn caller_with(config: &Config, port: &Port, entrance: Entrance, names: &[&str])
         is_local: true,
         has_port_certificate: has_certificate,
         has_client_certificate,
-        has_required_login: accepts_login(config, names),
+        has_required_login: accepts_login(config, entrance, names),
         rights: TreeRights {
             is_super: names.contains(&"super"),
             owns_root: names.contains(&"root"),
-            administers_every_znode: has_acls && config.core.skip_acl,
+            administers_every_znode: names.contains(&"all") || (has_acls && config.core.skip_acl),
         },
     })
 }

@@ -25,7 +25,7 @@ use super::responses::{
 };
 use super::restore::RestoreCommand;
 use super::{host_names, json, shed, snapshot};
-use crate::access::Action::{self, Administer, Backup, Inspect, ListPaths, Monitor};
+use crate::access::Action::{self, Administer, Backup, Inspect, ListPaths, Monitor, Restore};
 use crate::access::{Credentials, Entrance};
 use crate::context::ServerContext;
 use crate::four_letter::AnswerError::{self, NotServing};
@@ -58,7 +58,7 @@ const COMMANDS: [(&str, &[&str], Action); 29] = [
     ("monitor", &["mntr"], Monitor("mntr")),
     ("observer_connection_stat_reset", &["orst"], Inspect("orst")),
     ("observers", &["obsr"], Inspect("obsr")),
-    ("restore", &["rest"], Administer),
+    ("restore", &["rest"], Restore),
     ("ruok", &[], Monitor("ruok")),
     ("server_stats", &["srvr"], Monitor("srvr")),
     ("set_trace_mask", &["stmk"], Inspect("stmk")),

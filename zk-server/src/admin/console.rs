@@ -66,10 +66,15 @@ async fn admit_visitor(
 ) -> Result<Response, (StatusCode, String)> {
     let (mut head, body) = request.into_parts();
     let visitor = Credentials::of_request(&server, Entrance::Console, &head);
+    // The console has a form for a login, and knows whether the visitor has used it.
+    let needs_login = visitor.authorize(Action::Read).is_err();
+    let visitor = visitor.with_digest_login();
     let admitted = visitor.authorize(Action::Read);
     admitted.map_err(|refusal| (StatusCode::FORBIDDEN, format!("{refusal}\n")))?;
-    let may_write = visitor.authorize(Action::Write).is_ok();
-    head.extensions.insert(VisitorAccess { may_write });
+    head.extensions.insert(VisitorAccess {
+        needs_login,
+        may_write: visitor.authorize(Action::Write).is_ok(),
+    });
     Ok(next.run(Request::from_parts(head, body)).await)
 }
 
@@ -107,16 +112,12 @@ struct ConsoleHost {
 
 impl zk_console::HostServer for ConsoleHost {
     fn address(&self) -> String {
-        let [ordinary, secure] = &self.server.client_ports;
-        format!(
-            "127.0.0.1:{}",
-            ordinary.number().or(secure.number()).unwrap_or(0)
-        )
+        let [ordinary, secure] = self.server.client_ports.numbers();
+        format!("127.0.0.1:{}", ordinary.or(secure).unwrap_or(0))
     }
 
     fn has_only_tls(&self) -> bool {
-        let [ordinary, secure] = &self.server.client_ports;
-        ordinary.number().is_none() && secure.number().is_some()
+        matches!(self.server.client_ports.numbers(), [None, Some(_)])
     }
 
     fn connect_member<'a>(

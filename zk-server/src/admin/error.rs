@@ -27,7 +27,9 @@ impl From<Refusal> for AdminError {
             Refusal::NotInWhitelist
             | Refusal::NoClientPort
             | Refusal::ConsoleMode
-            | Refusal::NoAdministrator => StatusCode::FORBIDDEN,
+            | Refusal::NoAdministrator
+            | Refusal::ProtectedPaths(_) => StatusCode::FORBIDDEN,
+            Refusal::Disabled(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self(status, refusal.to_string())
     }

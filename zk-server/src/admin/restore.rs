@@ -86,10 +86,6 @@ impl RestoreCommand {
             let text = "send the snapshot with POST";
             return Err(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, text));
         }
-        if !server.config.admin.is_restore_enabled {
-            let text = "this command is disabled: set admin.restore.enabled=true";
-            return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
-        }
         let options = RestoreOptions::parse(&head.uri, &server.config)?;
         let permit = (self.limiter.try_acquire(server.clock.elapsed())).inspect_err(|_| {
             server.stats.restores_rate_limited.fetch_add(1, Relaxed);
@@ -167,7 +163,7 @@ async fn obtain_ticket(
 ) -> Result<RestoreTicket, AdminError> {
     let state = server.query_core(move |core| {
         // The ACLs may have changed during the upload.
-        caller.authorize_with_acls(core, Action::Administer)?;
+        caller.authorize_with_acls(core, Action::Restore)?;
         let old_id = core.history_status().and_then(|status| status.final_id());
         // The accepted epoch is ahead of the last zxid until its first write.
         let epoch_start = Zxid::of_epoch(core.accepted_epoch().unwrap_or(0));

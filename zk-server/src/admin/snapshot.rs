@@ -129,10 +129,6 @@ pub(crate) async fn begin_download(
 
 /// Checks the limits. No other snapshot begins until the permit is dropped.
 fn acquire_permit(server: &ServerContext) -> Result<OwnedSemaphorePermit, AdminError> {
-    if !server.config.admin.is_snapshot_enabled {
-        let text = "this command is disabled: set admin.snapshot.enabled=true";
-        return Err(AdminError::new(StatusCode::SERVICE_UNAVAILABLE, text));
-    }
     let permit = server.snapshot_limiter.try_acquire(server.clock.elapsed());
     if permit.is_err() {
         server.stats.snapshots_rate_limited.fetch_add(1, Relaxed);

@@ -1,6 +1,6 @@
 //! State that the loop and a connection's task share: replies, commands and statistics.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::Context;
@@ -60,6 +60,8 @@ pub(crate) struct ConnectionHandle {
     pub(crate) established_ms: i64,
     /// It is set after a TLS handshake, to the subject of the client's certificate if there is one.
     pub(crate) tls_subject: OnceLock<Option<String>>,
+    /// The server's address to which the client has connected.
+    pub(crate) dialled: OnceLock<IpAddr>,
     is_on_secure_port: AtomicBool,
     session: AtomicI64,
     session_timeout_ms: AtomicI32,
@@ -84,6 +86,7 @@ impl ConnectionHandle {
             peer,
             established_ms,
             tls_subject: OnceLock::new(),
+            dialled: OnceLock::new(),
             is_on_secure_port: AtomicBool::new(false),
             session: AtomicI64::new(0),
             session_timeout_ms: AtomicI32::new(0),

@@ -183,9 +183,7 @@ impl EffectDispatcher {
             QuorumEffect::MembershipChanged(known) => {
                 let now = self.server.clock.elapsed();
                 let [old, new] = ensemble.set_membership(now, known);
-                for port in &self.server.client_ports {
-                    port.follow_server_line(&old, &new, &self.server);
-                }
+                self.server.client_ports.follow_server_line(&old, &new);
             }
             QuorumEffect::Warn(warning) => log_warning(&warning),
             QuorumEffect::StateChanged(role) => log_role(role),

@@ -240,7 +240,7 @@ async fn server_configuration(server: &ServerContext) -> String {
          dataLogSize={}\ntickTime={}\nmaxClientCnxns={}\nminSessionTimeout={}\n\
          maxSessionTimeout={}\nclientPortListenBacklog={}\nserverId={}\n",
         settings.client_port,
-        server.client_ports[1].number().map_or(-1, i32::from),
+        server.client_ports.numbers()[1].map_or(-1, i32::from),
         settings.data_dir.display(),
         sizes.data,
         settings.data_log_dir.display(),

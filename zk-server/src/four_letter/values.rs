@@ -164,7 +164,7 @@ impl SettingsReport {
         let backlog = config.client_port.backlog;
         let per_address = config.limits.connections_per_address_max;
         Self {
-            client_port: server.client_ports[0].number().unwrap_or(0),
+            client_port: server.client_ports.numbers()[0].unwrap_or(0),
             data_dir: version_dir(&config.data_dir),
             data_log_dir: version_dir(&config.data_log_dir),
             tick_time: to_millis(config.core.tick),

@@ -12,8 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures::FutureExt as _;
-use futures::future::select_all;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -27,7 +25,7 @@ use zk_storage::FileSystem;
 use crate::admin::console::console_routes;
 use crate::clients::eviction;
 use crate::clock::ServerClock;
-use crate::config::{Config, SecurePortConfig};
+use crate::config::Config;
 use crate::context::ServerContext;
 use crate::driver::ServerDriver;
 use crate::error::ServerError;
@@ -37,7 +35,7 @@ use crate::lifecycle::status::ServerStatus;
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
 use crate::metrics;
 use crate::monitoring::audit::{AuditJoinHandle, AuditLog};
-use crate::net::{BoundClientPort, ClientPort};
+use crate::net::{BoundClientPort, ClientPorts, accept_clients};
 use crate::peers::{PeerContext, PeerListeners};
 use crate::security::Security;
 use crate::stats::ServerStats;
@@ -96,8 +94,9 @@ impl ServerInstance {
         .await
         .map_err(|_| ServerError::UnexpectedExit("the start"))?;
         let opened = opened?;
-        let client_ports = ClientPort::both(&config.client_port);
-        let listeners = [client_ports[0].bind().await?, client_ports[1].bind().await?];
+        let client_ports = ClientPorts::new(&config.client_port);
+        let listeners = client_ports.bind().await?;
+        let local_addrs = client_ports.local_addrs();
         let security = &environment.security;
         let metrics = metrics::listen(&config.metrics, security).await?;
         let metrics_addr = metrics.first().and_then(|it| it.0.local_addr().ok());
@@ -144,7 +143,7 @@ impl ServerInstance {
         };
         Ok(Self {
             server,
-            local_addrs: listeners.each_ref().map(|port| port.local_addr),
+            local_addrs,
             metrics_addr,
             driver,
             listeners,
@@ -172,11 +171,8 @@ impl ServerInstance {
         let server = self.server;
         log_start(&server, self.local_addrs);
         let connections = self.connections;
-        let ports = server.client_ports.clone().into_iter().zip(self.listeners);
-        let accepting = ports.map(|(port, bound)| {
-            Box::pin(port.accept_clients(bound, Arc::clone(&server), connections.clone()))
-        });
-        let mut accepting = connections.spawn(select_all(accepting).map(|(error, ..)| error));
+        let accepting = accept_clients(self.listeners, Arc::clone(&server), connections.clone());
+        let mut accepting = connections.spawn(accepting);
         connections.spawn(eviction::enforce_budget(Arc::clone(&server)));
         let mut driver = tokio::spawn(self.driver.run());
         let mut restore = None;
@@ -262,13 +258,7 @@ fn current_config(
     metrics_addr: Option<SocketAddr>,
 ) -> Config {
     let mut config = server.config.clone();
-    let [ordinary, secure] = &server.client_ports;
-    config.client_port.address = ordinary.address();
-    config.client_port.port = ordinary.number().unwrap_or(0);
-    let address = secure.address();
-    config.client_port.secure = secure
-        .number()
-        .map(|port| SecurePortConfig { address, port });
+    server.client_ports.update_config(&mut config.client_port);
     if let Some(address) = metrics_addr.filter(|_| config.metrics.has_plain_port) {
         config.metrics.port = address.port();
     }

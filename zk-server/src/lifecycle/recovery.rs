@@ -18,7 +18,7 @@ use zk_storage::{FileSystem, RecoveredFrom, RecoveryReport, SnapshotTrailer};
 
 use crate::clock::ServerClock;
 use crate::error::ServerError;
-use crate::net::ClientPort;
+use crate::net::ClientPorts;
 use crate::peers::growth::{find_standalone_voter, hold_election_port};
 use crate::stats::{ServerStats, StartupStats, to_millis};
 
@@ -39,9 +39,7 @@ pub(crate) fn recover_server(
     // Apache's server ignores the lock on the directories. If such a server is still running, it
     // holds the client port, and this call fails. Otherwise recovery would settle the end of the
     // log while that server writes to it, and the writes would be lost.
-    for port in ClientPort::both(&config.client_port) {
-        drop(Handle::current().block_on(port.bind())?);
-    }
+    drop(Handle::current().block_on(ClientPorts::new(&config.client_port).bind())?);
     let _election_port = Handle::current().block_on(hold_election_port(config));
     let mut loaded = directories.load(StartEntropy::generate())?;
     log_report(&loaded.report, start.elapsed());

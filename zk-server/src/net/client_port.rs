@@ -1,6 +1,9 @@
 //! The two ports for clients. A reconfig can move and close them.
+//!
+//! [`PortSettings`] decides where they listen. This module makes the sockets and the connections
+//! follow that decision.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 
@@ -8,215 +11,248 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::task::TaskTracker;
-use tracing::{error, info, warn};
-use zk_proto::quorum::{Address, EnsembleServer};
+use tracing::{error, info};
+use zk_proto::quorum::EnsembleServer;
 
 use super::listener::{accept_connections, bind};
 use crate::clients::shed_connections;
-use crate::config::{ClientPortConfig, ListenAddress};
+use crate::config::{ClientEndpoint, ClientPortConfig, ListenAddress, PortSettings};
 use crate::context::ServerContext;
 use crate::error::ServerError;
 use crate::mutex::lock;
 use crate::security::PortTls;
 
-/// `clientPort` or `secureClientPort`.
+/// `clientPort` and `secureClientPort`. Each array has them in this order.
 #[derive(Debug)]
-pub(crate) struct ClientPort {
-    /// The configured address. It is [`ListenAddress::Nowhere`] if the server lacks this port.
-    address: watch::Sender<(ListenAddress, u16)>,
-    /// The address of the listening socket, while the port is open.
-    local_addr: Mutex<Option<SocketAddr>>,
+pub(crate) struct ClientPorts {
+    settings: Mutex<PortSettings>,
+    wanted: watch::Sender<[ClientEndpoint; 2]>,
+    /// The addresses of the listening sockets, while the ports are open.
+    local_addrs: Mutex<[Option<SocketAddr>; 2]>,
     backlog: Option<NonZeroU32>,
-    is_secure: bool,
 }
 
-impl ClientPort {
-    /// The ordinary port and the secure one.
-    pub(crate) fn both(config: &ClientPortConfig) -> [Arc<Self>; 2] {
-        let secure = config.secure.clone().map(|it| (it.address, it.port));
-        let secure = secure.unwrap_or((ListenAddress::Nowhere, 0));
-        let ordinary = (config.address.clone(), config.port);
-        [(ordinary, false), (secure, true)].map(|(address, is_secure)| {
-            Arc::new(Self {
-                address: watch::Sender::new(address),
-                local_addr: Mutex::default(),
-                backlog: config.backlog,
-                is_secure,
-            })
-        })
+impl ClientPorts {
+    pub(crate) fn new(config: &ClientPortConfig) -> Self {
+        Self {
+            settings: Mutex::new(config.port_settings.clone()),
+            wanted: watch::Sender::new(config.endpoints()),
+            local_addrs: Mutex::default(),
+            backlog: config.backlog,
+        }
     }
 
-    /// The port on which clients connect, if it is open.
-    pub(crate) fn number(&self) -> Option<u16> {
-        self.local_addr().map(|address| address.port())
+    /// The numbers of the open ports.
+    pub(crate) fn numbers(&self) -> [Option<u16>; 2] {
+        self.local_addrs().map(|address| Some(address?.port()))
     }
 
-    pub(crate) fn local_addr(&self) -> Option<SocketAddr> {
-        *lock(&self.local_addr)
+    pub(crate) fn local_addrs(&self) -> [Option<SocketAddr>; 2] {
+        *lock(&self.local_addrs)
     }
 
-    pub(crate) fn address(&self) -> ListenAddress {
-        self.address.borrow().0.clone()
+    /// Makes `config` describe the open ports, with the numbers that the system has chosen.
+    pub(crate) fn update_config(&self, config: &mut ClientPortConfig) {
+        let mut endpoints = self.wanted.borrow().clone();
+        for (endpoint, number) in endpoints.iter_mut().zip(self.numbers()) {
+            match number {
+                Some(number) => endpoint.1 = number,
+                None => *endpoint = CLOSED,
+            }
+        }
+        config.set_endpoints(endpoints);
+        config.port_settings = lock(&self.settings).clone();
     }
 
-    /// Opens the port at its configured address.
-    pub(crate) async fn bind(&self) -> Result<BoundClientPort, ServerError> {
-        let (address, port) = self.address.borrow().clone();
+    /// Opens both ports.
+    pub(crate) async fn bind(&self) -> Result<[BoundClientPort; 2], ServerError> {
+        let [ordinary, secure] = self.wanted.borrow().clone();
+        let ports = [self.bind_at(ordinary).await?, self.bind_at(secure).await?];
+        *lock(&self.local_addrs) = ports.each_ref().map(BoundClientPort::local_addr);
+        Ok(ports)
+    }
+
+    /// Moves, opens or closes each port that the change of this server's line affects. A program
+    /// that embeds the server may have chosen another address for the other port.
+    pub(crate) fn follow_server_line(&self, old: &EnsembleServer, new: &EnsembleServer) {
+        let mut settings = lock(&self.settings);
+        let before = settings.endpoints(Some(old));
+        settings.remove_replaced([old, new]);
+        let changes = before.into_iter().zip(settings.endpoints(Some(new)));
+        self.wanted.send_if_modified(|wanted| {
+            let mut is_modified = false;
+            for (wanted, (before, after)) in wanted.iter_mut().zip(changes) {
+                if before != after {
+                    *wanted = after;
+                    is_modified = true;
+                }
+            }
+            is_modified
+        });
+    }
+
+    async fn bind_at(&self, endpoint: ClientEndpoint) -> Result<BoundClientPort, ServerError> {
+        let (address, port) = &endpoint;
         let failed = |source| ServerError::Listen {
             address: format!("{address}, port {port}"),
             source,
         };
-        let listeners = bind(&address, port, self.backlog).await.map_err(failed)?;
-        let local = listeners.first().map(TcpListener::local_addr).transpose();
-        let local_addr = local.map_err(failed)?;
-        *lock(&self.local_addr) = local_addr;
+        let listeners = bind(address, *port, self.backlog).await.map_err(failed)?;
+        let local_addrs = listeners.iter().map(TcpListener::local_addr);
+        let local_addrs = local_addrs.collect::<Result<_, _>>().map_err(failed)?;
         Ok(BoundClientPort {
             listeners,
-            local_addr,
-            configured: (address, port),
+            local_addrs,
+            endpoint,
         })
-    }
-
-    /// Moves or closes the port, if this server's line in the membership has changed it.
-    pub(crate) fn follow_server_line(
-        &self,
-        old: &EnsembleServer,
-        new: &EnsembleServer,
-        server: &ServerContext,
-    ) {
-        match (self.address_in(old), self.address_in(new)) {
-            (before, Some(there)) if before != Some(there) => self.move_to(there),
-            (Some(_), None) if self.may_close(new, server) => {
-                self.address.send_replace((ListenAddress::Nowhere, 0));
-            }
-            (Some(before), None) => warn!(
-                port = before.port,
-                "the new server.N line lacks this client port, but it stays open: to close it, \
-                 restart the server without the setting {}",
-                self.key()
-            ),
-            _ => {}
-        }
-    }
-
-    /// The last port stays open. Otherwise nobody could undo a reconfig that has left it out.
-    fn may_close(&self, line: &EnsembleServer, server: &ServerContext) -> bool {
-        let is_configured = |port: &Self| {
-            let mut settings = server.config.explicit_settings.iter();
-            port.address_in(line).is_some() || settings.any(|(key, _)| key == port.key())
-        };
-        let mut ports = server.client_ports.iter();
-        !is_configured(self) && ports.any(|port| is_configured(port) && port.number().is_some())
-    }
-
-    fn address_in<'a>(&self, line: &'a EnsembleServer) -> Option<&'a Address> {
-        if self.is_secure {
-            line.secure_client_address()
-        } else {
-            line.client_address()
-        }
-    }
-
-    const fn key(&self) -> &'static str {
-        if self.is_secure {
-            "secureClientPort"
-        } else {
-            "clientPort"
-        }
-    }
-
-    fn move_to(&self, there: &Address) {
-        let to = (ListenAddress::from(&there.host), there.port);
-        self.address.send_if_modified(|address| {
-            // A server without IPv6 listens on all IPv4 addresses.
-            let is_everywhere = to.0 == ListenAddress::Any && address.0 == ListenAddress::AnyIpv4;
-            let has_moved = to.1 != address.1 || (to.0 != address.0 && !is_everywhere);
-            if has_moved {
-                *address = to;
-            }
-            has_moved
-        });
-    }
-
-    /// Accepts clients until it is cancelled. If a new membership moves the port, it opens the new
-    /// port and keeps the existing connections. If the new port cannot be opened, it opens the old
-    /// port again. Returns an error if that fails too.
-    pub(crate) async fn accept_clients(
-        self: Arc<Self>,
-        mut bound: BoundClientPort,
-        server: Arc<ServerContext>,
-        connections: TaskTracker,
-    ) -> ServerError {
-        let tls = self.tls(&server).map(Arc::new);
-        if self.is_secure && tls.is_none() {
-            self.report_moves_without_tls().await;
-        }
-        let mut wanted = self.address.subscribe();
-        loop {
-            let mut acceptors = JoinSet::new();
-            for listener in bound.listeners {
-                let (server, tasks) = (Arc::clone(&server), connections.clone());
-                let accepting = accept_connections(listener, tls.clone(), server, tasks);
-                acceptors.spawn(connections.track_future(accepting));
-            }
-            tokio::select! {
-                // A server without this port has no acceptors. It waits until it gets the port.
-                Some(_) = acceptors.join_next() => {
-                    return ServerError::UnexpectedExit("the acceptor");
-                }
-                _ = wanted.wait_for(|to| *to != bound.configured) => {}
-            }
-            // The new address may use the same port, so the old socket must be closed first.
-            acceptors.shutdown().await;
-            let moved = match self.bind().await {
-                Ok(closed) if closed.local_addr.is_none() => {
-                    let mut handles = server.registry.handles();
-                    handles.retain(|handle| handle.is_on_secure_port() == self.is_secure);
-                    let sessions = shed_connections(&server, &handles).await;
-                    let port = bound.configured.1;
-                    info!(port, sessions, "closed a client port and its connections");
-                    Ok(closed)
-                }
-                Ok(moved) => {
-                    let (address, port) = &moved.configured;
-                    info!(%address, port, "listening for clients on a new port");
-                    Ok(moved)
-                }
-                Err(error) => {
-                    error!(%error, "cannot open the new client port; keeping the old one");
-                    self.address.send_replace(bound.configured);
-                    self.bind().await
-                }
-            };
-            match moved {
-                Ok(moved) => bound = moved,
-                Err(error) => return error,
-            }
-        }
-    }
-
-    fn tls(&self, server: &ServerContext) -> Option<PortTls> {
-        let has_tls = self.is_secure || server.config.client_port.accepts_tls;
-        let mut tls = server.security.clients.clone().filter(|_| has_tls)?;
-        tls.accepts_plain = !self.is_secure;
-        Some(tls)
-    }
-
-    /// Never ends, so that a secure port never opens without TLS.
-    async fn report_moves_without_tls(&self) {
-        let mut wanted = self.address.subscribe();
-        loop {
-            _ = wanted.changed().await;
-            error!("the new server.N line has a secure client port: restart the server to open it");
-        }
     }
 }
 
-/// The listening sockets of a client port.
+/// The listening sockets of a client port. A closed port has none.
 #[derive(Debug)]
 pub(crate) struct BoundClientPort {
     listeners: Vec<TcpListener>,
-    /// `None` if the server lacks this port.
-    pub(crate) local_addr: Option<SocketAddr>,
-    configured: (ListenAddress, u16),
+    local_addrs: Vec<SocketAddr>,
+    endpoint: ClientEndpoint,
 }
+
+impl BoundClientPort {
+    fn local_addr(&self) -> Option<SocketAddr> {
+        self.local_addrs.first().copied()
+    }
+
+    fn listens_on(&self, address: IpAddr) -> bool {
+        let mut own = self.local_addrs.iter().map(SocketAddr::ip);
+        own.any(|own| own.is_unspecified() || own.to_canonical() == address)
+    }
+}
+
+/// Accepts clients on both ports until it is cancelled, and follows the changes of the membership.
+/// Returns an error if a port can be opened neither at its new address nor at its old one.
+pub(crate) async fn accept_clients(
+    ports: [BoundClientPort; 2],
+    server: Arc<ServerContext>,
+    connections: TaskTracker,
+) -> ServerError {
+    let mut acceptors = [false, true].map(|is_secure| PortAcceptor {
+        is_secure,
+        endpoint: CLOSED,
+        tasks: JoinSet::new(),
+        server: Arc::clone(&server),
+        connections: connections.clone(),
+    });
+    for (acceptor, port) in acceptors.iter_mut().zip(ports) {
+        acceptor.start(port);
+    }
+    let mut wanted = server.client_ports.wanted.subscribe();
+    loop {
+        let endpoints = wanted.borrow_and_update().clone();
+        if let Err(error) = move_ports(&mut acceptors, endpoints).await {
+            return error;
+        }
+        let [ordinary, secure] = &mut acceptors;
+        tokio::select! {
+            // A closed port has no tasks.
+            Some(_) = ordinary.tasks.join_next() => break,
+            Some(_) = secure.tasks.join_next() => break,
+            _ = wanted.changed() => {}
+        }
+    }
+    ServerError::UnexpectedExit("the acceptor")
+}
+
+/// Closes all old sockets first, because a new one may need the same number.
+async fn move_ports(
+    acceptors: &mut [PortAcceptor; 2],
+    endpoints: [ClientEndpoint; 2],
+) -> Result<(), ServerError> {
+    let mut moves = Vec::from_iter(acceptors.iter_mut().zip(endpoints));
+    moves.retain(|(acceptor, endpoint)| acceptor.endpoint != *endpoint);
+    for (acceptor, _) in &mut moves {
+        acceptor.tasks.shutdown().await;
+    }
+    for (acceptor, endpoint) in moves {
+        acceptor.reopen(endpoint).await?;
+    }
+    Ok(())
+}
+
+/// The tasks that accept the clients of one port.
+struct PortAcceptor {
+    is_secure: bool,
+    endpoint: ClientEndpoint,
+    tasks: JoinSet<()>,
+    server: Arc<ServerContext>,
+    connections: TaskTracker,
+}
+
+impl PortAcceptor {
+    fn start(&mut self, port: BoundClientPort) {
+        self.endpoint = port.endpoint;
+        let tls = self.tls().map(Arc::new);
+        for listener in port.listeners {
+            let (server, tasks) = (Arc::clone(&self.server), self.connections.clone());
+            let accepting = accept_connections(listener, tls.clone(), server, tasks);
+            self.tasks.spawn(self.connections.track_future(accepting));
+        }
+    }
+
+    /// Listens at `endpoint`, or else at the old address. Closes each connection to an address on
+    /// which the port no longer listens. A change of the port's number alone keeps the connections.
+    async fn reopen(&mut self, endpoint: ClientEndpoint) -> Result<(), ServerError> {
+        if self.is_secure && self.tls().is_none() {
+            error!("the new server.N line has a secure client port: restart the server to open it");
+            return Ok(());
+        }
+        let ports = &self.server.client_ports;
+        let port = match ports.bind_at(endpoint.clone()).await {
+            Ok(port) => port,
+            Err(error) => {
+                error!(
+                    %error,
+                    "cannot open the new client port; keeping the old one until a restart"
+                );
+                ports.wanted.send_modify(|wanted| {
+                    // Another reconfig may have corrected the line in the meantime.
+                    if *self.select(wanted) == endpoint {
+                        self.select(wanted).clone_from(&self.endpoint);
+                    }
+                });
+                ports.bind_at(self.endpoint.clone()).await?
+            }
+        };
+        *self.select(&mut lock(&ports.local_addrs)) = port.local_addr();
+        let mut excluded = self.server.registry.handles();
+        excluded.retain(|handle| {
+            let is_gone = |&dialled: &IpAddr| !port.listens_on(dialled);
+            handle.is_on_secure_port() == self.is_secure
+                && handle.dialled.get().is_some_and(is_gone)
+        });
+        let (address, number) = port.endpoint.clone();
+        let old_number = self.endpoint.1;
+        self.start(port);
+        let closed_sessions = shed_connections(&self.server, &excluded).await;
+        if address == ListenAddress::Nowhere {
+            info!(
+                port = old_number,
+                closed_sessions, "closed a client port and its connections"
+            );
+        } else {
+            info!(%address, port = number, closed_sessions, "listening for clients on a new port");
+        }
+        Ok(())
+    }
+
+    const fn select<'a, T>(&self, [ordinary, secure]: &'a mut [T; 2]) -> &'a mut T {
+        if self.is_secure { secure } else { ordinary }
+    }
+
+    fn tls(&self) -> Option<PortTls> {
+        let has_tls = self.is_secure || self.server.config.client_port.accepts_tls;
+        let mut tls = self.server.security.clients.clone().filter(|_| has_tls)?;
+        tls.accepts_plain = !self.is_secure;
+        Some(tls)
+    }
+}
+
+const CLOSED: ClientEndpoint = (ListenAddress::Nowhere, 0);

@@ -213,6 +213,9 @@ pub(crate) async fn admit_connection(
     if let Err(error) = set_options(&stream, server.config.client_port.has_keep_alive) {
         warn_limited!(%peer, %error, "cannot set the options of a socket");
     }
+    if let Ok(dialled) = stream.local_addr() {
+        _ = handle.dialled.set(dialled.ip().to_canonical());
+    }
     handle.set_on_secure_port(tls.as_ref().is_some_and(|tls| !tls.accepts_plain));
     let slot = sessionless.take(SlotHolder::new(peer.ip()), 1);
     tasks.spawn(serve(stream, tls, slot, handle, Arc::clone(server)));

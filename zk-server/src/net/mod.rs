@@ -11,7 +11,7 @@ mod login;
 mod snapshot_download;
 mod tls_records;
 
-pub(crate) use client_port::{BoundClientPort, ClientPort};
+pub(crate) use client_port::{BoundClientPort, ClientPorts, accept_clients};
 pub(crate) use connection::serve;
 #[cfg(feature = "console")]
 pub(crate) use listener::admit_connection;

@@ -2,6 +2,7 @@
 
 use super::address::ListenAddress;
 use super::four_letter::FourLetterWords;
+use super::port_settings::{ClientEndpoint, PortSettings};
 use super::tls::TlsSettings;
 use std::num::NonZeroU32;
 
@@ -21,6 +22,8 @@ pub struct ClientPortConfig {
     pub four_letter_words: FourLetterWords,
     /// A further port, which accepts only TLS.
     pub secure: Option<SecurePortConfig>,
+    /// The settings with which a reconfig computes both ports again.
+    pub port_settings: PortSettings,
     /// Whether the port at `address` also accepts TLS.
     pub accepts_tls: bool,
     /// The stores and rules of both ports.
@@ -39,6 +42,23 @@ pub struct SecurePortConfig {
 }
 
 impl ClientPortConfig {
+    /// The ordinary port and the secure one.
+    #[must_use]
+    pub fn endpoints(&self) -> [ClientEndpoint; 2] {
+        let secure = match &self.secure {
+            Some(secure) => (secure.address.clone(), secure.port),
+            None => (ListenAddress::Nowhere, 0),
+        };
+        [(self.address.clone(), self.port), secure]
+    }
+
+    /// Sets the ordinary port and the secure one.
+    pub fn set_endpoints(&mut self, [ordinary, (address, port)]: [ClientEndpoint; 2]) {
+        (self.address, self.port) = ordinary;
+        let is_open = address != ListenAddress::Nowhere;
+        self.secure = is_open.then_some(SecurePortConfig { address, port });
+    }
+
     /// Whether clients can connect with TLS.
     #[must_use]
     pub const fn has_tls(&self) -> bool {

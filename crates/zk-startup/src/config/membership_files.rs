@@ -28,15 +28,13 @@ use zk_storage::{FileSystem, IoError, atomic};
 
 use super::Membership;
 use super::key::PROPERTY_PREFIX;
+use super::port_settings::is_replaced;
 use super::properties::{self, InvalidEscapeError};
 
 const DYNAMIC_FILE_KEY: &str = "dynamicConfigFile";
 /// The beginnings of the keys that define the members. The server removes these keys from
 /// `zoo.cfg`.
 const MEMBER_KEY_PREFIXES: [&str; 5] = ["server.", "group", "weight", DYNAMIC_FILE_KEY, "peerType"];
-/// The keys of the client port. The server removes them if its own server line contains the client
-/// port.
-const CLIENT_PORT_KEYS: [&str; 2] = ["clientPort", "clientPortAddress"];
 
 /// Why the server could not write a membership.
 #[derive(Debug, thiserror::Error)]
@@ -167,13 +165,13 @@ impl MembershipFiles {
             return Err(MembershipFileError::NonUtf8Path { path });
         };
         let own = config.servers().get(&self.id);
-        let has_client_port = own.and_then(EnsembleServer::client_address).is_some();
+        let old_and_new = [&self.own_server, own.unwrap_or(&self.own_server)];
         let keeps = |key: &str| {
             let key = strip_property_prefix(key);
             let is_member = MEMBER_KEY_PREFIXES
                 .iter()
                 .any(|begin| key.starts_with(begin));
-            !(is_member || has_client_port && CLIENT_PORT_KEYS.contains(&key))
+            !(is_member || is_replaced(key, old_and_new))
         };
         let content = self.read_static_config()?;
         let kept = properties::retain_keys(&content, keeps);

@@ -128,13 +128,6 @@ impl SettingsResolver<'_> {
                 return Err(checks.conflict(&message));
             }
         }
-        let has_secure_port = config.client_port.secure.is_some();
-        if let Some(address) = self
-            .get("secureClientPortAddress")
-            .filter(|_| !has_secure_port)
-        {
-            return Err(address.conflict("expected a secureClientPort"));
-        }
         if config.admin.needs_client_auth && !config.admin.forces_https {
             let message = "admin.needClientAuth=true needs admin.forceHttps=true, because a \
                            client without TLS shows no certificate";

@@ -7,9 +7,10 @@ use super::key::KeySupport;
 use super::load::{ConfigSources, LoadedConfig};
 use super::membership_files::{own_line_path, proposed_file_path};
 use super::origin::SettingOrigin;
+use super::port_settings::{PORT_KEYS, PortSettings};
 use super::settings::{self, Setting};
 use super::table;
-use super::{Config, ListenAddress, Membership, SecurePortConfig, ServerId};
+use super::{Config, ListenAddress, Membership, ServerId};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
@@ -51,19 +52,15 @@ pub(super) fn resolve(
         settings.warn_of_ensemble_keys(&mut warnings);
     }
     settings.warn_of_membership(&config, &mut warnings);
-    let client_origin =
-        settings.apply_client_port_of_server_line(ensemble.as_ref(), &mut config, &mut warnings)?;
-    if client_origin.is_none() && settings.get("clientPort").is_none() {
-        let has_secure_port = config.client_port.secure.is_some();
-        let may_lack_port = config.membership.is_some() || has_secure_port;
-        if !may_lack_port || settings.get("clientPortAddress").is_some() {
-            settings.require("clientPort", "the port that clients connect to")?;
-        }
-        config.client_port.address = ListenAddress::Nowhere;
-        let warning = "clientPort is not set: this member votes and can lead, and clients cannot \
-                       connect to it";
-        warnings.extend((!has_secure_port).then(|| warning.to_owned()));
-    }
+    let own_line = match (&config.membership, &ensemble) {
+        (Some(membership), _) => Some((membership.id, membership.own_server().clone())),
+        // A server that runs alone uses the line of the only server.
+        (None, Some(ensemble)) => ensemble.servers().clone().pop_first(),
+        (None, None) => None,
+    };
+    settings.apply_client_ports(own_line.as_ref(), &mut config, &mut warnings)?;
+    let line_with_port = own_line.filter(|(_, line)| line.client_address().is_some());
+    let client_origin = line_with_port.map(|(id, _)| settings.server_origin(id));
     settings.check_timeouts(&mut config)?;
     settings.apply_protection(&mut config, &mut warnings)?;
     settings.warn_of_unsafe_settings(&mut warnings);
@@ -366,85 +363,81 @@ impl SettingsResolver<'_> {
         }
     }
 
-    /// Applies the client port in this server's own line, as `QuorumPeerConfig.setupClientPort`
-    /// does. A server that runs alone uses the line of the only server. Returns the location of the
-    /// line.
-    fn apply_client_port_of_server_line(
+    /// Computes both client ports from their settings and from this server's own line.
+    fn apply_client_ports(
         &self,
-        ensemble: Option<&EnsembleConfig>,
+        own_line: Option<&(ServerId, EnsembleServer)>,
         config: &mut Config,
         warnings: &mut Vec<String>,
-    ) -> Result<Option<SettingOrigin>, ConfigError> {
-        let own = match (&config.membership, ensemble) {
-            (Some(membership), _) => Some((membership.id, membership.own_server())),
-            (None, Some(ensemble)) => ensemble.servers().iter().map(|(&id, s)| (id, s)).next(),
-            (None, None) => None,
-        };
-        if let Some((id, server)) = own {
-            self.apply_secure_port(id, server, &mut config.client_port.secure)?;
+    ) -> Result<(), ConfigError> {
+        let settings = PortSettings::new(&self.list, self.is_on("java.net.preferIPv4Stack"));
+        if let Some((id, line)) = own_line {
+            self.compare_ports_with_line(&settings, *id, line, warnings)?;
         }
-        let Some((id, server, client)) =
-            own.and_then(|(id, server)| Some((id, server, server.client_address()?)))
-        else {
-            return Ok(None);
-        };
-        let (address, port) = (ListenAddress::from(&client.host), client.port);
-        let origin = self.server_origin(id);
-        let own = &mut config.client_port;
-        let own_port = self.get("clientPort");
-        let is_everywhere = matches!(own.address, ListenAddress::Any | ListenAddress::AnyIpv4);
-        let is_same = own.port == port && (own.address == address || is_everywhere);
-        match own_port.map(|setting| &setting.origin) {
-            Some(SettingOrigin::File { .. }) if !is_same => {
-                let message = format!(
-                    "its client part {address}:{port} differs from clientPort {}:{} at {}",
-                    own.address,
-                    own.port,
-                    self.origin("clientPort")
-                );
-                return Err(self.server_conflict(id, server, &message));
+        let ports = &mut config.client_port;
+        ports.set_endpoints(settings.endpoints(own_line.map(|(_, line)| line)));
+        ports.port_settings = settings;
+        let has_secure_port = ports.secure.is_some();
+        // A reconfig can remove a port and leave the setting of its address.
+        let may_have_lone_address = config.membership.is_some() && config.core.reconfig_enabled;
+        let lone_address = |key| self.get(key).filter(|_| !may_have_lone_address);
+        if ports.address == ListenAddress::Nowhere {
+            let may_lack_port = config.membership.is_some() || has_secure_port;
+            if !may_lack_port || lone_address("clientPortAddress").is_some() {
+                self.require("clientPort", "the port that clients connect to")?;
             }
-            Some(variable @ SettingOrigin::Environment(_)) if !is_same => {
-                warnings.push(format!(
-                    "{variable}: clientPort has no effect: {origin} replaces it"
-                ));
-            }
-            _ => {}
+            let warning = "clientPort is not set: this member votes and can lead, and clients \
+                           cannot connect to it";
+            warnings.extend((!has_secure_port).then(|| warning.to_owned()));
         }
-        if self.origin("clientPort") != SettingOrigin::CommandLine {
-            own.port = port;
+        match lone_address("secureClientPortAddress").filter(|_| !has_secure_port) {
+            Some(address) => Err(address.conflict("expected a secureClientPort")),
+            None => Ok(()),
         }
-        let has_ipv4_only = address == ListenAddress::Any && own.address == ListenAddress::AnyIpv4;
-        if self.origin("clientPortAddress") != SettingOrigin::CommandLine && !has_ipv4_only {
-            own.address = address;
-        }
-        Ok(Some(origin))
     }
 
-    /// Applies the secure client port in this server's own line.
-    fn apply_secure_port(
+    /// Refuses a port in the file that contradicts this server's line. Warns of other settings that
+    /// the line replaces with another value.
+    fn compare_ports_with_line(
         &self,
+        settings: &PortSettings,
         id: ServerId,
-        server: &EnsembleServer,
-        secure: &mut Option<SecurePortConfig>,
+        line: &EnsembleServer,
+        warnings: &mut Vec<String>,
     ) -> Result<(), ConfigError> {
-        let Some(in_line) = server.secure_client_address() else {
-            return Ok(());
-        };
-        let (address, port) = (ListenAddress::from(&in_line.host), in_line.port);
-        match secure.replace(SecurePortConfig { address, port }) {
-            Some(old) if old.port != port => Err(self.server_conflict(
-                id,
-                server,
-                "its secure port differs from secureClientPort",
-            )),
-            // The narrower address counts.
-            Some(old) if in_line.host.is_wildcard() => {
-                *secure = Some(old);
-                Ok(())
+        let endpoints = settings.endpoints(None).into_iter();
+        for (keys, (set_address, set_port)) in PORT_KEYS.iter().zip(endpoints) {
+            let Some(in_line) = (keys.in_line)(line) else {
+                continue;
+            };
+            let (address, port) = (ListenAddress::from(&in_line.host), in_line.port);
+            let is_everywhere = matches!(set_address, ListenAddress::Any | ListenAddress::AnyIpv4);
+            let fits_address = keys.keeps_address || is_everywhere || set_address == address;
+            let replaced = match self.get(keys.port) {
+                Some(setting) => Some(setting).filter(|_| set_port != port || !fits_address),
+                None if keys.keeps_address || address != ListenAddress::Any => None,
+                None => self.get(keys.address).filter(|setting| {
+                    ListenAddress::parse(&setting.text) != Some(ListenAddress::Any)
+                }),
+            };
+            let Some(Setting { name, origin, .. }) = replaced else {
+                continue;
+            };
+            if name == keys.port && matches!(origin, SettingOrigin::File { .. }) {
+                let message = format!(
+                    "its client part {address}:{port} differs from {name} \
+                     {set_address}:{set_port} at {origin}"
+                );
+                return Err(self.server_conflict(id, line, &message));
             }
-            _ => Ok(()),
+            if *origin != SettingOrigin::CommandLine {
+                let line_origin = self.server_origin(id);
+                warnings.push(format!(
+                    "{origin}: {name} has no effect: {line_origin} replaces it"
+                ));
+            }
         }
+        Ok(())
     }
 
     fn check_timeouts(&self, config: &mut Config) -> Result<(), ConfigError> {

@@ -5,6 +5,8 @@
 
 use super::super::{Config, ConfigSources, LoadedConfig};
 use super::*;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use zk_storage::RealFileSystem;
 
 const STATIC_CONFIG: &str = "\
@@ -124,6 +126,50 @@ fn a_reconfig_also_moves_the_client_port_to_the_dynamic_file() {
     let sorted = home.read_text(".dynamic.100000005").unwrap();
     let sorted: Vec<_> = sorted.lines().map(str::to_owned).collect();
     assert!(sorted.is_sorted(), "{sorted:?}");
+}
+
+/// The configuration file can contain passwords.
+#[test]
+fn each_written_file_has_the_mode_of_the_configuration_file() {
+    let home = ConfigDir::new(STATIC_CONFIG);
+    std::fs::set_permissions(home.path(""), Permissions::from_mode(0o640)).unwrap();
+    let mut files = home.membership_files();
+    files.back_up().unwrap();
+    files.save(&three_servers(5), None).unwrap();
+    for suffix in ["", ".bak", ".dynamic.5"] {
+        let permissions = std::fs::metadata(home.path(suffix)).unwrap().permissions();
+        assert_eq!(permissions.mode() & 0o777, 0o640, "zoo.cfg{suffix}");
+    }
+}
+
+/// A running server computes its ports from the settings of its start.
+#[test]
+fn after_any_reconfigs_a_start_opens_the_ports_of_the_running_server() {
+    let client_parts = [";2181", ";b:2182", ";2181;2281", ";;2282", ";;b:2281", ""];
+    let pairs = client_parts.map(|first| client_parts.map(|second| [first, second]));
+    for settings in [
+        "clientPort=2181\nclientPortAddress=::1",
+        "clientPort=2181\nsecureClientPort=2281",
+        "secureClientPort=2281\nsecureClientPortAddress=::1",
+    ] {
+        for changes in pairs.as_flattened() {
+            let home = ConfigDir::new(&STATIC_CONFIG.replace("clientPort=2181", settings));
+            let mut files = home.membership_files();
+            let mut running = home.load().config.client_port.port_settings;
+            let mut old = home.membership().own_server().clone();
+            for (version, part) in (1..).zip(changes) {
+                let lines = format!("server.1=a:2888:3888\nserver.2=b:2888:3888{part}");
+                files.save(&parse_members(&lines, version), None).unwrap();
+                let restarted = home.load().config;
+                let new = restarted.membership.unwrap().own_server().clone();
+                running.remove_replaced([&old, &new]);
+                let expected = restarted.client_port.endpoints();
+                let endpoints = running.endpoints(Some(&new));
+                assert_eq!(endpoints, expected, "{changes:?} after {settings}");
+                old = new;
+            }
+        }
+    }
 }
 
 /// A server that has acknowledged the proposal must still require the quorums of both memberships.

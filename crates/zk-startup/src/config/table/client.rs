@@ -5,7 +5,6 @@ use crate::config::format::ValueFormat::{Bool, FourLetterWords, Host};
 use crate::config::format::{ANY_INT, PORT};
 use crate::config::key::KeySource::{Extension, File, Flag, Property};
 use crate::config::key::{ConfigKey, key};
-use crate::config::{ListenAddress, SecurePortConfig};
 
 pub(super) const KEYS: &[ConfigKey] = &[
     key("keeper.featureFlags", Extension, Bool).field(
@@ -13,9 +12,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether ClickHouse uses the requests of its own Keeper. Set it only when no member is \
          Apache's server.",
     ),
-    key("clientPort", File, PORT).setter(
+    key("clientPort", File, PORT).combined(
         None,
-        |c, v| c.client_port.port = v.number(),
         "The TCP port for clients; 0 lets the system choose. Required, unless the `server.N` \
          line names it. A member of an ensemble may have none: it votes and can lead, and \
          clients cannot connect to it.",
@@ -25,13 +23,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "The address for clients. If it is not set, `0.0.0.0` or `::`, the server listens on all \
          interfaces, with IPv4 and IPv6.",
     ),
-    key("java.net.preferIPv4Stack", Flag, Bool).setter(
+    key("java.net.preferIPv4Stack", Flag, Bool).combined(
         Some("false"),
-        |c, v| {
-            if v.bool() && c.client_port.address == ListenAddress::Any {
-                c.client_port.address = ListenAddress::AnyIpv4;
-            }
-        },
         "Whether the server uses only IPv4 when it listens on all interfaces.",
     ),
     key("clientPortListenBacklog", File, ANY_INT).setter(
@@ -59,22 +52,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether a server that has lost its quorum still serves reads. Also allows the \
          four-letter word `isro`.",
     ),
-    key("secureClientPort", File, PORT).setter(
+    key("secureClientPort", File, PORT).combined(
         None,
-        |c, v| {
-            let (address, port) = (ListenAddress::Any, v.number());
-            c.client_port.secure = Some(SecurePortConfig { address, port });
-        },
         "A port for clients that accepts only TLS, beside `clientPort` or instead of it. A \
          `server.N` line can name it after a second `;`.",
     ),
-    key("secureClientPortAddress", File, Host).setter(
+    key("secureClientPortAddress", File, Host).combined(
         None,
-        |c, v| {
-            if let Some(secure) = &mut c.client_port.secure {
-                Address(&mut secure.address).set(v);
-            }
-        },
         "The address of that port. If it is not set, the server listens on all interfaces.",
     ),
 ];

@@ -286,6 +286,23 @@ fn a_server_line_can_restrict_the_client_port_to_one_address() {
 }
 
 #[test]
+fn the_address_of_the_secure_port_narrows_a_line_that_names_all_interfaces() {
+    for port in ["", "secureClientPort=2281"] {
+        let lines = format!("server.1=a:1:2;;2281\nsecureClientPortAddress=::1\n{port}");
+        let [_, secure] = config(&lines).client_port.endpoints();
+        assert_eq!(secure, (ListenAddress::Host("::1".into()), 2281));
+    }
+}
+
+#[test]
+fn an_address_that_a_server_line_widens_causes_a_warning() {
+    let file = "dataDir=/data\nserver.1=a:1:2;2181\nclientPortAddress=::1";
+    let warnings = TestSources::new(file).load().unwrap().warnings;
+    let expected = "zoo.cfg:3: clientPortAddress has no effect: zoo.cfg:2 replaces it";
+    assert_eq!(warnings, [expected]);
+}
+
+#[test]
 fn errors_name_the_invalid_part_of_a_server_line() {
     for (line, expected) in [
         (
