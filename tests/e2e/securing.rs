@@ -7,7 +7,9 @@ use std::process::Command;
 
 use zk_testkit::raw::get_data;
 use zk_tests::ServerKind::Ours;
-use zk_tests::{Ensemble, EnsembleSettings, GuidePage, program_path, read_synced_tree};
+use zk_tests::{
+    Ensemble, EnsembleSettings, GuidePage, program_path, read_synced_tree, reserve_address,
+};
 
 use crate::common::{
     WAIT_MAX, connect, create_persistent, run_program, spawn_piped, wait_for_value,
@@ -99,13 +101,8 @@ fn a_running_ensemble_is_secured_without_losing_a_session_and_then_grows() {
 }
 
 #[test]
-fn a_reconfig_closes_the_plain_port_and_its_connections_but_never_the_last_port() {
+fn a_reconfig_closes_the_plain_port_and_its_connections() {
     let (mut page, mut ensemble) = prepare();
-    let last = "zk --server zk1:2181 --auth-file super.auth reconfig -add server.3=zk3:2888:3888";
-    page.run(last, &mut ensemble);
-    let has_warned = || ensemble.output(3).contains("but it stays open");
-    wait_for_value("a warning", &true, has_warned);
-    page.run(&format!("{last}';zk3:2181'"), &mut ensemble);
     for sid in [1, 2, 3] {
         follow_at(sid, "Round 1: accept", &mut page, &mut ensemble);
         ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
@@ -120,12 +117,70 @@ fn a_reconfig_closes_the_plain_port_and_its_connections_but_never_the_last_port(
         assert!(TcpStream::connect(ensemble.address(sid)).is_err());
     }
     page.run("zk create /after", &mut ensemble);
+    ensemble.stop(1);
+    ensemble.spawn(1);
+    page.run(
+        "zk --server zk1:2281 --waitforconnection get /after",
+        &mut ensemble,
+    );
+    assert!(TcpStream::connect(ensemble.address(1)).is_err());
+}
+
+/// The line names no address, so `secureClientPortAddress` applies.
+#[test]
+fn the_secure_port_can_take_the_place_of_the_plain_port_and_keeps_its_address() {
+    let (mut page, mut ensemble) = prepare();
+    follow_at(1, "Round 1: accept", &mut page, &mut ensemble);
+    ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
+    let reconfig = "zk --server zk2 --auth-file super.auth reconfig -add";
+    page.run(
+        &format!("{reconfig} 'server.1=zk1:2888:3888;;2181'"),
+        &mut ensemble,
+    );
+    let get = "zk --server zk1:2181 --tls-ca ca.pem --tls-cert admin.crt --tls-key admin.key \
+               --waitforconnection sync /";
+    page.run(get, &mut ensemble);
+    let elsewhere = (ensemble.address(4).ip(), ensemble.address(1).port());
+    assert!(TcpStream::connect(elsewhere).is_err());
+
+    ensemble.stop(1);
+    let report = page.run(
+        "ssh zk1 zk-server check /etc/zk-server/zoo.cfg",
+        &mut ensemble,
+    );
+    let secure = format!(
+        "the secure client port 2181 on {}:",
+        ensemble.address(1).ip()
+    );
+    assert!(report.contains(&secure), "{report}");
+    assert!(!report.contains("access to the client port"), "{report}");
+}
+
+#[test]
+fn a_narrower_address_closes_only_the_connections_to_other_addresses() {
+    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled());
+    let mut page = read_page();
+    let (own, port) = (ensemble.address(1).ip(), reserve_address().port());
+    let mut listen_on = |host: &str, moves: usize| {
+        let line = format!("'server.1=zk1:2888:3888;{host}:{port}'");
+        let reconfig = format!("zk --server zk2 --auth-file super.auth reconfig -add {line}");
+        page.run(&reconfig, &mut ensemble);
+        let count_moves = || ensemble.output(1).matches("clients on a new port").count();
+        wait_for_value("moves of the port", &moves, count_moves);
+    };
+    listen_on("0.0.0.0", 1);
+    let mut client = connect((own, port).into());
+    let mut stranger = connect(([127, 0, 0, 2], port).into());
+    listen_on("zk1", 2);
+    assert!(stranger.call(get_data("/")).is_err());
+    assert!(client.call(get_data("/")).is_ok());
 }
 
 #[test]
 fn the_super_user_of_the_page_can_use_zk_and_curl() {
-    let settings = EnsembleSettings::new(&[Ours; 3]).with_admin_server();
-    let mut ensemble = Ensemble::start(&settings);
+    // Without reconfigs, the harness writes each `zoo.cfg` again at every start.
+    let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
+    let mut ensemble = Ensemble::start(&settings.with_admin_server());
     let mut page = read_page();
     page.follow("Create the super user", &mut ensemble);
     ensemble.wait_until_all_serve(WAIT_MAX);

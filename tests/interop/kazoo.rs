@@ -41,11 +41,15 @@ async fn run_kazoo_script(kind: ServerKind, protection: Protection) {
         .set("maxSessionTimeout", TIMEOUT_WITHOUT_PINGS_MS);
     let mut server = Some(ServerProcess::start(kind, &settings));
     let address = server.as_ref().unwrap().address();
-    let proxy = FaultProxy::start(deployment.address(server.as_ref().unwrap()))
-        .await
-        .unwrap();
+    let target = deployment.address(server.as_ref().unwrap());
+    // Only Apache's server needs the proxy, which cannot forward TLS.
+    let proxy = match kind {
+        ServerKind::Apache => Some(FaultProxy::start(target).await.unwrap()),
+        ServerKind::Ours => None,
+    };
+    let hosts = proxy.as_ref().map_or(target, FaultProxy::address);
     let errors = folder.path().join("kazoo.err");
-    let mut command = python_command("kazoo_tour.py", &proxy.connect_string());
+    let mut command = python_command("kazoo_tour.py", &hosts.to_string());
     command.env("KAZOO_OPTIONS", deployment.kazoo_options.to_string());
     command.env("PYTHONIOENCODING", "utf-8");
     let (mut kazoo, lines) = spawn_piped(command.stderr(fs::File::create(&errors).unwrap()));
@@ -57,7 +61,7 @@ async fn run_kazoo_script(kind: ServerKind, protection: Protection) {
         if line == "restart" {
             // A client that connects just when Apache's server begins to listen gets no answer for
             // as long as its session lasts.
-            let _refusal = (kind == ServerKind::Apache).then(|| proxy.refuse_connections());
+            let _refusal = proxy.as_ref().map(FaultProxy::refuse_connections);
             _ = server.take().unwrap().stop();
             server = Some(ServerProcess::start_at(kind, &settings, address));
             send_input(&mut kazoo, "go on\n");

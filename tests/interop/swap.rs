@@ -40,7 +40,9 @@ fn the_same_works_with_tls_and_sasl_between_the_servers() {
 /// The follower has applied the queued transactions, and never logs them.
 #[test]
 fn our_server_repairs_the_log_of_an_apache_follower_that_lacks_the_end_of_an_epoch() {
-    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[ServerKind::Apache; 3]));
+    // The leader drops a follower that acknowledges nothing for `syncLimit` ticks.
+    let settings = EnsembleSettings::new(&[ServerKind::Apache; 3]).set("syncLimit", "1000");
+    let mut ensemble = Ensemble::start(&settings);
     let leader = ensemble.wait_until_all_serve(WAIT_MAX);
     let follower = ensemble.other_sids(leader)[0];
     let mut writer = connect(ensemble.address(leader));
