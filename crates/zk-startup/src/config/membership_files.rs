@@ -165,13 +165,12 @@ impl MembershipFiles {
             return Err(MembershipFileError::NonUtf8Path { path });
         };
         let own = config.servers().get(&self.id);
-        let old_and_new = [&self.own_server, own.unwrap_or(&self.own_server)];
         let keeps = |key: &str| {
             let key = strip_property_prefix(key);
             let is_member = MEMBER_KEY_PREFIXES
                 .iter()
                 .any(|begin| key.starts_with(begin));
-            !(is_member || is_replaced(key, old_and_new))
+            !(is_member || own.is_some_and(|own| is_replaced(key, [&self.own_server, own])))
         };
         let content = self.read_static_config()?;
         let kept = properties::retain_keys(&content, keeps);
