@@ -317,13 +317,6 @@ impl MultiResult {
         }
     }
 
-    /// Appends the part of a getChildren result before the names: the header and the number of
-    /// names.
-    pub fn encode_children_header(count: usize, out: &mut impl Writer) {
-        Self::encode_header(OpCode::GET_CHILDREN, 0, out);
-        out.put_length(count);
-    }
-
     /// Appends the end of the results.
     pub fn encode_end(out: &mut impl Writer) {
         MultiHeader::END.encode(out);

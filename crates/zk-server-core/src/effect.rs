@@ -167,10 +167,9 @@ pub enum Limit {
     /// [`Limits::auth_acl_bytes_max`](crate::Limits).
     #[error("limits.authAclBytes")]
     AuthAclBytes,
-    /// The work for the watches and the long ACLs in one multiRead of ClickHouse: about 3,000
-    /// watches, or 100,000 entries.
-    #[error("watches and ACL entries of one multiRead")]
-    MultiReadChecks,
+    /// The watches in one multiRead of ClickHouse: about 2,000, or fewer with long paths or ACLs.
+    #[error("watches of one multiRead")]
+    MultiReadWatches,
     /// The text in a limits or statistics node of a quota: 256 bytes.
     #[error("bytes of a quota's text")]
     QuotaTextBytes,
@@ -192,7 +191,7 @@ impl Limit {
             Self::Path
             | Self::MultiReadOps
             | Self::MultiReadBytes
-            | Self::MultiReadChecks
+            | Self::MultiReadWatches
             | Self::ListBytes
             | Self::QuotaTextBytes => ErrorCode::BAD_ARGUMENTS,
             Self::Identities | Self::IdentityBytes | Self::AuthTextBytes => ErrorCode::AUTH_FAILED,

@@ -3,7 +3,7 @@
 use zk_proto::{ChildFilter, ChunkedBuffer, ErrorCode, List, Record as _, Stat, Writer as _};
 
 use super::reader::TreeReader;
-use crate::tree::ViewedChild;
+use crate::tree::ViewedNode;
 
 /// The three vectors of the reply grow side by side.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl FilteredList {
     pub(super) fn add(
         &mut self,
         reader: TreeReader<'_>,
-        child: &ViewedChild<'_>,
+        child: &ViewedNode<'_>,
     ) -> Result<(), ErrorCode> {
         let (has_stats, has_data) = self.content.unwrap_or_default();
         let stat = child.stat();

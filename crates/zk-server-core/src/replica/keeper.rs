@@ -5,14 +5,14 @@
 //! Keeper's. So the form depends on whether the connection has read the flags.
 
 use alloc::string::ToString as _;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
-use zk_proto::{ErrorCode, ReadOp, Request, Response, Stat};
+use zk_proto::{ErrorCode, List, ReadOp, Request, Response, Stat};
 
 use super::Replica;
-use super::long_read::LongRead;
+use super::reader::watch_to_set;
 use crate::Limit;
+use crate::scheduler::cost::lookup_steps;
 use crate::session::ConnSlot;
 
 /// FILTERED_LIST, MULTI_READ, MULTI_WATCHES, LIST_WITH_STAT_AND_DATA and MAX_REQUEST_SIZE.
@@ -21,9 +21,8 @@ const READ_FLAGS: [u8; 5] = [0, 1, 5, 10, 14];
 const WRITE_FLAGS: [u8; 5] = [2, 3, 4, 6, 9];
 /// ClickHouse reads all rows of a block in one multiRead, so its limit is this many times higher.
 const OPS_LIMIT_FACTOR: usize = 32;
-/// The most steps for the watches and the long ACLs of one multiRead, about 5 ms. This work cannot
-/// pause, because each watch must begin at the state that the reply shows.
-const CHECK_STEPS_MAX: usize = 100_000;
+/// The most steps for the watches of one multiRead, about 5 ms.
+const WATCH_STEPS_MAX: usize = 100_000;
 
 impl Replica {
     /// Answers a getData of one of Keeper's znodes. Returns `None` for every other request.
@@ -59,24 +58,41 @@ impl Replica {
         ))
     }
 
-    /// Begins all reads at once, so that they show one state of the tree.
+    /// Checks the length of a multiRead, and sets its watches. They must begin at the state that
+    /// the reply shows, so this cannot pause.
     pub(super) fn begin_keeper_multi_read(
         &mut self,
         slot: ConnSlot,
-        ops: Vec<ReadOp>,
-    ) -> Result<LongRead, ErrorCode> {
-        let limits = self.config.limits;
-        if ops.len() > limits.multi_read_ops_max.saturating_mul(OPS_LIMIT_FACTOR) {
+        ops: &[ReadOp],
+    ) -> Result<(), ErrorCode> {
+        let ops_max = self.config.limits.multi_read_ops_max;
+        if ops.len() > ops_max.saturating_mul(OPS_LIMIT_FACTOR) {
             return Err(self.reject_over_limit(slot, Limit::MultiReadOps));
         }
-        let steps_end = self.steps_done() + CHECK_STEPS_MAX;
-        let mut parts = Vec::with_capacity(ops.len());
-        for request in ops.into_iter().map(ReadOp::into_request) {
+        let steps_end = self.steps_done() + WATCH_STEPS_MAX;
+        for op in ops.iter().filter(|op| has_watch(op)) {
             if self.steps_done() > steps_end {
-                return Err(self.reject_over_limit(slot, Limit::MultiReadChecks));
+                return Err(self.reject_over_limit(slot, Limit::MultiReadWatches));
             }
-            parts.push((request.op(), self.read(slot, &request)));
+            self.steps += lookup_steps(op.path());
+            let request = op.clone().into_request();
+            let result = self.tree_reader(slot).read(&request);
+            if let Some((path, watch_list)) = watch_to_set(&request, &result) {
+                self.add_standard_watch(slot, path, watch_list)?;
+            }
         }
-        Ok(LongRead::for_parts(parts, limits.multi_read_bytes_max))
+        Ok(())
+    }
+}
+
+fn has_watch(op: &ReadOp) -> bool {
+    match op {
+        ReadOp::GetData { watch, .. } | ReadOp::GetChildren { watch, .. } => *watch,
+        ReadOp::Keeper(request) => matches!(
+            **request,
+            Request::Exists { watch: true, .. }
+                | Request::GetChildren2 { watch: true, .. }
+                | Request::List(List { watch: true, .. })
+        ),
     }
 }

@@ -1,34 +1,32 @@
 //! Reads whose replies may be long: multiRead, getEphemerals, and lists of children.
 //!
-//! Such a read finds all its znodes when it begins. It then checks and encodes them one by one.
-//! When it pauses, it takes a copy-on-write view, so its reply shows one state of the tree. It ends
-//! with an error as soon as its reply exceeds the limit.
+//! Such a read checks and encodes its znodes one by one. When it pauses, it takes a copy-on-write
+//! view, so its reply shows one state of the tree. It ends with an error as soon as its reply
+//! exceeds the limit.
 
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::{self, Vec};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use zk_proto::{
-    ChunkedBuffer, ErrorCode, List, MultiResult, OpCode, ReadOp, Record as _, Response, SessionId,
-    Stat, Writer as _,
+    ChunkedBuffer, ErrorCode, MultiResult, Record as _, Request, Response, SessionId, Stat,
+    Writer as _,
 };
 
 use crate::Limit;
 use crate::replica::filtered_list::FilteredList;
-use crate::replica::reader::{ReadAnswer, TreeReader};
+use crate::replica::multi_read::MultiReadOps;
+use crate::replica::reader::TreeReader;
 use crate::scheduler::cost::{BYTES_PER_STEP, ITEM_STEPS, lookup_steps};
-use crate::tree::{ChildCursor, NodeRef, NodeView, SharedAcl, Tree};
+use crate::tree::{ChildCursor, NodeView, Tree};
 
 /// The longest possible reply, even without a configured limit. Its length must fit into the header
 /// of a frame.
 const CONTENT_BYTES_MAX: usize = 1 << 30;
 
-/// The memory of a part that is not encoded yet, with the data that it may have copied.
-const WAITING_PART_BYTES: usize = 512;
-
-/// In Keeper's multiRead, each item counts as this many bytes at least. Otherwise, lists whose
-/// filter rejects all children would have no limit.
+/// In a multiRead, each item counts as this many bytes at least. Otherwise, lists whose filter
+/// rejects all children would have no limit.
 const ITEM_BYTES_MIN: usize = 4;
 
 /// The answer to a read, after its last item.
@@ -51,26 +49,16 @@ pub(crate) struct LongRead {
 /// The part of the reply that follows the children.
 #[derive(Debug)]
 enum RemainingRead {
-    /// The znodes of a multiRead. `None` stands for a missing one.
-    Multi(vec::IntoIter<Option<(SharedAcl, NodeContent)>>),
+    Multi(Box<MultiReadOps>),
     /// The stat for getChildren2. `None` for getChildren.
     Stat(Option<Stat>),
     List(Box<FilteredList>),
-    /// The parts of ClickHouse Keeper's form of multiRead. The next one is at the end.
-    Parts(Vec<(OpCode, Result<ReadAnswer, ErrorCode>)>),
     Ephemerals {
         nodes: vec::IntoIter<u32>,
         prefix: String,
         /// The number of paths in the reply so far.
         count: usize,
     },
-}
-
-/// The part of a znode that an operation of a multiRead reads.
-#[derive(Debug)]
-enum NodeContent {
-    Data(Option<Bytes>, Stat),
-    Children(usize, ChildCursor),
 }
 
 impl LongRead {
@@ -85,41 +73,28 @@ impl LongRead {
         }
     }
 
-    pub(crate) fn for_multi_read(tree: &Tree, ops: &[ReadOp], bytes_max: usize) -> Self {
-        let find = |op: &ReadOp| {
-            let node = tree.get(op.path())?;
-            let content = match op {
-                ReadOp::GetData { .. } => NodeContent::Data(node.data_bytes(), node.stat()),
-                _ => NodeContent::Children(node.num_children(), node.child_cursor()),
-            };
-            Some((node.acl().clone(), content))
-        };
-        let nodes: Vec<_> = ops.iter().map(find).collect();
-        Self::new(RemainingRead::Multi(nodes.into_iter()), bytes_max)
+    pub(super) fn for_multi_read(ops: MultiReadOps, bytes_max: usize) -> Self {
+        Self::new(RemainingRead::Multi(Box::new(ops)), bytes_max)
     }
 
-    pub(crate) fn for_children(node: NodeRef<'_>, stat: Option<Stat>, bytes_max: usize) -> Self {
-        let mut read = Self::new(RemainingRead::Stat(stat), bytes_max);
-        read.children = node.child_cursor();
-        read.content.put_length(node.num_children());
-        read
-    }
-
-    pub(crate) fn for_list(node: NodeRef<'_>, list: &List, bytes_max: usize) -> Self {
-        let list = Box::new(FilteredList::new(list, node.stat()));
-        let children = node.child_cursor();
-        Self {
-            children,
-            ..Self::new(RemainingRead::List(list), bytes_max)
-        }
-    }
-
-    pub(crate) fn for_parts(
-        mut parts: Vec<(OpCode, Result<ReadAnswer, ErrorCode>)>,
+    /// Lists the children of a znode with this `stat`, in the form that `request` needs.
+    pub(super) fn for_children(
+        request: &Request,
+        children: ChildCursor,
+        stat: Stat,
         bytes_max: usize,
     ) -> Self {
-        parts.reverse();
-        Self::new(RemainingRead::Parts(parts), bytes_max)
+        let remaining = match request {
+            Request::List(list) => RemainingRead::List(Box::new(FilteredList::new(list, stat))),
+            Request::GetChildren2 { .. } => RemainingRead::Stat(Some(stat)),
+            _ => RemainingRead::Stat(None),
+        };
+        let mut read = Self::new(remaining, bytes_max);
+        read.children = children;
+        if let RemainingRead::Stat(_) = read.remaining {
+            read.content.put_int(stat.num_children);
+        }
+        read
     }
 
     /// Lists the ephemerals of the session whose paths begin with `prefix`. The prefix is text, not
@@ -146,21 +121,18 @@ impl LongRead {
     /// Keeps later transactions out of the reply. Returns the memory of the read, in bytes.
     pub(crate) fn pause(&mut self, tree: &Tree) -> usize {
         self.view.get_or_insert_with(|| tree.node_view().to_view());
-        match &self.remaining {
-            RemainingRead::Parts(parts) => self.reply_bytes() + parts.len() * WAITING_PART_BYTES,
-            _ => self.reply_bytes(),
+        if let RemainingRead::Multi(ops) = &mut self.remaining {
+            ops.pause(tree);
         }
+        self.reply_bytes()
     }
 
-    fn reply_bytes(&self) -> usize {
+    pub(super) fn reply_bytes(&self) -> usize {
         self.content.len()
             + match &self.remaining {
                 RemainingRead::List(list) => list.len(),
-                RemainingRead::Parts(parts) => match parts.last() {
-                    Some((_, Ok(ReadAnswer::Chunked(part)))) => part.reply_bytes(),
-                    _ => 0,
-                },
-                _ => 0,
+                RemainingRead::Multi(ops) => ops.list_bytes(),
+                RemainingRead::Stat(_) | RemainingRead::Ephemerals { .. } => 0,
             }
     }
 
@@ -177,17 +149,17 @@ impl LongRead {
         steps += bytes.saturating_sub(length) / BYTES_PER_STEP;
         self.item_count += 1;
         let result = match self.remaining {
-            RemainingRead::Parts(_) if self.item_count > self.bytes_max / ITEM_BYTES_MIN => {
+            RemainingRead::Multi(_) if self.item_count > self.bytes_max / ITEM_BYTES_MIN => {
                 Err(Limit::MultiReadBytes)
             }
             _ if bytes <= self.bytes_max => Ok(result),
-            RemainingRead::Multi(_) | RemainingRead::Parts(_) => Err(Limit::MultiReadBytes),
+            RemainingRead::Multi(_) => Err(Limit::MultiReadBytes),
             _ => Err(Limit::ListBytes),
         };
         (steps, result)
     }
 
-    fn read_item(
+    pub(super) fn read_item(
         &mut self,
         reader: TreeReader<'_>,
         names: &NodeView<'_>,
@@ -198,20 +170,10 @@ impl LongRead {
                 RemainingRead::List(list) => return list.add(reader, &child).err().map(Err),
                 _ => self.content.put_string(child.name()),
             }
-        } else if let RemainingRead::Parts(parts) = &mut self.remaining
-            && let Some((op, part)) = parts.last_mut()
+        } else if let RemainingRead::Multi(ops) = &mut self.remaining
+            && !ops.is_finished()
         {
-            let result = match part {
-                Ok(ReadAnswer::Chunked(read)) => read.read_item(reader, names, steps)?,
-                Ok(ReadAnswer::Complete(response)) => Ok(response.clone()),
-                Err(code) => Err(*code),
-            };
-            MultiResult::Extended(*op, result.map(Box::new)).encode(&mut self.content);
-            parts.pop();
-        } else if let RemainingRead::Multi(nodes) = &mut self.remaining
-            && let Some(node) = nodes.next()
-        {
-            self.children = encode_multi_result(reader, node, &mut self.content);
+            ops.read_item(reader, names, &mut self.content, steps);
         } else if let RemainingRead::Ephemerals {
             nodes,
             prefix,
@@ -235,9 +197,7 @@ impl LongRead {
         let mut content = core::mem::take(&mut self.content);
         let mut before = None;
         match &mut self.remaining {
-            RemainingRead::Multi(_) | RemainingRead::Parts(_) => {
-                MultiResult::encode_end(&mut content)
-            }
+            RemainingRead::Multi(_) => MultiResult::encode_end(&mut content),
             RemainingRead::List(list) => list.finish(&mut content),
             RemainingRead::Stat(Some(stat)) => stat.encode(&mut content),
             RemainingRead::Stat(None) => {}
@@ -249,23 +209,4 @@ impl LongRead {
         chunks.splice(..0, before.map(BytesMut::freeze));
         Response::Encoded(chunks)
     }
-}
-
-/// Encodes the result of one operation of a multiRead. Returns the children that must follow.
-fn encode_multi_result(
-    reader: TreeReader<'_>,
-    node: Option<(SharedAcl, NodeContent)>,
-    content: &mut ChunkedBuffer,
-) -> ChildCursor {
-    let result = match node {
-        None => MultiResult::Error(ErrorCode::NO_NODE),
-        Some((acl, _)) if !reader.may_read(&acl) => MultiResult::Error(ErrorCode::NO_AUTH),
-        Some((_, NodeContent::Data(data, stat))) => MultiResult::GetData(data, stat),
-        Some((_, NodeContent::Children(count, children))) => {
-            MultiResult::encode_children_header(count, content);
-            return children;
-        }
-    };
-    result.encode(content);
-    ChildCursor::END
 }

@@ -29,6 +29,7 @@ mod local_sessions;
 mod login;
 mod long_read;
 mod long_txn;
+mod multi_read;
 mod page;
 mod reader;
 mod requests;

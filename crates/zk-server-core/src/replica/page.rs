@@ -7,7 +7,7 @@ use zk_proto::{ChildEntry, ErrorCode, Page, PageCursor, PageRequest, unchanged_c
 
 use super::reader::TreeReader;
 use crate::scheduler::cost::{BYTES_PER_STEP, ITEM_STEPS, SEARCH_STEPS_MAX};
-use crate::tree::{ChildCursor, NodeView, Tree, ViewedChild};
+use crate::tree::{ChildCursor, NodeView, Tree, ViewedNode};
 
 const PAGE_BYTES_MAX: u32 = 1 << 20;
 /// Steps for passing a child. Siblings are mostly neighbours in memory.
@@ -87,13 +87,13 @@ impl PageRead {
     }
 
     /// Whether an earlier page has covered a child.
-    fn is_covered(&self, child: &ViewedChild<'_>) -> bool {
+    fn is_covered(&self, child: &ViewedNode<'_>) -> bool {
         let after = self.request.after.as_ref();
         after.is_some_and(|after| child.order_key() <= (after.czxid, after.name.as_bytes()))
     }
 
     /// Returns the entry of a child, or its digest if the page leaves it out.
-    fn to_entry(&self, reader: TreeReader<'_>, child: &ViewedChild<'_>) -> Result<ChildEntry, u64> {
+    fn to_entry(&self, reader: TreeReader<'_>, child: &ViewedNode<'_>) -> Result<ChildEntry, u64> {
         let mut node = None;
         if self.request.has_data && reader.may_read(child.acl()) {
             let stat = child.stat();

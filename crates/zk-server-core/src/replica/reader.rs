@@ -40,15 +40,12 @@ impl<'a> TreeReader<'a> {
                 Response::Data(node.data_bytes(), node.stat())
             }
             Request::GetAcl { path } => self.get_acl(path)?,
-            Request::GetChildren { path, .. } | Request::GetChildren2 { path, .. } => {
+            Request::GetChildren { path, .. }
+            | Request::GetChildren2 { path, .. }
+            | Request::List(List { path, .. }) => {
                 let node = self.readable_node(path)?;
-                let stat = matches!(request, Request::GetChildren2 { .. }).then(|| node.stat());
-                let read = LongRead::for_children(node, stat, self.list_bytes_max);
-                return Ok(ReadAnswer::Chunked(read));
-            }
-            Request::List(list) => {
-                let node = self.readable_node(&list.path)?;
-                let read = LongRead::for_list(node, list, self.list_bytes_max);
+                let (children, stat) = (node.child_cursor(), node.stat());
+                let read = LongRead::for_children(request, children, stat, self.list_bytes_max);
                 return Ok(ReadAnswer::Chunked(read));
             }
             Request::GetEphemerals { prefix } => {

@@ -3,11 +3,13 @@
 
 use alloc::boxed::Box;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use zk_proto::{ErrorCode, OpCode, ReadOp, Request, Response, SessionId, Xid, Zxid};
 
 use super::Replica;
 use super::long_read::LongRead;
+use super::multi_read::MultiReadOps;
 use super::page::PageRead;
 use super::serve::RemainingWork;
 use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
@@ -250,19 +252,8 @@ impl Replica {
                     registering,
                 )));
             }
-            Request::MultiRead(ops) if self.conns.get(slot).is_keeper_client => {
-                let read = self.begin_keeper_multi_read(slot, ops)?;
-                return Ok(RequestProgress::Chunked(RemainingWork::Read(read)));
-            }
             Request::MultiRead(ops) => {
-                if ops.iter().any(|op| matches!(op, ReadOp::Keeper(_))) {
-                    return Err(ErrorCode::MARSHALLING_ERROR);
-                }
-                if ops.len() > self.config.limits.multi_read_ops_max {
-                    return Err(self.reject_over_limit(slot, Limit::MultiReadOps));
-                }
-                let bytes_max = self.config.limits.multi_read_bytes_max;
-                let read = LongRead::for_multi_read(&self.tree, &ops, bytes_max);
+                let read = self.begin_multi_read(slot, ops)?;
                 return Ok(RequestProgress::Chunked(RemainingWork::Read(read)));
             }
             Request::Page(request) => {
@@ -279,6 +270,24 @@ impl Replica {
         Ok(RequestProgress::Complete(response))
     }
 
+    fn begin_multi_read(
+        &mut self,
+        slot: ConnSlot,
+        ops: Vec<ReadOp>,
+    ) -> Result<LongRead, ErrorCode> {
+        let has_keeper_form = self.conns.get(slot).is_keeper_client;
+        if has_keeper_form {
+            self.begin_keeper_multi_read(slot, &ops)?;
+        } else if ops.iter().any(|op| matches!(op, ReadOp::Keeper(_))) {
+            return Err(ErrorCode::MARSHALLING_ERROR);
+        } else if ops.len() > self.config.limits.multi_read_ops_max {
+            return Err(self.reject_over_limit(slot, Limit::MultiReadOps));
+        }
+        let ops = MultiReadOps::new(ops, has_keeper_form);
+        let bytes_max = self.config.limits.multi_read_bytes_max;
+        Ok(LongRead::for_multi_read(ops, bytes_max))
+    }
+
     /// A reader with the permissions of the connection's client.
     pub(super) fn tree_reader(&self, slot: ConnSlot) -> TreeReader<'_> {
         let conn = self.conns.get(slot);
@@ -293,11 +302,7 @@ impl Replica {
 
     /// Begins a read, and sets its watch.
     #[inline]
-    pub(super) fn read(
-        &mut self,
-        slot: ConnSlot,
-        request: &Request,
-    ) -> Result<ReadAnswer, ErrorCode> {
+    fn read(&mut self, slot: ConnSlot, request: &Request) -> Result<ReadAnswer, ErrorCode> {
         if self.config.announces_keeper_features
             && let Some(response) = self.read_keeper_node(slot, request)
         {

@@ -102,8 +102,10 @@ pub(crate) fn request_steps(request: &Request) -> usize {
         Request::Delete { path, .. } => change_steps(path),
         Request::Multi(ops) => CHANGE_STEPS + ops.iter().map(multi_op_steps).sum::<usize>(),
         Request::Extended(op) => CHANGE_STEPS + extended_op_steps(op),
+        // A long one counts its lookups in later chunks.
         Request::MultiRead(ops) => {
-            ITEM_STEPS + ops.iter().map(|op| lookup_steps(op.path())).sum::<usize>()
+            let lookups: usize = ops.iter().map(|op| lookup_steps(op.path())).sum();
+            ITEM_STEPS + lookups.min(super::TURN_STEPS)
         }
         // These are checked byte by byte.
         Request::Reconfig(_) | Request::SetWatches(_) => {
@@ -131,6 +133,9 @@ pub(crate) fn forced_read_steps(request: &Request, tree: &Tree, session: Session
         | Request::SetWatches(_) => super::FORCED_STEPS_MAX,
         Request::GetData { path, .. } => data(path),
         Request::GetChildren { path, .. } | Request::GetChildren2 { path, .. } => names(path),
+        Request::MultiRead(_) if request_steps(request) > super::TURN_STEPS => {
+            super::FORCED_STEPS_MAX
+        }
         Request::MultiRead(ops) => (ops.iter())
             .map(|op| match op {
                 ReadOp::GetData { path, watch: false } => data(path),

@@ -348,10 +348,13 @@ fn each_request_on_a_large_directory_causes_only_short_turns() {
     measured.set_long_acls(&creator, 20);
     for blank in blank_requests() {
         let client = measured.connect_keeper_client("10.0.0.1");
-        measured.turn_steps_max = 0;
-        measured.call(&client, expensive_request(&blank, 4_997));
-        let (op, steps) = (blank.op(), measured.turn_steps_max);
-        assert!(steps < 5 * TURN_STEPS, "{op}: {steps} steps");
+        // These sizes set no watches, and choose each kind of multiRead.
+        for size in [4_995, 4_997, 4_999] {
+            measured.turn_steps_max = 0;
+            measured.call(&client, expensive_request(&blank, size));
+            let (op, steps) = (blank.op(), measured.turn_steps_max);
+            assert!(steps < 5 * TURN_STEPS, "{op} of {size}: {steps} steps");
+        }
     }
 }
 
@@ -401,7 +404,7 @@ fn a_page_shows_one_state_of_the_tree() {
 }
 
 #[test]
-fn keepers_multi_read_is_refused_if_its_watches_or_acls_take_long() {
+fn keepers_multi_read_is_refused_if_its_watches_take_long() {
     let mut measured = MeasuredWorld::new();
     let client = measured.connect_keeper_client("10.0.0.1");
     measured.create_children(&client, 5_000, CreateMode::Persistent);
@@ -412,10 +415,10 @@ fn keepers_multi_read_is_refused_if_its_watches_or_acls_take_long() {
         Request::MultiRead(ops.collect())
     };
     let world = &mut measured.world;
-    world.call_ok(&client, reads(200..5_000, false));
-    world.call_ok(&client, reads(200..2_000, true));
     world.assert_error(&client, reads(200..5_000, true), ErrorCode::BAD_ARGUMENTS);
-    world.assert_error(&client, reads(0..200, false), ErrorCode::BAD_ARGUMENTS);
+    world.assert_error(&client, reads(0..200, true), ErrorCode::BAD_ARGUMENTS);
+    world.call_ok(&client, reads(200..2_000, true));
+    world.call_ok(&client, reads(0..5_000, false));
 }
 
 #[test]

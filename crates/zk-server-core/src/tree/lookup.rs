@@ -2,7 +2,7 @@
 //! name).
 //!
 //! The table consists of many shards that grow separately. So no single insertion has to move all
-//! entries.
+//! entries. A clone is a view that shares each shard until the original changes it.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -10,10 +10,15 @@ use core::ops::Range;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
+use triomphe::Arc;
 
-use super::node::{NodePages, NodeRecord};
+use super::ROOT_ID;
+use super::node::{self, NodePages, NodeRecord};
 use crate::util::hash::HashKey;
 
+/// Comparing the names of this many children costs less than hashing one name. The upper levels of
+/// most trees are that narrow.
+const COMPARED_CHILDREN_MAX: u32 = 4;
 const SHARDS: u64 = 1024;
 const MISSING_SHARD_MESSAGE: &str = "a hash chooses a shard below SHARDS";
 /// Number of nodes that are sorted by shard before they are added.
@@ -21,19 +26,20 @@ const NODES_PER_BATCH: u32 = 1 << 16;
 /// The shards reserve memory in advance if each gets at least this many nodes.
 const PREALLOCATED_NODES_MIN: usize = 8;
 
-#[derive(Debug)]
-pub(super) struct ChildIndex {
+#[derive(Debug, Clone)]
+pub(crate) struct ChildIndex {
     key: HashKey,
     /// The numbers of the nodes. A growing shard hashes their names again, because storing the
     /// hashes would double the memory.
-    shards: Box<[HashTable<u32>]>,
+    shards: Box<[Arc<HashTable<u32>>]>,
 }
 
 impl ChildIndex {
     pub(super) fn new(key: HashKey) -> Self {
+        let empty = Arc::new(HashTable::new());
         Self {
             key,
-            shards: (0..SHARDS).map(|_| HashTable::new()).collect(),
+            shards: (0..SHARDS).map(|_| Arc::clone(&empty)).collect(),
         }
     }
 
@@ -41,7 +47,30 @@ impl ChildIndex {
         &self.key
     }
 
+    /// The node at `path`. Both `"/"` and `""` name the root.
+    #[inline]
+    pub(super) fn find_path(&self, nodes: &NodePages, path: &str) -> Option<u32> {
+        if path.is_empty() || path == "/" {
+            return Some(ROOT_ID);
+        }
+        let mut names = path
+            .strip_prefix('/')?
+            .as_bytes()
+            .split(|&byte| byte == b'/');
+        names.try_fold(ROOT_ID, |parent, name| self.find(nodes, parent, name))
+    }
+
+    #[inline]
     pub(super) fn find(&self, nodes: &NodePages, parent: u32, name: &[u8]) -> Option<u32> {
+        let extras = nodes.get(parent).extras();
+        if extras.child_count <= COMPARED_CHILDREN_MAX {
+            let mut children = node::siblings(nodes, extras.first_child);
+            return Some(children.find(|(_, child)| child.name_bytes() == name)?.0);
+        }
+        self.find_by_hash(nodes, parent, name)
+    }
+
+    fn find_by_hash(&self, nodes: &NodePages, parent: u32, name: &[u8]) -> Option<u32> {
         let hash = self.key.hash_child(parent, name);
         let shard = (self.shards.get(shard_of(hash))).expect(MISSING_SHARD_MESSAGE);
         let is_there = |&id: &u32| has_key(nodes.get(id), parent, name);
@@ -65,7 +94,7 @@ impl ChildIndex {
         let each = ids.len() / self.shards.len();
         if each >= PREALLOCATED_NODES_MIN {
             for shard in &mut self.shards {
-                shard.reserve(each + each / 8, hash_node);
+                Arc::make_mut(shard).reserve(each + each / 8, hash_node);
             }
         }
         for start in ids.clone().step_by(NODES_PER_BATCH as usize) {
@@ -93,7 +122,7 @@ impl ChildIndex {
     pub(super) fn allocated_bytes(&self) -> usize {
         let shards = self.shards.iter();
         shards
-            .map(|shard| shard.allocation_size() + size_of_val(shard))
+            .map(|shard| shard.allocation_size() + size_of_val(&**shard))
             .sum()
     }
 
@@ -127,6 +156,6 @@ const fn shard_of(hash: u64) -> usize {
     ((hash >> 32) % SHARDS) as usize
 }
 
-fn shard_mut(shards: &mut [HashTable<u32>], hash: u64) -> &mut HashTable<u32> {
-    shards.get_mut(shard_of(hash)).expect(MISSING_SHARD_MESSAGE)
+fn shard_mut(shards: &mut [Arc<HashTable<u32>>], hash: u64) -> &mut HashTable<u32> {
+    Arc::make_mut(shards.get_mut(shard_of(hash)).expect(MISSING_SHARD_MESSAGE))
 }

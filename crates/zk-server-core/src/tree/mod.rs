@@ -34,7 +34,6 @@ use zk_proto::{Acl, EphemeralOwner, Id, Perms, SessionId, StatPersisted, Zxid};
 use crate::util::hash::HashKey;
 use acl::{AclCache, AclId};
 use arena::NO_SLOT;
-use lookup::ChildIndex;
 use node::{NAME_BYTES_MAX, NodeArena, NodeRecord};
 use quota::QuotaText;
 
@@ -47,10 +46,11 @@ pub use digest::node_digest;
 pub(crate) use fuzzy::FuzzyDigestCheck;
 pub use fuzzy::FuzzyRange;
 pub use load::{LogReplay, RecoveredState, RecoveryError, TreeLoader};
+pub(crate) use lookup::ChildIndex;
 pub(crate) use node::client_stat;
 pub(crate) use quota::{QUOTA_PATH, QUOTA_TEXT_BYTES_MAX, QuotaNode};
 pub use quota::{Quota, QuotaValues};
-pub(crate) use read::{ChildCursor, NodeView, PathBuilder, ReaperCursor, ViewedChild};
+pub(crate) use read::{ChildCursor, NodeView, PathBuilder, ReaperCursor, ViewedNode};
 pub use read::{ChildNames, NodeRef};
 pub use view::{NodeWalk, TreeView};
 
@@ -59,10 +59,6 @@ pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
 
 /// The number of the root, which is always the first node of a tree.
 const ROOT_ID: u32 = 0;
-
-/// Comparing the names of this many children costs less than hashing one name. The upper levels of
-/// most trees are that narrow.
-const COMPARED_CHILDREN_MAX: u32 = 4;
 
 /// The settings of a tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -179,25 +175,12 @@ impl Tree {
 
     /// The number of the node at `path`. Both `"/"` and `""` name the root.
     fn find(&self, path: &str) -> Option<u32> {
-        if path.is_empty() || path == "/" {
-            return Some(ROOT_ID);
-        }
-        let mut names = path
-            .strip_prefix('/')?
-            .as_bytes()
-            .split(|&byte| byte == b'/');
-        names.try_fold(ROOT_ID, |parent, name| self.child(parent, name))
+        self.child_index.find_path(self.nodes.pages(), path)
     }
 
     #[inline]
     fn child(&self, parent: u32, name: impl AsRef<[u8]>) -> Option<u32> {
-        let name = name.as_ref();
-        let (nodes, extras) = (self.nodes.pages(), self.nodes.get(parent).extras());
-        if extras.child_count <= COMPARED_CHILDREN_MAX {
-            let mut children = node::siblings(nodes, extras.first_child);
-            return Some(children.find(|(_, child)| child.name_bytes() == name)?.0);
-        }
-        self.child_index.find(nodes, parent, name)
+        (self.child_index).find(self.nodes.pages(), parent, name.as_ref())
     }
 
     fn insert_root(&mut self, data: Option<&[u8]>, acl: AclId, stat: StatPersisted) {

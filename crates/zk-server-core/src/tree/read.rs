@@ -11,6 +11,7 @@ use zk_proto::{EphemeralOwner, SessionId, Stat, StatPersisted, Zxid};
 use super::acl::{AclLists, SharedAcl};
 use super::arena::NO_SLOT;
 use super::digest::ContentDigest;
+use super::lookup::ChildIndex;
 use super::node::{self, NodePages, NodeRecord};
 use super::{ROOT_ID, Tree};
 
@@ -160,6 +161,10 @@ impl Tree {
             acls: self.acls.lists(),
             extended_types: self.options.extended_types,
         }
+    }
+
+    pub(crate) const fn child_index(&self) -> &ChildIndex {
+        &self.child_index
     }
 
     pub(super) fn path(&self, id: u32) -> String {
@@ -345,10 +350,10 @@ pub(crate) struct NodeView<'a> {
     extended_types: bool,
 }
 
-/// A child in a [`NodeView`].
-pub(crate) struct ViewedChild<'a>(&'a NodeView<'a>, &'a NodeRecord);
+/// A znode in a [`NodeView`].
+pub(crate) struct ViewedNode<'a>(&'a NodeView<'a>, &'a NodeRecord);
 
-impl<'a> ViewedChild<'a> {
+impl<'a> ViewedNode<'a> {
     pub(crate) fn name(&self) -> &'a str {
         self.1.name()
     }
@@ -356,6 +361,10 @@ impl<'a> ViewedChild<'a> {
     /// The key by which siblings are ordered.
     pub(crate) fn order_key(&self) -> (Zxid, &'a [u8]) {
         (self.1.czxid, self.1.name_bytes())
+    }
+
+    pub(crate) fn child_cursor(&self) -> ChildCursor {
+        ChildCursor(self.1.extras().first_child)
     }
 
     pub(crate) fn stat(&self) -> Stat {
@@ -382,10 +391,16 @@ impl NodeView<'_> {
         }
     }
 
-    pub(crate) fn next_child(&self, cursor: &mut ChildCursor) -> Option<ViewedChild<'_>> {
+    /// The znode at `path`. The index must be from the same moment as this view.
+    pub(crate) fn get(&self, index: &ChildIndex, path: &str) -> Option<ViewedNode<'_>> {
+        let id = index.find_path(&self.nodes, path)?;
+        Some(ViewedNode(self, self.nodes.get(id)))
+    }
+
+    pub(crate) fn next_child(&self, cursor: &mut ChildCursor) -> Option<ViewedNode<'_>> {
         let child = (cursor.0 != NO_SLOT).then(|| self.nodes.get(cursor.0))?;
         cursor.0 = child.next_sibling;
-        Some(ViewedChild(self, child))
+        Some(ViewedNode(self, child))
     }
 
     pub(crate) fn path(&self, id: u32) -> String {
