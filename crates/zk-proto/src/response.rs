@@ -279,7 +279,10 @@ impl MultiResult {
     /// Appends the result. A success is the header {type, false, 0} and the content. A failure is
     /// the header {−1, false, code}, and the code again.
     pub fn encode(&self, out: &mut impl Writer) {
-        let mut header = |op, err| Self::encode_header(op, err, out);
+        let mut header = |op, err| {
+            let done = false;
+            MultiHeader { op, done, err }.encode(out);
+        };
         match self {
             Self::Create(path) => {
                 header(OpCode::CREATE, 0);
@@ -320,15 +323,6 @@ impl MultiResult {
     /// Appends the end of the results.
     pub fn encode_end(out: &mut impl Writer) {
         MultiHeader::END.encode(out);
-    }
-
-    fn encode_header(op: OpCode, err: i32, out: &mut impl Writer) {
-        let header = MultiHeader {
-            op,
-            done: false,
-            err,
-        };
-        header.encode(out);
     }
 }
 
