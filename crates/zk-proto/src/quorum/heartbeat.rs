@@ -41,7 +41,8 @@ pub struct Heartbeat {
     pub committed_zxid: Zxid,
     /// The bytes that the sender has written to its link with the receiver on the quorum port.
     pub sent_bytes: u64,
-    /// Whether the sender misses its leader, or votes for a new one. A leader misses a quorum.
+    /// Whether the sender misses its leader, or votes for a new one. A leader misses a quorum, or
+    /// the receiver.
     pub is_cut_off: bool,
     /// The sender's leader, which can be the sender.
     pub leader: Option<ServerId>,

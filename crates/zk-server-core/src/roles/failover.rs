@@ -260,12 +260,16 @@ impl QuorumPeer {
             echo: None,
         };
         let heartbeats: Vec<_> = self.failover.detector.make_heartbeats(template).collect();
-        for (to, heartbeat) in heartbeats {
+        for (to, mut heartbeat) in heartbeats {
             if !self.exchanges_heartbeats_with(to) {
                 self.failover.detector.remove_peer(to);
                 continue;
             }
             let link = self.link_to(to);
+            // Only the leader sees that a learner's packets do not arrive. That learner would
+            // answer the pings of its clients until their sessions expire.
+            let is_own_learner = link.is_some() && matches!(self.role, MemberRole::Leading(_));
+            heartbeat.is_cut_off |= is_own_learner && self.failover.detector.is_missing(to);
             push_effect(
                 replica,
                 QuorumEffect::Heartbeat {

@@ -138,6 +138,21 @@ fn a_minority_that_misses_the_leader_only_disconnects_its_clients() {
 }
 
 #[test]
+fn a_follower_whose_packets_are_stuck_disconnects_its_clients_before_a_session_can_expire() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let [stuck, other] = ensemble.follower_array();
+    let clients = [stuck, other].map(|id| ensemble.connect(id));
+    ensemble.faults.stuck_sender = Some(stuck);
+    ensemble.run_for(FAILOVER_TIME + GRACE_PERIOD + FAILOVER_TIMEOUT / 5);
+    assert!(ensemble.is_closed(&clients[0]));
+    assert!(!ensemble.is_closed(&clients[1]));
+    ensemble.faults.stuck_sender = None;
+    ensemble.run_for(FAILOVER_TIMEOUT);
+    assert!(ensemble.core(stuck).is_serving());
+    ensemble.assert_no_election();
+}
+
+#[test]
 fn a_leader_and_its_minority_disconnect_their_clients_before_a_session_can_expire() {
     let mut ensemble = CoreEnsemble::with_default_times(5, 0);
     let followers = ensemble.followers();

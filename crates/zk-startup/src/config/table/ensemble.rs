@@ -71,7 +71,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| Millis(&mut c.quorum.failover_timeout),
         "Milliseconds without a heartbeat after which the followers replace their leader, at least \
          50. All members use the longest of their values. With 0, or while Apache's server is a \
-         member, only `syncLimit` applies.",
+         member, the timeout is `syncLimit`.",
     ),
     ensemble_key("failover.holdClients", Extension, Bool).field(
         |c| Switch(&mut c.quorum.holds_clients),
