@@ -125,18 +125,21 @@ async fn http_ports_answer_beside_more_silent_connections_than_they_have_slots()
 #[tokio::test]
 async fn an_address_that_fills_the_server_shares_its_connections_with_another_one() {
     let (_dir, server) = start_temp_server(|config| {
-        config.limits.connections_max = NonZeroU32::new(6);
+        config.limits.connections_max = NonZeroU32::new(10);
     })
     .await;
     let port = server.local_addr();
     let mut crowd = Vec::new();
-    for _ in 0..6 {
+    for _ in 0..10 {
         crowd.push(open_session_from(STRANGER, port).await.unwrap());
     }
     let mut others = Vec::new();
-    for _ in 0..3 {
-        others.push(open_session(port).await);
+    for _ in 0..5 {
+        let socket = send_from(OPERATOR, port, "").await;
         crowd.pop().unwrap().wait_for_close().await.unwrap();
+        // The stranger returns before the newcomer has sent its handshake.
+        assert!(open_session_from(STRANGER, port).await.is_err());
+        others.push(AsyncRawClient::connect_on(socket).await.unwrap());
     }
     for host in [OPERATOR, STRANGER] {
         assert!(open_session_from(host, port).await.is_err());

@@ -13,6 +13,9 @@ use crate::limits::log_limit::warn_limited;
 use crate::limits::slots::{SMALL_SHARE_DIVISOR, SlotPool};
 use crate::mutex::lock;
 
+/// This many connections of one address are a small share on every server.
+const SMALL_SHARE_MIN: usize = 4;
+
 /// The reason why a connection is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ConnectionLimitError {
@@ -114,11 +117,27 @@ impl ConnectionRegistry {
         self.removed.notify_waiters();
     }
 
-    /// Frees a connection for a newcomer on a full server, and waits until it is closed. Returns
-    /// `false` if no other address has to make room.
-    pub(crate) async fn displace_for(&self, newcomer: IpAddr) -> bool {
+    /// Frees a connection for a newcomer that has met a limit, and waits until it is closed.
+    /// Returns `false` if no connection has to make room.
+    ///
+    /// A connection without a session goes first. An address with a large share displaces only its
+    /// own, or those of a larger address. Otherwise it could end each handshake of the others.
+    pub(crate) async fn make_room(&self, newcomer: IpAddr, limit: ConnectionLimitError) -> bool {
         let removed = self.removed.notified();
-        let Some(handle) = lock(&self.connections).choose_displaced(newcomer) else {
+        let (larger, has_large_share) = match limit {
+            ConnectionLimitError::PerAddress(_) => (None, true),
+            ConnectionLimitError::Total(_) | ConnectionLimitError::OpenFiles(_) => {
+                let connections = lock(&self.connections);
+                let larger = connections.larger_address(newcomer);
+                (larger, connections.has_large_share(newcomer))
+            }
+        };
+        let only_of = has_large_share.then(|| larger.unwrap_or(newcomer));
+        if let Some(closed) = self.sessionless.displace(only_of) {
+            _ = closed.await;
+            return true;
+        }
+        let Some(handle) = larger.and_then(|address| self.newest_of(address)) else {
             return false;
         };
         let peer = handle.peer;
@@ -129,6 +148,12 @@ impl ConnectionRegistry {
         handle.abort();
         removed.await;
         true
+    }
+
+    fn newest_of(&self, address: IpAddr) -> Option<Arc<ConnectionHandle>> {
+        let connections = lock(&self.connections);
+        let mut handles = connections.handles.values();
+        handles.rfind(|handle| handle.peer.ip() == address).cloned()
     }
 
     /// All listed connections, the oldest first.
@@ -154,18 +179,24 @@ impl ConnectionRegistry {
 }
 
 impl OpenConnections {
-    /// The newest connection of the address that has most. That address keeps at least as many as
-    /// the newcomer's, so two addresses never displace each other in turns. It also keeps a small
-    /// share, so a server that is full of ordinary clients disconnects none of them.
-    fn choose_displaced(&self, newcomer: IpAddr) -> Option<Arc<ConnectionHandle>> {
-        let (&largest, &count) = self.per_address.iter().max_by_key(|&(_, count)| count)?;
-        let newcomer_count = self.per_address.get(&newcomer).copied().unwrap_or(0);
-        let is_small = count as usize <= self.handles.len() / SMALL_SHARE_DIVISOR;
-        if is_small || count <= newcomer_count + 1 {
-            return None;
-        }
-        let mut handles = self.handles.values();
-        handles.rfind(|handle| handle.peer.ip() == largest).cloned()
+    fn count_of(&self, address: IpAddr) -> usize {
+        let count = self.per_address.get(&address);
+        count.map_or(0, |&count| count as usize)
+    }
+
+    /// Only such an address loses a session's connection. So a server that is full of ordinary
+    /// clients disconnects none of them.
+    fn has_large_share(&self, address: IpAddr) -> bool {
+        let small_share = self.handles.len() / SMALL_SHARE_DIVISOR;
+        self.count_of(address) > small_share.max(SMALL_SHARE_MIN)
+    }
+
+    /// The address that makes room for a newcomer. It keeps at least as many connections as the
+    /// newcomer's, so two addresses never displace each other in turns.
+    fn larger_address(&self, newcomer: IpAddr) -> Option<IpAddr> {
+        let (&largest, _) = self.per_address.iter().max_by_key(|&(_, count)| count)?;
+        let is_larger = self.count_of(largest) > self.count_of(newcomer) + 1;
+        (is_larger && self.has_large_share(largest)).then_some(largest)
     }
 }
 
@@ -206,18 +237,19 @@ mod tests {
     #[test]
     fn only_an_address_with_a_large_share_makes_room_for_another_one() {
         let registry = ConnectionRegistry::new(None, None);
-        let admit = |host: u8| registry.admit(([10, 0, 0, host], 1).into(), 0).unwrap();
-        let displaced = |host: u8| {
-            let connections = lock(&registry.connections);
-            let handle = connections.choose_displaced([10, 0, 0, host].into());
-            handle.map(|handle| handle.id)
-        };
-        let [_, newest, _] = [1, 1, 2].map(admit);
-        assert_eq!([1, 2, 3].map(displaced), [None, None, Some(newest.id)]);
-        for host in 10..200 {
+        let address = |host: u16| IpAddr::from([0, 0, 0, 0, 0, 0, 1, host]);
+        let admit = |host| registry.admit((address(host), 1).into(), 0).unwrap();
+        let larger = |host| lock(&registry.connections).larger_address(address(host));
+        for host in [1, 1, 1, 1, 2, 2, 2, 2] {
             admit(host);
         }
-        assert_eq!(displaced(3), None);
+        assert_eq!(larger(3), None);
+        admit(1);
+        assert_eq!([1, 2, 3].map(larger), [None, None, Some(address(1))]);
+        for host in 10..400 {
+            admit(host);
+        }
+        assert_eq!(larger(3), None);
     }
 
     #[test]

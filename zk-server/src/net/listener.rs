@@ -175,8 +175,8 @@ fn check_open_files(socket: &impl AsRawFd) -> Result<(), ConnectionLimitError> {
         .ok_or(ConnectionLimitError::OpenFiles(max))
 }
 
-/// Serves a client's connection. At a limit, a connection without a session makes room. If there is
-/// none, the address with most connections makes room, or this closes the new connection.
+/// Serves a client's connection. At a limit, another connection makes room, or this closes the new
+/// one.
 pub(crate) async fn admit_connection(
     mut stream: TcpStream,
     peer: SocketAddr,
@@ -184,24 +184,14 @@ pub(crate) async fn admit_connection(
     server: &Arc<ServerContext>,
     tasks: &TaskTracker,
 ) {
-    let sessionless = &server.registry.sessionless;
     let handle = loop {
         let has_files = check_open_files(&stream);
         let refusal = match has_files.and_then(|()| server.registry.admit(peer, wall_ms())) {
             Ok(handle) => break handle,
             Err(refusal) => refusal,
         };
-        let address = matches!(refusal, ConnectionLimitError::PerAddress(_)).then(|| peer.ip());
         server.stats.connections_rejected.fetch_add(1, Relaxed);
-        let has_made_room = match sessionless.displace(address) {
-            Some(closed) => {
-                _ = closed.await;
-                true
-            }
-            None if address.is_some() => false,
-            None => server.registry.displace_for(peer.ip()).await,
-        };
-        if !has_made_room {
+        if !server.registry.make_room(peer.ip(), refusal).await {
             return warn_limited!(%peer, %refusal, "connection refused");
         }
         if matches!(refusal, ConnectionLimitError::OpenFiles(_)) {
@@ -217,6 +207,7 @@ pub(crate) async fn admit_connection(
         _ = handle.dialled.set(dialled.ip().to_canonical());
     }
     handle.set_on_secure_port(tls.as_ref().is_some_and(|tls| !tls.accepts_plain));
+    let sessionless = &server.registry.sessionless;
     let slot = sessionless.take(SlotHolder::new(peer.ip()), 1);
     tasks.spawn(serve(stream, tls, slot, handle, Arc::clone(server)));
 }
