@@ -109,7 +109,9 @@ impl TxnDraft<'_> {
         let mut entries = Vec::new();
         for path in &paths {
             check_copy(self.readable(path)?, &receipt)?;
-            entries.push(to_entry(path, self.readable(path).ok()));
+            let is_removed = take.claim_acl.is_none();
+            let content = self.readable(path).ok().filter(|_| is_removed);
+            entries.push(to_entry(path, content));
         }
         for path in &paths {
             match claim_of(path).zip(take.claim_acl.clone()) {

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, try_join_all};
 use zk_proto::path::join;
 use zk_proto::{ChildEntry, ExtendedOp, OpCode, Reader, Zxid};
 
 use super::owned::OwnedNode;
+use super::retry::RetryPolicy;
 use super::txn::{is_extension_refused, mismatched_results_error};
 use super::{Child, Node};
 use crate::error::{ErrorKind, Outcome, Result};
@@ -60,6 +61,7 @@ impl Take {
 
     /// Like [`skip_claimed`](Self::skip_claimed), but leaves the children, and creates an ephemeral
     /// znode with the name of each below `claims`, as Curator's queues do with a `lockPath`.
+    /// The contents need one more round trip. If that fails, the claims stay.
     pub fn claim(mut self, claims: impl Into<String>) -> Self {
         self.take.claim_acl = Some(self.handle.acl().to_vec());
         self.skip_claimed(claims)
@@ -72,8 +74,26 @@ impl Take {
     /// As [`Txn::commit_once`](crate::Txn::commit_once).
     #[doc(hidden)]
     pub async fn in_one_request(&self) -> Result<Option<TakenChildren>> {
-        let committed = self.commit(&self.handle).await?;
-        Ok(committed.map(|(children, _)| children))
+        let Some((children, _)) = self.commit(&self.handle).await? else {
+            return Ok(None);
+        };
+        let reads = children.into_iter().map(|child| self.with_content(child));
+        let children = try_join_all(reads).await?;
+        Ok(Some(children.into_iter().flatten().collect()))
+    }
+
+    /// The server sends only the name of a claimed child. Returns `None` if another client has
+    /// deleted that child since.
+    async fn with_content(&self, child: Child) -> Result<Option<(String, Node)>> {
+        let node = match child.node {
+            Some(node) => Some(node),
+            None => {
+                let path = join(&self.take.path, &child.name);
+                let zk = self.handle.with_retry(RetryPolicy::until_answered());
+                zk.get(path).optional().await?
+            }
+        };
+        Ok(node.map(|node| (child.name, node)))
     }
 
     /// Like [`claim`](Self::claim) and [`in_one_request`](Self::in_one_request), but returns the
@@ -92,14 +112,15 @@ impl Take {
             return Ok(None);
         };
         let data = zk_proto::Take::CLAIM_DATA;
-        let nodes = children.iter().map(|(name, _)| {
-            OwnedNode::with_fixed_name(session.clone(), join(claims, name), &data, zxid, 0)
+        let nodes = children.iter().map(|child| {
+            let path = join(claims, &child.name);
+            OwnedNode::with_fixed_name(session.clone(), path, &data, zxid, 0)
         });
         Ok(Some(nodes.collect()))
     }
 
     /// Sends the extended request. Returns `None` if the server lacks or refuses it.
-    async fn commit(&self, zk: &Handle) -> Result<Option<(TakenChildren, Zxid)>> {
+    async fn commit(&self, zk: &Handle) -> Result<Option<(Vec<Child>, Zxid)>> {
         let absolute = |path: &String| self.handle.prepend_chroot(OpCode::TAKE, path.clone());
         let take = zk_proto::Take {
             path: absolute(&self.take.path)?,
@@ -186,13 +207,10 @@ impl Take {
 }
 
 /// A receipt contains the children, and then the zxid of the transaction.
-fn decode_receipt(receipt: &bytes::Bytes) -> Option<(TakenChildren, Zxid)> {
+fn decode_receipt(receipt: &bytes::Bytes) -> Option<(Vec<Child>, Zxid)> {
     let mut reader = Reader::new(receipt);
-    let mut children = Vec::new();
-    for entry in ChildEntry::decode_all(&mut reader).ok()? {
-        let child = Child::from_entry(entry);
-        children.push((child.name, child.node?));
-    }
+    let entries = ChildEntry::decode_all(&mut reader).ok()?;
+    let children = entries.into_iter().map(Child::from_entry).collect();
     let zxid = Zxid(reader.i64().ok()?);
     Some((children, zxid))
 }

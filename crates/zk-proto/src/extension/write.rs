@@ -62,7 +62,8 @@ pub struct Add {
 }
 
 /// Removes or claims the oldest sequential children of a znode. The reply is a vector of
-/// [`ChildEntry`](super::ChildEntry) and the long zxid of the transaction, in a buffer.
+/// [`ChildEntry`](super::ChildEntry) and the long zxid of the transaction, in a buffer. Claimed
+/// children have only their names there.
 ///
 /// It fails with NOTEMPTY if the search or the first child is too long, or if a child has a lower
 /// number than the child before it.

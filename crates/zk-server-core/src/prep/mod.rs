@@ -17,6 +17,7 @@ mod outstanding_changes;
 mod pending_children;
 mod quotas;
 mod remove_recursive;
+mod search_budget;
 mod take;
 
 use alloc::string::String;
@@ -40,6 +41,7 @@ use close_session::ClosingSession;
 use multi::PartialMulti;
 use outstanding_changes::{OutstandingChanges, PendingNode};
 use quotas::OutstandingQuotas;
+use search_budget::SearchBudget;
 
 /// Znodes that clients cannot delete.
 const UNDELETABLE_PATHS: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
@@ -57,6 +59,7 @@ pub(crate) struct PrepProcessor {
     multi: Option<PartialMulti>,
     /// The closing session whose ephemerals are deleted in chunks, if there is one.
     closing_session: Option<ClosingSession>,
+    search_budget: SearchBudget,
     config: PrepConfig,
 }
 
@@ -107,6 +110,7 @@ impl PrepProcessor {
             last_zxid: after,
             multi: None,
             closing_session: None,
+            search_budget: SearchBudget::FULL,
             config: PrepConfig {
                 enforce_quota: config.enforce_quota,
                 extended_types: config.extended_types,
@@ -131,6 +135,9 @@ impl PrepProcessor {
     /// Removes the outstanding changes up to this transaction, because it is applied to the tree.
     /// Returns whether all are removed. After a long transaction, this takes several calls.
     pub(crate) fn on_applied(&mut self, zxid: Zxid) -> bool {
+        if zxid == self.last_zxid {
+            self.search_budget = SearchBudget::FULL;
+        }
         let steps_max = self.config.chunk_steps;
         self.outstanding.on_applied(zxid, steps_max)
             && self.quotas.on_applied(zxid, steps_max.div_ceil(ITEM_STEPS))
@@ -171,13 +178,9 @@ impl PrepProcessor {
             Request::SetAcl { path, acl, version } => {
                 self.prepare_set_acl(context, zxid, path, acl, version)
             }
-            Request::Multi(ops) => {
-                self.multi = Some(PartialMulti::new(ops));
-                return self.resume_multi(context);
-            }
+            Request::Multi(ops) => return self.begin_multi(context, ops),
             Request::Extended(op) => {
-                self.multi = Some(PartialMulti::new([MultiOp::Extended(op)].into()));
-                return self.resume_multi(context);
+                return self.begin_multi(context, [MultiOp::Extended(op)].into());
             }
             Request::Reconfig(_) if self.config.reconfig_enabled => Err(ErrorCode::UNIMPLEMENTED),
             Request::Reconfig(_) => Err(ErrorCode::RECONFIG_DISABLED),
@@ -190,6 +193,16 @@ impl PrepProcessor {
             result => result,
         };
         Some(self.finish_request(context, result))
+    }
+
+    fn begin_multi(
+        &mut self,
+        context: &mut WriteContext<'_>,
+        ops: Vec<MultiOp>,
+    ) -> Option<PreparedTxn> {
+        self.search_budget.refill(context.time_ms);
+        self.multi = Some(PartialMulti::new(ops));
+        self.resume_multi(context)
     }
 
     /// Prepares the next chunk of a long multi. Returns the transaction after its last chunk.

@@ -6,10 +6,9 @@ use alloc::vec::{self, Vec};
 use zk_proto::{ErrorCode, MultiOp, OpCode, Txn};
 
 use super::extended::{ExpandedOps, Expansion, no_change};
-use super::pending_children::SearchBudget;
 use super::{PrepProcessor, TXN_OVERHEAD_BYTES, WriteContext, with_op_code_from_flags};
 use crate::Limit;
-use crate::scheduler::cost::{BYTES_PER_STEP, SEARCH_STEPS_MAX, encoded_bytes, multi_op_steps};
+use crate::scheduler::cost::{BYTES_PER_STEP, encoded_bytes, multi_op_steps};
 
 /// Bytes of the number of parts.
 const PART_COUNT_BYTES: usize = 4;
@@ -24,7 +23,6 @@ pub(super) struct PartialMulti {
     ops_begun: usize,
     /// The rest of the expansion of the current operation, and that operation's path.
     expansion: Option<(ExpandedOps, String)>,
-    budget: SearchBudget,
     parts: Vec<(OpCode, Txn)>,
     /// Length of the transaction's record with the parts so far.
     record_bytes: usize,
@@ -38,7 +36,6 @@ impl PartialMulti {
             ops: ops.into_iter(),
             ops_begun: 0,
             expansion: None,
-            budget: SearchBudget(SEARCH_STEPS_MAX),
             record_bytes: TXN_OVERHEAD_BYTES + PART_COUNT_BYTES,
             has_failed: false,
         }
@@ -100,10 +97,11 @@ impl PrepProcessor {
             }
             Some((ExpandedOps::Found(ops), _)) => ops.next()?,
             Some((search, _)) => {
-                let budget_before = multi.budget.0;
-                let result = self.advance_search(context, search, &mut multi.budget);
-                *steps += budget_before - multi.budget.0;
-                *context.steps += budget_before - multi.budget.0;
+                let budget_before = self.search_budget.steps_left();
+                let result = self.advance_search(context, search);
+                let spent = budget_before - self.search_budget.steps_left();
+                *steps += spent;
+                *context.steps += spent;
                 return Some(result.map(|()| None));
             }
             None => multi.ops.next().inspect(|_| multi.ops_begun += 1)?,
@@ -133,13 +131,12 @@ impl PrepProcessor {
         &mut self,
         context: &WriteContext<'_>,
         ops: &mut ExpandedOps,
-        budget: &mut SearchBudget,
     ) -> Result<(), ErrorCode> {
         let found = match ops {
             ExpandedOps::SearchingSubtree(search) => {
-                search.advance(&mut self.outstanding, context, budget)?
+                search.advance(&mut self.outstanding, context, &mut self.search_budget)?
             }
-            ExpandedOps::SearchingChildren(search) => search.advance(self, context, budget)?,
+            ExpandedOps::SearchingChildren(search) => search.advance(self, context)?,
             ExpandedOps::Found(_) => None,
         };
         if let Some(found) = found {

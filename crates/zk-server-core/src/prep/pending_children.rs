@@ -8,12 +8,9 @@ use zk_proto::path::{join, parent_of};
 use zk_proto::{ErrorCode, Zxid};
 
 use super::outstanding_changes::{OutstandingChanges, PendingNode};
+use super::search_budget::SearchBudget;
 use crate::scheduler::cost::lookup_steps;
 use crate::tree::{ChildCursor, Tree};
-
-/// The steps that the searches of one multi may still take. Other writes wait meanwhile.
-#[derive(Debug)]
-pub(super) struct SearchBudget(pub(super) usize);
 
 /// Finds the children in the order of the tree, in short steps. The tree and the outstanding
 /// changes must stay the same until the last one.
@@ -26,14 +23,6 @@ pub(super) struct PendingChildren {
     examined_changes: usize,
     /// The changes of children among them. A creation has the child's czxid.
     changed: BTreeSet<(Zxid, SmolStr)>,
-}
-
-impl SearchBudget {
-    /// Fails with NOTEMPTY if too few steps are left. Clients then use ordinary requests.
-    pub(super) fn spend(&mut self, steps: usize) -> Result<(), ErrorCode> {
-        self.0 = self.0.checked_sub(steps).ok_or(ErrorCode::NOT_EMPTY)?;
-        Ok(())
-    }
 }
 
 impl PendingChildren {

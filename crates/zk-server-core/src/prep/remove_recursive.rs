@@ -8,7 +8,8 @@ use zk_proto::{ErrorCode, MultiOp, Perms};
 use super::WriteContext;
 use super::extended::{SHORT_PART_BYTES_MAX, SearchResult, delete_op};
 use super::outstanding_changes::{OutstandingChanges, PendingNode};
-use super::pending_children::{PendingChildren, SearchBudget};
+use super::pending_children::PendingChildren;
+use super::search_budget::SearchBudget;
 
 /// Walks a subtree, and lists the deletions of children before that of their parent. The client
 /// must be able to list each parent.

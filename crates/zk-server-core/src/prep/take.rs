@@ -10,9 +10,13 @@ use zk_proto::{
 
 use super::extended::{SHORT_PART_BYTES_MAX, SearchResult, check_copy, data_of, delete_op, set_op};
 use super::outstanding_changes::PendingNode;
-use super::pending_children::{PendingChildren, SearchBudget};
+use super::pending_children::PendingChildren;
 use super::{PrepProcessor, WriteContext};
 use crate::scheduler::cost::{BYTES_PER_STEP, encoded_bytes, lookup_steps};
+
+/// The longest list of claimed children. They stay in the tree, so their names in the receipt are
+/// memory that the client has not sent.
+const CLAIMED_BYTES_MAX: u32 = 4 << 10;
 
 /// Takes at least one child if there is one, and further ones while the transaction has room.
 #[derive(Debug)]
@@ -34,7 +38,7 @@ impl TakeSearch {
     pub(super) fn begin(
         prep: &mut PrepProcessor,
         context: &WriteContext<'_>,
-        take: Take,
+        mut take: Take,
         txn_bytes_max: usize,
     ) -> Result<Self, ErrorCode> {
         let parent = prep.readable_node(context, &take.path)?;
@@ -45,6 +49,9 @@ impl TakeSearch {
         let in_tree = context.tree.get(&take.path);
         if in_tree.is_some_and(|parent| !parent.has_children_in_sequence()) {
             return Err(ErrorCode::NOT_EMPTY);
+        }
+        if take.claim_acl.is_some() {
+            take.bytes_max = take.bytes_max.min(CLAIMED_BYTES_MAX);
         }
         let acl = take.claim_acl.as_deref().unwrap_or_default();
         Ok(Self {
@@ -64,12 +71,11 @@ impl TakeSearch {
         &mut self,
         prep: &mut PrepProcessor,
         context: &WriteContext<'_>,
-        budget: &mut SearchBudget,
     ) -> SearchResult {
         if self.children.is_finished() || self.entries.len() >= self.take.count_max as usize {
             return Ok(Some(self.finish(prep)));
         }
-        let Some((entry, op)) = self.examine_next(prep, context, budget)? else {
+        let Some((entry, op)) = self.examine_next(prep, context)? else {
             return Ok(None);
         };
         self.txn_bytes += entry.encoded_bytes() + op.path().len() + self.op_bytes;
@@ -91,9 +97,9 @@ impl TakeSearch {
         &mut self,
         prep: &mut PrepProcessor,
         context: &WriteContext<'_>,
-        budget: &mut SearchBudget,
     ) -> Result<Option<(ChildEntry, MultiOp)>, ErrorCode> {
         let (tree, take) = (context.tree, &self.take);
+        let budget = &mut prep.search_budget;
         let child = (self.children).examine_next(tree, &mut prep.outstanding, budget)?;
         let Some((path, node)) = child else {
             return Ok(None);
@@ -107,17 +113,19 @@ impl TakeSearch {
         }
         context.check_permission(&node.acl, Perms::READ)?;
         check_copy(&node, &self.receipt)?;
-        let copied_bytes = node.data_bytes + self.op_bytes;
-        budget.spend(node.acl.len() + copied_bytes / BYTES_PER_STEP)?;
+        budget.spend(node.acl.len() + self.op_bytes / BYTES_PER_STEP)?;
+        let name = name.into();
+        if let Some((claim, acl)) = claim.zip(take.claim_acl.as_ref()) {
+            let entry = ChildEntry { name, node: None };
+            return Ok(Some((entry, claim_op(claim, acl.clone()))));
+        }
+        budget.spend(node.data_bytes / BYTES_PER_STEP)?;
+        let content = (data_of(tree, &path, &node), prep.stat_of(&node));
         let entry = ChildEntry {
-            name: name.into(),
-            node: Some((data_of(tree, &path, &node), prep.stat_of(&node))),
+            name,
+            node: Some(content),
         };
-        let op = match claim.zip(take.claim_acl.as_ref()) {
-            Some((claim, acl)) => claim_op(claim, acl.clone()),
-            None => delete_op(path),
-        };
-        Ok(Some((entry, op)))
+        Ok(Some((entry, delete_op(path))))
     }
 
     /// Returns the operations. The last one writes the receipt.

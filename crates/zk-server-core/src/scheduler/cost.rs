@@ -15,8 +15,8 @@ pub(crate) const ITEM_STEPS: usize = 8;
 pub(crate) const CHANGE_STEPS: usize = 32;
 /// Steps for each slice of a connection, which usually causes a write to its socket.
 pub(crate) const SOCKET_STEPS: usize = 256;
-/// The most steps for the searches of one multi, or for one page. Both pause, but other writes wait
-/// for the multi.
+/// The most steps for one page, or for the searches of the writes in a backlog. Both pause, but
+/// other writes wait for a search.
 pub(crate) const SEARCH_STEPS_MAX: usize = 400_000;
 /// The most names that the estimate for one request reads. It cannot pause.
 pub(crate) const ESTIMATE_NAMES_MAX: usize = 1_024;

@@ -229,6 +229,29 @@ fn the_search_for_a_deleted_cursor_continues_in_the_next_page() {
 }
 
 #[test]
+fn a_take_that_claims_copies_only_a_limited_list_of_names() {
+    let (mut world, client) = StandaloneWorld::with_client();
+    world.create_all(&client, &["/q", "/claims", "/receipt"]);
+    let large = "x".repeat(100_000);
+    world.call_ok(&client, create_with_data_request("/q/0000000000", &large));
+    let ops = (1..1_000).map(|number| create_op(&format!("/q/{number:010}")));
+    world.call_ok(&client, Request::Multi(ops.collect()));
+    let take = extended(ExtendedOp::Take(Take {
+        path: "/q".into(),
+        prefix: String::new(),
+        count_max: u32::MAX,
+        bytes_max: u32::MAX,
+        claims: Some("/claims".into()),
+        claim_acl: Some(vec![acl_entry(Perms::ALL, "world", "anyone")]),
+        receipt: "/receipt".into(),
+    }));
+    world.call_ok(&client, take);
+    let stat = |path| world.server.tree().get(path).unwrap().stat();
+    assert!(stat("/receipt").data_length < 4_200);
+    assert!(stat("/claims").num_children > 100);
+}
+
+#[test]
 fn a_recursive_delete_is_one_ordinary_transaction() {
     let (mut world, client) = world_with_children(20_000);
     world.send(&client, create_request("/d/000007/outstanding"));

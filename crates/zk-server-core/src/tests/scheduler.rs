@@ -10,11 +10,12 @@ use core::time::Duration;
 
 use proptest::prelude::*;
 use zk_proto::{
-    AddWatchMode, CreateMode, ErrorCode, MultiResult, OpCode, PageRequest, Request, Response, Xid,
-    Zxid,
+    AddWatchMode, CreateMode, ErrorCode, MultiOp, MultiResult, OpCode, PageRequest, Request,
+    Response, Xid, Zxid,
 };
 
 use super::expensive_requests::{blank_requests, child, expensive_request, long_acl};
+use super::extensions::take_request;
 use super::standalone::{
     StandaloneClient, StandaloneWorld, connect_request, decode_response, incoming_request,
 };
@@ -376,6 +377,36 @@ fn searches_from_many_addresses_let_reads_pass() {
         measured.run();
         assert_eq!(measured.replies.len(), clients.len());
     }
+}
+
+#[test]
+fn searches_that_evade_their_estimate_share_one_budget() {
+    let mut measured = MeasuredWorld::new();
+    let client = measured.connect();
+    measured.call(&client, create_request("/p/i-0000000000"));
+    measured.create_children(&client, 10_000, CreateMode::Persistent);
+    let take = || take_request("/p", "i-", "/p");
+    let Request::Extended(op) = take() else {
+        unreachable!("a take is an extended request");
+    };
+    // The estimate finds the first child. The search passes all others, and the multi then fails.
+    let ops = [
+        delete_op("/p/i-0000000000"),
+        MultiOp::Extended(op),
+        delete_op("/missing"),
+    ];
+    let start = measured.world.server.steps_done();
+    measured.send(&client, vec![Request::Multi(ops.into()); 100]);
+    measured.send(&client, [take()]);
+    assert_eq!(measured.outstanding_txns(), 101);
+    let steps = measured.world.server.steps_done() - start;
+    assert!(steps < 2_000_000, "{steps}");
+    measured.run();
+    assert!(!measured.world.has_node("/p/i-0000000000"));
+    // Without a backlog, a long search succeeds again.
+    measured.replies.clear();
+    measured.call(&client, take());
+    assert!(matches!(measured.replies[..], [(_, Response::Receipt(_))]));
 }
 
 #[test]
