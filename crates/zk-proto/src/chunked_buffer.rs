@@ -69,6 +69,7 @@ impl ChunkedBuffer {
     ///
     /// # Panics
     /// If the buffer has fewer bytes.
+    #[inline]
     pub fn advance(&mut self, mut bytes: usize) {
         self.len -= bytes;
         while let Some(first) = self.closed_chunks.front_mut() {

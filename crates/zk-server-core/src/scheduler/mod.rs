@@ -113,6 +113,7 @@ impl Scheduler {
     }
 
     /// Lets a connection compete for a slice. `delay` puts it behind connections that wake later.
+    #[inline(always)] // A call for each watcher costs an event 1 % more instructions.
     pub(crate) fn wake(&mut self, conns: &mut ConnectionTable, slot: ConnSlot, delay: usize) {
         let conn = conns.get_mut(slot);
         if !conn.queue.awaits_written && conn.queue.has_work() {

@@ -48,7 +48,6 @@ impl ChildIndex {
     }
 
     /// The node at `path`. Both `"/"` and `""` name the root.
-    #[inline]
     pub(super) fn find_path(&self, nodes: &NodePages, path: &str) -> Option<u32> {
         if path.is_empty() || path == "/" {
             return Some(ROOT_ID);
@@ -60,17 +59,13 @@ impl ChildIndex {
         names.try_fold(ROOT_ID, |parent, name| self.find(nodes, parent, name))
     }
 
-    #[inline]
+    #[inline(always)] // A call for each level costs a read 1 % more instructions.
     pub(super) fn find(&self, nodes: &NodePages, parent: u32, name: &[u8]) -> Option<u32> {
         let extras = nodes.get(parent).extras();
         if extras.child_count <= COMPARED_CHILDREN_MAX {
             let mut children = node::siblings(nodes, extras.first_child);
             return Some(children.find(|(_, child)| child.name_bytes() == name)?.0);
         }
-        self.find_by_hash(nodes, parent, name)
-    }
-
-    fn find_by_hash(&self, nodes: &NodePages, parent: u32, name: &[u8]) -> Option<u32> {
         let hash = self.key.hash_child(parent, name);
         let shard = (self.shards.get(shard_of(hash))).expect(MISSING_SHARD_MESSAGE);
         let is_there = |&id: &u32| has_key(nodes.get(id), parent, name);
