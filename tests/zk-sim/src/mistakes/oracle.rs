@@ -80,10 +80,11 @@ impl World {
         if mistake.has_foreign_file(&history) || before.has_data_file("intent") {
             return MistakeEffect::Unbounded;
         }
-        if mistake.is_loss_evident(server) {
-            MistakeEffect::EvidentLoss(server.last_flushed_zxid)
-        } else if after.has_hidden_splice(&self.ctx.checker) {
+        // The epochs and the mark prove only the end of the history, and not a gap before it.
+        if after.has_hidden_splice(&self.ctx.checker) {
             MistakeEffect::Unbounded
+        } else if mistake.is_loss_evident(server) {
+            MistakeEffect::EvidentLoss(server.last_flushed_zxid)
         } else {
             MistakeEffect::SilentLoss(before.position().max(after.position()))
         }
