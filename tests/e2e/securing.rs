@@ -160,7 +160,8 @@ fn the_secure_port_can_take_the_place_of_the_plain_port_and_keeps_its_address() 
 fn a_narrower_address_closes_only_the_connections_to_other_addresses() {
     let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled());
     let mut page = read_page();
-    let (own, port) = (ensemble.address(1).ip(), reserve_address().port());
+    let own = ensemble.address(1).ip();
+    let port = reserve_address().port();
     let mut listen_on = |host: &str, moves: usize| {
         let line = format!("'server.1=zk1:2888:3888;{host}:{port}'");
         let reconfig = format!("zk --server zk2 --auth-file super.auth reconfig -add {line}");

@@ -121,7 +121,8 @@ fn the_check_names_the_credentials_that_a_port_needs() {
         "read znodes that the ACLs allow",
         "write znodes that the ACLs allow",
     );
-    let (copy, replace) = ("copy protected data", "replace all data");
+    let copy = "copy protected data";
+    let replace = "replace all data";
     for (protections, purpose, callers) in [
         (
             "tls sasl https",
@@ -177,7 +178,8 @@ async fn the_console_shows_nothing_before_a_required_login() {
 
 #[tokio::test]
 async fn dump_ignores_the_header_of_a_proxy_and_its_refusal_names_the_whitelist() {
-    let (open, protected) = (tempdir().unwrap(), tempdir().unwrap());
+    let open = tempdir().unwrap();
+    let protected = tempdir().unwrap();
     create_tree(protected.path()).await;
     for (dir, expected) in [
         (open, " 200 OK"),

@@ -399,7 +399,8 @@ async fn an_http_port_verifies_a_certificate_once_for_each_connection() {
         ca.display()
     );
     let (_dir, server) = try_start(&lines).await.unwrap();
-    let (admin, path) = (server.admin_addr().unwrap(), "/console/api/me");
+    let admin = server.admin_addr().unwrap();
+    let path = "/console/api/me";
     let client_tls = tls(Some("client.pem"));
     let context = TlsContext::load(client_tls.clone()).unwrap();
     let socket = TcpStream::connect(admin).await.unwrap();

@@ -95,7 +95,8 @@ impl CliSession {
 
     /// Prints a message whenever there has been no connection for a while.
     pub(crate) fn report_outages(&self) -> impl Future<Output = Infallible> + use<> {
-        let (zk, json) = (self.root.clone(), self.options.json);
+        let zk = self.root.clone();
+        let json = self.options.json;
         async move {
             let mut changes = zk.states();
             loop {

@@ -102,7 +102,8 @@ impl Credentials {
     /// The credentials that the caller has after any digest login.
     #[cfg(feature = "console")]
     pub(crate) fn with_digest_login(mut self) -> Self {
-        let (config, entrance) = (&self.server.config, self.caller.entrance);
+        let config = &self.server.config;
+        let entrance = self.caller.entrance;
         self.caller.has_required_login |= accepts_login(config, entrance, &["digest"]);
         self
     }

@@ -191,7 +191,8 @@ impl PortAcceptor {
         self.endpoint = port.endpoint;
         let tls = self.tls().map(Arc::new);
         for listener in port.listeners {
-            let (server, tasks) = (Arc::clone(&self.server), self.connections.clone());
+            let server = Arc::clone(&self.server);
+            let tasks = self.connections.clone();
             let accepting = accept_connections(listener, tls.clone(), server, tasks);
             self.tasks.spawn(self.connections.track_future(accepting));
         }

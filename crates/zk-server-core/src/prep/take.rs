@@ -98,7 +98,8 @@ impl TakeSearch {
         prep: &mut PrepProcessor,
         context: &WriteContext<'_>,
     ) -> Result<Option<(ChildEntry, MultiOp)>, ErrorCode> {
-        let (tree, take) = (context.tree, &self.take);
+        let tree = context.tree;
+        let take = &self.take;
         let budget = &mut prep.search_budget;
         let child = (self.children).examine_next(tree, &mut prep.outstanding, budget)?;
         let Some((path, node)) = child else {

@@ -42,7 +42,8 @@ impl Replica {
         has_long_txn: bool,
     ) -> Result<(), WaitReason> {
         let conn = self.conns.get(slot);
-        let (session, queue) = (conn.session, &conn.queue);
+        let session = conn.session;
+        let queue = &conn.queue;
         // The core will have to serve the reads that this write passes ahead of schedule.
         if !queue.behind_writes.is_empty()
             && queue.pipelined_steps + queue.forced_steps > FORCED_STEPS_MAX / 4

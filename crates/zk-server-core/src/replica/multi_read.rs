@@ -87,7 +87,8 @@ impl MultiReadOps {
         if !reader.may_read(node.acl()) {
             return Err(ErrorCode::NO_AUTH);
         }
-        let (children, stat) = (node.child_cursor(), node.stat());
+        let children = node.child_cursor();
+        let stat = node.stat();
         Ok(match request {
             Request::Exists { .. } => ReadAnswer::Complete(Response::Stat(stat)),
             Request::GetData { .. } => {

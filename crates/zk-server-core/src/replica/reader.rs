@@ -44,7 +44,8 @@ impl<'a> TreeReader<'a> {
             | Request::GetChildren2 { path, .. }
             | Request::List(List { path, .. }) => {
                 let node = self.readable_node(path)?;
-                let (children, stat) = (node.child_cursor(), node.stat());
+                let children = node.child_cursor();
+                let stat = node.stat();
                 let read = LongRead::for_children(request, children, stat, self.list_bytes_max);
                 return Ok(ReadAnswer::Chunked(read));
             }

@@ -40,7 +40,8 @@ pub(super) fn blank_requests() -> Vec<Request> {
 
 /// A request of the kind of `blank`. `size` is up to 5,000, and also chooses among its forms.
 pub(super) fn expensive_request(blank: &Request, size: usize) -> Request {
-    let (deep, watch) = (deep_path(size), size.is_multiple_of(2));
+    let deep = deep_path(size);
+    let watch = size.is_multiple_of(2);
     match blank {
         Request::Create(create) => Request::Create(expensive_create(create, size)),
         Request::Delete { .. } => delete_request(&deep),

@@ -353,7 +353,8 @@ fn each_request_on_a_large_directory_causes_only_short_turns() {
         for size in [4_995, 4_997, 4_999] {
             measured.turn_steps_max = 0;
             measured.call(&client, expensive_request(&blank, size));
-            let (op, steps) = (blank.op(), measured.turn_steps_max);
+            let op = blank.op();
+            let steps = measured.turn_steps_max;
             assert!(steps < 5 * TURN_STEPS, "{op} of {size}: {steps} steps");
         }
     }

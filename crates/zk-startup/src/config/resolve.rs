@@ -410,7 +410,8 @@ impl SettingsResolver<'_> {
             let Some(in_line) = (keys.in_line)(line) else {
                 continue;
             };
-            let (address, port) = (ListenAddress::from(&in_line.host), in_line.port);
+            let address = ListenAddress::from(&in_line.host);
+            let port = in_line.port;
             let is_everywhere = matches!(set_address, ListenAddress::Any | ListenAddress::AnyIpv4);
             let fits_address = keys.keeps_address || is_everywhere || set_address == address;
             let replaced = match self.get(keys.port) {
