@@ -198,7 +198,7 @@ impl Limits {
 
     /// Whether a path is short enough to be created or watched.
     pub(crate) fn allows_path(&self, path: &str) -> bool {
-        let parts = || path.bytes().filter(|&byte| byte == b'/').count();
+        let parts = || memchr::memchr_iter(b'/', path.as_bytes()).count();
         path.len() <= self.path_bytes_max
             && (path.len() <= self.path_depth_max || parts() <= self.path_depth_max)
     }

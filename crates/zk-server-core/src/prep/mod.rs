@@ -24,7 +24,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
-use zk_proto::path::parent_of;
 use zk_proto::{
     Acl, Create, CreateMode, EphemeralOwner, ErrorCode, MultiOp, OpCode, Path, Perms, Request,
     SessionId, StatPersisted, TTL_MS_MAX, Txn, TxnHeader, Xid, Zxid,
@@ -33,7 +32,7 @@ use zk_proto::{
 use crate::auth::{AccessPolicy, AuthError, Identities};
 use crate::scheduler::chunk_steps;
 use crate::scheduler::cost::{ITEM_STEPS, encoded_bytes};
-use crate::tree::{CONFIG_PATH, ContentDigest, QUOTA_TEXT_BYTES_MAX, QuotaNode, SharedAcl, Tree};
+use crate::tree::{CONFIG_PATH, QUOTA_TEXT_BYTES_MAX, QuotaNode, SharedAcl, Tree};
 use crate::{
     ChangeCounts, CoreConfig, CoreCounters, Effect, Limit, Limits, QuotaExceeded, QuotaResource,
 };
@@ -68,7 +67,6 @@ struct PrepConfig {
     enforce_quota: bool,
     extended_types: bool,
     reconfig_enabled: bool,
-    digest: bool,
     close_session_paths: bool,
     limits: Limits,
     chunk_steps: usize,
@@ -105,7 +103,7 @@ impl PrepProcessor {
     /// Begins on top of `tree` without outstanding changes. The first transaction follows `after`.
     pub(crate) fn new(config: &CoreConfig, tree: &Tree, after: Zxid) -> Self {
         Self {
-            outstanding: OutstandingChanges::new(tree),
+            outstanding: OutstandingChanges::new(tree, config.digest),
             quotas: OutstandingQuotas::new(tree),
             last_zxid: after,
             multi: None,
@@ -115,7 +113,6 @@ impl PrepProcessor {
                 enforce_quota: config.enforce_quota,
                 extended_types: config.extended_types,
                 reconfig_enabled: config.reconfig_enabled,
-                digest: config.digest,
                 close_session_paths: config.close_session_paths,
                 limits: config.limits,
                 chunk_steps: chunk_steps(config.turn_steps),
@@ -257,17 +254,9 @@ impl PrepProcessor {
             .pending_node(context.tree, CONFIG_PATH)
             .and_then(|node| {
                 context.check_permission(&node.acl, Perms::WRITE)?;
-                let content = self.content_digest(CONFIG_PATH, Some(config.as_bytes()));
                 let data = Some(bytes::Bytes::copy_from_slice(config.as_bytes()));
-                let time_ms = context.time_ms;
-                self.outstanding.update(zxid, CONFIG_PATH, node, |node| {
-                    node.stat.version = -1;
-                    node.stat.mtime = time_ms;
-                    node.stat.mzxid = zxid;
-                    node.content_digest = content;
-                    node.data_bytes = config.len();
-                    node.written_data.clone_from(&data);
-                });
+                let when = (zxid, context.time_ms);
+                (self.outstanding).set_data(when, CONFIG_PATH, node, data.as_ref(), -1);
                 Ok(Txn::SetData {
                     path: CONFIG_PATH.into(),
                     data,
@@ -355,7 +344,7 @@ impl PrepProcessor {
         PreparedTxn {
             header,
             txn,
-            digest: self.config.digest.then(|| self.outstanding.digest()),
+            digest: self.outstanding.digest(),
         }
     }
 
@@ -383,16 +372,8 @@ impl PrepProcessor {
                 let bytes = size_change(node.data_bytes, data_bytes);
                 self.check_quota(context, &path, bytes, 0)?;
                 let version = next_version(node.stat.version, version)?;
-                let content = self.content_digest(&path, data.as_deref());
-                let time_ms = context.time_ms;
-                self.outstanding.update(zxid, &path, node, |node| {
-                    node.stat.version = version;
-                    node.stat.mtime = time_ms;
-                    node.stat.mzxid = zxid;
-                    node.content_digest = content;
-                    node.data_bytes = data_bytes;
-                    node.written_data = Some(data.clone().unwrap_or_default());
-                });
+                let when = (zxid, context.time_ms);
+                (self.outstanding).set_data(when, &path, node, data.as_ref(), version);
                 let content = data.as_deref().unwrap_or_default();
                 self.quotas
                     .record_change(context.tree, zxid, &path, (0, bytes), Some(content));
@@ -444,12 +425,11 @@ impl PrepProcessor {
             write!(path, "{cversion:010}").expect("a string takes any text");
         }
         validate_path(&path)?;
-        if self.is_path_too_long(&path) {
+        if !self.config.limits.allows_path(&path) {
             return Err(context.reject_over_limit(Limit::Path));
         }
-        if self.outstanding.contains(context.tree, &path) {
-            return Err(ErrorCode::NODE_EXISTS);
-        }
+        let path_hash = self.outstanding.hash_if_vacant(context.tree, &path);
+        let path_hash = path_hash.ok_or(ErrorCode::NODE_EXISTS)?;
         if matches!(self.ephemeral_owner(&parent), EphemeralOwner::Session(_)) {
             return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
         }
@@ -476,6 +456,11 @@ impl PrepProcessor {
             None if is_ttl => EphemeralOwner::Ttl(create.ttl_ms),
             None => EphemeralOwner::Persistent,
         };
+        let shared_acl = if *parent.acl == *acl {
+            parent.acl.clone()
+        } else {
+            acl.as_slice().into()
+        };
         let parent_cversion = cversion.wrapping_add(1);
         let parent_path = path.get(..parent_end).unwrap_or("/");
         self.outstanding
@@ -488,19 +473,21 @@ impl PrepProcessor {
                     parent.stat.pzxid = zxid;
                 }
             });
+        let stat = StatPersisted {
+            czxid: zxid,
+            mzxid: zxid,
+            pzxid: zxid,
+            ctime: context.time_ms,
+            mtime: context.time_ms,
+            ephemeral_owner: kind.to_raw(),
+            ..StatPersisted::default()
+        };
         let node = PendingNode {
-            stat: StatPersisted {
-                czxid: zxid,
-                mzxid: zxid,
-                pzxid: zxid,
-                ctime: context.time_ms,
-                mtime: context.time_ms,
-                ephemeral_owner: kind.to_raw(),
-                ..StatPersisted::default()
-            },
+            stat,
             child_count: 0,
-            acl: acl.as_slice().into(),
-            content_digest: self.content_digest(&path, data.as_deref()),
+            acl: shared_acl,
+            path_hash,
+            digest: self.outstanding.node_digest(&path, data.as_ref(), &stat),
             data_bytes,
             written_data: Some(data.clone().unwrap_or_default()),
         };
@@ -609,19 +596,6 @@ impl PrepProcessor {
         EphemeralOwner::from_raw(node.stat.ephemeral_owner, self.config.extended_types)
     }
 
-    fn content_digest(&self, path: &str, data: Option<&[u8]>) -> ContentDigest {
-        if self.config.digest {
-            ContentDigest::of(path, data)
-        } else {
-            ContentDigest::default()
-        }
-    }
-
-    fn is_path_too_long(&self, path: &str) -> bool {
-        let depth = memchr::memchr_iter(b'/', path.as_bytes()).count();
-        path.len() > self.config.limits.path_bytes_max || depth > self.config.limits.path_depth_max
-    }
-
     /// Checks a change against the quota of the path (`ZooKeeperServer.checkQuota`). Apache's
     /// server only knows the applied usage. This one also counts outstanding changes.
     fn check_quota(
@@ -726,7 +700,8 @@ fn requested_parent(path: &str) -> Option<&str> {
     if memchr::memchr(0, path.as_bytes()).is_some() {
         return None;
     }
-    path.contains('/').then(|| parent_of(path))
+    let last_slash = memchr::memrchr(b'/', path.as_bytes())?;
+    path.get(..last_slash.max(1))
 }
 
 fn validate_path(path: &str) -> Result<(), ErrorCode> {

@@ -19,7 +19,7 @@ use zk_proto::{SessionId, StatPersisted, Zxid};
 
 use crate::ChangeCounts;
 use crate::scheduler::cost::{change_steps, lookup_steps};
-use crate::tree::{self, ContentDigest, PathBuilder, SharedAcl, Tree};
+use crate::tree::{self, NodeDigest, PathBuilder, RecentDirectory, SharedAcl, Tree};
 use crate::util::hash::PathHasher;
 
 /// A znode after the outstanding changes.
@@ -28,11 +28,16 @@ pub(super) struct PendingNode {
     pub(super) stat: StatPersisted,
     pub(super) child_count: usize,
     pub(super) acl: SharedAcl,
-    pub(super) content_digest: ContentDigest,
+    pub(super) path_hash: PathHash,
+    pub(super) digest: NodeDigest,
     pub(super) data_bytes: usize,
     /// The data of an outstanding write. `None` if the tree has the data.
     pub(super) written_data: Option<Bytes>,
 }
+
+/// The hash of a path in the table of changes. It is computed once, because a path can be long.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PathHash(u64);
 
 #[derive(Debug)]
 struct ChangeRecord {
@@ -55,8 +60,6 @@ struct LatestChange {
 struct QueuedChange {
     zxid: Zxid,
     path: SmolStr,
-    /// The hash of the path in the table of changes. It is computed once, because a path can be
-    /// long.
     hash: u64,
     /// The owner of the ephemeral, if the change creates one.
     ephemeral_owner: Option<SessionId>,
@@ -66,6 +69,7 @@ struct QueuedChange {
 pub(super) struct OutstandingChanges {
     changes: HashTable<LatestChange>,
     hasher: PathHasher,
+    recent_directory: RecentDirectory,
     queue: VecDeque<QueuedChange>,
     /// The number of changes that were ever added.
     queued_total: u64,
@@ -74,6 +78,7 @@ pub(super) struct OutstandingChanges {
     created_ephemerals: BTreeMap<(SessionId, SmolStr), usize>,
     /// Length of the paths of these creations for each session.
     ephemeral_bytes: BTreeMap<SessionId, usize>,
+    has_digest: bool,
     digest: u64,
     undo: ChangeUndoLog,
 }
@@ -126,14 +131,16 @@ struct ChangeUndoLog {
 
 impl OutstandingChanges {
     /// Begins without outstanding changes.
-    pub(super) fn new(tree: &Tree) -> Self {
+    pub(super) fn new(tree: &Tree, has_digest: bool) -> Self {
         Self {
             changes: HashTable::new(),
             hasher: PathHasher::new(tree.hash_key().clone()),
+            recent_directory: RecentDirectory::default(),
             queue: VecDeque::new(),
             queued_total: 0,
             created_ephemerals: BTreeMap::new(),
             ephemeral_bytes: BTreeMap::new(),
+            has_digest,
             digest: tree.digest(),
             undo: ChangeUndoLog::default(),
         }
@@ -146,25 +153,28 @@ impl OutstandingChanges {
         }
     }
 
-    /// The digest of the whole tree after the outstanding changes.
-    pub(super) const fn digest(&self) -> u64 {
-        self.digest
+    /// The digest of the whole tree after the outstanding changes, unless digests are off.
+    pub(super) fn digest(&self) -> Option<u64> {
+        self.has_digest.then_some(self.digest)
     }
 
     /// The znode at `path` after the outstanding changes. The path of the root is `/`.
     pub(super) fn node(&mut self, tree: &Tree, path: &str) -> Option<PendingNode> {
-        if let Some(change) = self.latest_change(path) {
-            return change.node.clone();
+        let hash = self.hash_path(path);
+        match self.latest_change(hash, path) {
+            Some(change) => change.node.clone(),
+            None => Some(PendingNode::new(tree.get(path)?, hash)),
         }
-        tree.get(path).map(PendingNode::from)
     }
 
-    /// Whether there is a znode at `path` after the outstanding changes.
-    pub(super) fn contains(&mut self, tree: &Tree, path: &str) -> bool {
-        match self.latest_change(path) {
-            Some(change) => change.node.is_some(),
-            None => tree.get(path).is_some(),
-        }
+    /// The hash for a new znode at `path`. `None` if there is a znode after the outstanding changes.
+    pub(super) fn hash_if_vacant(&mut self, tree: &Tree, path: &str) -> Option<PathHash> {
+        let hash = self.hash_path(path);
+        let is_vacant = match self.latest_change(hash, path) {
+            Some(change) => change.node.is_none(),
+            None => tree.get_sibling(&mut self.recent_directory, path).is_none(),
+        };
+        is_vacant.then_some(hash)
     }
 
     /// The zxid and the path of an outstanding change. The oldest one has the index 0.
@@ -173,8 +183,11 @@ impl OutstandingChanges {
         Some((queued.zxid, &queued.path))
     }
 
-    fn latest_change(&mut self, path: &str) -> Option<&ChangeRecord> {
-        let hash = self.hasher.hash(path);
+    fn hash_path(&mut self, path: &str) -> PathHash {
+        PathHash(self.hasher.hash(path))
+    }
+
+    fn latest_change(&self, PathHash(hash): PathHash, path: &str) -> Option<&ChangeRecord> {
         let newest = self
             .changes
             .find(hash, |newest| newest.has_path(hash, path))?;
@@ -189,16 +202,17 @@ impl OutstandingChanges {
         node: PendingNode,
         owner: Option<SessionId>,
     ) {
-        self.digest = self.digest.wrapping_add(node.digest().into());
+        self.digest = self.digest.wrapping_add(node.digest.value().into());
         if let Some(session) = owner {
             *self.ephemeral_bytes.entry(session).or_default() += path.len();
             let key = (session, SmolStr::new(path));
             *self.created_ephemerals.entry(key).or_default() += 1;
         }
-        self.record_change(zxid, path, Some(node), owner);
+        self.record_change(zxid, path, node.path_hash, Some(node), owner);
     }
 
-    /// Changes a znode. `node` is its state before, as returned by [`node`](Self::node).
+    /// Changes anything but the data of a znode. `node` is its state before, as returned by
+    /// [`node`](Self::node).
     pub(super) fn update(
         &mut self,
         zxid: Zxid,
@@ -206,26 +220,66 @@ impl OutstandingChanges {
         mut node: PendingNode,
         change: impl FnOnce(&mut PendingNode),
     ) {
-        self.digest = self.digest.wrapping_sub(node.digest().into());
+        let before = node.stat;
         change(&mut node);
-        self.digest = self.digest.wrapping_add(node.digest().into());
-        self.record_change(zxid, path, Some(node), None);
+        let digest = node.digest.with_changed_stat(&before, &node.stat);
+        self.replace(zxid, path, node, digest);
+    }
+
+    /// Replaces the data of a znode. `node` is its state before, as returned by
+    /// [`node`](Self::node).
+    pub(super) fn set_data(
+        &mut self,
+        (zxid, time_ms): (Zxid, i64),
+        path: &str,
+        mut node: PendingNode,
+        data: Option<&Bytes>,
+        version: i32,
+    ) {
+        node.stat.version = version;
+        node.stat.mtime = time_ms;
+        node.stat.mzxid = zxid;
+        node.data_bytes = data.map_or(0, Bytes::len);
+        node.written_data = Some(data.cloned().unwrap_or_default());
+        let digest = self.node_digest(path, data, &node.stat);
+        self.replace(zxid, path, node, digest);
+    }
+
+    /// The digest of a znode, unless digests are off.
+    pub(super) fn node_digest(
+        &self,
+        path: &str,
+        data: Option<&Bytes>,
+        stat: &StatPersisted,
+    ) -> NodeDigest {
+        if self.has_digest {
+            NodeDigest::of(path, data.map(Bytes::as_ref), stat)
+        } else {
+            NodeDigest::default()
+        }
+    }
+
+    fn replace(&mut self, zxid: Zxid, path: &str, mut node: PendingNode, digest: NodeDigest) {
+        self.digest = self.digest.wrapping_sub(node.digest.value().into());
+        node.digest = digest;
+        self.digest = self.digest.wrapping_add(node.digest.value().into());
+        self.record_change(zxid, path, node.path_hash, Some(node), None);
     }
 
     /// Deletes a znode. `node` is its state before, as returned by [`node`](Self::node).
     pub(super) fn delete(&mut self, zxid: Zxid, path: &str, node: &PendingNode) {
-        self.digest = self.digest.wrapping_sub(node.digest().into());
-        self.record_change(zxid, path, None, None);
+        self.digest = self.digest.wrapping_sub(node.digest.value().into());
+        self.record_change(zxid, path, node.path_hash, None, None);
     }
 
     fn record_change(
         &mut self,
         zxid: Zxid,
         path: &str,
+        PathHash(hash): PathHash,
         node: Option<PendingNode>,
         ephemeral_owner: Option<SessionId>,
     ) {
-        let hash = self.hasher.hash(path);
         let change = ChangeRecord { zxid, node };
         let is_of_path = |newest: &LatestChange| newest.has_path(hash, path);
         let (path, replaced) = match self.changes.entry(hash, is_of_path, |newest| newest.hash) {
@@ -370,8 +424,11 @@ impl OutstandingChanges {
             if let Some((id, node)) = tree.first_ephemeral_from(session, from) {
                 owned.next = CursorPosition::InTree(id + 1);
                 let path = owned.paths.path_of(node);
-                let change = self.latest_change(&path);
-                let node = change.map_or_else(|| Some(node.into()), |change| change.node.clone());
+                let hash = self.hash_path(&path);
+                let node = match self.latest_change(hash, &path) {
+                    Some(change) => change.node.clone(),
+                    None => Some(PendingNode::new(node, hash)),
+                };
                 return Some((path, node));
             }
             owned.next = CursorPosition::InOutstanding(SmolStr::default());
@@ -394,7 +451,8 @@ impl OutstandingChanges {
         let in_tree = tree.get(&path);
         let is_in_tree =
             in_tree.is_some_and(|node| node.persisted_stat().ephemeral_owner == session.0);
-        let change = self.latest_change(&path).filter(|_| !is_in_tree);
+        let hash = self.hash_path(&path);
+        let change = self.latest_change(hash, &path).filter(|_| !is_in_tree);
         let node = change.and_then(|change| change.node.clone());
         Some((path.as_str().into(), node))
     }
@@ -423,21 +481,16 @@ impl QueuedChange {
     }
 }
 
-impl From<tree::NodeRef<'_>> for PendingNode {
-    fn from(node: tree::NodeRef<'_>) -> Self {
+impl PendingNode {
+    fn new(node: tree::NodeRef<'_>, path_hash: PathHash) -> Self {
         Self {
             stat: node.persisted_stat(),
             child_count: node.num_children(),
             acl: node.acl().clone(),
-            content_digest: node.content_digest(),
+            path_hash,
+            digest: node.node_digest(),
             data_bytes: node.data().map_or(0, <[u8]>::len),
             written_data: None,
         }
-    }
-}
-
-impl PendingNode {
-    fn digest(&self) -> u32 {
-        self.content_digest.with_stat(&self.stat)
     }
 }

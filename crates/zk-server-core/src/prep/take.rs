@@ -108,7 +108,7 @@ impl TakeSearch {
         let name = split(&path).map_or("", |(_, name)| name);
         let claim = take.claims.as_ref().map(|claims| join(claims, name));
         budget.spend(claim.as_deref().map_or(0, lookup_steps))?;
-        let is_claimed = |claim: &String| prep.outstanding.contains(tree, claim);
+        let is_claimed = |claim: &String| prep.outstanding.node(tree, claim).is_some();
         if !take.selects(name) || claim.as_ref().is_some_and(is_claimed) {
             return Ok(None);
         }

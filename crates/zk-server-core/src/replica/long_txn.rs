@@ -1,21 +1,16 @@
 //! Applies transactions, long ones in chunks.
 //!
 //! A client must never see one part of a transaction without the others, or without its events. So
-//! while a transaction is partly applied, clients can only read znodes that it does not change.
+//! while a transaction is partly applied, clients can only read znodes that it has not changed yet.
+//! Such a read comes before the transaction, and its watch receives the events of the later parts.
 
-use alloc::string::String;
-use core::hash::BuildHasher as _;
-
-use hashbrown::HashSet;
-use zk_proto::path::parent_of;
 use zk_proto::{Request, Txn, Zxid};
 
 use super::Replica;
 use super::apply::AppliedTxn;
 use crate::history::unapplied_txn::UnappliedTxn;
-use crate::scheduler::cost::{lookup_steps, txn_steps};
+use crate::scheduler::cost::txn_steps;
 use crate::tree::{ApplyProgress, ApplyResult, QUOTA_PATH};
-use crate::util::hash::HashKey;
 
 /// A transaction that has too many changes or watchers for one chunk.
 #[derive(Debug)]
@@ -26,14 +21,10 @@ pub(crate) struct PartlyAppliedTxn {
     stage: ApplyStage,
     /// The steps that the client will be charged.
     steps: usize,
-    /// Hashes of the paths of all znodes that the transaction changes, unless it closes a session.
-    changed_path_hashes: HashSet<u64, HashKey>,
 }
 
 #[derive(Debug)]
 enum ApplyStage {
-    /// The paths of this many parts of a multi are hashed, and none is applied.
-    Hashing(usize),
     Applying(ApplyProgress),
     /// All parts are applied, and the watchers receive their cursors.
     Distributing(ApplyResult),
@@ -58,9 +49,8 @@ impl Replica {
         let previous_zxid = self.tree.last_zxid();
         let mut steps = txn_steps(&committed, &self.tree);
         let (header, txn) = (&committed.header, &committed.txn);
-        let mut changed_path_hashes = None;
         let stage = if steps > self.scheduler.chunk_steps() && has_parts(txn) {
-            ApplyStage::Hashing(0)
+            ApplyStage::Applying(ApplyProgress::default())
         } else {
             let is_watched = |path: &str| self.watches.may_trigger(path);
             let mut applied = self.tree.apply_with_watch_filter(header, txn, &is_watched);
@@ -72,9 +62,6 @@ impl Replica {
             if !self.has_undistributed_events() {
                 return Some(self.finish_txn(committed, applied, steps));
             }
-            let key = self.tree.hash_key();
-            let hashes = changed_path_hashes.insert(HashSet::with_hasher(key.clone()));
-            hash_paths(txn, 0, usize::MAX, hashes);
             ApplyStage::Distributing(applied)
         };
         self.watches.reuses_path_ids = false;
@@ -83,8 +70,6 @@ impl Replica {
             previous_zxid,
             stage,
             steps,
-            changed_path_hashes: changed_path_hashes
-                .unwrap_or_else(|| HashSet::with_hasher(self.tree.hash_key().clone())),
         });
         None
     }
@@ -118,13 +103,6 @@ impl Replica {
         let chunk_steps = self.scheduler.chunk_steps();
         let UnappliedTxn { header, txn, .. } = &partial.committed;
         partial.stage = match partial.stage {
-            ApplyStage::Hashing(first) => {
-                self.steps += chunk_steps;
-                match hash_paths(txn, first, chunk_steps, &mut partial.changed_path_hashes) {
-                    Some(next) => ApplyStage::Hashing(next),
-                    None => ApplyStage::Applying(ApplyProgress::default()),
-                }
-            }
             ApplyStage::Applying(mut progress) => {
                 self.steps += chunk_steps;
                 let is_watched = |path: &str| self.watches.may_trigger(path);
@@ -170,18 +148,11 @@ impl Replica {
         if path.starts_with(QUOTA_PATH) {
             return false;
         }
-        match partial.committed.txn {
-            // A closeSession only deletes znodes. The pzxid of a znode shows that it has lost a
-            // child.
-            Txn::CloseSession { .. } => (self.tree.get(path))
-                .is_some_and(|node| node.persisted_stat().pzxid < partial.committed.header.zxid),
-            _ => {
-                // The empty path is another name of the root.
-                let path = if path.is_empty() { "/" } else { path };
-                let hash = self.tree.hash_key().hash_one(path);
-                !partial.changed_path_hashes.contains(&hash)
-            }
-        }
+        // If the transaction has deleted the znode, it has changed the nearest remaining ancestor.
+        let stat = self.tree.nearest_node(path).persisted_stat();
+        let zxid = partial.committed.header.zxid;
+        // At the highest cversion, the creation of a child no longer raises the pzxid.
+        stat.mzxid < zxid && stat.pzxid < zxid && stat.cversion < i32::MAX
     }
 }
 
@@ -193,43 +164,4 @@ fn has_parts(txn: &Txn) -> bool {
         Txn::CloseSession { .. } => true,
         _ => false,
     }
-}
-
-/// Hashes the paths that the parts of a transaction change, from the part `first` on. Returns the
-/// next part if it stops after `steps_max` steps.
-fn hash_paths(
-    txn: &Txn,
-    first: usize,
-    steps_max: usize,
-    hashes: &mut HashSet<u64, HashKey>,
-) -> Option<usize> {
-    let part = |index: usize| match txn {
-        Txn::Multi(parts) => parts.get(index).map(|(_, part)| part),
-        txn => (index == 0).then_some(txn),
-    };
-    let (mut next, mut steps) = (first, 0);
-    while steps < steps_max {
-        for path in changed_paths(part(next)?) {
-            hashes.insert(hashes.hasher().hash_one(path));
-            steps += lookup_steps(path);
-        }
-        (next, steps) = (next + 1, steps + 1);
-    }
-    Some(next)
-}
-
-/// The paths of the znodes that a part of a transaction changes: the znode itself, and the parent
-/// of a znode that it creates or deletes.
-fn changed_paths(part: &Txn) -> impl Iterator<Item = &str> {
-    let (path, changes_parent) = match part {
-        Txn::Create(create) => (Some(&create.path), true),
-        Txn::CreateContainer { path, .. } | Txn::CreateTtl { path, .. } | Txn::Delete { path } => {
-            (Some(path), true)
-        }
-        Txn::SetData { path, .. } | Txn::SetAcl { path, .. } => (Some(path), false),
-        _ => (None, false),
-    };
-    let path = path.map(String::as_str);
-    let parent = path.filter(|path| changes_parent && path.contains('/'));
-    path.into_iter().chain(parent.map(parent_of))
 }

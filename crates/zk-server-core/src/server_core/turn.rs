@@ -3,7 +3,7 @@
 //! ```text
 //! long multi ─> prepared in chunks ─> logged, committed ─> applied in chunks ─> answered
 //!               ▲ other writes wait                          ▲ other writes wait, and reads of
-//!                                                              the znodes that it changes
+//!                                                              the znodes that it has changed
 //! ```
 //!
 //! Inputs that may prepare or apply a transaction wait too, so the changes of two transactions

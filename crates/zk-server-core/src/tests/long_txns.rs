@@ -4,7 +4,7 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use zk_proto::{ErrorCode, OpCode, ReplyHeader, Request, Response, Txn, Xid, Zxid};
+use zk_proto::{ErrorCode, OpCode, ReplyHeader, Request, Response, Stat, Txn, Xid, Zxid};
 
 use super::standalone::{StandaloneClient, StandaloneWorld, decode_response, incoming_request};
 use super::{
@@ -118,6 +118,77 @@ fn a_long_transaction_is_seen_as_a_whole_or_not_at_all() {
     }
 }
 
+/// Each read has its own client, so that no read waits behind another one.
+#[test]
+fn a_read_during_a_long_transaction_shows_one_state_and_its_watch_misses_no_change() {
+    let ops = [
+        delete_op("/q/gone"),
+        delete_op("/q"),
+        create_op("/p/b"),
+        set_data_op("/p/a", -1),
+        create_op("/other/new"),
+    ];
+    let paths = [
+        "/q/gone",
+        "/q",
+        "/p",
+        "/p/b",
+        "/p/a",
+        "/other/new",
+        "/p/a/no",
+    ];
+    let mut early_reads = 0;
+    for (turns, path) in (0..8).flat_map(|turns| paths.map(|path| (turns, path))) {
+        let (mut world, writer, reader) = world_with_nodes();
+        world.create_all(&writer, &["/q", "/q/gone"]);
+        let stat_now = |world: &StandaloneWorld| Some(world.server.tree().get(path)?.stat());
+        let (zxid_before, stat_before) = (world.server.last_zxid(), stat_now(&world));
+        world.send(&writer, Request::Multi(ops.to_vec()));
+        world.finish_work();
+        world.runs_single_turns = true;
+        world.flush();
+        (0..turns).for_each(|_| world.handle_input(Input::Tick));
+        world.take_effects();
+        world.send(&reader, exists_request(path, true));
+        world.finish_work();
+
+        let (mut seen, mut has_event) = (None, false);
+        for effect in world.take_effects() {
+            match effect {
+                Effect::Reply {
+                    conn,
+                    header,
+                    response,
+                } if conn == reader.conn => {
+                    seen = Some((header.zxid, response));
+                }
+                Effect::Notify { .. } => has_event = true,
+                _ => {}
+            }
+        }
+        let (zxid, response) = seen.unwrap();
+        let is_early = zxid == zxid_before;
+        let expected = if is_early {
+            stat_before
+        } else {
+            stat_now(&world)
+        };
+        assert_eq!(
+            response,
+            expected.map_or(Response::Empty, Response::Stat),
+            "{turns} {path}"
+        );
+        let mzxid = |stat: Option<Stat>| stat.map(|stat| stat.mzxid);
+        assert_eq!(
+            has_event,
+            mzxid(expected) != mzxid(stat_now(&world)),
+            "{turns} {path}"
+        );
+        early_reads += usize::from(is_early && has_event);
+    }
+    assert!(early_reads > 0);
+}
+
 #[test]
 fn writes_wait_for_a_long_transaction_in_the_order_in_which_they_came() {
     let (mut world, writer, other) = world_with_nodes();
@@ -193,7 +264,8 @@ fn all_ephemerals_of_a_session_disappear_at_the_same_moment() {
     world.take_effects();
     let mut asked = Vec::new();
     while world.server.has_long_txn() {
-        for path in EPHEMERALS {
+        // The first reads come before the deletion of their znodes.
+        for path in EPHEMERALS.into_iter().rev() {
             let reader = readers.pop().unwrap();
             world.send(&reader, get_data_request(path, false));
             asked.push(reader.conn);

@@ -18,6 +18,7 @@ use zk_proto::{
 use crate::scheduler::cost::{change_steps, txn_part_steps};
 
 use super::acl::{AclId, SharedAcl};
+use super::node::DataVersion;
 use super::{CONFIG_PATH, PathBuilder, ROOT_ID, Tree, split_path};
 
 /// The result of a transaction.
@@ -359,7 +360,10 @@ impl Tree {
     ) -> Result<TxnOutcome, ErrorCode> {
         let path = new.path;
         let (parent_path, name) = split_path(path).ok_or(ErrorCode::NO_NODE)?;
-        let parent = self.find(parent_path).ok_or(ErrorCode::NO_NODE)?;
+        let mut recent = core::mem::take(&mut self.recent_directory);
+        let parent = recent.find(self, parent_path);
+        self.recent_directory = recent;
+        let parent = parent.ok_or(ErrorCode::NO_NODE)?;
         let acl = self.acls.acquire(new.acl);
         self.raise_cversion(parent, new.parent_cversion, header.zxid);
         if let Some(existing) = self.child(parent, name) {
@@ -443,12 +447,12 @@ impl Tree {
         let Some(id) = found.or_else(|| self.insert_config()) else {
             return;
         };
-        self.update_node(id, |node| {
-            node.mzxid = version;
-            node.mtime = time_ms;
-            node.version = -1;
-            node.set_data(CONFIG_PATH, Some(config.as_bytes()));
-        });
+        let version = DataVersion {
+            mzxid: version,
+            mtime: time_ms,
+            version: -1,
+        };
+        self.set_node_data(CONFIG_PATH, id, Some(config.as_bytes()), version);
     }
 
     /// The membership in `/zookeeper/config`, if there is one.
@@ -468,12 +472,12 @@ impl Tree {
     ) -> Result<TxnOutcome, ErrorCode> {
         let id = self.find(path).ok_or(ErrorCode::NO_NODE)?;
         let old_len = self.nodes.get(id).data_len();
-        self.update_node(id, |node| {
-            node.mzxid = header.zxid;
-            node.mtime = header.time_ms;
-            node.version = version;
-            node.set_data(path, data);
-        });
+        let version = DataVersion {
+            mzxid: header.zxid,
+            mtime: header.time_ms,
+            version,
+        };
+        self.set_node_data(path, id, data, version);
         self.read_quota_text(path, id);
         let stat = self.stat(id);
         let old_len = i64::try_from(old_len).unwrap_or(i64::MAX);
@@ -486,7 +490,7 @@ impl Tree {
         let id = self.find(path).ok_or(ErrorCode::NO_NODE)?;
         let acl = self.acls.acquire(acl);
         self.replace_acl(id, acl);
-        self.update_node(id, |node| node.extras_mut().aversion = version);
+        self.change_stat(id, |stat| stat.aversion = version);
         Ok(TxnOutcome::Changed(self.stat(id)))
     }
 
@@ -527,7 +531,7 @@ impl Tree {
     fn raise_pzxid(&mut self, id: u32, zxid: Zxid) {
         let pzxid = self.nodes.get(id).extras().pzxid;
         if zxid > pzxid {
-            self.update_node(id, |node| node.extras_mut().pzxid = zxid);
+            self.change_stat(id, |stat| stat.pzxid = zxid);
         }
     }
 
@@ -540,9 +544,9 @@ impl Tree {
             cversion => cversion,
         };
         if cversion > present {
-            self.update_node(parent, |parent| {
-                parent.extras_mut().cversion = cversion;
-                parent.extras_mut().pzxid = zxid;
+            self.change_stat(parent, |stat| {
+                stat.cversion = cversion;
+                stat.pzxid = zxid;
             });
         }
     }

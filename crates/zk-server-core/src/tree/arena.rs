@@ -8,15 +8,15 @@ use triomphe::Arc;
 /// The number that stands for no slot.
 pub(super) const NO_SLOT: u32 = u32::MAX;
 
-/// Number of pages in one branch. The first write to a branch after a view was taken copies this
+/// Number of pages in one group. The first write to a group after a view was taken copies this
 /// many pointers.
 const PAGES_PER_GROUP: usize = 128;
 
 type Page<T, const PAGE: usize> = [Option<T>; PAGE];
-type PageGroup<T, const PAGE: usize> = Vec<Arc<Page<T, PAGE>>>;
+type PageGroup<T, const PAGE: usize> = [Option<Arc<Page<T, PAGE>>>; PAGES_PER_GROUP];
 
 /// The slots, with `PAGE` slots in each page. A clone is a view of the current content. It costs
-/// one pointer for each `PAGE * BRANCH_PAGES` slots, and shares every page until the original
+/// one pointer for each `PAGE * PAGES_PER_GROUP` slots, and shares every page until the original
 /// writes to it.
 #[derive(Debug, Clone)]
 pub(super) struct Pages<T, const PAGE: usize> {
@@ -47,18 +47,20 @@ impl<T, const PAGE: usize> Pages<T, PAGE> {
     }
 
     fn slot(&self, id: u32) -> Option<&T> {
-        let (branch, page, slot) = slot_position::<PAGE>(id);
-        self.groups.get(branch)?.get(page)?.get(slot)?.as_ref()
+        let (group, page, slot) = slot_position::<PAGE>(id);
+        let page = self.groups.get(group)?.get(page)?.as_ref()?;
+        page.get(slot)?.as_ref()
     }
 }
 
 impl<T: Clone, const PAGE: usize> Pages<T, PAGE> {
+    #[inline]
     fn slot_mut(&mut self, id: u32) -> &mut Option<T> {
-        let (branch, page, slot) = slot_position::<PAGE>(id);
+        let (group, page, slot) = slot_position::<PAGE>(id);
         self.groups
-            .get_mut(branch)
-            .and_then(|branch| Arc::make_mut(branch).get_mut(page))
-            .and_then(|page| Arc::make_mut(page).get_mut(slot))
+            .get_mut(group)
+            .and_then(|group| unshare(group).get_mut(page)?.as_mut())
+            .and_then(|page| unshare(page).get_mut(slot))
             .expect("the id is of this arena")
     }
 }
@@ -144,17 +146,37 @@ impl<T: Clone, const PAGE: usize> Arena<T, PAGE> {
         let id = self.id_limit;
         assert!(id < NO_SLOT, "all {NO_SLOT} slots are in use");
         self.id_limit += 1;
-        let (branch, page, slot) = slot_position::<PAGE>(id);
+        let (group, page, slot) = slot_position::<PAGE>(id);
         if slot == 0 {
-            if page == 0 {
-                self.pages.groups.push(Arc::default());
-            }
-            let branch = self.pages.groups.get_mut(branch);
-            let branch = Arc::make_mut(branch.expect("branches are added in order"));
-            branch.push(Arc::new(core::array::from_fn(|_| None)));
+            self.add_page(group, page);
         }
         id
     }
+
+    #[cold]
+    fn add_page(&mut self, group: usize, page: usize) {
+        let groups = &mut self.pages.groups;
+        if page == 0 {
+            groups.push(Arc::new([const { None }; PAGES_PER_GROUP]));
+        }
+        let group = groups.get_mut(group).map(unshare);
+        let page = group.and_then(|group| group.get_mut(page));
+        *page.expect("groups are added in order") = Some(Arc::new([const { None }; PAGE]));
+    }
+}
+
+/// Like [`Arc::make_mut`], which is too long to be inlined for a whole page.
+#[inline]
+fn unshare<T: Clone>(shared: &mut Arc<T>) -> &mut T {
+    #[cold]
+    #[inline(never)]
+    fn copy<T: Clone>(shared: &mut Arc<T>) {
+        Arc::make_mut(shared);
+    }
+    if !shared.is_unique() {
+        copy(shared);
+    }
+    Arc::get_mut(shared).expect("the copy is not shared")
 }
 
 const fn slot_position<const PAGE: usize>(id: u32) -> (usize, usize, usize) {

@@ -12,6 +12,8 @@ use zk_proto::{
 };
 
 use super::acl::AclId;
+use super::lookup::UnindexedNodes;
+use super::node_batch::{NodeBatch, UnlinkedNode};
 use super::{FuzzyDigestCheck, FuzzyRange, ROOT_ID, Tree, TreeOptions, split_path};
 use crate::RecoverySize;
 
@@ -76,8 +78,7 @@ pub struct TreeLoader {
     path: String,
     /// The last added node and its ancestors, beginning with the root.
     ancestors: Vec<AncestorNode>,
-    /// Nodes with this or a higher number are not in the lookup table yet.
-    first_unindexed: u32,
+    unindexed: UnindexedNodes,
 }
 
 /// A node on the path from the root to the last added node.
@@ -183,7 +184,7 @@ impl TreeLoader {
             deny_all_acl: None,
             path: String::new(),
             ancestors: Vec::new(),
-            first_unindexed: ROOT_ID + 1,
+            unindexed: UnindexedNodes::new(),
         }
     }
 
@@ -206,40 +207,56 @@ impl TreeLoader {
     /// # Errors
     /// [`RecoveryError`] if the tree cannot contain the node at its path.
     pub fn add_node(&mut self, node: &SnapshotNode<'_>) -> Result<(), RecoveryError> {
-        if self.ancestors.is_empty() {
-            return self.add_root(node);
+        self.link_node(node.path, UnlinkedNode::new(node))
+    }
+
+    /// Adds each node of a batch like [`add_node`](Self::add_node).
+    ///
+    /// # Errors
+    /// [`RecoveryError`] if the tree cannot contain a node at its path.
+    pub fn add_batch(&mut self, batch: NodeBatch) -> Result<(), RecoveryError> {
+        let mut paths = batch.paths.as_str();
+        for node in batch.nodes {
+            let (path, later_paths) = paths.split_at(node.path_len);
+            self.link_node(path, node)?;
+            paths = later_paths;
         }
-        let (parent, name) = match split_path(node.path) {
+        Ok(())
+    }
+
+    fn link_node(&mut self, path: &str, node: UnlinkedNode) -> Result<(), RecoveryError> {
+        if self.ancestors.is_empty() {
+            return self.add_root(path, node);
+        }
+        let (parent, name) = match split_path(path) {
             Some((parent_path, name)) => (self.seek_parent(parent_path)?, name),
             None => (None, ""),
         };
         let parent = parent.ok_or_else(|| RecoveryError::NoParent {
-            path: node.path.to_owned(),
+            path: path.to_owned(),
         })?;
         let acl = self.node_acl(node.acl);
-        let id = self
-            .tree
-            .insert_unindexed(node.path, parent, name, node.data, acl, node.stat);
-        self.path.truncate(node.path.len() - name.len() - 1);
+        let id = self.tree.insert_unindexed(path, parent, node.record, acl);
+        let record = self.tree.nodes.get(id);
+        self.unindexed.push(self.tree.hash_key(), id, record);
+        self.path.truncate(path.len() - name.len() - 1);
         self.path.push('/');
         self.path.push_str(name);
-        let above = self
-            .ancestors
-            .last_mut()
-            .expect("the parent is on the trail");
+        let above = self.ancestors.last_mut();
+        let above = above.expect("the parent is on the stack");
         above.descendants.nodes += 1;
-        above.descendants.bytes += node.data.map_or(0, <[u8]>::len) as u64;
-        self.ancestors.push(AncestorNode::new(node.path.len(), id));
+        above.descendants.bytes += record.data_len() as u64;
+        self.ancestors.push(AncestorNode::new(path.len(), id));
         Ok(())
     }
 
-    fn add_root(&mut self, node: &SnapshotNode<'_>) -> Result<(), RecoveryError> {
-        if !node.path.is_empty() {
-            let path = Some(node.path.to_owned());
+    fn add_root(&mut self, path: &str, node: UnlinkedNode) -> Result<(), RecoveryError> {
+        if !path.is_empty() {
+            let path = Some(path.to_owned());
             return Err(RecoveryError::NoRoot { path });
         }
         let acl = self.node_acl(node.acl);
-        self.tree.insert_root(node.data, acl, node.stat);
+        self.tree.insert_root(node.record, acl);
         self.ancestors.push(AncestorNode::new(0, ROOT_ID));
         Ok(())
     }
@@ -275,10 +292,8 @@ impl TreeLoader {
     /// Adds all loaded nodes to the lookup table. In pre-order this happens only once, at the end,
     /// because each parent is on the stack.
     fn index_nodes(&mut self) -> Result<(), RecoveryError> {
-        let nodes = &self.tree.nodes;
-        let added = self.first_unindexed..nodes.id_limit();
-        self.first_unindexed = nodes.id_limit();
-        let extended = self.tree.child_index.extend(nodes.pages(), added);
+        let nodes = self.tree.nodes.pages();
+        let extended = self.tree.child_index.extend(nodes, &mut self.unindexed);
         extended.map_err(|twice| RecoveryError::Duplicate {
             path: self.tree.path(twice),
         })

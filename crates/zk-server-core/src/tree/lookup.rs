@@ -5,26 +5,23 @@
 //! entries. A clone is a view that shares each shard until the original changes it.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::Range;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use triomphe::Arc;
 
-use super::ROOT_ID;
 use super::node::{self, NodePages, NodeRecord};
+use super::{ROOT_ID, Tree};
 use crate::util::hash::HashKey;
 
 /// Comparing the names of this many children costs less than hashing one name. The upper levels of
 /// most trees are that narrow.
 const COMPARED_CHILDREN_MAX: u32 = 4;
-const SHARDS: u64 = 1024;
+const SHARDS: usize = 1024;
+const UNDISTRIBUTED_NODES_MAX: usize = 1 << 14;
 const MISSING_SHARD_MESSAGE: &str = "a hash chooses a shard below SHARDS";
-/// Number of nodes that are sorted by shard before they are added.
-const NODES_PER_BATCH: u32 = 1 << 16;
-/// The shards reserve memory in advance if each gets at least this many nodes.
-const PREALLOCATED_NODES_MIN: usize = 8;
 
 #[derive(Debug, Clone)]
 pub(crate) struct ChildIndex {
@@ -32,6 +29,49 @@ pub(crate) struct ChildIndex {
     /// The numbers of the nodes. A growing shard hashes their names again, because storing the
     /// hashes would double the memory.
     shards: Box<[Arc<HashTable<u32>>]>,
+}
+
+/// Nodes that are added to a [`ChildIndex`] together. The processor then loads each shard once, and
+/// no shard has to grow step by step.
+#[derive(Debug)]
+pub(super) struct UnindexedNodes {
+    /// The nodes that are not in `by_shard` yet. Distributing one node misses the processor's
+    /// caches. In a short loop, the processor waits for many such misses at once.
+    undistributed: Vec<(ChildHash, u32)>,
+    /// For each shard, the [`ChildHash::in_shard`] and the number of each node.
+    by_shard: Vec<Vec<(u32, u32)>>,
+    used_shards: Vec<usize>,
+}
+
+/// The hash of a parent and a name.
+#[derive(Debug, Clone, Copy)]
+struct ChildHash {
+    shard: usize,
+    in_shard: u32,
+}
+
+/// The last directory that was looked up in a tree. A multi often creates many siblings, and then
+/// finds their parent only once.
+#[derive(Debug, Default)]
+pub(crate) struct RecentDirectory {
+    /// Empty for the root.
+    path: String,
+    id: u32,
+    /// The tree's count at the time of the lookup.
+    removed_count: u64,
+}
+
+impl RecentDirectory {
+    /// The number of the node at `path`. The tree must be the same one in each call.
+    pub(super) fn find(&mut self, tree: &Tree, path: &str) -> Option<u32> {
+        if self.path != path || self.removed_count != tree.removed_count {
+            self.id = tree.find(path)?;
+            self.removed_count = tree.removed_count;
+            self.path.clear();
+            self.path.push_str(path);
+        }
+        Some(self.id)
+    }
 }
 
 impl ChildIndex {
@@ -52,11 +92,13 @@ impl ChildIndex {
         if path.is_empty() || path == "/" {
             return Some(ROOT_ID);
         }
-        let mut names = path
-            .strip_prefix('/')?
-            .as_bytes()
-            .split(|&byte| byte == b'/');
-        names.try_fold(ROOT_ID, |parent, name| self.find(nodes, parent, name))
+        let mut rest = path.strip_prefix('/')?.as_bytes();
+        let mut parent = ROOT_ID;
+        while let Some(slash) = memchr::memchr(b'/', rest) {
+            parent = self.find(nodes, parent, rest.get(..slash)?)?;
+            rest = rest.get(slash + 1..)?;
+        }
+        self.find(nodes, parent, rest)
     }
 
     #[inline(always)] // A call for each level costs a read 1 % more instructions.
@@ -66,44 +108,41 @@ impl ChildIndex {
             let mut children = node::siblings(nodes, extras.first_child);
             return Some(children.find(|(_, child)| child.name_bytes() == name)?.0);
         }
-        let hash = self.key.hash_child(parent, name);
-        let shard = (self.shards.get(shard_of(hash))).expect(MISSING_SHARD_MESSAGE);
+        let hash = ChildHash::new(&self.key, parent, name);
+        let shard = self.shards.get(hash.shard).expect(MISSING_SHARD_MESSAGE);
         let is_there = |&id: &u32| has_key(nodes.get(id), parent, name);
-        shard.find(hash, is_there).copied()
+        shard.find(table_hash(hash.in_shard), is_there).copied()
     }
 
     /// Adds a node of `nodes`. Its parent must have no other child with the same name.
     pub(super) fn insert(&mut self, nodes: &NodePages, id: u32) {
-        let hash_node = node_hasher(&self.key, nodes);
-        let hash = hash_node(&id);
-        shard_mut(&mut self.shards, hash).insert_unique(hash, id, hash_node);
+        let hash = ChildHash::of_node(&self.key, nodes.get(id));
+        let shard = shard_mut(&mut self.shards, hash.shard);
+        shard.insert_unique(table_hash(hash.in_shard), id, node_hasher(&self.key, nodes));
     }
 
-    /// Adds a range of nodes, which must already be in `nodes`. This is much faster than adding
-    /// each node separately.
+    /// Moves all `unindexed` nodes into the index. They must be in `nodes`.
     ///
     /// # Errors
     /// The number of a node whose parent has another child with the same name.
-    pub(super) fn extend(&mut self, nodes: &NodePages, ids: Range<u32>) -> Result<(), u32> {
+    pub(super) fn extend(
+        &mut self,
+        nodes: &NodePages,
+        unindexed: &mut UnindexedNodes,
+    ) -> Result<(), u32> {
         let hash_node = node_hasher(&self.key, nodes);
-        let each = ids.len() / self.shards.len();
-        if each >= PREALLOCATED_NODES_MIN {
-            for shard in &mut self.shards {
-                Arc::make_mut(shard).reserve(each + each / 8, hash_node);
-            }
-        }
-        for start in ids.clone().step_by(NODES_PER_BATCH as usize) {
-            let batch = start..ids.end.min(start.saturating_add(NODES_PER_BATCH));
-            let mut batch: Vec<(u64, u32)> = batch.map(|id| (hash_node(&id), id)).collect();
-            // In this order, the processor loads each shard once for a batch, and not once for each
-            // node.
-            batch.sort_unstable_by_key(|&(hash, _)| shard_of(hash));
-            for (hash, id) in batch {
+        unindexed.distribute();
+        for shard in unindexed.used_shards.drain(..) {
+            let added = unindexed.by_shard.get_mut(shard).map(core::mem::take);
+            let added = added.expect(MISSING_SHARD_MESSAGE);
+            let shard = shard_mut(&mut self.shards, shard);
+            shard.reserve(added.len(), hash_node);
+            for (hash, id) in added {
                 let is_twin = |&other: &u32| {
                     let node = nodes.get(id);
                     has_key(nodes.get(other), node.parent, node.name_bytes())
                 };
-                match shard_mut(&mut self.shards, hash).entry(hash, is_twin, hash_node) {
+                match shard.entry(table_hash(hash), is_twin, hash_node) {
                     Entry::Occupied(_) => return Err(id),
                     Entry::Vacant(vacant) => vacant.insert(id),
                 };
@@ -126,11 +165,56 @@ impl ChildIndex {
     /// # Panics
     /// If the node is not in the table.
     pub(super) fn remove(&mut self, nodes: &NodePages, id: u32) {
-        let hash = node_hasher(&self.key, nodes)(&id);
-        let found = shard_mut(&mut self.shards, hash).find_entry(hash, |&other| other == id);
+        let hash = ChildHash::of_node(&self.key, nodes.get(id));
+        let shard = shard_mut(&mut self.shards, hash.shard);
+        let found = shard.find_entry(table_hash(hash.in_shard), |&other| other == id);
         found
             .expect("every node but the root is in the table")
             .remove();
+    }
+}
+
+impl UnindexedNodes {
+    pub(super) fn new() -> Self {
+        Self {
+            undistributed: Vec::new(),
+            by_shard: alloc::vec![Vec::new(); SHARDS],
+            used_shards: Vec::new(),
+        }
+    }
+
+    pub(super) fn push(&mut self, key: &HashKey, id: u32, node: &NodeRecord) {
+        self.undistributed.push((ChildHash::of_node(key, node), id));
+        if self.undistributed.len() == UNDISTRIBUTED_NODES_MAX {
+            self.distribute();
+        }
+    }
+
+    fn distribute(&mut self) {
+        for (hash, id) in self.undistributed.drain(..) {
+            let shard = self.by_shard.get_mut(hash.shard);
+            let shard = shard.expect(MISSING_SHARD_MESSAGE);
+            if shard.is_empty() {
+                self.used_shards.push(hash.shard);
+            }
+            shard.push((hash.in_shard, id));
+        }
+    }
+}
+
+impl ChildHash {
+    #[expect(clippy::cast_possible_truncation, reason = "takes the two halves")]
+    #[inline]
+    fn new(key: &HashKey, parent: u32, name: &[u8]) -> Self {
+        let hash = key.hash_child(parent, name);
+        Self {
+            shard: (hash >> 32) as usize % SHARDS,
+            in_shard: hash as u32,
+        }
+    }
+
+    fn of_node(key: &HashKey, node: &NodeRecord) -> Self {
+        Self::new(key, node.parent, node.name_bytes())
     }
 }
 
@@ -140,17 +224,14 @@ fn has_key(node: &NodeRecord, parent: u32, name: &[u8]) -> bool {
 
 /// Computes the hash of a node from its number.
 fn node_hasher(key: &HashKey, nodes: &NodePages) -> impl Fn(&u32) -> u64 + Copy {
-    |&id| {
-        let node = nodes.get(id);
-        key.hash_child(node.parent, node.name_bytes())
-    }
+    |&id| table_hash(ChildHash::of_node(key, nodes.get(id)).in_shard)
 }
 
-/// Chooses a shard with the middle bits of a hash, because the tables use the lowest and highest.
-const fn shard_of(hash: u64) -> usize {
-    ((hash >> 32) % SHARDS) as usize
+/// A table uses the lowest and the highest bits of its hash.
+const fn table_hash(in_shard: u32) -> u64 {
+    (in_shard as u64) << 32 | in_shard as u64
 }
 
-fn shard_mut(shards: &mut [Arc<HashTable<u32>>], hash: u64) -> &mut HashTable<u32> {
-    Arc::make_mut(shards.get_mut(shard_of(hash)).expect(MISSING_SHARD_MESSAGE))
+fn shard_mut(shards: &mut [Arc<HashTable<u32>>], shard: usize) -> &mut HashTable<u32> {
+    Arc::make_mut(shards.get_mut(shard).expect(MISSING_SHARD_MESSAGE))
 }

@@ -20,6 +20,7 @@ mod fuzzy;
 mod load;
 mod lookup;
 mod node;
+mod node_batch;
 mod order;
 mod quota;
 mod read;
@@ -34,20 +35,21 @@ use zk_proto::{Acl, EphemeralOwner, Id, Perms, SessionId, StatPersisted, Zxid};
 use crate::util::hash::HashKey;
 use acl::{AclCache, AclId};
 use arena::NO_SLOT;
-use node::{NAME_BYTES_MAX, NodeArena, NodeRecord};
+use node::{DataVersion, NAME_BYTES_MAX, NodeArena, NodeExtras, NodeRecord};
 use quota::QuotaText;
 
 pub use acl::SharedAcl;
 pub(crate) use acl::WeakAcl;
 pub(crate) use apply::ApplyProgress;
 pub use apply::{ApplyResult, TxnOutcome, ZnodeChange, ZnodeChangeKind};
-pub(crate) use digest::ContentDigest;
+pub(crate) use digest::NodeDigest;
 pub use digest::node_digest;
 pub(crate) use fuzzy::FuzzyDigestCheck;
 pub use fuzzy::FuzzyRange;
 pub use load::{LogReplay, RecoveredState, RecoveryError, TreeLoader};
-pub(crate) use lookup::ChildIndex;
+pub(crate) use lookup::{ChildIndex, RecentDirectory};
 pub(crate) use node::client_stat;
+pub use node_batch::NodeBatch;
 pub(crate) use quota::{QUOTA_PATH, QUOTA_TEXT_BYTES_MAX, QuotaNode};
 pub use quota::{Quota, QuotaValues};
 pub(crate) use read::{ChildCursor, NodeView, PathBuilder, ReaperCursor, ViewedNode};
@@ -75,6 +77,10 @@ pub struct Tree {
     options: TreeOptions,
     nodes: NodeArena,
     child_index: ChildIndex,
+    /// The parent of the last created node.
+    recent_directory: RecentDirectory,
+    /// Number of nodes that were ever removed. A later node can have the number of such a node.
+    removed_count: u64,
     acls: AclCache,
     ephemerals: BTreeMap<SessionId, SessionEphemerals>,
     ephemeral_count: usize,
@@ -113,7 +119,7 @@ impl Tree {
     pub fn new(options: TreeOptions) -> Self {
         let stat = StatPersisted::default();
         let mut tree = Self::without_nodes(options);
-        tree.insert_root(Some(&[]), AclId::OPEN, stat);
+        tree.insert_root(NodeRecord::new("", "", Some(&[]), stat), AclId::OPEN);
         for path in ["/zookeeper", "/zookeeper/quota"] {
             let child_key =
                 split_path(path).and_then(|(parent, name)| Some((tree.find(parent)?, name)));
@@ -156,6 +162,8 @@ impl Tree {
             options,
             nodes: NodeArena::new(),
             child_index: ChildIndex::new(key.clone()),
+            recent_directory: RecentDirectory::default(),
+            removed_count: 0,
             acls: AclCache::new(key),
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
@@ -183,10 +191,9 @@ impl Tree {
         (self.child_index).find(self.nodes.pages(), parent, name.as_ref())
     }
 
-    fn insert_root(&mut self, data: Option<&[u8]>, acl: AclId, stat: StatPersisted) {
-        let root = self
-            .nodes
-            .insert(NodeRecord::new("", "", data, acl, stat, NO_SLOT));
+    fn insert_root(&mut self, mut record: NodeRecord, acl: AclId) {
+        record.acl = acl;
+        let root = self.nodes.insert(record);
         assert_eq!(root, ROOT_ID, "the root is the first node");
         self.add_to_totals("", root);
     }
@@ -201,7 +208,7 @@ impl Tree {
         acl: AclId,
         stat: StatPersisted,
     ) -> u32 {
-        let id = self.insert_unindexed(path, parent, name, data, acl, stat);
+        let id = self.insert_unindexed(path, parent, NodeRecord::new(path, name, data, stat), acl);
         self.child_index.insert(self.nodes.pages(), id);
         let bytes = self.nodes.get(id).data_len() as i64;
         self.update_ancestor_counts(id, 1, bytes);
@@ -213,12 +220,11 @@ impl Tree {
         &mut self,
         path: &str,
         parent: u32,
-        name: &str,
-        data: Option<&[u8]>,
+        mut record: NodeRecord,
         acl: AclId,
-        stat: StatPersisted,
     ) -> u32 {
-        let record = NodeRecord::new(path, name, data, acl, stat, parent);
+        record.parent = parent;
+        record.acl = acl;
         let id = node::insert(&mut self.nodes, record);
         self.check_order(id);
         match self.ephemeral_owner(id) {
@@ -246,16 +252,17 @@ impl Tree {
             self.quota_root = Some(id);
         }
         let record = self.nodes.get(id);
-        self.digest = self.digest.wrapping_add(record.digest().into());
+        self.digest = self.digest.wrapping_add(record.digest().value().into());
         self.content_size += (utf16_len(path) + record.data_len()) as u64;
     }
 
     /// Updates the counts of the ancestors after a change of a node.
     fn update_ancestor_counts(&mut self, id: u32, nodes: i32, bytes: i64) {
-        let mut at = id;
-        while at != ROOT_ID {
-            at = self.nodes.get(at).parent;
-            let extras = self.nodes.get_mut(at).extras_mut();
+        let mut at = self.nodes.get(id).parent;
+        while at != NO_SLOT {
+            let ancestor = self.nodes.get_mut(at);
+            at = ancestor.parent;
+            let extras = ancestor.extras_mut();
             extras.descendant_count = extras.descendant_count.wrapping_add_signed(nodes);
             extras.descendant_bytes = extras.descendant_bytes.wrapping_add_signed(bytes);
         }
@@ -271,7 +278,7 @@ impl Tree {
             0,
             "a node with children cannot be removed"
         );
-        self.digest = self.digest.wrapping_sub(record.digest().into());
+        self.digest = self.digest.wrapping_sub(record.digest().value().into());
         self.content_size -= (utf16_len(path) + record.data_len()) as u64;
         self.child_index.remove(self.nodes.pages(), id);
         match self.ephemeral_owner(id) {
@@ -300,6 +307,7 @@ impl Tree {
         self.quota_texts.remove(&id);
         self.unsorted.remove(&id);
         let removed = node::remove(&mut self.nodes, id);
+        self.removed_count += 1;
         self.acls.release(removed.acl);
         if !self.out_of_sequence.is_empty() {
             self.out_of_sequence.remove(&(removed.parent, id));
@@ -309,13 +317,21 @@ impl Tree {
         }
     }
 
-    /// Changes a node's stat or data.
+    fn set_node_data(&mut self, path: &str, id: u32, data: Option<&[u8]>, version: DataVersion) {
+        self.update_node(id, |node| node.set_data(path, data, version));
+    }
+
+    fn change_stat(&mut self, id: u32, change: impl FnOnce(&mut NodeExtras)) {
+        self.update_node(id, |node| node.change_stat(change));
+    }
+
+    /// Changes a node's stat or data, and the totals that depend on them.
     fn update_node(&mut self, id: u32, change: impl FnOnce(&mut NodeRecord)) {
         let record = self.nodes.get_mut(id);
         let bytes_before = record.data_len();
-        self.digest = self.digest.wrapping_sub(record.digest().into());
+        self.digest = self.digest.wrapping_sub(record.digest().value().into());
         change(record);
-        self.digest = self.digest.wrapping_add(record.digest().into());
+        self.digest = self.digest.wrapping_add(record.digest().value().into());
         let bytes = record.data_len() as i64 - bytes_before as i64;
         if bytes != 0 {
             self.content_size = self.content_size.wrapping_add_signed(bytes);
@@ -343,7 +359,7 @@ impl fmt::Debug for Tree {
 /// Splits a path into the parent's path and the name. `None` for the root and for text that cannot
 /// be the path of a node.
 fn split_path(path: &str) -> Option<(&str, &str)> {
-    let slash = path.bytes().rposition(|byte| byte == b'/')?;
+    let slash = memchr::memrchr(b'/', path.as_bytes())?;
     let (parent, name) = (path.get(..slash)?, path.get(slash + 1..)?);
     (1..=NAME_BYTES_MAX)
         .contains(&name.len())
@@ -352,7 +368,10 @@ fn split_path(path: &str) -> Option<(&str, &str)> {
 
 /// The length of a text as Java counts it, in UTF-16 units.
 fn utf16_len(text: &str) -> usize {
-    if text.is_ascii() {
+    // `str::is_ascii` checks the last 31 bytes one by one, and takes four times as long for a path.
+    let (words, rest) = text.as_bytes().as_chunks();
+    let is_ascii = |word: &[u8; 8]| u64::from_ne_bytes(*word) & 0x8080_8080_8080_8080 == 0;
+    if words.iter().all(is_ascii) && rest.is_ascii() {
         text.len()
     } else {
         text.encode_utf16().count()

@@ -9,7 +9,7 @@ use zk_proto::{EphemeralOwner, Stat, StatPersisted, Zxid};
 
 use super::acl::AclId;
 use super::arena::{Arena, NO_SLOT, Pages};
-use super::digest::{self, ContentDigest};
+use super::digest::NodeDigest;
 
 /// Records in a page. With its reference count, a page fits into an allocation of 4 KiB.
 pub(super) const NODES_PER_PAGE: usize = 51;
@@ -29,16 +29,16 @@ pub(super) const NAME_BYTES_MAX: usize = u32::MAX as usize;
 pub(super) struct NodeRecord {
     body: NodeBody,
     pub(super) czxid: Zxid,
-    pub(super) mzxid: Zxid,
+    mzxid: Zxid,
     ctime: i64,
-    pub(super) mtime: i64,
-    pub(super) version: i32,
+    mtime: i64,
+    version: i32,
     name_len: u32,
     /// Clients can distinguish null data from empty data.
     is_data_null: bool,
+    /// The two parts of a [`NodeDigest`], which would take three more bytes.
     is_in_digest: bool,
-    /// The part of the digest that the stat does not change.
-    content_crc: u32,
+    digest: u32,
     pub(super) acl: AclId,
     pub(super) parent: u32,
     pub(super) prev_sibling: u32,
@@ -52,6 +52,14 @@ const _: () = assert!(size_of::<Option<NodeRecord>>() == 80);
 enum NodeBody {
     Plain(Arc<[u8]>),
     WithExtras(Box<(Arc<[u8]>, NodeExtras)>),
+}
+
+/// The part of the stat that a change of the data sets.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DataVersion {
+    pub(super) mzxid: Zxid,
+    pub(super) mtime: i64,
+    pub(super) version: i32,
 }
 
 /// The fields that most znodes of a large tree do not store, because they have their
@@ -87,15 +95,9 @@ impl NodeExtras {
 }
 
 impl NodeRecord {
-    /// A node without children or siblings. `name` is the last part of `path`.
-    pub(super) fn new(
-        path: &str,
-        name: &str,
-        data: Option<&[u8]>,
-        acl: AclId,
-        stat: StatPersisted,
-        parent: u32,
-    ) -> Self {
+    /// A node with the open ACL that is not part of a tree yet. `name` is the last part of `path`.
+    pub(super) fn new(path: &str, name: &str, data: Option<&[u8]>, stat: StatPersisted) -> Self {
+        let digest = NodeDigest::of(path, data, &stat);
         let mut record = Self {
             body: NodeBody::Plain(concat(name.as_bytes(), data.unwrap_or_default())),
             czxid: stat.czxid,
@@ -104,11 +106,11 @@ impl NodeRecord {
             mtime: stat.mtime,
             version: stat.version,
             name_len: u32::try_from(name.len()).expect("a name has at most NAME_BYTES_MAX"),
-            is_data_null: false,
-            is_in_digest: digest::is_in_digest(path),
-            content_crc: 0,
-            acl,
-            parent,
+            is_data_null: data.is_none(),
+            is_in_digest: digest.0.is_some(),
+            digest: digest.value(),
+            acl: AclId::OPEN,
+            parent: NO_SLOT,
             prev_sibling: NO_SLOT,
             next_sibling: NO_SLOT,
         };
@@ -119,12 +121,19 @@ impl NodeRecord {
             extras.aversion = stat.aversion;
             extras.ephemeral_owner = stat.ephemeral_owner;
         }
-        record.on_new_data(path, data);
         record
     }
 
-    /// Replaces the data.
-    pub(super) fn set_data(&mut self, path: &str, data: Option<&[u8]>) {
+    /// Changes the stat.
+    pub(super) fn change_stat(&mut self, change: impl FnOnce(&mut NodeExtras)) {
+        let before = self.persisted_stat();
+        change(self.extras_mut());
+        let after = self.persisted_stat();
+        self.digest = self.digest().with_changed_stat(&before, &after).value();
+    }
+
+    /// Replaces the data, and the part of the stat that belongs to it.
+    pub(super) fn set_data(&mut self, path: &str, data: Option<&[u8]>, version: DataVersion) {
         let (name_len, new) = (self.name_len(), data.unwrap_or_default());
         let bytes = match &mut self.body {
             NodeBody::Plain(bytes) => bytes,
@@ -135,14 +144,18 @@ impl NodeRecord {
             Some((_, old)) if old.len() == new.len() => old.copy_from_slice(new),
             _ => *bytes = concat(bytes.split_at(name_len).0, new),
         }
-        self.on_new_data(path, data);
+        self.is_data_null = data.is_none();
+        self.mzxid = version.mzxid;
+        self.mtime = version.mtime;
+        self.version = version.version;
+        self.digest = NodeDigest::of(path, data, &self.persisted_stat()).value();
     }
 
-    /// Updates the fields that depend on the data.
-    fn on_new_data(&mut self, path: &str, data: Option<&[u8]>) {
-        self.is_data_null = data.is_none();
-        if self.is_in_digest {
-            self.content_crc = digest::content_crc(path, data);
+    pub(super) const fn data_version(&self) -> DataVersion {
+        DataVersion {
+            mzxid: self.mzxid,
+            mtime: self.mtime,
+            version: self.version,
         }
     }
 
@@ -153,15 +166,23 @@ impl NodeRecord {
         }
     }
 
-    /// The extras, to be changed. From now on, the node stores them.
+    /// The extras, to be changed. From now on, the node stores them. Use
+    /// [`change_stat`](Self::change_stat) for those that are part of the digest.
+    #[inline]
     pub(super) fn extras_mut(&mut self) -> &mut NodeExtras {
-        if let NodeBody::Plain(bytes) = &self.body {
-            self.body = NodeBody::WithExtras(Box::new((Arc::clone(bytes), self.extras())));
+        if let NodeBody::Plain(_) = self.body {
+            self.add_extras();
         }
         match &mut self.body {
             NodeBody::WithExtras(body) => &mut body.1,
             NodeBody::Plain(_) => unreachable!("the extras were added above"),
         }
+    }
+
+    #[cold]
+    fn add_extras(&mut self) {
+        let bytes = Arc::clone(self.shared_bytes());
+        self.body = NodeBody::WithExtras(Box::new((bytes, self.extras())));
     }
 
     pub(super) fn name_bytes(&self) -> &[u8] {
@@ -192,12 +213,8 @@ impl NodeRecord {
         }
     }
 
-    pub(super) fn digest(&self) -> u32 {
-        self.content_digest().with_stat(&self.persisted_stat())
-    }
-
-    pub(super) fn content_digest(&self) -> ContentDigest {
-        ContentDigest(self.is_in_digest.then_some(self.content_crc))
+    pub(super) fn digest(&self) -> NodeDigest {
+        NodeDigest(self.is_in_digest.then_some(self.digest))
     }
 
     /// The stat that snapshots contain.

@@ -207,9 +207,8 @@ impl Tree {
     /// Writes a statistics node. The path only matters for the digest, and nodes below
     /// `/zookeeper/` do not count there.
     fn write_stats(&mut self, stats: u32, text: &str) {
-        self.update_node(stats, |node| {
-            node.set_data(QUOTA_PATH, Some(text.as_bytes()))
-        });
+        let version = self.nodes.get(stats).data_version();
+        self.set_node_data(QUOTA_PATH, stats, Some(text.as_bytes()), version);
     }
 
     /// The nearest ancestor of `path` with a limits node, and the number of that limits node's

@@ -10,10 +10,10 @@ use zk_proto::{EphemeralOwner, SessionId, Stat, StatPersisted, Zxid};
 
 use super::acl::{AclLists, SharedAcl};
 use super::arena::NO_SLOT;
-use super::digest::ContentDigest;
-use super::lookup::ChildIndex;
+use super::digest::NodeDigest;
+use super::lookup::{ChildIndex, RecentDirectory};
 use super::node::{self, NodePages, NodeRecord};
-use super::{ROOT_ID, Tree};
+use super::{ROOT_ID, Tree, split_path};
 
 /// The position of a walk over containers and znodes with a time to live. The default is the
 /// beginning.
@@ -29,6 +29,31 @@ impl Tree {
     #[must_use]
     pub fn get(&self, path: &str) -> Option<NodeRef<'_>> {
         self.find(path).map(|id| self.node(id))
+    }
+
+    /// Like [`get`](Self::get), and faster for one sibling after the other.
+    pub(crate) fn get_sibling(
+        &self,
+        recent: &mut RecentDirectory,
+        path: &str,
+    ) -> Option<NodeRef<'_>> {
+        match split_path(path) {
+            // The parent of `//a` is not the root.
+            None | Some(("/", _)) => self.get(path),
+            Some((parent, name)) => self.node(recent.find(self, parent)?).child(name),
+        }
+    }
+
+    /// The znode at `path`, or else its nearest ancestor that exists.
+    pub(crate) fn nearest_node(&self, path: &str) -> NodeRef<'_> {
+        let mut node = self.node(ROOT_ID);
+        for name in path.split('/').skip(1) {
+            let Some(child) = node.child(name) else {
+                break;
+            };
+            node = child;
+        }
+        node
     }
 
     /// The zxid of the last applied transaction.
@@ -272,15 +297,14 @@ impl<'a> NodeRef<'a> {
         self.tree.ephemeral_owner(self.id)
     }
 
-    /// The part of the znode's digest that does not depend on the stat.
-    pub(crate) fn content_digest(&self) -> ContentDigest {
-        self.record.content_digest()
+    pub(crate) fn node_digest(&self) -> NodeDigest {
+        self.record.digest()
     }
 
     /// The znode's digest, which is part of the sum that is the tree's digest.
     #[must_use]
     pub fn digest(&self) -> u32 {
-        self.record.digest()
+        self.record.digest().value()
     }
 }
 

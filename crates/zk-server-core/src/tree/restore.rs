@@ -28,10 +28,9 @@ impl RecoveredState {
         tree.last_zxid = Zxid::of_epoch(epoch).next();
         tree.delete_orphaned_ephemerals(|_| false);
         if let Some(id) = tree.find(CONFIG_PATH) {
-            tree.update_node(id, |node| {
-                node.mzxid = Zxid::ZERO;
-                node.set_data(CONFIG_PATH, Some(&[]));
-            });
+            let mut version = tree.nodes.get(id).data_version();
+            version.mzxid = Zxid::ZERO;
+            tree.set_node_data(CONFIG_PATH, id, Some(&[]), version);
         }
         SnapshotView {
             zxid: tree.last_zxid,

@@ -52,7 +52,7 @@ impl BuildHasher for HashKey {
 }
 
 /// Computes hashes of paths, and reuses the hashed prefix of the last long path. A write hashes its
-/// path and the parent's path several times, and a closing session hashes the paths of many
+/// path and the parent's path, and a multi or a closing session hashes the paths of many
 /// siblings. Comparing a long prefix is much faster than hashing it again.
 #[derive(Debug)]
 pub(crate) struct PathHasher {
@@ -63,7 +63,7 @@ pub(crate) struct PathHasher {
 
 impl PathHasher {
     /// Up to this length, hashing a whole path is as fast as reusing a prefix.
-    const SHORT_PATH_BYTES: usize = 256;
+    const SHORT_PATH_BYTES: usize = 64;
 
     pub(crate) const fn new(key: HashKey) -> Self {
         Self {
@@ -82,7 +82,8 @@ impl PathHasher {
             self.prefix_hasher = self.key.0;
             path
         });
-        let (ancestors, name) = rest.split_at(rest.rfind('/').unwrap_or(0));
+        let last_slash = memchr::memrchr(b'/', rest.as_bytes());
+        let (ancestors, name) = rest.split_at(last_slash.unwrap_or(0));
         self.prefix.push_str(ancestors);
         self.prefix_hasher.write(ancestors.as_bytes());
         self.prefix_hasher.hash(name.as_bytes())
