@@ -14,6 +14,7 @@ mod error;
 mod kerberos;
 #[cfg(feature = "manuals")]
 mod manuals;
+mod parallel_loader;
 mod snapshot;
 mod start;
 mod storage;

@@ -3,10 +3,11 @@
 use tracing::{error, warn};
 use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
 use zk_server_core::RecoverySize;
-use zk_server_core::tree::{LogReplay, RecoveredState, RecoveryError, TreeLoader, TreeOptions};
+use zk_server_core::tree::{LogReplay, RecoveredState, RecoveryError, TreeOptions};
 use zk_storage::{RecoveredFrom, RecoveryReport, RecoverySink, SinkError, SnapshotTrailer};
 
 use crate::DataError;
+use crate::parallel_loader::ParallelLoader;
 
 /// Watches one history being read. The server logs the progress, and the simulator checks the
 /// transactions.
@@ -29,7 +30,7 @@ pub struct TreeRecovery<O> {
     options: TreeOptions,
     accepts_holes: bool,
     /// Collects the snapshot that recovery is reading.
-    loader: TreeLoader,
+    loader: ParallelLoader,
     /// Applies the transactions of the log. It starts from the snapshot, or from an empty tree if
     /// there is no snapshot.
     replay: Option<LogReplay>,
@@ -41,7 +42,7 @@ impl<O: RecoveryObserver> TreeRecovery<O> {
         Self {
             options,
             accepts_holes,
-            loader: TreeLoader::new(options),
+            loader: ParallelLoader::new(options),
             replay: None,
             observer: O::default(),
         }
@@ -69,18 +70,18 @@ impl<O: RecoveryObserver> TreeRecovery<O> {
 
 impl<O: RecoveryObserver> RecoverySink for TreeRecovery<O> {
     fn begin(&mut self) {
-        self.loader = TreeLoader::new(self.options);
+        self.loader = ParallelLoader::new(self.options);
         self.replay = None;
         self.observer = O::default();
     }
 
     fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError> {
-        self.loader.add_session(session);
+        self.loader.before_nodes().add_session(session);
         Ok(())
     }
 
     fn add_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), SinkError> {
-        self.loader.add_acl(id, &acl);
+        self.loader.before_nodes().add_acl(id, &acl);
         Ok(())
     }
 
@@ -90,8 +91,8 @@ impl<O: RecoveryObserver> RecoverySink for TreeRecovery<O> {
     }
 
     fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError> {
-        let loader = std::mem::replace(&mut self.loader, TreeLoader::new(self.options));
-        let replay = loader.finish_snapshot(zxid, trailer.digest)?;
+        let loader = std::mem::replace(&mut self.loader, ParallelLoader::new(self.options));
+        let replay = loader.finish()?.finish_snapshot(zxid, trailer.digest)?;
         self.replay = Some(self.begin_replay(replay));
         self.observer.on_snapshot_loaded(zxid, &trailer);
         Ok(())
