@@ -20,8 +20,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
-use zk_proto::{AddWatch, AddWatchMode, CreateMode, Request, Response, Xid};
-use zk_testkit::raw::{RawClient, create, delete, get_children, get_data, set_data};
+use zk_proto::{AddWatch, AddWatchMode, CreateMode, MultiOp, MultiResult, Request, Response, Xid};
+use zk_testkit::raw::{RawClient, create, create_op, delete, get_children, get_data, set_data};
 use zk_tests::{Ensemble, EnsembleSettings, ServerKind};
 
 use crate::deployment::SESSION_AND_START_TIMEOUT;
@@ -101,6 +101,7 @@ fn count_operations(server: &Path) -> Result<InstructionCounts> {
         }
         Ok(1)
     })?;
+    count_create_in_multi(&mut one, &mut counts)?;
     drop(one);
 
     let mut three = CountedServers::start(server, 3)?;
@@ -110,6 +111,38 @@ fn count_operations(server: &Path) -> Result<InstructionCounts> {
         write(&mut client, round)
     })?;
     Ok(counts)
+}
+
+/// Creates znodes with names of 24 bytes, paths of 115 and data of 46. A multi has 90 of them for
+/// one of 20 directories, and 10 for a directory that all multis share.
+fn count_create_in_multi(one: &mut CountedServers, counts: &mut InstructionCounts) -> Result<()> {
+    const TABLES: usize = 20;
+    let directory =
+        |table| format!("/database/tables/{table:038}/shard_01/replicas/replica_01/parts");
+    let mode = CreateMode::Persistent;
+    let mut client = one.connect()?;
+    for table in 0..=TABLES {
+        let path = directory(table) + "/";
+        for (end, _) in path.match_indices('/').skip(1) {
+            // The first two levels exist after the first table. A multi fails if another is missing.
+            client.call(create(path.split_at(end).0, None, mode))?;
+        }
+    }
+    let mut created = 0_u64;
+    one.measure(counts, "create_in_multi", 200, |round| {
+        let ops = (0..100).map(|index| {
+            created += 1;
+            let table = if index < 90 { round % TABLES } else { TABLES };
+            let path = format!("{}/{:024x}", directory(table), created.reverse_bits());
+            MultiOp::Create(create_op(&path, Some(&[b'v'; 46]), mode))
+        });
+        let Response::Multi(results) = client.call_ok(Request::Multi(ops.collect()))? else {
+            bail!("the reply to a multi has no results");
+        };
+        let is_error = |result| matches!(result, &MultiResult::Error(_));
+        ensure!(!results.iter().any(is_error), "a multi failed: {results:?}");
+        Ok(results.len())
+    })
 }
 
 fn count_write_with_snapshots(server: &Path, znodes: usize) -> Result<u64> {
