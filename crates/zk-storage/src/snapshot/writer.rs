@@ -24,6 +24,9 @@ const BUFFER_BYTES: usize = 1 << 20;
 /// Number of bytes that are written before they are synced. A log on the same disk waits for at
 /// most this much of a snapshot.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
+/// The same for a leader's snapshot. The server writes no log then, and each sync pauses the
+/// transfer.
+const UNSYNCED_RECEIVED_BYTES_MAX: u64 = 64 << 20;
 
 /// A consistent view of the state at one zxid, for a snapshot.
 pub trait SnapshotSource {
@@ -266,7 +269,11 @@ impl SnapshotFileWriter {
             written.context(IoOp::Write, &self.path)
         })?;
         self.written_bytes += bytes.len() as u64;
-        if self.written_bytes - self.synced_bytes >= UNSYNCED_BYTES_MAX {
+        let unsynced_bytes_max = match self.user {
+            SpaceUser::LeaderSnapshot => UNSYNCED_RECEIVED_BYTES_MAX,
+            SpaceUser::OwnSnapshot | SpaceUser::Other => UNSYNCED_BYTES_MAX,
+        };
+        if self.written_bytes - self.synced_bytes >= unsynced_bytes_max {
             self.file.sync_data().context(IoOp::Sync, &self.path)?;
             self.synced_bytes = self.written_bytes;
         }
