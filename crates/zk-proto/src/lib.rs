@@ -42,8 +42,8 @@ pub use connect::{
 };
 pub use error_code::ErrorCode;
 pub use extension::{
-    Add, ChildEntry, ChildFilter, ExtendedOp, List, ListWithData, Page, PageCursor, PageRequest,
-    Take, unchanged_child_digest,
+    Add, ChildEntry, ChildFilter, ExtendedOp, List, ListWithData, PAGE_PREDECESSORS_MAX, Page,
+    PageCursor, PageRequest, Take, unchanged_child_digest,
 };
 pub use frame::{FrameError, split_frame, write_frame};
 pub use ids::{ServerId, SessionId, Xid, Zxid};

@@ -73,7 +73,7 @@ pub fn choose_extended_op(bits: u32, path: String, prefix: &str, receipt: String
 }
 
 /// Builds a list or a page. A page can begin behind the child `name` of the transaction `zxid`,
-/// and can leave out what has not changed since then.
+/// can end with that child, and can leave out what has not changed since then.
 #[must_use]
 pub fn choose_extended_read(bits: u32, path: String, name: &str, zxid: Zxid) -> Request {
     let has = |bit: u32| bits >> bit & 1 == 1;
@@ -104,5 +104,6 @@ pub fn choose_extended_read(bits: u32, path: String, name: &str, zxid: Zxid) -> 
         has_data: has(4),
         changed_since: has(5).then_some(zxid),
         includes_parents: has(6),
+        up_to: has(7).then(|| name.into()),
     }))
 }

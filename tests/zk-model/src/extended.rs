@@ -4,8 +4,8 @@ use bytes::Bytes;
 use zk_proto::path::join;
 use zk_proto::{
     Add, ChildEntry, ChildFilter, Create, CreateMode, ErrorCode, ExtendedOp, List, ListWithData,
-    OpCode, Page, PageCursor, PageRequest, Perms, Response, Stat, Take, Writer, Zxid,
-    unchanged_child_digest,
+    OpCode, PAGE_PREDECESSORS_MAX, Page, PageCursor, PageRequest, Perms, Response, Stat, Take,
+    Writer, Zxid, unchanged_child_digest,
 };
 
 use super::write::{TxnDraft, check_path, check_permission, check_version};
@@ -210,12 +210,27 @@ impl TreeModel {
             .after
             .as_ref()
             .map(|after| (after.czxid, &*after.name));
-        for (path, state) in self.ordered_children_at(&request.path, zxid) {
+        let children = self.ordered_children_at(&request.path, zxid);
+        let up_to_index = request.up_to.as_ref().and_then(|up_to| {
+            let index = children.iter().position(|(path, _)| name_of(path) == up_to);
+            index.or(children.len().checked_sub(1))
+        });
+        let up_to = up_to_index.and_then(|index| children.get(index).cloned());
+        let earlier_count = up_to_index
+            .unwrap_or(0)
+            .saturating_sub(PAGE_PREDECESSORS_MAX);
+        page.has_earlier_children = earlier_count > 0;
+        for (path, state) in children.into_iter().skip(earlier_count) {
             let (czxid, name) = (state.czxid, name_of(&path).to_owned());
+            let is_behind = up_to.as_ref().is_some_and(|(up_to_path, up_to)| {
+                czxid > up_to.czxid && sequence_of(&path) > sequence_of(up_to_path)
+            });
             let content = Some(state).filter(|it| request.has_data && it.permits(Perms::READ));
             let is_parent = request.includes_parents && state.children > 0;
             if Some((czxid, &*name)) <= after {
                 continue;
+            } else if is_behind {
+                // The page passes the child, so only the cursor moves.
             } else if content.is_some() && !is_parent && Some(state.mzxid) <= request.changed_since
             {
                 let digest = unchanged_child_digest(state.mzxid, state.mtime);
@@ -243,6 +258,10 @@ impl TreeModel {
         children.sort_by_key(|(_, state)| state.czxid);
         children
     }
+}
+
+fn sequence_of(path: &str) -> Option<&[u8; 10]> {
+    name_of(path).as_bytes().last_chunk()
 }
 
 fn to_entry(path: &str, content: Option<&NodeState>) -> ChildEntry {

@@ -6,7 +6,9 @@ mod page;
 mod write;
 
 pub use list::{ChildFilter, List, ListWithData};
-pub use page::{ChildEntry, Page, PageCursor, PageRequest, unchanged_child_digest};
+pub use page::{
+    ChildEntry, PAGE_PREDECESSORS_MAX, Page, PageCursor, PageRequest, unchanged_child_digest,
+};
 pub use write::{Add, ExtendedOp, Take};
 
 use crate::{DecodeError, Reader, Writer};

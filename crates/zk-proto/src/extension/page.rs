@@ -8,6 +8,9 @@ use bytes::Bytes;
 use super::{put_option, read_option, read_u32};
 use crate::{DecodeError, Reader, Record, Stat, Writer, Zxid};
 
+/// The number of siblings that a page contains before the child [`PageRequest::up_to`].
+pub const PAGE_PREDECESSORS_MAX: usize = 8;
+
 /// The request for one page. Layout: the fields in this order. Each `Option` is a bool, and the
 /// value if the bool is set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -26,6 +29,12 @@ pub struct PageRequest {
     pub changed_since: Option<Zxid>,
     /// Whether children that have children count as changed.
     pub includes_parents: bool,
+    /// The name of a child whose position the client needs. If no child has this name, the last
+    /// child counts. The page begins [`PAGE_PREDECESSORS_MAX`] siblings before that child.
+    ///
+    /// The page leaves out each child that has both a higher czxid and a higher sequence number.
+    /// The server compares the last ten bytes of the names. A shorter name counts as the lowest.
+    pub up_to: Option<String>,
 }
 
 /// The position where the next page begins. Layout: long czxid, string name, string resumeAt.
@@ -46,10 +55,12 @@ pub struct Page {
     pub children: Vec<ChildEntry>,
     /// The Stat of the parent.
     pub stat: Stat,
-    /// The wrapping sum of [`unchanged_child_digest`] over the children that the page leaves out.
+    /// The wrapping sum of [`unchanged_child_digest`] over the unchanged children.
     pub unchanged_digest: u64,
     /// `None` on the last page.
     pub next: Option<PageCursor>,
+    /// Whether [`PageRequest::up_to`] has left out the first child.
+    pub has_earlier_children: bool,
 }
 
 /// A child in a page, or in the result of a take. Layout: string name, bool, and if that is set,
@@ -83,6 +94,7 @@ impl Record for PageRequest {
             has_data: reader.bool()?,
             changed_since: read_option(reader, |reader| reader.i64().map(Zxid))?,
             includes_parents: reader.bool()?,
+            up_to: read_option(reader, |reader| reader.string())?,
         })
     }
 
@@ -94,6 +106,7 @@ impl Record for PageRequest {
         out.put_bool(self.has_data);
         put_option(out, self.changed_since, |out, since| out.put_long(since.0));
         out.put_bool(self.includes_parents);
+        put_option(out, self.up_to.as_ref(), |out, name| out.put_string(name));
     }
 }
 
@@ -120,6 +133,7 @@ impl Record for Page {
             stat: Stat::decode(reader)?,
             unchanged_digest: reader.i64()?.cast_unsigned(),
             next: read_option(reader, PageCursor::decode)?,
+            has_earlier_children: reader.bool()?,
         })
     }
 
@@ -128,6 +142,7 @@ impl Record for Page {
         self.stat.encode(out);
         out.put_long(self.unchanged_digest.cast_signed());
         put_option(out, self.next.as_ref(), |out, next| next.encode(out));
+        out.put_bool(self.has_earlier_children);
     }
 }
 

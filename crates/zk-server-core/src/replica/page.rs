@@ -3,11 +3,16 @@
 //! A page may pass many children that it leaves out. So it pauses like a
 //! [long read](super::long_read), and continues on a copy-on-write view.
 
-use zk_proto::{ChildEntry, ErrorCode, Page, PageCursor, PageRequest, unchanged_child_digest};
+use core::iter::successors;
+
+use zk_proto::{
+    ChildEntry, ErrorCode, PAGE_PREDECESSORS_MAX, Page, PageCursor, PageRequest, Zxid,
+    unchanged_child_digest,
+};
 
 use super::reader::TreeReader;
 use crate::scheduler::cost::{BYTES_PER_STEP, ITEM_STEPS, SEARCH_STEPS_MAX};
-use crate::tree::{ChildCursor, NodeView, Tree, ViewedNode};
+use crate::tree::{ChildCursor, NodeRef, NodeView, Tree, ViewedNode};
 
 const PAGE_BYTES_MAX: u32 = 1 << 20;
 /// Steps for passing a child. Siblings are mostly neighbours in memory.
@@ -22,26 +27,52 @@ pub(super) struct PageRead {
     next: ChildCursor,
     /// The last child that the page has passed or contains.
     last: ChildCursor,
+    /// The position of the child [`PageRequest::up_to`].
+    up_to: Option<QueuePosition>,
     page: Page,
     bytes: usize,
     steps: usize,
 }
 
+/// The two keys by which clients order a sequential child.
+#[derive(Debug)]
+struct QueuePosition {
+    czxid: Zxid,
+    /// The last ten bytes of the name, if it has that many.
+    sequence: Option<[u8; 10]>,
+}
+
+impl QueuePosition {
+    fn new((czxid, name): (Zxid, &[u8])) -> Self {
+        let sequence = name.last_chunk().copied();
+        Self { czxid, sequence }
+    }
+}
+
 impl PageRead {
     pub(super) fn begin(reader: TreeReader<'_>, request: PageRequest) -> Result<Self, ErrorCode> {
         let parent = reader.readable_node(&request.path)?;
-        let start = request.after.as_ref().and_then(|after| {
+        let resumed = request.after.as_ref().and_then(|after| {
             let child = parent.child(&after.resume_at)?;
             let is_covered = child.order_key() <= (after.czxid, after.name.as_bytes());
-            is_covered.then(|| child.cursor())
+            is_covered.then_some(child)
         });
+        let up_to = request.up_to.as_ref();
+        let up_to = up_to.and_then(|name| parent.child(name).or_else(|| parent.last_child()));
+        let predecessors = successors(up_to, NodeRef::previous_sibling);
+        let earliest = predecessors.take(1 + PAGE_PREDECESSORS_MAX).last();
+        let has_earlier_children = earliest.is_some_and(|child| child.previous_sibling().is_some());
+        let starts = resumed.into_iter().chain(earliest);
+        let start = starts.max_by_key(NodeRef::order_key);
         Ok(Self {
             request,
             view: None,
-            next: start.unwrap_or_else(|| parent.child_cursor()),
+            next: start.map_or_else(|| parent.child_cursor(), |child| child.cursor()),
             last: ChildCursor::END,
+            up_to: up_to.map(|child| QueuePosition::new(child.order_key())),
             page: Page {
                 stat: parent.stat(),
+                has_earlier_children,
                 ..Page::default()
             },
             bytes: 0,
@@ -69,11 +100,12 @@ impl PageRead {
         let Some(child) = nodes.next_child(&mut self.next) else {
             return Some(core::mem::take(&mut self.page));
         };
-        self.steps += PASS_STEPS + child.name().len() / BYTES_PER_STEP;
+        let (_, name) = child.order_key();
+        self.steps += PASS_STEPS + name.len() / BYTES_PER_STEP;
         if self.steps > SEARCH_STEPS_MAX {
             return Some(self.finish_with_cursor(nodes));
         }
-        if !self.is_covered(&child) {
+        if !self.is_covered(&child) && !self.is_behind_up_to(&child) {
             match self.to_entry(reader, &child) {
                 Ok(entry) if self.has_room_for(&entry) => self.add(entry),
                 Ok(_) => return Some(self.finish_with_cursor(nodes)),
@@ -90,6 +122,18 @@ impl PageRead {
     fn is_covered(&self, child: &ViewedNode<'_>) -> bool {
         let after = self.request.after.as_ref();
         after.is_some_and(|after| child.order_key() <= (after.czxid, after.name.as_bytes()))
+    }
+
+    /// Whether a child follows the child [`PageRequest::up_to`], by age and by sequence number.
+    ///
+    /// The page must pass all newer children, because each can have an old number: a writer that
+    /// becomes a reader creates such a znode. [`NodeRef::has_children_in_sequence`] compares only
+    /// neighbours, so it misses an old number behind a child without a number.
+    fn is_behind_up_to(&self, child: &ViewedNode<'_>) -> bool {
+        self.up_to.as_ref().is_some_and(|up_to| {
+            let position = QueuePosition::new(child.order_key());
+            position.czxid > up_to.czxid && position.sequence > up_to.sequence
+        })
     }
 
     /// Returns the entry of a child, or its digest if the page leaves it out.

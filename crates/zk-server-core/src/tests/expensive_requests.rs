@@ -77,11 +77,13 @@ pub(super) fn expensive_request(blank: &Request, size: usize) -> Request {
             filter: ChildFilter::Ephemeral,
             content: list.content.map(|_| (true, true)),
         }),
-        // The page leaves out every child, because none has changed.
+        // The page leaves out every child, because none has changed. With `up_to`, it begins at one
+        // of the first children.
         Request::Page(_) => Request::Page(Box::new(PageRequest {
             path: PARENT.into(),
             has_data: true,
             changed_since: Some(Zxid(i64::MAX)),
+            up_to: watch.then(|| format!("{}", size % 20)),
             ..PageRequest::default()
         })),
         // The core reads no field of these.

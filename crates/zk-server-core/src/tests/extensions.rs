@@ -198,6 +198,85 @@ fn pages_cover_each_child_once_although_their_last_children_are_deleted() {
     assert_eq!(names, Vec::from_iter((0..2500).map(|n| format!("{n:06}"))));
 }
 
+/// Returns the names in the page up to a child of `/d`, and whether it has earlier children.
+fn read_names_up_to(
+    world: &mut StandaloneWorld,
+    client: &StandaloneClient,
+    name: &str,
+) -> (Vec<String>, bool) {
+    let page = read_page(world, client, &page_up_to(name));
+    assert_eq!(page.next, None);
+    let names = page.children.into_iter().map(|child| child.name);
+    (names.collect(), page.has_earlier_children)
+}
+
+fn page_up_to(name: &str) -> PageRequest {
+    PageRequest {
+        path: "/d".into(),
+        count_max: u32::MAX,
+        bytes_max: u32::MAX,
+        up_to: Some(name.into()),
+        ..Default::default()
+    }
+}
+
+fn contender_name(number: usize) -> String {
+    format!("lock-{number:010}")
+}
+
+#[test]
+fn a_page_up_to_a_child_has_its_predecessors_and_reports_earlier_ones() {
+    let (mut world, client) = world_with_children(0);
+    assert_eq!(read_names_up_to(&mut world, &client, ""), (vec![], false));
+    for name in (0..30).map(contender_name) {
+        world.call_ok(&client, create_request(&format!("/d/{name}")));
+    }
+    for (up_to, numbers, has_earlier) in [
+        (contender_name(0), 0..=0, false),
+        (contender_name(8), 0..=8, false),
+        (contender_name(9), 1..=9, true),
+        (contender_name(29), 21..=29, true),
+        ("missing".into(), 21..=29, true),
+    ] {
+        let expected = (numbers.map(contender_name).collect(), has_earlier);
+        assert_eq!(read_names_up_to(&mut world, &client, &up_to), expected);
+    }
+}
+
+#[test]
+fn a_page_up_to_a_child_has_older_children_and_lower_numbers() {
+    let (mut world, client) = world_with_children(0);
+    let children = [
+        ("lock-0000000900", true),
+        ("lock-0000000005", true),
+        ("lock-0000000006", false),
+        ("without-a-number", false),
+        ("read-0000000004", true),
+        ("lock-0000000009", false),
+        ("read-0000000005", true),
+    ];
+    let mut expected = Vec::new();
+    for (name, is_listed) in children {
+        world.call_ok(&client, create_request(&format!("/d/{name}")));
+        expected.extend(is_listed.then(|| String::from(name)));
+    }
+    let listed = read_names_up_to(&mut world, &client, "lock-0000000005");
+    assert_eq!(listed, (expected, false));
+}
+
+#[test]
+fn a_page_up_to_a_child_has_a_cursor_if_too_many_children_follow() {
+    let (mut world, client) = world_with_children(1);
+    for first in (0..210_000).step_by(1000) {
+        let names = (first..first + 1000).map(contender_name);
+        let ops = names.map(|name| create_op(&format!("/d/{name}")));
+        world.call_ok(&client, Request::Multi(ops.collect()));
+    }
+    let page = read_page(&mut world, &client, &page_up_to("000000"));
+    assert_eq!(page.children.len(), 1);
+    assert!(page.next.is_some());
+}
+
 #[test]
 fn the_search_for_a_deleted_cursor_continues_in_the_next_page() {
     let (mut world, client) = world_with_children(250_000);

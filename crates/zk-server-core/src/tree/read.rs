@@ -269,6 +269,18 @@ impl<'a> NodeRef<'a> {
         Some(self.tree.node(self.tree.child(self.id, name)?))
     }
 
+    /// The last child, in the order of [`children`](Self::children).
+    pub(crate) fn last_child(&self) -> Option<Self> {
+        let first = self.record.extras().first_child;
+        (first != NO_SLOT).then(|| self.tree.node(self.tree.nodes.get(first).prev_sibling))
+    }
+
+    /// The sibling before this znode, which must not be the root. `None` for the first child.
+    pub(crate) fn previous_sibling(&self) -> Option<Self> {
+        let previous = self.tree.node(self.record.prev_sibling);
+        (previous.record.next_sibling == self.id).then_some(previous)
+    }
+
     /// The position before this znode among its siblings, for [`NodeView::next_child`].
     pub(crate) const fn cursor(&self) -> ChildCursor {
         ChildCursor(self.id)
