@@ -3,13 +3,17 @@
 
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
 use zk_client::{Acl, Client, ErrorKind, Id, Perms};
 use zk_proto::{OpCode, Record as _};
 use zk_recipes::cache::Change;
-use zk_recipes::{AtomicLong, ChildrenCache, Queue};
-use zk_testkit::{FaultProxy, FrameContent, TestServer};
+use zk_recipes::{AtomicLong, ChildrenCache, LeaderLatch, Mutex, Queue, RwLock, Semaphore};
+use zk_testkit::{FaultProxy, Frame, FrameContent, TestServer};
+
+use crate::common::clock::{freeze_clock, start_server_on_real_clock};
+use crate::common::{ProxiedClient, or_timeout};
 
 async fn connect(server: &TestServer, has_extensions: bool) -> (Client, FaultProxy) {
     let proxy = server.proxy().await.unwrap();
@@ -64,6 +68,65 @@ async fn an_increment_is_one_request_with_any_number_of_contenders() {
     let mut sums = sums.await.concat();
     sums.sort_unstable();
     assert!(sums.into_iter().eq(11..=210));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_bytes_of_a_hand_over_do_not_depend_on_the_number_of_waiters() {
+    // Timers would add requests on a slow machine.
+    let _frozen = freeze_clock();
+    expect_constant_hand_over(async |zk| Mutex::new(zk, "/locks").lock().await).await;
+    expect_constant_hand_over(async |zk| RwLock::new(zk, "/locks").write().await).await;
+    expect_constant_hand_over(async |zk| LeaderLatch::new(zk, "/locks", "id").campaign().await)
+        .await;
+    expect_constant_hand_over(async |zk| Semaphore::new(zk, "/", 1).acquire().await).await;
+}
+
+async fn expect_constant_hand_over<G>(acquire: impl AsyncFn(&Client) -> zk_recipes::Result<G>) {
+    let few = or_timeout(count_hand_over_bytes(20, &acquire)).await;
+    let many = or_timeout(count_hand_over_bytes(500, &acquire)).await;
+    let guard = std::any::type_name::<G>();
+    // A semaphore needs a watch only if it counts the permits before the release.
+    assert!(many < few * 3 / 2, "{guard}: {few} and {many} bytes");
+}
+
+/// Returns the mean bytes of a hand-over. After each release, another contender joins the queue.
+async fn count_hand_over_bytes<G>(
+    waiter_count: usize,
+    acquire: &impl AsyncFn(&Client) -> zk_recipes::Result<G>,
+) -> usize {
+    const HAND_OVERS: usize = 20;
+    let server = start_server_on_real_clock().await;
+    let client = ProxiedClient::connect(&server).await;
+    client.zk.ensure("/locks").await.unwrap();
+    client.zk.ensure("/leases").await.unwrap();
+    let contenders = (0..=waiter_count).map(|_| acquire(&client.zk));
+    let mut contenders = FuturesUnordered::from_iter(contenders);
+    let mut hand_over_and_sum_bytes = async || {
+        for _ in 0..HAND_OVERS {
+            drop(contenders.next().await.unwrap().unwrap());
+            contenders.push(acquire(&client.zk));
+        }
+        client.wait_for_replies().await;
+        client.proxy.frames().iter().map(body_bytes).sum::<usize>()
+    };
+    // The first contenders find their positions during the first hand-overs.
+    let before = hand_over_and_sum_bytes().await;
+    (hand_over_and_sum_bytes().await - before) / HAND_OVERS
+}
+
+/// The length of a request, reply or event, without its header.
+fn body_bytes(frame: &Frame) -> usize {
+    let mut bytes = Vec::new();
+    match &frame.content {
+        FrameContent::Request { request, .. } => request.encode(&mut bytes),
+        FrameContent::Reply {
+            response: Some(response),
+            ..
+        } => response.encode(&mut bytes),
+        FrameContent::Event(event) => event.encode(&mut bytes),
+        _ => {}
+    }
+    bytes.len()
 }
 
 #[tokio::test]

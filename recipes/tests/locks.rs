@@ -180,7 +180,7 @@ async fn lost_and_refused_requests_leave_one_holder_and_no_znode() {
         let (server, [client]) = start_with_proxied_clients().await;
         drop(recipe.expect_acquire(&client).await);
         recipe.expect_nothing_left(&server).await;
-        for op in [OpCode::CREATE2, OpCode::GET_CHILDREN2, OpCode::DELETE] {
+        for op in [OpCode::CREATE2, OpCode::PAGE, OpCode::DELETE] {
             for fault in [
                 client.proxy.drop_reply(op),
                 client.proxy.inject_error(op, ErrorCode::THROTTLED_OP),

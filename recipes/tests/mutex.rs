@@ -11,7 +11,7 @@ use zk_client::layout::{Contender, Family, Layout, LockKind};
 use zk_client::{Client, ErrorKind, OwnedNode, Parents, SessionEnd};
 use zk_recipes::election::LeaderGuard;
 use zk_recipes::lock::MutexGuard;
-use zk_recipes::{Error, LockOptions, LossPolicy, LossReason, Mutex, Term};
+use zk_recipes::{Error, LockOptions, LossPolicy, LossReason, Mutex, RwLock, Term};
 use zk_testkit::{Direction, ErrorCode, FrameContent, OpCode};
 
 use crate::common::clock::{freeze_clock, skip_time, start_server_on_real_clock};
@@ -118,7 +118,7 @@ async fn locking_and_releasing_a_free_lock_takes_three_requests() {
     });
     let expected = [
         OpCode::CREATE2,
-        OpCode::GET_CHILDREN2,
+        OpCode::PAGE,
         OpCode::DELETE,
         // `wait_for_replies` has sent this request.
         OpCode::SYNC,
@@ -130,7 +130,7 @@ async fn locking_and_releasing_a_free_lock_takes_three_requests() {
 async fn a_contender_lists_the_others_before_the_reply_to_its_create() {
     let (_server, [client]) = start_with_proxied_clients().await;
     client.lock().await.release().await.unwrap();
-    let list = client.proxy.wait_for_request(OpCode::GET_CHILDREN2);
+    let list = client.proxy.wait_for_request(OpCode::PAGE);
     let replies = client.proxy.hold_frames(Direction::ToClient);
     let lock = client.spawn_lock();
     or_timeout(list).await;
@@ -301,7 +301,7 @@ async fn no_lock_is_granted_after_the_lease_ran_out() {
     client.zk.create(LOCK_DIR, "").await.unwrap();
     let mutex = client.mutex();
     let mut lock = pin!(mutex.lock());
-    let listed = client.proxy.wait_for_request(OpCode::GET_CHILDREN2);
+    let listed = client.proxy.wait_for_request(OpCode::PAGE);
     tokio::select! {
         biased;
         _ = &mut lock => panic!("locked before the reply to the list"),
@@ -383,7 +383,7 @@ async fn a_list_from_an_ended_session_does_not_grant_the_lock() {
     let mut lock = pin!(mutex.lock());
     let listed = client
         .proxy
-        .wait_for_frame(|frame| frame.is_reply(OpCode::GET_CHILDREN2));
+        .wait_for_frame(|frame| frame.is_reply(OpCode::PAGE));
     tokio::select! {
         biased;
         _ = listed => {}
@@ -448,7 +448,7 @@ async fn a_contender_outlasts_many_lost_connections() {
     let (_server, operator, client) = start_direct_and_proxied().await;
     operator.create(LOCK_DIR, "").await.unwrap();
     // A retrying handle gives up before it has lost this many connections.
-    let faults = [(); 30].map(|()| client.proxy.drop_reply(OpCode::GET_CHILDREN2));
+    let faults = [(); 30].map(|()| client.proxy.drop_reply(OpCode::PAGE));
     let guard = client.lock().await;
     for fault in faults {
         or_timeout(fault.wait_until_triggered()).await;
@@ -616,6 +616,43 @@ async fn children_that_are_not_contenders_are_ignored() {
     }
     client.lock().await.release().await.unwrap();
     assert!(client.try_lock().await.is_some());
+}
+
+/// The foreign children fill the page of the contender's predecessors.
+#[tokio::test]
+async fn many_foreign_children_hide_no_holder_and_block_no_lock() {
+    let (_server, [holder, client]) = start_with_proxied_clients().await;
+    let guard = holder.lock().await;
+    for number in 0..2 * zk_proto::PAGE_PREDECESSORS_MAX {
+        let path = format!("{LOCK_DIR}/foreign-{number}");
+        holder.zk.create(path, "").await.unwrap();
+    }
+    assert!(client.try_lock().await.is_none());
+    guard.release().await.unwrap();
+    assert!(client.try_lock().await.is_some());
+}
+
+/// A writer that becomes a reader creates the newest child, with the lowest number.
+#[tokio::test]
+async fn the_lock_waits_for_a_newer_contender_with_a_lower_number() {
+    let (_server, [holder, client]) = start_with_proxied_clients().await;
+    let lock = RwLock::new(&holder.zk, LOCK_DIR);
+    let writer = or_timeout(lock.write()).await.unwrap();
+    let mut waiting = client.enqueue_for_lock().await;
+    for _ in 0..2 * zk_proto::PAGE_PREDECESSORS_MAX {
+        let later = holder.zk.create(format!("{LOCK_DIR}/lock-"), "");
+        later.sequential().await.unwrap();
+    }
+    holder.zk.ensure("/lock/without-a-number").await.unwrap();
+
+    let watched = client.proxy.wait_for_request(OpCode::GET_DATA);
+    let reader = or_timeout(writer.downgrade()).await.unwrap();
+    tokio::select! {
+        _ = &mut waiting => panic!("the lock is held beside a reader"),
+        frame = or_timeout(watched) => assert!(format!("{frame:?}").contains(reader.path())),
+    }
+    reader.release().await.unwrap();
+    drop(or_timeout(waiting).await.unwrap().unwrap());
 }
 
 #[tokio::test]
@@ -811,7 +848,7 @@ async fn an_overloaded_server_ends_no_lock_and_no_wait() {
         .inject_error(OpCode::EXISTS, ErrorCode::THROTTLED_OP);
     let guard = client.lock().await;
     or_timeout(watched.wait_until_triggered()).await;
-    let faults = [OpCode::CREATE2, OpCode::GET_CHILDREN2, OpCode::GET_DATA]
+    let faults = [OpCode::CREATE2, OpCode::PAGE, OpCode::GET_DATA]
         .map(|op| next.proxy.inject_error(op, ErrorCode::THROTTLED_OP));
     let lock = next.spawn_lock();
     for fault in faults {

@@ -15,6 +15,10 @@
 //! A contender sends the first list directly behind the create, so it gets a free lock in one round
 //! trip. Each contender watches only the last contender that excludes it. So a release wakes one
 //! client, or all readers that waited for a writer.
+//!
+//! A list need not contain all contenders: `zk-server` returns one page with the contender and its
+//! nearest predecessors. A predecessor in that page is a reason to wait. Only a complete page or
+//! the list of all children proves that the contender is first.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,8 +27,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{Either, Ready, ready};
 use tracing::{Instrument, Span, debug_span, warn};
-use zk_client::ops::{Create, CreateOwned, Pending};
-use zk_client::{Children, ErrorKind, Handle, Lease, Node, OwnedNode, Txn};
+use zk_client::ops::{Create, CreateOwned, PageNames, Pending};
+use zk_client::{ErrorKind, Handle, Lease, Node, OwnedNode, Txn};
 
 use crate::core::arguments::check_path;
 use crate::core::attempts::{
@@ -212,12 +216,22 @@ impl LockQueue {
                 .sequential()
                 .owned()
                 .into_future();
-            let children = session.children(&*self.directory).into_future();
+            let children = self.list_predecessors(&session, name);
             let mut waiter = LockWaiter::new(self, created.await?);
             waiter.prefetched_children = Some(children.left_future());
             Ok(waiter)
         })
         .await
+    }
+
+    /// Lists a contender and those before it. Until the reply to the create, `name` is only a
+    /// label. The page then ends with the newest child.
+    fn list_predecessors(&self, zk: &Handle, name: &str) -> Pending<PageNames> {
+        let pages = zk.child_pages(&*self.directory);
+        // Any number of readers can be between a reader and the writer that excludes it.
+        let is_reader = name.contains(self.options.layout.label(LockKind::Read));
+        let pages = if is_reader { pages } else { pages.up_to(name) };
+        pages.first_page_names()
     }
 
     /// Prepares an ephemeral znode in the directory.
@@ -327,7 +341,7 @@ pub(crate) struct LockWaiter<'a> {
     /// first.
     lease: Lease,
     /// The reply to a list that was sent ahead, such as the one directly behind the create.
-    prefetched_children: Option<Either<Pending<Children>, Ready<zk_client::Result<Children>>>>,
+    prefetched_children: Option<Either<Pending<PageNames>, Ready<zk_client::Result<PageNames>>>>,
     has_checked_order: bool,
 }
 
@@ -389,13 +403,14 @@ impl<'a> LockWaiter<'a> {
     /// may be older than the list of contenders.
     async fn prefetch_and_count_children(&mut self, counted: &str) -> Option<usize> {
         let session = self.node.session();
-        let contenders = session.children(&*self.lock_queue.directory).with_zxid();
+        let contenders = self.list_predecessors(session).with_zxid();
         let children = session.children(counted).with_zxid();
         let (contenders, listed_zxid) = contenders.await.ok()?;
         let (children, counted_zxid) = children.await.ok()?;
-        // If the names do not determine the order, the client reads each contender's czxid later.
-        // The count would be older than these reads, so it is not used.
-        let is_certain = ContenderQueue::new(&contenders.names).is_certain();
+        // If the names do not determine the position, the client sends further reads later. The
+        // count would be older than these reads, so it is not used.
+        let is_certain =
+            contenders.is_complete && ContenderQueue::new(&contenders.names).is_certain();
         self.prefetched_children = Some(ready(Ok(contenders)).right_future());
         (is_certain && listed_zxid <= counted_zxid).then_some(children.names.len())
     }
@@ -434,41 +449,68 @@ impl<'a> LockWaiter<'a> {
 
     /// Lists the contenders, and finds this one among them.
     async fn try_read_position(&mut self) -> Result<WaiterPosition> {
-        let session = self.node.session().clone();
-        let directory = &self.lock_queue.directory;
-        let names = match self.take_prefetched_children().await {
-            Some(names) => names,
-            None => list_children(&session, directory).await?,
+        let zk = self.node.session().until_answered();
+        let page = match self.take_prefetched_children().await {
+            Some(page) => Some(page),
+            None => self.list_predecessors(&zk).optional().await?,
         };
-        let queue = sort_contenders(&session, directory, &names).await?;
-        self.warn_about_unsafe_order(&queue);
+        let position = match page {
+            Some(page) => self.find_position_in_page(page).await?,
+            // The directory is gone.
+            None => WaiterPosition::NodeDeleted,
+        };
 
         if !self.is_owned_by_live_session() {
             // The session has ended, so a list that it requested proves nothing.
             return Ok(WaiterPosition::NodeDeleted);
         }
+        if matches!(position, WaiterPosition::NodeDeleted) {
+            warn!(
+                path = self.node.path(),
+                "another client deleted this client's znode; queueing again"
+            );
+        }
+        Ok(position)
+    }
+
+    fn list_predecessors(&self, zk: &Handle) -> Pending<PageNames> {
+        let own_name = self.node.created().name();
+        self.lock_queue.list_predecessors(zk, own_name)
+    }
+
+    /// Finds this contender in a page. If the page is incomplete and shows no reason to wait, this
+    /// lists all children.
+    async fn find_position_in_page(&mut self, mut page: PageNames) -> Result<WaiterPosition> {
+        page.names.retain(|name| !is_reserved_name(name));
+        let position = self.find_position(&page.names).await?;
+        if page.is_complete || matches!(position, WaiterPosition::Behind(_)) {
+            return Ok(position);
+        }
+        let names = list_children(self.node.session(), &self.lock_queue.directory).await?;
+        self.find_position(&names).await
+    }
+
+    async fn find_position(&mut self, names: &[String]) -> Result<WaiterPosition> {
+        let directory = &self.lock_queue.directory;
+        let queue = sort_contenders(self.node.session(), directory, names).await?;
+        self.warn_about_unsafe_order(&queue);
         Ok(match queue.position(self.node.created().name()) {
             Position::First => WaiterPosition::First,
             Position::Behind(before) => WaiterPosition::Behind(child_path(directory, before)),
-            Position::Absent => {
-                warn!(
-                    path = self.node.path(),
-                    "another client deleted this client's znode; queueing again"
-                );
-                WaiterPosition::NodeDeleted
-            }
+            Position::Absent => WaiterPosition::NodeDeleted,
         })
     }
 
     /// Returns the list that was sent ahead. Returns `None` if the list does not contain
-    /// this client's znode yet.
-    async fn take_prefetched_children(&mut self) -> Option<Vec<String>> {
+    /// this client's znode: the list can precede the create, or show only later contenders.
+    async fn take_prefetched_children(&mut self) -> Option<PageNames> {
         let reply = self.prefetched_children.take()?;
         // After an error, the caller lists the children again and reports the error of that
         // request.
-        let names = reply.await.ok()?.names;
-        let has_own_name = names.iter().any(|name| name == self.node.created().name());
-        has_own_name.then_some(names)
+        let page = reply.await.ok()?;
+        let own_name = self.node.created().name();
+        let has_own_name = page.names.iter().any(|name| name == own_name);
+        has_own_name.then_some(page)
     }
 
     /// Whether the znode belongs to the current session and this session has not ended.

@@ -23,6 +23,8 @@ mod write;
 
 pub use admin::{AllChildrenNumber, GetConfig, GetEphemerals, ReadSnapshot, Reconfig, WhoAmI};
 pub use create::{Create, CreateOwned, Created, Parents};
+#[doc(hidden)]
+pub use pages::PageNames;
 pub use pages::{Child, ChildPage, ChildPages};
 pub use pending::Pending;
 pub use read::{

@@ -81,6 +81,16 @@ pub struct Child {
     pub node: Option<Node>,
 }
 
+/// The result of [`ChildPages::first_page_names`]. It shows one state of the tree.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PageNames {
+    /// The names of the children, in no particular order.
+    pub names: Vec<String>,
+    /// Whether all children are listed, except those behind the child [`ChildPages::up_to`].
+    pub is_complete: bool,
+}
+
 impl ChildPages {
     /// Also reads the data and the Stat of each child.
     pub fn with_data(mut self) -> Self {
@@ -112,6 +122,14 @@ impl ChildPages {
             resume_at: name.to_owned(),
         });
         self.last = last.map(|(czxid, name)| (czxid, name.to_owned()));
+        self
+    }
+
+    /// Lets the server return only the child `name` and its nearest predecessors; see
+    /// [`PageRequest::up_to`]. Apache's server returns all children.
+    #[doc(hidden)]
+    pub fn up_to(mut self, name: &str) -> Self {
+        self.request.up_to = Some(name.to_owned());
         self
     }
 
@@ -163,6 +181,22 @@ impl ChildPages {
             names.dedup();
             let stat = page.stat;
             Ok((Children { names, stat }, page.zxid))
+        })
+    }
+
+    /// Requests the first page now, and returns its names. Apache's server returns all names.
+    #[doc(hidden)]
+    pub fn first_page_names(self) -> Pending<PageNames> {
+        self.request_page().and_then(|response| match response {
+            Response::Page(page) => Ok(PageNames {
+                is_complete: !page.has_earlier_children && page.next.is_none(),
+                names: page.children.into_iter().map(|child| child.name).collect(),
+            }),
+            Response::ChildrenAndStat(names, _) => Ok(PageNames {
+                is_complete: true,
+                names: names.into_iter().map(String::from).collect(),
+            }),
+            _ => unreachable!("the session sends a page or a getChildren2"),
         })
     }
 

@@ -99,16 +99,13 @@ pub(super) fn distort_reply(
 ) {
     match (request, response) {
         (Request::GetChildren2 { path, .. }, Response::ChildrenAndStat(names, _)) => {
-            // The last ten characters of a contender's name are its sequence number.
-            names.sort_by_key(|name| name.get(name.len().saturating_sub(10)..).map(str::to_owned));
-            if let [_, .., last] = names.as_slice()
-                && overlooks_first(bug, path, last)
-            {
-                names.remove(0);
-            }
+            hide_first_contender(bug, path, names, |name| name);
             if bug == Bug::DoubleBarrierMiscounts && names.len() == 1 {
                 names.push("missing-member".into());
             }
+        }
+        (Request::Page(request), Response::Page(page)) => {
+            hide_first_contender(bug, &request.path, &mut page.children, |child| &child.name);
         }
         (Request::GetData { path, .. }, Response::Data(Some(data), _)) => match bug {
             Bug::LeaseEndMisread if !is_lease_of(app, data) => {
@@ -126,6 +123,23 @@ pub(super) fn distort_reply(
             }
         }
         _ => {}
+    }
+}
+
+/// Removes the first contender from the children of a directory if the bug overlooks it.
+fn hide_first_contender<T>(
+    bug: Bug,
+    directory: &str,
+    children: &mut Vec<T>,
+    name_of: fn(&T) -> &str,
+) {
+    // The last ten characters of a contender's name are its sequence number.
+    let mut names = Vec::from_iter(children.iter().map(name_of).enumerate());
+    names.sort_by_key(|(_, name)| name.as_bytes().last_chunk::<10>().copied());
+    if let [(first_index, _), .., (_, last)] = *names.as_slice()
+        && overlooks_first(bug, directory, last)
+    {
+        children.remove(first_index);
     }
 }
 
