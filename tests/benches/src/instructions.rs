@@ -11,7 +11,7 @@
 //! The crate `gungraun` measures one process from start to end, and needs an optimized build of its
 //! runner. Here, `vgdb` resets and reads the counters of several processes while they run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
-use zk_proto::{AddWatch, AddWatchMode, CreateMode, MultiOp, MultiResult, Request, Response, Xid};
+use zk_proto::{
+    AddWatch, AddWatchMode, CreateMode, MultiOp, MultiResult, PageRequest, Request, Response, Xid,
+};
 use zk_testkit::raw::{RawClient, create, create_op, delete, get_children, get_data, set_data};
 use zk_tests::{Ensemble, EnsembleSettings, ServerKind};
 
@@ -36,6 +38,7 @@ const ZNODES: usize = 1_000;
 const VALUE: [u8; 1024] = [b'v'; 1024];
 const IN_FLIGHT: usize = 16;
 const WATCHERS: usize = 1_000;
+const LOCK_WAITERS: usize = 500;
 /// The writes in a tree are counted from one snapshot until this many more are written.
 const SNAPSHOTS: usize = 2;
 
@@ -101,7 +104,8 @@ fn count_operations(server: &Path) -> Result<InstructionCounts> {
         }
         Ok(1)
     })?;
-    count_create_in_multi(&mut one, &mut counts)?;
+    measure_hand_over(&mut one, &mut counts)?;
+    measure_create_in_multi(&mut one, &mut counts)?;
     drop(one);
 
     let mut three = CountedServers::start(server, 3)?;
@@ -115,7 +119,7 @@ fn count_operations(server: &Path) -> Result<InstructionCounts> {
 
 /// Creates znodes with names of 24 bytes, paths of 115 and data of 46. A multi has 90 of them for
 /// one of 20 directories, and 10 for a directory that all multis share.
-fn count_create_in_multi(one: &mut CountedServers, counts: &mut InstructionCounts) -> Result<()> {
+fn measure_create_in_multi(one: &mut CountedServers, counts: &mut InstructionCounts) -> Result<()> {
     const TABLES: usize = 20;
     let directory =
         |table| format!("/database/tables/{table:038}/shard_01/replicas/replica_01/parts");
@@ -249,6 +253,51 @@ fn lock_cycle(client: &mut RawClient) -> Result<usize> {
     client.call_ok(get_children("/lock", false))?;
     client.call_ok(delete(&path, -1))?;
     Ok(1)
+}
+
+/// Counts the hand-over of a mutex with the requests of the recipe. The holder releases the mutex
+/// and joins the queue again, and its successor confirms that it is first.
+fn measure_hand_over(servers: &mut CountedServers, counts: &mut InstructionCounts) -> Result<()> {
+    let mut client = servers.connect()?;
+    client.call_ok(create("/mutex", None, CreateMode::Persistent))?;
+    let mut queue = VecDeque::new();
+    for _ in 0..=LOCK_WAITERS {
+        join_mutex_queue(&mut client, &mut queue)?;
+    }
+    servers.measure(counts, "hand_over_with_500_waiters", 200, |_| {
+        let holder = queue.pop_front().context("no holder")?;
+        client.call_ok(delete(&holder, -1))?;
+        let successor = queue.front().context("no successor")?;
+        client.call_ok(mutex_page(successor.trim_start_matches("/mutex/")))?;
+        join_mutex_queue(&mut client, &mut queue)?;
+        Ok(1)
+    })
+}
+
+/// Creates a contender with a name of the recipe's length, and watches its predecessor.
+fn join_mutex_queue(client: &mut RawClient, queue: &mut VecDeque<String>) -> Result<()> {
+    let prefix = "/mutex/_c_0d31d2f4-3f43-4d0b-8f07-1e5b41a1d0a7-lock-";
+    let contender = create(prefix, None, CreateMode::EphemeralSequential);
+    client.send(&[contender, mutex_page("lock-")])?;
+    let Ok(Response::PathAndStat(own_path, _)) = client.receive()?.into_result() else {
+        bail!("the reply to a create has no path");
+    };
+    ensure!(client.receive()?.header.err.is_ok(), "a page failed");
+    if let Some(path) = queue.back().cloned() {
+        client.call_ok(Request::GetData { path, watch: true })?;
+    }
+    queue.push_back(own_path);
+    Ok(())
+}
+
+fn mutex_page(up_to: &str) -> Request {
+    Request::Page(Box::new(PageRequest {
+        path: "/mutex".into(),
+        count_max: u32::MAX,
+        bytes_max: 1 << 20,
+        up_to: Some(up_to.into()),
+        ..PageRequest::default()
+    }))
 }
 
 /// Servers under callgrind.
