@@ -105,23 +105,16 @@ impl Deployment {
         resident_mib(self.ensemble.process(1).pid())
     }
 
-    /// Runs `zk bench` with these arguments. The first tenth of the time is not measured.
+    /// Runs a [`load_command`] against these servers.
     pub(crate) fn run_load(&self, arguments: &str, duration: Duration) -> Result<LoadReport> {
-        let mut command = Command::new(program_path("zk"));
-        command
-            .args(["--json", "--timeout=40s", "--server"])
-            .args([&self.connect_string(), "bench"])
-            .args(arguments.split(' '))
-            .arg(format!("--warm-up={}ms", duration.as_millis() / 10))
-            .arg(format!("--duration={}ms", duration.as_millis() * 9 / 10));
+        let sids = self.ensemble.sids().into_iter();
+        let pids = Vec::from_iter(sids.map(|sid| self.ensemble.process(sid).pid()));
+        let mut command = load_command(&self.connect_string(), &pids, arguments, duration);
         if self.secure_address.is_some() {
             command.env("ZK_TLS_CA", tls_file("ca.pem"));
             command.env("ZK_TLS_CERT", tls_file("client.pem"));
         }
-        for sid in self.ensemble.sids() {
-            command.arg(format!("--pid={}", self.ensemble.process(sid).pid()));
-        }
-        Ok(LoadReport(read_output(&mut command)?.parse()?))
+        LoadReport::from_command(&mut command)
     }
 
     /// Creates znodes of 100 bytes below `/filled`, in directories of 1,000.
@@ -140,6 +133,24 @@ impl From<Ensemble> for Deployment {
     }
 }
 
+/// `zk bench` with these arguments. It reports the resources of `pids`. The first tenth of the time
+/// is not measured.
+pub(crate) fn load_command(
+    servers: &str,
+    pids: &[u32],
+    arguments: &str,
+    duration: Duration,
+) -> Command {
+    let mut command = Command::new(program_path("zk"));
+    command
+        .args(["--json", "--timeout=40s", "--server", servers, "bench"])
+        .args(arguments.split(' '))
+        .arg(format!("--warm-up={}ms", duration.as_millis() / 10))
+        .arg(format!("--duration={}ms", duration.as_millis() * 9 / 10))
+        .args(pids.iter().map(|pid| format!("--pid={pid}")));
+    command
+}
+
 fn tls_file(name: &str) -> String {
     format!("{}/tests/golden/tls/{name}", repository_root().display())
 }
@@ -153,6 +164,10 @@ pub(crate) fn resident_mib(pid: u32) -> Result<f64> {
 pub(crate) struct LoadReport(Value);
 
 impl LoadReport {
+    pub(crate) fn from_command(command: &mut Command) -> Result<Self> {
+        Ok(Self(read_output(command)?.parse()?))
+    }
+
     pub(crate) fn number_at(&self, pointer: &str) -> Result<f64> {
         let number = self.0.pointer(pointer).and_then(Value::as_f64);
         number.with_context(|| format!("the report has no {pointer}: {}", self.0))

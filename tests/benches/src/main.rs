@@ -15,6 +15,7 @@ mod packet_filter;
 mod recipes;
 mod report;
 mod results;
+mod scale;
 mod servers;
 mod stability;
 
@@ -38,7 +39,7 @@ struct BenchOptions {
     #[arg(long, global = true)]
     quick: bool,
     /// Run only measurements whose progress line contains TEXT, such as "zk-server" or "queue".
-    /// The report goes to target/benchmarks
+    /// Commas separate alternatives. The report goes to target/benchmarks
     #[arg(long, global = true, value_name = "TEXT")]
     only: Option<String>,
     /// The folder for the data of the servers, on the disk to measure
@@ -57,12 +58,9 @@ enum BenchCommand {
         #[arg(long)]
         apache: bool,
     },
-    /// Print the cost of a write in trees of different sizes
-    TreeSizes {
-        /// The number of znodes in each tree
-        #[arg(default_values_t = [1_000, 1_000_000])]
-        znodes: Vec<usize>,
-    },
+    /// Measure large trees, a large directory and many waiters. The report goes to
+    /// target/benchmarks, unless --record is given
+    Scale(scale::ScaleOptions),
     /// Fail if three servers hold an election under stress
     Stability(stability::StabilityOptions),
     /// Started by `cargo xtask instructions`
@@ -84,9 +82,7 @@ fn main() -> Result<()> {
         Some(BenchCommand::Hostile { seconds, apache }) => {
             hostile::print_attack_table(&options, options.scale_seconds(*seconds), *apache)
         }
-        Some(BenchCommand::TreeSizes { znodes }) => {
-            servers::print_write_cost_by_tree_size(&options, znodes)
-        }
+        Some(BenchCommand::Scale(args)) => scale::measure_and_report(&options, args),
         Some(BenchCommand::Stability(args)) => stability::check_leader_stays(&options, args),
         Some(BenchCommand::Instructions(options)) => instructions::count_instructions(options),
         Some(BenchCommand::RecipeAgent(agent)) => agent.measure_recipe(),
@@ -100,9 +96,7 @@ fn measure_and_report(options: &BenchOptions) -> Result<()> {
     servers::measure_all(options, &mut results);
     failover::measure_all(options, &mut results);
     report::write_files(options, &results)?;
-    let failures = results.failures.join("\n");
-    ensure!(failures.is_empty(), "the report has gaps:\n{failures}");
-    Ok(())
+    results.ensure_no_failures()
 }
 
 impl BenchOptions {

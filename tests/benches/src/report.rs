@@ -7,6 +7,7 @@
 //! | `{servers KEY}`, `{stores KEY}`, `{libraries KEY}` | table cells: all values and ratios |
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -14,38 +15,24 @@ use procfs::{CpuInfo, Current, Meminfo};
 
 use crate::deployment::{JAVA_OPTIONS_FOR_MEMORY, JAVA_OPTIONS_FOR_SPEED};
 use crate::results::{BenchmarkResults, format_number, to_mib};
-use crate::{BenchOptions, chart, etcd, read_output, repository_root, scratch_folder};
+use crate::{BenchOptions, chart, etcd, read_output, repository_root, scale, scratch_folder};
 
 const PAGE_TEMPLATE: &str = include_str!("report.md.in");
-const README_TEMPLATE: &str = "<!-- benchmarks -->
-
+const README_TEMPLATE: &str = "\
 | | Apache ZooKeeper {apache_version} | `zk-server` |
 |---|---:|---:|
 | reads/s | {Apache standalone.read.per_second} | {zk-server standalone.read.per_second} |
 | synced writes/s | {Apache standalone.write.per_second} | {zk-server standalone.write.per_second} |
 | memory with 1 million znodes, MiB | {Apache memory.filled_mib} | {zk-server memory.filled_mib} |
 | restart with them, s | {Apache memory.restart_seconds} | {zk-server memory.restart_seconds} |
-
 ";
-const MISSING_VALUE: &str = "–";
+pub(crate) const MISSING_VALUE: &str = "–";
 
 /// Records the machine, the commit and the versions. A missing tool ends the run here, early.
 pub(crate) fn record_environment(
     options: &BenchOptions,
     results: &mut BenchmarkResults,
 ) -> Result<()> {
-    let mut df = Command::new("df");
-    let file_system = read_output(df.arg("--output=fstype").arg(&options.data_folder))?;
-    let machine = format!(
-        "{} cores ({}), {:.0} GiB of memory, Linux, data on {}",
-        std::thread::available_parallelism()?,
-        CpuInfo::current()?.model_name(0).unwrap_or("unknown model"),
-        to_mib(Meminfo::current()?.mem_total) / 1024.0,
-        file_system.lines().last().unwrap_or_default(),
-    );
-    let mut git = Command::new("git");
-    git.args(["describe", "--always", "--dirty"]);
-    let commit = read_output(git.current_dir(repository_root()));
     let mut command = vec!["cargo xtask bench".to_owned()];
     command.extend(std::env::args().skip(1));
     let java = read_output(Command::new("java").arg("--version"))?;
@@ -55,14 +42,15 @@ pub(crate) fn record_environment(
     let filter = read_output(Command::new("nft").args(["list", "tables"]));
     filter.context("the packet filter needs root and `apt install nftables`")?;
     for (name, text) in [
-        ("machine", machine.as_str()),
-        ("commit", commit.as_deref().unwrap_or("unknown")),
+        ("machine", describe_machine(options)?.as_str()),
+        ("commit", &describe_commit()),
         ("command", &command.join(" ")),
         ("java_version", java.split(' ').nth(1).unwrap_or_default()),
         ("apache_version", &read_jar_version("zookeeper")?),
         ("curator_version", &read_jar_version("curator-recipes")?),
         ("kazoo_version", &kazoo),
         ("etcd_version", &etcd::read_version()?),
+        ("scale_section", &scale::render_recorded_section()?),
         ("java_options_for_speed", JAVA_OPTIONS_FOR_SPEED),
         ("java_options_for_memory", JAVA_OPTIONS_FOR_MEMORY),
     ] {
@@ -71,8 +59,35 @@ pub(crate) fn record_environment(
     Ok(())
 }
 
+pub(crate) fn describe_machine(options: &BenchOptions) -> Result<String> {
+    let mut df = Command::new("df");
+    let file_system = read_output(df.arg("--output=fstype").arg(&options.data_folder))?;
+    Ok(format!(
+        "{} cores ({}), {:.0} GiB of memory, Linux, data on {}",
+        std::thread::available_parallelism()?,
+        CpuInfo::current()?.model_name(0).unwrap_or("unknown model"),
+        to_mib(Meminfo::current()?.mem_total) / 1024.0,
+        file_system.lines().last().unwrap_or_default(),
+    ))
+}
+
+/// Changed documents and results do not make the commit dirty, because an earlier run writes them.
+pub(crate) fn describe_commit() -> String {
+    let git = |arguments: &str| {
+        let mut git = Command::new("git");
+        read_output(
+            git.args(arguments.split(' '))
+                .current_dir(repository_root()),
+        )
+    };
+    let commit = git("describe --always").unwrap_or_else(|_| "unknown".to_owned());
+    let changes = git("diff --name-only HEAD -- :!*.md :!*.svg :!tests/benches/scale.json");
+    let is_dirty = changes.is_ok_and(|files| !files.is_empty());
+    commit + if is_dirty { "-dirty" } else { "" }
+}
+
 /// Debian installs each jar also as `NAME-VERSION.jar`.
-fn read_jar_version(name: &str) -> Result<String> {
+pub(crate) fn read_jar_version(name: &str) -> Result<String> {
     let prefix = format!("{name}-");
     let version = fs::read_dir(crate::jars_folder())?.find_map(|entry| {
         let file = entry.ok()?.file_name().into_string().ok()?;
@@ -93,21 +108,35 @@ pub(crate) fn write_files(options: &BenchOptions, results: &BenchmarkResults) ->
     fs::write(&page, fill_template(PAGE_TEMPLATE, results))?;
     fs::write(page.with_extension("svg"), chart::render_svg(results))?;
     println!("wrote {}", page.display());
-    let mut readme = fs::read_to_string(repository_root().join("README.md"))?;
-    let [start, end] = ["<!-- benchmarks -->", "<!-- /benchmarks -->"].map(|delimiter| {
-        let position = readme.find(delimiter);
-        position.with_context(|| format!("README.md has no line {delimiter}"))
-    });
-    readme.replace_range(start?..end?, &fill_template(README_TEMPLATE, results));
+    let table = fill_template(README_TEMPLATE, results);
+    let readme = replace_section(&repository_root().join("README.md"), "benchmarks", &table)?;
     Ok(fs::write(root.join("README.md"), readme)?)
 }
 
-fn fill_template(template: &str, results: &BenchmarkResults) -> String {
+/// The text of `file`, with `lines` between `<!-- NAME -->` and `<!-- /NAME -->`.
+pub(crate) fn replace_section(file: &Path, name: &str, lines: &str) -> Result<String> {
+    let mut text = fs::read_to_string(file)?;
+    let opening = format!("<!-- {name} -->");
+    let [start, end] = [&opening, &format!("<!-- /{name} -->")].map(|delimiter| {
+        let position = text.find(delimiter);
+        position.with_context(|| format!("{} has no line {delimiter}", file.display()))
+    });
+    text.replace_range(start?..end?, &format!("{opening}\n\n{lines}\n"));
+    Ok(text)
+}
+
+pub(crate) fn replace_placeholders(template: &str, fill: impl Fn(&str) -> String) -> String {
     let parts = template.split('{').map(|part| match part.split_once('}') {
-        Some((placeholder, rest)) => fill_placeholder(placeholder, results) + rest,
+        Some((placeholder, rest)) => fill(placeholder) + rest,
         None => part.to_owned(),
     });
     parts.collect()
+}
+
+fn fill_template(template: &str, results: &BenchmarkResults) -> String {
+    replace_placeholders(template, |placeholder| {
+        fill_placeholder(placeholder, results)
+    })
 }
 
 fn fill_placeholder(placeholder: &str, results: &BenchmarkResults) -> String {

@@ -4,18 +4,20 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 
 /// Everything that the report shows.
 #[derive(Debug)]
 pub(crate) struct BenchmarkResults {
     /// The values by product and key, such as `zk-server standalone.read.per_second`.
-    values: BTreeMap<String, f64>,
+    pub(crate) values: BTreeMap<String, f64>,
     /// The texts by the name of their placeholder in the report.
     pub(crate) texts: BTreeMap<String, String>,
-    pub(crate) failures: Vec<String>,
+    failures: Vec<String>,
     pub(crate) started_at: Instant,
     name_filter: String,
+    /// The product of the measurement in progress.
+    product: String,
     /// The product and the name of the measurement in progress.
     key_prefix: String,
 }
@@ -28,6 +30,7 @@ impl BenchmarkResults {
             failures: Vec::new(),
             started_at: Instant::now(),
             name_filter: name_filter.unwrap_or_default(),
+            product: String::new(),
             key_prefix: String::new(),
         }
     }
@@ -41,7 +44,9 @@ impl BenchmarkResults {
         measure: impl FnOnce(&mut Self) -> Result<()>,
     ) {
         self.key_prefix = format!("{product} {name}");
-        if self.key_prefix.contains(&self.name_filter) {
+        product.clone_into(&mut self.product);
+        let mut alternatives = self.name_filter.split(',');
+        if alternatives.any(|text| self.key_prefix.contains(text)) {
             self.print_progress("started");
             // The ensemble of the tests reports its errors as panics.
             let result = catch_unwind(AssertUnwindSafe(|| measure(self)));
@@ -54,6 +59,12 @@ impl BenchmarkResults {
             self.print_progress(&format!("FAILED: {error:#}"));
             self.failures.push(format!("{}: {error}", self.key_prefix));
         }
+    }
+
+    pub(crate) fn ensure_no_failures(&self) -> Result<()> {
+        let failures = self.failures.join("\n");
+        ensure!(failures.is_empty(), "the report has gaps:\n{failures}");
+        Ok(())
     }
 
     pub(crate) fn record_value(&mut self, key: &str, value: f64) {
@@ -70,6 +81,11 @@ impl BenchmarkResults {
 
     pub(crate) fn value(&self, product: &str, key: &str) -> Option<f64> {
         self.values.get(&format!("{product} {key}")).copied()
+    }
+
+    /// A value of the product whose measurement is in progress.
+    pub(crate) fn value_of_same_product(&self, key: &str) -> Option<f64> {
+        self.value(&self.product, key)
     }
 
     pub(crate) fn print_progress(&self, text: &str) {

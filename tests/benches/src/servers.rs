@@ -10,9 +10,10 @@ use crate::deployment::{Deployment, JAVA_OPTIONS_FOR_MEMORY};
 use crate::results::{BenchmarkResults, to_mib, to_millis};
 use crate::{BenchOptions, read_output};
 
-const READ_LOAD_ARGS: &str = "read --sessions=30 --in-flight=16 --value-bytes=1024 --keep";
+pub(crate) const READ_LOAD_ARGS: &str =
+    "read --sessions=30 --in-flight=16 --value-bytes=1024 --keep";
 const WRITE_LOAD_ARGS: &str = "write --sessions=30 --in-flight=16 --value-bytes=1024 --keep";
-const CPU_JSON_POINTER: &str = "/server/cpu_micros_per_operation";
+pub(crate) const CPU_JSON_POINTER: &str = "/server/cpu_micros_per_operation";
 
 /// A warm-up compares two windows of this many rounds. A round takes 8 s.
 const WARM_UP_WINDOW_ROUNDS: usize = 3;
@@ -164,33 +165,6 @@ fn measure_load(
     ] {
         let value = report.number_at(pointer)? / divisor;
         results.record_value(&format!("{name}.{key}"), value);
-    }
-    Ok(())
-}
-
-/// Prints how the cost of a write depends on the size of the tree. The servers take the load in
-/// turn, so a change of the machine's speed affects all of them. The table has the means of the
-/// rounds, because a median could leave out the snapshots.
-pub(crate) fn print_write_cost_by_tree_size(options: &BenchOptions, sizes: &[usize]) -> Result<()> {
-    const ROUNDS_PER_TREE_SIZE: u32 = 3;
-    let mut rows = Vec::new();
-    for znodes in sizes.iter().map(|size| options.scale_count(*size)) {
-        eprintln!("creating {znodes} znodes");
-        let server = Deployment::start(options, ServerKind::Ours, 1)?;
-        server.create_znodes(znodes)?;
-        rows.push((znodes, server, 0.0, 0.0));
-    }
-    for round in 1..=ROUNDS_PER_TREE_SIZE {
-        for (znodes, server, rate, cpu) in &mut rows {
-            eprintln!("round {round} of {ROUNDS_PER_TREE_SIZE}: writes beside {znodes} znodes");
-            let report = server.run_load(WRITE_LOAD_ARGS, options.scale_seconds(10))?;
-            *rate += report.number_at("/per_second")? / f64::from(ROUNDS_PER_TREE_SIZE);
-            *cpu += report.number_at(CPU_JSON_POINTER)? / f64::from(ROUNDS_PER_TREE_SIZE);
-        }
-    }
-    println!("| znodes | writes/s | server CPU per write, µs |\n|---:|---:|---:|");
-    for (znodes, _, rate, cpu) in rows {
-        println!("| {znodes} | {rate:.0} | {cpu:.2} |");
     }
     Ok(())
 }
