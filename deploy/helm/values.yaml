@@ -107,7 +107,7 @@ backup:
   keep: 48
   size: 10Gi
   className: ""
-  # A backup needs about as much memory as a server.
+  # A backup needs less than 100 MiB of memory, also for a large tree.
   resources: {}
 
 # With true, servers whose volumes are all empty wait for a backup instead of serving an empty tree.

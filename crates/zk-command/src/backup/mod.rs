@@ -19,7 +19,7 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use zk_client::{Client, ErrorCode, ErrorKind};
-use zk_startup::backup::{Backup, BackupError};
+use zk_startup::backup::{BackupError, BackupSummary};
 use zk_storage::RealFileSystem;
 
 use crate::args::GlobalOptions;
@@ -48,12 +48,12 @@ pub(crate) struct BackupArgs {
 
 pub(crate) fn run(options: &GlobalOptions, args: &BackupArgs) -> Result {
     if args.verify {
-        return print_summary(options, &args.file, &verify(options, args, &args.file)?);
+        return print_summary(options, &args.file, verify(options, args, &args.file)?);
     }
     let file = crate::block_on(crate::run_until_ctrl_c(download_from_any(options, args)))?;
-    let backup = verify(options, args, file.temporary_path())?;
+    let summary = verify(options, args, file.temporary_path())?;
     file.persist()?;
-    print_summary(options, &args.file, &backup)
+    print_summary(options, &args.file, summary)
 }
 
 /// Tries the servers in their order. The error is that of the last one.
@@ -136,22 +136,22 @@ fn explain_failure(error: zk_client::Error) -> CliError {
     anyhow!("the server sends no snapshot: {reason}").into()
 }
 
-fn verify(options: &GlobalOptions, args: &BackupArgs, path: &Path) -> Result<Backup> {
-    let backup = with_spinner("checking the backup", || {
-        Backup::read_file(&RealFileSystem, path)
+fn verify(options: &GlobalOptions, args: &BackupArgs, path: &Path) -> Result<BackupSummary> {
+    let summary = with_spinner("checking the backup", || {
+        BackupSummary::verify_file(&RealFileSystem, path)
     })?;
-    check_consistency(options, &backup, args.allow_inconsistent)?;
-    Ok(backup)
+    check_consistency(options, summary, args.allow_inconsistent)?;
+    Ok(summary)
 }
 
 pub(crate) fn check_consistency(
     options: &GlobalOptions,
-    backup: &Backup,
+    summary: BackupSummary,
     is_allowed: bool,
 ) -> Result {
     let what = "the data is inconsistent: Apache's server applied writes while it wrote the \
                 snapshot, or the logs do not belong to the snapshot";
-    if backup.is_inconsistent() {
+    if summary.is_inconsistent {
         if !is_allowed {
             return Err(CliError::InvalidData(format!(
                 "{what}; `zk restore DATADIR --output FILE` makes a consistent backup from a \
@@ -163,15 +163,19 @@ pub(crate) fn check_consistency(
     Ok(())
 }
 
-pub(crate) fn print_summary(options: &GlobalOptions, file: &Path, backup: &Backup) -> Result {
-    let (znodes, zxid) = (backup.tree().view().node_count(), backup.zxid());
+pub(crate) fn print_summary(
+    options: &GlobalOptions,
+    file: &Path,
+    summary: BackupSummary,
+) -> Result {
+    let BackupSummary { znodes, zxid, .. } = summary;
     Ok(Printer::new(options.json).print(&TextOrJson {
         text: format!("{}: {znodes} znodes at zxid {zxid}", file.display()),
         json: json!({
             "file": file.to_string_lossy(),
             "znodes": znodes,
             "zxid": HexId(zxid.0),
-            "inconsistent": backup.is_inconsistent(),
+            "inconsistent": summary.is_inconsistent,
         }),
     })?)
 }

@@ -66,7 +66,7 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
     let (backup, newest_zxid) = with_spinner("reading the source", || read_source(args))?;
-    check_consistency(options, &backup, args.allow_inconsistent)?;
+    check_consistency(options, backup.summary(), args.allow_inconsistent)?;
     if let Some(top) = &args.subtree {
         crate::block_on(subtree::restore(
             options,
@@ -80,7 +80,7 @@ pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
             backup.encode_file(|chunk| file.append(chunk))?;
             file.persist()
         })?;
-        print_summary(options, path, &backup)
+        print_summary(options, path, backup.summary())
     } else {
         directories::restore(options, args, backup, newest_zxid)
     }

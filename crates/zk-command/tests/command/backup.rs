@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use procfs::process::Process;
 use tempfile::TempDir;
 use zk_client::Client;
 use zk_proto::{EphemeralOwner, Zxid};
@@ -48,6 +49,23 @@ impl BackupFixture {
     pub(super) async fn zk(&self, line: &str) -> ZkOutput {
         let mut command = zk_command(&self.server, &Vec::from_iter(line.split(' ')));
         wait_for_output(command.current_dir(&self.dir).spawn().unwrap()).await
+    }
+
+    /// Runs zk, which must succeed. Returns its peak memory shortly before its end, in bytes.
+    async fn peak_memory_of_zk(&self, line: &str) -> u64 {
+        let mut command = zk_command(&self.server, &Vec::from_iter(line.split(' ')));
+        let child = command.current_dir(&self.dir).spawn().unwrap();
+        let process = Process::new(child.id().unwrap().cast_signed()).unwrap();
+        let mut peak_kib = 0;
+        let poll_until_end = async {
+            while let Some(kib) = process.status().ok().and_then(|status| status.vmhwm) {
+                peak_kib = kib;
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let (output, ()) = tokio::join!(wait_for_output(child), poll_until_end);
+        output.text();
+        peak_kib * 1024
     }
 
     pub(super) async fn back_up(&self, args: &str) -> ZkOutput {
@@ -101,6 +119,23 @@ async fn a_backup_is_private_and_only_a_complete_one_replaces_it() {
         .await
         .assert_exit(1, "checksum");
     assert!(!test.path("other").exists());
+}
+
+#[tokio::test]
+async fn a_backup_and_its_check_take_less_memory_than_the_tree() {
+    const TREE_BYTES: u64 = 128 << 20;
+    const ZNODE_BYTES: usize = 512 << 10;
+    let test = BackupFixture::start().await;
+    for znode in 0..TREE_BYTES / ZNODE_BYTES as u64 {
+        let data = vec![1; ZNODE_BYTES];
+        test.client.create(format!("/{znode}"), data).await.unwrap();
+    }
+    for line in ["backup b", "backup --verify b"] {
+        let peak_bytes = test.peak_memory_of_zk(line).await;
+        assert!(peak_bytes < TREE_BYTES / 2, "{line}: {peak_bytes} bytes");
+    }
+    // The same measurement notices a command that loads the tree.
+    assert!(test.peak_memory_of_zk("restore b --output c").await > TREE_BYTES);
 }
 
 #[tokio::test]

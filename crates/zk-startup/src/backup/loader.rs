@@ -21,6 +21,14 @@ pub(super) struct BackupLoader {
     has_reached_end: bool,
 }
 
+/// The end of a backup file.
+pub(super) struct FileEnd {
+    /// The offset of the last part.
+    pub(super) offset: u64,
+    pub(super) zxid: Zxid,
+    pub(super) trailer: SnapshotTrailer,
+}
+
 impl BackupLoader {
     pub(super) fn new(end: ReplayEnd, zxid_max: Zxid) -> Self {
         Self {
@@ -38,29 +46,17 @@ impl BackupLoader {
         fs: &dyn FileSystem,
         path: &Path,
     ) -> Result<Zxid, BackupError> {
-        let file_error = |source| BackupError::File {
-            path: path.to_owned(),
-            source,
-        };
-        let mut offset = 0;
-        let trailer = read_snapshot(fs, path, |part_offset, part| {
-            offset = part_offset;
-            match part {
-                SnapshotPart::Session(session) => self.add_session(session),
-                SnapshotPart::Acl(id, acl) => self.add_acl(id, acl),
-                SnapshotPart::Node(node) => self.add_node(node),
-            }
-        });
-        let trailer = trailer.map_err(file_error)?;
-        let rejected = |source| file_error(SnapshotReadError::Rejected { offset, source });
-        let zxid = zxid_of(trailer).ok_or_else(|| {
-            rejected("the snapshot contains no zxid: restore from its data directory".into())
+        let end = read_parts(fs, path, |part| match part {
+            SnapshotPart::Session(session) => self.add_session(session),
+            SnapshotPart::Acl(id, acl) => self.add_acl(id, acl),
+            SnapshotPart::Node(node) => self.add_node(node),
         })?;
-        if zxid > self.zxid_max {
+        if end.zxid > self.zxid_max {
             return Err(BackupError::EndTooEarly);
         }
-        self.snapshot_done(zxid, trailer).map_err(rejected)?;
-        Ok(zxid)
+        let done = self.snapshot_done(end.zxid, end.trailer);
+        done.map_err(|source| rejected_file(path, end.offset, source))?;
+        Ok(end.zxid)
     }
 
     /// Returns the state. An error in `replayed` counts only if it came before the requested end.
@@ -130,6 +126,39 @@ impl RecoverySink for BackupLoader {
 
     fn detects_missing_txns(&self) -> bool {
         true
+    }
+}
+
+/// Passes the parts of a snapshot with any name to `visit`, and verifies its checksums.
+pub(super) fn read_parts(
+    fs: &dyn FileSystem,
+    path: &Path,
+    mut visit: impl FnMut(SnapshotPart<'_>) -> Result<(), SinkError>,
+) -> Result<FileEnd, BackupError> {
+    let mut offset = 0;
+    let trailer = read_snapshot(fs, path, |part_offset, part| {
+        offset = part_offset;
+        visit(part)
+    });
+    let trailer = trailer.map_err(|source| BackupError::File {
+        path: path.to_owned(),
+        source,
+    })?;
+    let zxid = zxid_of(trailer).ok_or_else(|| {
+        let reason = "the snapshot contains no zxid: restore from its data directory";
+        rejected_file(path, offset, reason.into())
+    })?;
+    Ok(FileEnd {
+        offset,
+        zxid,
+        trailer,
+    })
+}
+
+pub(super) fn rejected_file(path: &Path, offset: u64, source: SinkError) -> BackupError {
+    BackupError::File {
+        path: path.to_owned(),
+        source: SnapshotReadError::Rejected { offset, source },
     }
 }
 

@@ -3,6 +3,7 @@
 //! `zk restore` and the admin command `restore` share this module. It needs no running server.
 
 mod loader;
+mod summary;
 mod ticket;
 
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use zk_storage::{
 
 use crate::SnapshotViewSource;
 use loader::BackupLoader;
+pub use summary::BackupSummary;
 pub use ticket::{
     RESTORED_EPOCH_MAX, RestoreTicket, TicketError, clock_epoch, epoch_above, generate_history_id,
 };
@@ -152,6 +154,16 @@ impl Backup {
         self.state.digest_mismatch_at().is_some()
             || self.state.nodes_without_acl > 0
             || trailer.is_some_and(|(zxid, _)| zxid > self.zxid())
+    }
+
+    /// The summary of a backup file with this state.
+    #[must_use]
+    pub fn summary(&self) -> BackupSummary {
+        BackupSummary {
+            zxid: self.zxid(),
+            znodes: self.tree().view().node_count(),
+            is_inconsistent: self.is_inconsistent(),
+        }
     }
 
     /// Passes the bytes of a backup file with this state to `sink`, piece by piece.
