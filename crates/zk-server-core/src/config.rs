@@ -62,7 +62,7 @@ pub struct CoreConfig {
     /// Number of transactions between two snapshots (`snapCount`). A value below 2 counts as 2. The
     /// actual number is random, between half of it and all of it. If the last snapshot is large,
     /// the server also waits until the log is longer than that snapshot, and longer still in a tree
-    /// of many znodes.
+    /// of many znodes. Each operation of a multi counts as a transaction.
     pub snapshot_txns: u32,
     /// Bytes of log after which the server always writes a snapshot (`snapSizeLimitInKb`). The
     /// actual number is random, between half of it and all of it. `None` for no limit.

@@ -34,6 +34,8 @@ pub struct TreeRecovery<O> {
     /// Applies the transactions of the log. It starts from the snapshot, or from an empty tree if
     /// there is no snapshot.
     replay: Option<LogReplay>,
+    /// See [`RecoverySize::log_txns`].
+    log_txns: u64,
     observer: O,
 }
 
@@ -44,6 +46,7 @@ impl<O: RecoveryObserver> TreeRecovery<O> {
             accepts_holes,
             loader: ParallelLoader::new(options),
             replay: None,
+            log_txns: 0,
             observer: O::default(),
         }
     }
@@ -61,6 +64,7 @@ impl<O: RecoveryObserver> TreeRecovery<O> {
         let replay = self.replay;
         let replay = replay.unwrap_or_else(|| LogReplay::empty(self.options));
         let mut recovered = replay.finish();
+        recovered.recovery_size.log_txns = self.log_txns;
         match recovered.deleted_ttl_path.take() {
             Some(path) => Err(DataError::TtlWithoutExtendedTypes { path }),
             None => Ok((recovered, self.observer)),
@@ -72,6 +76,7 @@ impl<O: RecoveryObserver> RecoverySink for TreeRecovery<O> {
     fn begin(&mut self) {
         self.loader = ParallelLoader::new(self.options);
         self.replay = None;
+        self.log_txns = 0;
         self.observer = O::default();
     }
 
@@ -100,6 +105,7 @@ impl<O: RecoveryObserver> RecoverySink for TreeRecovery<O> {
 
     fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
         self.observer.on_txn(record);
+        self.log_txns += RecoverySize::weight_of(&record.txn);
         let replay = self.replay.take();
         let replay = replay.unwrap_or_else(|| self.begin_replay(LogReplay::empty(self.options)));
         match self.replay.insert(replay).replay(record) {
@@ -149,8 +155,8 @@ pub(crate) fn complete_state(state: &mut RecoveredState, report: &RecoveryReport
             RecoveredFrom::Snapshot { bytes, .. } => bytes,
             RecoveredFrom::Empty | RecoveredFrom::UnexpectedlyEmpty => 0,
         },
-        log_txns: report.txns,
         log_bytes: report.log_bytes,
+        ..state.recovery_size
     };
     log_damage(state);
 }

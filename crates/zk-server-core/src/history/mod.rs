@@ -3,6 +3,7 @@
 pub(crate) mod recent_txns;
 pub(crate) mod snapshot_schedule;
 pub(crate) mod unapplied_txn;
+pub(crate) mod voter_rank;
 
 use alloc::collections::VecDeque;
 
@@ -44,6 +45,12 @@ impl AppliedHistory {
     pub(crate) fn push(&mut self, header: &TxnHeader, record: &Bytes) {
         self.last_txn = Some(*header);
         self.recent.push(header.zxid, record);
+    }
+
+    /// The leader's time of the last applied transaction. 0 if it is unknown.
+    pub(crate) fn last_time_ms(&self) -> u64 {
+        self.last_txn
+            .map_or(0, |header| header.time_ms.unsigned_abs())
     }
 
     /// The header of the transaction with this zxid, if it is in memory.

@@ -6,8 +6,15 @@
 //!
 //! Apache's server only counts transactions (`SyncRequestProcessor.shouldSnapshot`, 3.9.5). It
 //! writes a whole large tree again after few changes. With a small tree, this server counts
-//! transactions too.
+//! transactions too. Each operation of a multi counts as a transaction, because a restart needs as
+//! long for it.
+//!
+//! With a large tree, a voter also waits for its [slot](super::voter_rank).
 
+use bytes::Bytes;
+use zk_proto::{OpCode, Reader, Record, Txn, TxnHeader};
+
+use super::voter_rank::VoterRank;
 use crate::CoreConfig;
 use crate::util::random::SplitMix64;
 
@@ -16,20 +23,41 @@ const SMALL_SNAPSHOT_BYTES: u64 = 1 << 20;
 /// In a larger tree, this many znodes delay a snapshot by one more transaction. A snapshot costs
 /// more for each znode than for its bytes, so the length of the log alone is a poor measure.
 const ZNODES_PER_TXN: u64 = 2;
+/// Length of a znode in a snapshot, without its path and data.
+const ZNODE_OVERHEAD_BYTES: u64 = 76;
 
 /// The size of the files that a restart would read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RecoverySize {
     /// Length of the newest snapshot.
     pub snapshot_bytes: u64,
-    /// Number of transactions in the log after the snapshot.
+    /// Number of transactions in the log after the snapshot, by [`weight_of`](Self::weight_of).
     pub log_txns: u64,
     /// Length of these transactions.
     pub log_bytes: u64,
 }
 
-/// Measures the log since the last snapshot. Each limit has a random part, so that the servers of
-/// an ensemble do not all write snapshots at the same time.
+impl RecoverySize {
+    /// How many transactions this one counts as: a multi counts once for each operation.
+    #[must_use]
+    pub fn weight_of(txn: &Txn) -> u64 {
+        match txn {
+            Txn::Multi(operations) => operations.len().max(1) as u64,
+            _ => 1,
+        }
+    }
+}
+
+/// The size of the tree that a snapshot would contain.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct TreeSize {
+    pub(crate) znodes: u64,
+    /// Length of all paths and data.
+    pub(crate) content_bytes: u64,
+}
+
+/// Measures the log since the last snapshot. Each limit has a random part, so that servers without
+/// slots do not all write snapshots at the same time.
 #[derive(Debug)]
 pub(crate) struct SnapshotSchedule {
     /// Half of this number to all of it must be in the log before a snapshot is due, unless the log
@@ -41,6 +69,8 @@ pub(crate) struct SnapshotSchedule {
     recovery_size: RecoverySize,
     thresholds: SnapshotThresholds,
     is_writing: bool,
+    /// `None` unless this server is one of several voters.
+    pub(crate) rank: Option<VoterRank>,
 }
 
 /// The limits for the next snapshot.
@@ -61,6 +91,7 @@ impl SnapshotSchedule {
             recovery_size,
             thresholds: SnapshotThresholds::default(),
             is_writing: false,
+            rank: None,
         };
         snapshots.choose_thresholds();
         snapshots
@@ -85,12 +116,34 @@ impl SnapshotSchedule {
         max / 2 + self.random.next_below((max / 2).max(1))
     }
 
-    pub(crate) fn on_append(&mut self, bytes: usize) {
-        self.recovery_size.log_txns += 1;
-        self.recovery_size.log_bytes += bytes as u64;
+    pub(crate) fn on_append(&mut self, record: &Bytes) {
+        self.recovery_size.log_txns += count_multi_operations(record).unwrap_or(1).max(1);
+        self.recovery_size.log_bytes += record.len() as u64;
     }
 
-    pub(crate) fn is_due(&self, znodes: usize) -> bool {
+    /// Whether to begin a snapshot after a transaction with this time.
+    pub(crate) fn is_due(&self, tree: TreeSize, time_ms: u64) -> bool {
+        if self.is_writing {
+            return false;
+        }
+        let is_outgrown = self.is_outgrown(tree.znodes);
+        let exceeds = |limit: u64| self.recovery_size.log_bytes > limit;
+        let next_bytes = tree.content_bytes + tree.znodes * ZNODE_OVERHEAD_BYTES;
+        match self.rank {
+            Some(rank) if next_bytes > SMALL_SNAPSHOT_BYTES => {
+                // The voter waits for its slot from half of the maximum on. It stops waiting in the
+                // last quarter.
+                let limits = self.bytes_max.zip(self.thresholds.log_bytes_max);
+                let is_long = limits.is_some_and(|(max, _)| exceeds(max / 2));
+                let is_urgent = limits.is_some_and(|(max, random)| exceeds(random.midpoint(max)));
+                is_urgent || ((is_outgrown || is_long) && rank.may_begin(next_bytes, time_ms))
+            }
+            _ => is_outgrown || self.thresholds.log_bytes_max.is_some_and(exceeds),
+        }
+    }
+
+    /// Whether the log is long compared with the last snapshot and with the tree.
+    fn is_outgrown(&self, znodes: u64) -> bool {
         let RecoverySize {
             snapshot_bytes,
             log_txns,
@@ -98,14 +151,9 @@ impl SnapshotSchedule {
         } = self.recovery_size;
         let mut txns_min = self.thresholds.txns;
         if snapshot_bytes > SMALL_SNAPSHOT_BYTES {
-            txns_min += znodes as u64 / ZNODES_PER_TXN;
+            txns_min += znodes / ZNODES_PER_TXN;
         }
-        let is_outgrown = log_txns > txns_min && log_bytes >= self.thresholds.log_bytes_min;
-        let is_long = self
-            .thresholds
-            .log_bytes_max
-            .is_some_and(|limit| log_bytes > limit);
-        !self.is_writing && (is_outgrown || is_long)
+        log_txns > txns_min && log_bytes >= self.thresholds.log_bytes_min
     }
 
     /// Begins a snapshot. Returns `false` if the last one is still being written.
@@ -131,9 +179,133 @@ impl SnapshotSchedule {
     }
 }
 
+/// The number of operations in the record of a multi, without decoding them.
+fn count_multi_operations(record: &Bytes) -> Option<u64> {
+    let mut reader = Reader::new(record);
+    let header = TxnHeader::decode(&mut reader).ok()?;
+    if header.op != OpCode::MULTI {
+        return None;
+    }
+    reader.i32().ok()?.try_into().ok()
+}
+
 #[cfg(test)]
 mod tests {
+    use alloc::vec;
+    use alloc::vec::Vec;
+
+    use zk_proto::{SessionId, TxnRecord, Xid, Zxid};
+
     use super::*;
+
+    /// Its snapshot has 711 MB, and its slots 16 s.
+    const LARGE_TREE: TreeSize = TreeSize {
+        znodes: 3_000_000,
+        content_bytes: 483_000_000,
+    };
+    const LARGE_SNAPSHOT_BYTES: u64 = 711_000_000;
+
+    fn record_of(bytes: usize) -> Bytes {
+        vec![0; bytes].into()
+    }
+
+    fn is_due_with(snapshots: &SnapshotSchedule, znodes: u64) -> bool {
+        let tree = TreeSize {
+            znodes,
+            ..TreeSize::default()
+        };
+        snapshots.is_due(tree, 0)
+    }
+
+    /// Lets voters with [`LARGE_TREE`] log for two hours, and restarts one of them every 100 s.
+    /// Returns the time at which each snapshot begins, with the rank of its voter.
+    fn simulate_voters(voters: u64, config: &CoreConfig, txns_per_step: u64) -> Vec<(u64, u64)> {
+        let start = |position, seed, on_disk| {
+            let mut config = config.clone();
+            config.seed = seed;
+            let mut schedule = SnapshotSchedule::new(&config, on_disk);
+            schedule.rank = Some(VoterRank { position, voters });
+            schedule
+        };
+        let on_disk = RecoverySize {
+            snapshot_bytes: LARGE_SNAPSHOT_BYTES,
+            ..RecoverySize::default()
+        };
+        let mut snapshots = Vec::new();
+        for position in 0..voters {
+            let mut schedule = start(position, position, on_disk);
+            for time_ms in (0..7_200_000).step_by(100) {
+                if time_ms % (100_000 * voters) == 100_000 * position {
+                    schedule = start(position, time_ms, schedule.recovery_size);
+                }
+                schedule.recovery_size.log_txns += txns_per_step;
+                schedule.recovery_size.log_bytes += txns_per_step * 500;
+                if schedule.is_due(LARGE_TREE, time_ms) && schedule.begin_snapshot() {
+                    snapshots.push((time_ms, position));
+                    schedule.on_written(LARGE_SNAPSHOT_BYTES);
+                }
+            }
+        }
+        snapshots.sort_unstable();
+        snapshots
+    }
+
+    #[test]
+    fn voters_begin_their_snapshots_at_different_times_also_after_restarts() {
+        // In the second case, the limit on the log's length causes the snapshots.
+        for bytes_max in [None, Some(1_400_000_000)] {
+            let config = CoreConfig {
+                snapshot_log_bytes: bytes_max,
+                ..CoreConfig::default()
+            };
+            for voters in [2, 3, 5] {
+                let snapshots = simulate_voters(voters, &config, 700);
+                for position in 0..voters {
+                    let own = snapshots.iter().filter(|(_, voter)| *voter == position);
+                    assert!(own.count() >= 18, "{snapshots:?}");
+                }
+                let gaps = snapshots.windows(2).map(|pair| pair[1].0 - pair[0].0);
+                assert!(gaps.min() >= Some(12_000), "{snapshots:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_voter_waits_for_its_slot_only_with_a_large_tree_and_a_log_below_the_limit() {
+        let time_of_other_slot = 0;
+        let mut snapshots = new_schedule(1, 0);
+        snapshots.rank = Some(VoterRank {
+            position: 1,
+            voters: 3,
+        });
+        snapshots.recovery_size.log_txns = 101;
+        snapshots.recovery_size.log_bytes = 75_000_000;
+        assert!(snapshots.is_due(TreeSize::default(), time_of_other_slot));
+        assert!(!snapshots.is_due(LARGE_TREE, time_of_other_slot));
+        snapshots.recovery_size.log_bytes = 100_000_000;
+        assert!(snapshots.is_due(LARGE_TREE, time_of_other_slot));
+    }
+
+    #[test]
+    fn each_operation_of_a_multi_counts_as_a_transaction() {
+        let delete = Txn::Delete { path: "/a".into() };
+        let multi = TxnRecord {
+            header: TxnHeader {
+                session: SessionId(1),
+                cxid: Xid(1),
+                zxid: Zxid(1),
+                time_ms: 0,
+                op: OpCode::MULTI,
+            },
+            txn: Txn::Multi(vec![(OpCode::DELETE, delete); 101]),
+            digest: None,
+        };
+        let mut snapshots = new_schedule(1, 0);
+        snapshots.on_append(&multi.to_bytes());
+        assert_eq!(snapshots.recovery_size.log_txns, 101);
+        assert_eq!(RecoverySize::weight_of(&multi.txn), 101);
+        assert!(is_due_with(&snapshots, 0));
+    }
 
     fn new_schedule(seed: u64, snapshot_bytes: u64) -> SnapshotSchedule {
         let config = CoreConfig {
@@ -151,8 +323,9 @@ mod tests {
 
     fn txns_until_due(snapshots: &mut SnapshotSchedule, bytes: usize) -> u64 {
         let mut txns = 0;
-        while !snapshots.is_due(0) {
-            snapshots.on_append(bytes);
+        let record = record_of(bytes);
+        while !is_due_with(snapshots, 0) {
+            snapshots.on_append(&record);
             txns += 1;
         }
         txns
@@ -187,8 +360,8 @@ mod tests {
         for (snapshot_bytes, expected) in [(2_000_000, 4_551..=4_600), (1_000_000, 51..=100)] {
             let mut snapshots = new_schedule(1, snapshot_bytes);
             let txns = (1..).find(|_| {
-                snapshots.on_append(10_000);
-                snapshots.is_due(9_000)
+                snapshots.on_append(&record_of(10_000));
+                is_due_with(&snapshots, 9_000)
             });
             assert!(expected.contains(&txns.unwrap()), "{txns:?}");
         }
@@ -210,11 +383,14 @@ mod tests {
             log_txns: 200_000,
             log_bytes,
         };
-        assert!(!SnapshotSchedule::new(&config, on_disk(1_900_000)).is_due(0));
+        assert!(!is_due_with(
+            &SnapshotSchedule::new(&config, on_disk(1_900_000)),
+            0
+        ));
         let mut snapshots = SnapshotSchedule::new(&config, on_disk(3_000_000));
-        assert!(snapshots.is_due(0));
+        assert!(is_due_with(&snapshots, 0));
         snapshots.on_reloaded(on_disk(0));
-        assert!(!snapshots.is_due(0));
+        assert!(!is_due_with(&snapshots, 0));
     }
 
     #[test]
@@ -222,10 +398,10 @@ mod tests {
         let mut snapshots = new_schedule(1, 0);
         assert!(snapshots.begin_snapshot());
         for _ in 0..200 {
-            snapshots.on_append(1);
+            snapshots.on_append(&record_of(1));
         }
-        assert!(!snapshots.is_due(0) && !snapshots.begin_snapshot());
+        assert!(!is_due_with(&snapshots, 0) && !snapshots.begin_snapshot());
         snapshots.on_written(1);
-        assert!(snapshots.is_due(0));
+        assert!(is_due_with(&snapshots, 0));
     }
 }

@@ -44,7 +44,8 @@ use zk_proto::{EventType, SessionId, Zxid};
 
 use crate::auth::AccessPolicy;
 use crate::history::AppliedHistory;
-use crate::history::snapshot_schedule::SnapshotSchedule;
+use crate::history::snapshot_schedule::{SnapshotSchedule, TreeSize};
+use crate::history::voter_rank::VoterRank;
 use crate::replica::watch_table::WatchTable;
 use crate::scheduler::Scheduler;
 use crate::scheduler::memory::HeldBytesTotal;
@@ -165,15 +166,23 @@ impl Replica {
 
     /// Appends a transaction to the log.
     pub(crate) fn append_to_log(&mut self, zxid: Zxid, record: Bytes) {
-        self.snapshot_schedule.on_append(record.len());
+        self.snapshot_schedule.on_append(&record);
         self.effects.push(Effect::Append { zxid, record });
     }
 
     /// Begins a snapshot if one is due.
     pub(crate) fn snapshot_if_due(&mut self) {
-        if self.snapshot_schedule.is_due(self.tree.node_count()) {
+        let tree = TreeSize {
+            znodes: self.tree.node_count() as u64,
+            content_bytes: self.tree.approximate_data_size(),
+        };
+        if (self.snapshot_schedule).is_due(tree, self.history.last_time_ms()) {
             self.begin_snapshot();
         }
+    }
+
+    pub(crate) const fn set_voter_rank(&mut self, rank: Option<VoterRank>) {
+        self.snapshot_schedule.rank = rank;
     }
 
     pub(crate) fn begin_snapshot(&mut self) -> bool {

@@ -14,6 +14,7 @@ use zk_proto::{ServerId, Zxid};
 
 use super::sync::push_effect;
 use crate::election::history_guard::OwnHistory;
+use crate::history::voter_rank::VoterRank;
 use crate::membership::{
     HistoryEnd, MembershipChange, MembershipEvent, MembershipState, have_same_members,
 };
@@ -325,8 +326,9 @@ impl MemberState {
         self.report_membership_change(replica, change);
     }
 
-    /// Lets the driver update the disk and the links.
+    /// Lets the driver update the disk and the links, and the replica its times for snapshots.
     pub(crate) fn report_membership_change(&self, replica: &mut Replica, change: MembershipChange) {
+        replica.set_voter_rank(VoterRank::of(self.id, self.membership.active()));
         if change.is_durable() {
             let persist = QuorumEffect::PersistMembership {
                 active_config: self.membership.active().clone(),
