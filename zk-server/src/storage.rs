@@ -1,5 +1,5 @@
 //! The threads that write to disk: one for the transaction log, one for snapshots, and one that
-//! frees disk space.
+//! prepares and frees disk space.
 //!
 //! The log thread takes all waiting transactions, writes them together and syncs once. So the
 //! longer a sync takes, the more transactions share the next one. If a write or a sync fails, the
@@ -38,9 +38,10 @@ use zk_startup::{
     finish_job, write_snapshot,
 };
 use zk_storage::{
-    FinalState, HistoryReader, IoError, JobOutcome, LogReadLimits, MARK_SYNC_IDLE_DELAY,
-    ReclaimOutcome, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError,
-    SnapshotStore, SpaceReclaimer, StorageJob, StorageWorker, VolumeReport,
+    FinalState, HistoryReader, IoError, JobOutcome, LogPreparer, LogReadLimits,
+    MARK_SYNC_IDLE_DELAY, ReclaimOutcome, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError,
+    SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
+    VolumeReport,
 };
 
 use crate::clock::wall_ms;
@@ -54,6 +55,8 @@ use crate::stats::{ServerStats, count_writes, to_millis};
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Pause between two pieces of freed disk space. Each piece delays the log by about a millisecond.
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(5);
+/// Number of jobs that can wait for the space thread.
+const SPACE_JOBS_MAX: usize = 8;
 /// Before a write, the log thread checks the finished files if its last check is this old.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which idle threads look for changes that other programs made in the directories.
@@ -157,15 +160,21 @@ impl StorageThread {
             snapshots,
             history,
             space,
+            preparer,
             set_aside,
         } = disk;
         let (to_final_state, final_state) = channel();
         let (to_snapshot_streams, snapshot_streams) = channel();
         let committed_zxid = Arc::default();
-        let space_stats = Arc::clone(stats);
-        let (to_reclaim_thread, space_waiting) = sync_channel(1);
-        let space = spawn("zk-space", to_loop, space_waiting, move |waiting| {
-            reclaim_disk_space(space, waiting, || count_copies(&set_aside, &space_stats));
+        let (to_space, space_jobs) = sync_channel(SPACE_JOBS_MAX);
+        let space_thread = SpaceThread {
+            reclaimer: space,
+            preparer,
+            set_aside,
+            stats: Arc::clone(stats),
+        };
+        let space = spawn("zk-space", to_loop, space_jobs, |jobs| {
+            space_thread.run(jobs);
             Ok(())
         })?;
         let (to_snapshots, jobs) = channel();
@@ -174,7 +183,7 @@ impl StorageThread {
             config: config.storage.clone(),
             purged_at: None,
             stats: Arc::clone(stats),
-            to_reclaim_thread: to_reclaim_thread.clone(),
+            to_space: to_space.clone(),
             to_loop: to_loop.clone(),
         };
         let snapshots = spawn("zk-snapshot", to_loop, jobs, |jobs| {
@@ -193,7 +202,7 @@ impl StorageThread {
             stats: Arc::clone(stats),
             slow_sync_threshold: config.storage.fsync_warning_threshold,
             to_snapshots,
-            to_reclaim_thread,
+            to_space,
             to_loop: to_loop.clone(),
         };
         let log = spawn("zk-log", to_loop, waiting, |waiting| {
@@ -339,7 +348,7 @@ struct LogThread {
     stats: Arc<ServerStats>,
     slow_sync_threshold: Duration,
     to_snapshots: Sender<SnapshotJob>,
-    to_reclaim_thread: SyncSender<()>,
+    to_space: SyncSender<SpaceJob>,
     to_loop: UnboundedSender<FromStorage>,
 }
 
@@ -512,7 +521,7 @@ impl LogThread {
             sender.send(snapshots).map_err(|_| ended())?;
         }
         // The job may have left space to free, or a set-aside copy for the metrics.
-        wake_reclaim_thread(&self.to_reclaim_thread);
+        send_space_job(&self.to_space, SpaceJob::Reclaim);
         if let Some(view) = finished.snapshot {
             let write = SnapshotJob::Write(view);
             self.to_snapshots.send(write).map_err(|_| ended())?;
@@ -605,6 +614,9 @@ impl LogThread {
             input: input.expect("the core learns of each flush"),
             flushed_bytes,
         });
+        while let Some(job) = self.worker.take_space_job() {
+            send_space_job(&self.to_space, job);
+        }
         Ok(())
     }
 }
@@ -657,7 +669,7 @@ struct SnapshotThread {
     config: StorageConfig,
     purged_at: Option<Instant>,
     stats: Arc<ServerStats>,
-    to_reclaim_thread: SyncSender<()>,
+    to_space: SyncSender<SpaceJob>,
     to_loop: UnboundedSender<FromStorage>,
 }
 
@@ -731,7 +743,7 @@ impl SnapshotThread {
             Ok(volumes) => report_disk_space(&volumes, &self.stats),
             Err(error) => warn!(%error, "cannot limit the disk space of old files"),
         }
-        wake_reclaim_thread(&self.to_reclaim_thread);
+        send_space_job(&self.to_space, SpaceJob::Reclaim);
     }
 
     fn purge_if_due(&mut self) -> Result<(), IoError> {
@@ -773,24 +785,48 @@ fn report_disk_space(volumes: &[VolumeReport], stats: &ServerStats) {
     }
 }
 
-/// Frees disk space each time the thread is woken. Calls `on_idle` when nothing is left to free.
-fn reclaim_disk_space(mut space: SpaceReclaimer, woken: &Receiver<()>, on_idle: impl Fn()) {
-    lower_thread_priority();
-    loop {
-        let given_back = space.reclaim_chunk().unwrap_or_else(|error| {
-            warn!(%error, "cannot free disk space that is no longer needed");
-            ReclaimOutcome::NothingToFree
-        });
-        let waited = match given_back {
-            ReclaimOutcome::FreedChunk => woken.recv_timeout(RECLAIM_INTERVAL),
-            ReclaimOutcome::NothingToFree => {
-                on_idle();
-                woken.recv_timeout(IDLE_CHECK_INTERVAL)
+/// Prepares the next log, and frees disk space.
+struct SpaceThread {
+    reclaimer: SpaceReclaimer,
+    preparer: LogPreparer,
+    set_aside: SetAsideStore,
+    stats: Arc<ServerStats>,
+}
+
+impl SpaceThread {
+    fn run(mut self, jobs: &Receiver<SpaceJob>) {
+        lower_thread_priority();
+        let mut reclaim_time = Instant::now();
+        loop {
+            if reclaim_time <= Instant::now() {
+                let pause = self.reclaim_chunk();
+                reclaim_time = Instant::now() + pause;
             }
-        };
-        if waited == Err(RecvTimeoutError::Disconnected) {
-            return;
+            match jobs.recv_timeout(reclaim_time.saturating_duration_since(Instant::now())) {
+                Ok(SpaceJob::WriteZeros) => {
+                    if let Err(error) = self.preparer.write_zeros() {
+                        warn!(%error, "cannot prepare the next log, so writes may be slower");
+                    }
+                }
+                Ok(SpaceJob::Reclaim) => reclaim_time = Instant::now(),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
         }
+        if let Err(error) = self.preparer.close() {
+            warn!(%error, "cannot remove the file that was prepared for the next log");
+        }
+    }
+
+    /// Frees one piece of disk space. Returns the pause before the next call.
+    fn reclaim_chunk(&mut self) -> Duration {
+        match self.reclaimer.reclaim_chunk() {
+            Ok(ReclaimOutcome::FreedChunk) => return RECLAIM_INTERVAL,
+            Ok(ReclaimOutcome::NothingToFree) => {}
+            Err(error) => warn!(%error, "cannot free disk space that is no longer needed"),
+        }
+        count_copies(&self.set_aside, &self.stats);
+        IDLE_CHECK_INTERVAL
     }
 }
 
@@ -812,10 +848,11 @@ fn count_copies(store: &SetAsideStore, stats: &ServerStats) {
         .store(copies.iter().map(SetAsideCopy::bytes).sum(), Relaxed);
 }
 
-/// Wakes the space thread. If the thread is awake already, this does nothing. If it has ended, the
-/// loop already has its error.
-fn wake_reclaim_thread(space: &SyncSender<()>) {
-    _ = space.try_send(());
+/// Sends a job to the space thread, unless its queue is full. A thread that falls behind writes
+/// fewer zeros, and frees space at its next regular check. If the thread has ended, the loop
+/// already has its error.
+fn send_space_job(to_space: &SyncSender<SpaceJob>, job: SpaceJob) {
+    _ = to_space.try_send(job);
 }
 
 /// Lowers the priority of this thread.

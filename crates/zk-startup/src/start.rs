@@ -18,8 +18,9 @@ use zk_server_core::membership::KnownMemberships;
 use zk_server_core::tree::RecoveredState;
 use zk_server_core::{Core, CoreConfig, InputTime, LocalSessions, MemberSettings};
 use zk_storage::{
-    EpochFiles, Epochs, FileSystem, HistoryReader, RecoverError, RecoveredFrom, RecoveryReport,
-    SetAsideStore, SnapshotStore, SpaceReclaimer, Storage, StorageWorker, WorkerHost as _,
+    EpochFiles, Epochs, FileSystem, HistoryReader, LogPreparer, RecoverError, RecoveredFrom,
+    RecoveryReport, SetAsideStore, SnapshotStore, SpaceReclaimer, Storage, StorageWorker,
+    WorkerHost as _,
 };
 
 use crate::backup::generate_history_id;
@@ -114,6 +115,8 @@ pub struct StorageHandles<O: RecoveryObserver> {
     pub history: HistoryReader,
     /// Frees the space of removed files.
     pub space: SpaceReclaimer,
+    /// Fills the next log with zeros.
+    pub preparer: LogPreparer,
     /// Lists the set-aside copies.
     pub set_aside: SetAsideStore,
 }
@@ -202,6 +205,7 @@ impl<'a> LockedDirectories<'a> {
                 snapshots: recovered.snapshots,
                 history: recovered.history,
                 space: recovered.space,
+                preparer: recovered.preparer,
                 set_aside: recovered.set_aside,
             },
         })
@@ -256,6 +260,7 @@ pub fn storage_config(config: &Config) -> zk_storage::StorageConfig {
     zk_storage::StorageConfig {
         data_log_dir: config.data_log_dir.clone(),
         pre_alloc_bytes: storage.pre_alloc_bytes.unwrap_or(0),
+        zero_chunk_bytes: storage.zero_chunk_bytes,
         txn_log_size_limit_bytes: storage.log_file_bytes_max,
         force_sync: storage.force_sync,
         snapshot_last_zxid: storage.snapshot_has_last_zxid,

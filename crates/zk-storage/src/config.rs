@@ -11,8 +11,11 @@ pub struct StorageConfig {
     /// `dataLogDir`: logs are in its subdirectory `version-2`. Usually the same as `data_dir`.
     pub data_log_dir: PathBuf,
     /// `preAllocSize`, in bytes: the log file grows in increments of this size. Zero turns this
-    /// off.
+    /// off, and also the zeros for the next log.
     pub pre_alloc_bytes: u64,
+    /// The [`LogPreparer`](crate::LogPreparer) writes and syncs this many zeros at once. A log that
+    /// it prepares has 2 to 64 such chunks. Only tests change this.
+    pub zero_chunk_bytes: NonZeroU64,
     /// `txnLogSizeLimitInKb`, in bytes: the writer starts another log when the current one is
     /// longer.
     pub txn_log_size_limit_bytes: Option<NonZeroU64>,
@@ -34,6 +37,10 @@ pub struct StorageConfig {
 }
 
 impl StorageConfig {
+    /// The default of [`zero_chunk_bytes`](Self::zero_chunk_bytes). A sync of the log waits for at
+    /// most this many zeros on the same disk.
+    pub const ZERO_CHUNK_BYTES: NonZeroU64 = NonZeroU64::new(1 << 20).expect("not zero");
+
     /// Apache's defaults, with logs and snapshots in one directory.
     #[must_use]
     pub fn new(data_dir: impl Into<PathBuf>) -> Self {
@@ -42,6 +49,7 @@ impl StorageConfig {
             data_log_dir: data_dir.clone(),
             data_dir,
             pre_alloc_bytes: 64 << 20,
+            zero_chunk_bytes: Self::ZERO_CHUNK_BYTES,
             txn_log_size_limit_bytes: None,
             force_sync: true,
             snapshot_last_zxid: true,

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::disk_space::{SpaceUser, retry_if_full};
 use crate::error::IoContext;
+use crate::log::next_log::NextLog;
 use crate::recovery_files::RecoveryFiles;
 use crate::repair::PendingRepair;
 use crate::space_reclaimer::LogPaddingTrimmer;
@@ -21,6 +22,7 @@ pub(crate) struct DataDirectories {
     pub(crate) log_dir: PathBuf,
     pub(crate) recovery_files: RecoveryFiles,
     pub(crate) ended_log: LogPaddingTrimmer,
+    pub(crate) next_log: NextLog,
     /// Every reader of logs holds a clone, from before it lists the logs. While there is a clone,
     /// [`SpaceReclaimer`](crate::SpaceReclaimer) does not shorten purged files.
     pub(crate) log_readers: Arc<()>,
@@ -66,6 +68,7 @@ impl DataDirectories {
             log_dir,
             recovery_files: RecoveryFiles::default(),
             ended_log: LogPaddingTrimmer::default(),
+            next_log: NextLog::default(),
             log_readers: Arc::default(),
             has_snapshot: AtomicBool::new(false),
             is_live_copy: AtomicBool::new(false),

@@ -69,7 +69,7 @@ pub use fs::{
     DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode, RealFileSystem, SECTOR_BYTES,
 };
 pub use history::{HistoryReader, HistorySize, LogReadLimits, TxnCursor};
-pub use log::{LogWriter, TxnLogItem, TxnLogReader};
+pub use log::{LogPreparer, LogWriter, SpaceJob, TxnLogItem, TxnLogReader};
 pub use purge::{ExternalPurge, PurgeError};
 pub use recover::{RecoveredFrom, RecoveryReport, RecoverySink, SkippedSnapshot, TornTail};
 pub use restore_target::RestoreTarget;

@@ -16,6 +16,8 @@ pub(crate) const VERSION_DIR: &str = "version-2";
 pub(crate) const LOCK_FILE: &str = "lock";
 /// The flushed mark: see [`crate::log::flushed_mark`].
 pub(crate) const FLUSHED_MARK_FILE: &str = "flushed";
+/// The zeros that become the next log: see [`crate::log::next_log`].
+pub(crate) const NEXT_LOG_FILE: &str = "next-log";
 /// This file in the snapshot directory records that the logs have a directory of their own.
 pub(crate) const SEPARATE_LOGS_FILE: &str = "separate-logs";
 /// Describes an unfinished change of the history: see [`crate::intent`].

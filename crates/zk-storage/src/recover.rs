@@ -50,6 +50,7 @@ use crate::directories::DataDirectories;
 use crate::error::IoContext;
 use crate::log::flushed_mark::{FlushedMark, MarkFile, MarkStatus};
 use crate::log::milestones::HistoryMilestones;
+use crate::log::next_log::remove_next_log;
 use crate::log::scan::{LogScanner, ScannedEntry, ScannedPart, UnreadableRange};
 use crate::log::sequence::{TxnOrder, TxnSequence, has_entry, oldest_needed_log};
 use crate::log::{BATCH_BYTES_MAX, decode_record, is_successor};
@@ -279,6 +280,7 @@ pub(crate) fn recover(
     }
     let torn_tail = end.and_then(|end| end.torn_tail).or(torn_tail);
     remove_partial_snapshots(dirs)?;
+    remove_next_log(dirs)?;
     let from = accept_empty_if_initialized(dirs, from)?;
     let report = RecoveryReport {
         from,

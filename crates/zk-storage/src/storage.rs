@@ -7,10 +7,10 @@ use zk_proto::Zxid;
 use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
 use crate::{
-    EpochFiles, FileSystem, HistoryReader, IoError, LogError, LogWriter, OpenError, RecoverError,
-    RecoveryReport, RecoverySink, SetAsideStore, SnapshotInstall, SnapshotStore, SpaceReclaimer,
-    StorageConfig, TruncateError, disk_space, history_files, intent, names, recover, repair,
-    truncate,
+    EpochFiles, FileSystem, HistoryReader, IoError, LogError, LogPreparer, LogWriter, OpenError,
+    RecoverError, RecoveryReport, RecoverySink, SetAsideStore, SnapshotInstall, SnapshotStore,
+    SpaceReclaimer, StorageConfig, TruncateError, disk_space, history_files, intent, names,
+    recover, repair, truncate,
 };
 
 /// The locked data directories, while no handle reads or writes in them.
@@ -36,6 +36,8 @@ pub struct RecoveredStorage {
     pub history: HistoryReader,
     /// Frees the disk space of files that are no longer needed.
     pub space: SpaceReclaimer,
+    /// Fills the next log with zeros.
+    pub preparer: LogPreparer,
     /// Lists the set-aside copies.
     pub set_aside: SetAsideStore,
 }
@@ -179,6 +181,7 @@ impl RecoveredStorage {
             snapshots: SnapshotStore::new(Arc::clone(&dirs)),
             epochs: EpochFiles::new(Arc::clone(&dirs), report.last_zxid),
             space: SpaceReclaimer::new(Arc::clone(&dirs)),
+            preparer: LogPreparer::new(Arc::clone(&dirs)),
             set_aside: dirs.set_aside_store(),
             history: HistoryReader::new(dirs),
             report,

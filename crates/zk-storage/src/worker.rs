@@ -28,7 +28,7 @@ use crate::set_aside::SetAsideReason;
 use crate::{
     Epochs, FinalState, InstallError, IoError, LogError, LogWriter, RecoverError, RecoveredStorage,
     RecoveryReport, RecoverySink, SetAsideKind, SnapshotError, SnapshotInstall, SnapshotReadError,
-    SnapshotStore, Storage, TruncateError,
+    SnapshotStore, SpaceJob, Storage, TruncateError,
 };
 
 /// The server sends [`StorageJob::SyncFlushedMark`] when nothing was appended for this long.
@@ -230,6 +230,11 @@ impl<H: WorkerHost> StorageWorker<H> {
         if let Some(log) = &mut self.log {
             log.record_committed(zxid);
         }
+    }
+
+    /// See [`LogWriter::take_space_job`].
+    pub fn take_space_job(&mut self) -> Option<SpaceJob> {
+        self.log.as_mut()?.take_space_job()
     }
 
     /// Takes the store for a job that [needs it](StorageJob::needs_snapshot_store).

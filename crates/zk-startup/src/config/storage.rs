@@ -18,8 +18,10 @@ pub struct StorageConfig {
     /// The increments in which a log file grows in advance. `None` means that each write extends
     /// the file.
     pub pre_alloc_bytes: Option<u64>,
-    /// The size at which the server begins another log file. `None` means that it does so only for
-    /// a snapshot.
+    /// The number of zeros that the server writes at once for the next log. No key sets this. The
+    /// simulator lowers it, because its logs are short.
+    pub zero_chunk_bytes: NonZeroU64,
+    /// The size at which the server begins another log file. `None` means no limit.
     pub log_file_bytes_max: Option<NonZeroU64>,
     /// The number of committed transactions that stay in memory for learners that fall behind.
     pub commit_log_count: u32,
@@ -53,6 +55,7 @@ impl Default for StorageConfig {
             force_sync: true,
             fsync_warning_threshold: Duration::from_secs(1),
             pre_alloc_bytes: Some(64 << 20),
+            zero_chunk_bytes: zk_storage::StorageConfig::ZERO_CHUNK_BYTES,
             log_file_bytes_max: None,
             commit_log_count: 500,
             trusts_empty_snapshot: false,

@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use zk_proto::Zxid;
 
 use crate::directories::DataDirectories;
+use crate::log::next_log::remove_next_log;
 use crate::purge::find_intact_snapshot;
 use crate::recover::remove_partial_snapshots;
 use crate::space_reclaimer::{delete_purged_files, purged_files};
@@ -197,14 +198,15 @@ fn make_room_for_small_files(
 }
 
 /// Deletes the least valuable group of files on the volume of `path`, and returns whether there was
-/// one. The groups are: purged files, spare files, and the snapshots that `user` would displace.
+/// one. The groups are: purged files, the zeros for the next log, spare files, and the snapshots
+/// that `user` would displace.
 fn free_volume(
     dirs: &DataDirectories,
     path: &Path,
     user: SpaceUser,
     verified_zxid: Option<Zxid>,
 ) -> Result<bool, IoError> {
-    if delete_purged_files(dirs)? {
+    if delete_purged_files(dirs)? || remove_next_log(dirs)? {
         return Ok(true);
     }
     let volumes = Volumes::measure(dirs)?;

@@ -2,14 +2,16 @@
 
 pub(crate) mod flushed_mark;
 pub(crate) mod milestones;
+pub(crate) mod next_log;
 mod reader;
 pub(crate) mod scan;
 pub(crate) mod sequence;
 mod writer;
 
+pub use next_log::LogPreparer;
 pub(crate) use reader::decode_record;
 pub use reader::{TxnLogItem, TxnLogReader};
-pub use writer::LogWriter;
+pub use writer::{LogWriter, SpaceJob};
 
 use zk_proto::Zxid;
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use zk_proto::{LogHeader, Record, Zxid, encode_entry};
 
 use super::flushed_mark::{FlushedMark, MarkFile};
+use super::next_log::{ReadyLog, ZeroedFile};
 use super::{BATCH_BYTES_MAX, is_successor};
 use crate::directories::DataDirectories;
 use crate::disk_space::{SpaceUser, is_out_of_space, retry_if_full};
@@ -21,6 +22,19 @@ const PREALLOCATED_BYTES_MIN: u64 = 4096;
 const ENTRY_OVERHEAD_BYTES: usize = 13;
 /// The writer reads this many bytes back to check that the file still has its content.
 const TAIL_BYTES: usize = 16;
+/// Zeros ahead pay off for batches up to this length. For a longer batch, they cost the disk about
+/// as much as the flush that they save.
+const SHORT_BATCH_BYTES_MAX: u64 = 64 << 10;
+
+/// Work that the log writer leaves to another thread. The log stays correct without it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SpaceJob {
+    /// Call [`SpaceReclaimer::reclaim_chunk`](crate::SpaceReclaimer::reclaim_chunk) until it has
+    /// nothing to free.
+    Reclaim,
+    /// Call [`LogPreparer::write_zeros`](crate::LogPreparer::write_zeros) once.
+    WriteZeros,
+}
 
 /// Appends transactions in batches. Call [`append`](Self::append) for each transaction, then
 /// [`flush`](Self::flush).
@@ -31,6 +45,9 @@ const TAIL_BYTES: usize = 16;
 /// The first flush after recovery or [`roll`](Self::roll) creates a file. Its name is the zxid of
 /// its first transaction. When the next file begins, [`SpaceReclaimer`](crate::SpaceReclaimer) cuts
 /// the allocated space off the old one.
+///
+/// A short batch that would not overwrite zeros begins a new log too, if the
+/// [`LogPreparer`](crate::LogPreparer) has a file ready.
 #[derive(Debug)]
 pub struct LogWriter {
     dirs: Arc<DataDirectories>,
@@ -46,6 +63,10 @@ pub struct LogWriter {
     is_poisoned: bool,
     /// The buffer of the last batch, which the next batch reuses.
     spare_buffer: Vec<u8>,
+    /// The zeros that short batches have earned for the next log, and that no job has requested.
+    earned_zero_bytes: u64,
+    /// Whether a log has ended since the last [`SpaceJob::Reclaim`].
+    has_ended_log: bool,
 }
 
 /// Entries that one write call writes.
@@ -74,6 +95,8 @@ struct CurrentFile {
     tail: Option<[u8; TAIL_BYTES]>,
     /// Length of the file, including the space that was allocated ahead.
     allocated_bytes: u64,
+    /// The file began as this many synced zeros.
+    zeroed_bytes: u64,
 }
 
 impl LogWriter {
@@ -88,6 +111,8 @@ impl LogWriter {
             current_file: None,
             is_poisoned: false,
             spare_buffer: Vec::new(),
+            earned_zero_bytes: 0,
+            has_ended_log: false,
         }
     }
 
@@ -207,6 +232,16 @@ impl LogWriter {
         Ok(self.flushed_zxid)
     }
 
+    /// Returns the next job that the flushes so far have caused. Call this after each flush.
+    pub fn take_space_job(&mut self) -> Option<SpaceJob> {
+        if std::mem::take(&mut self.has_ended_log) {
+            return Some(SpaceJob::Reclaim);
+        }
+        let chunk_bytes = self.dirs.config.zero_chunk_bytes.get();
+        self.earned_zero_bytes = self.earned_zero_bytes.checked_sub(chunk_bytes)?;
+        Some(SpaceJob::WriteZeros)
+    }
+
     /// Flushes and ends the current file. The next flush creates another file.
     ///
     /// # Errors
@@ -214,10 +249,7 @@ impl LogWriter {
     pub fn roll(&mut self) -> Result<(), LogError> {
         self.run_unless_poisoned(|log| {
             log.write_batches()?;
-            if let Some(current) = &log.current_file {
-                current.check_tail()?;
-            }
-            Ok(log.finish_current_file()?)
+            log.check_and_finish_current_file()
         })
     }
 
@@ -296,18 +328,8 @@ impl LogWriter {
             self.dirs.has_snapshot(),
             "write a snapshot before the first flush"
         );
-        let is_created = self.current_file.is_none();
-        let begins_epoch = batch.first_zxid.epoch() > self.flushed_zxid.epoch();
-        if is_created && begins_epoch && self.dirs.config.force_sync {
-            // After a crash before the next mark, only this shows where the previous epoch ends.
-            self.mark.write_milestones()?;
-        }
-        let mut current = match self.current_file.take() {
-            Some(current) => current,
-            None => retry_if_full(&self.dirs, SpaceUser::Other, || {
-                self.create_file(batch.first_zxid)
-            })?,
-        };
+        let mut current = self.take_file_for(batch)?;
+        let is_created = current.end_offset == 0;
         // Header and entries go into one write. If a crash interrupts it, the sector that holds
         // both is either complete or lost.
         let with_header =
@@ -342,6 +364,10 @@ impl LogWriter {
                 zxid: batch.last_zxid,
             })?;
         }
+        if self.gains_from_zeros(batch) {
+            // With half as much again, each log can be longer than the one before it.
+            self.earned_zero_bytes += bytes.len() as u64 * 3 / 2;
+        }
         let limit = self.dirs.config.txn_log_size_limit_bytes;
         let is_full = limit.is_some_and(|limit| current.end_offset > limit.get());
         self.current_file = Some(current);
@@ -349,6 +375,36 @@ impl LogWriter {
             self.finish_current_file()?;
         }
         Ok(())
+    }
+
+    fn gains_from_zeros(&self, batch: &WriteBatch) -> bool {
+        let config = &self.dirs.config;
+        let is_short = batch.entries.len() as u64 <= SHORT_BATCH_BYTES_MAX;
+        is_short && config.force_sync && config.pre_alloc_bytes > 0
+    }
+
+    /// Returns the file to which the batch goes: the current one, the prepared one, or a new one.
+    fn take_file_for(&mut self, batch: &WriteBatch) -> Result<CurrentFile, LogError> {
+        let batch_bytes = batch.entries.len() as u64;
+        let has_zeros = |current: &mut CurrentFile| current.has_zeros_for(batch_bytes);
+        if let Some(current) = self.current_file.take_if(has_zeros) {
+            return Ok(current);
+        }
+        let dirs = Arc::clone(&self.dirs);
+        let ready = if self.gains_from_zeros(batch) {
+            ReadyLog::try_lock(&dirs, self.file_bytes())
+        } else {
+            None
+        };
+        if let Some(current) = self.current_file.take_if(|_| ready.is_none()) {
+            return Ok(current);
+        }
+        self.check_and_finish_current_file()?;
+        if batch.first_zxid.epoch() > self.flushed_zxid.epoch() && dirs.config.force_sync {
+            // After a crash before the next mark, only this shows where the previous epoch ends.
+            self.mark.write_milestones()?;
+        }
+        Ok(self.create_file(batch.first_zxid, ready)?)
     }
 
     /// Checks, before the transactions are acknowledged, that a restart would find them.
@@ -379,13 +435,19 @@ impl LogWriter {
         Ok(())
     }
 
-    fn create_file(&self, first_zxid: Zxid) -> Result<CurrentFile, IoError> {
+    fn create_file(
+        &self,
+        first_zxid: Zxid,
+        ready: Option<ReadyLog<'_>>,
+    ) -> Result<CurrentFile, IoError> {
         let path = self.dirs.log_dir.join(names::log_name(first_zxid));
-        let file = self
-            .dirs
-            .fs
-            .open(&path, OpenMode::CreateNew)
-            .context(IoOp::Create, &path)?;
+        let (file, zeroed_bytes) = match ready.and_then(|ready| ready.rename_to(&path)) {
+            Some(ZeroedFile { file, bytes }) => (file, bytes),
+            None => retry_if_full(&self.dirs, SpaceUser::Other, || {
+                let created = self.dirs.fs.open(&path, OpenMode::CreateNew);
+                Ok((created.context(IoOp::Create, &path)?, 0))
+            })?,
+        };
         let id = read_file_id(&*file, &path)?;
         Ok(CurrentFile {
             path,
@@ -394,8 +456,16 @@ impl LogWriter {
             first_zxid,
             end_offset: 0,
             tail: None,
-            allocated_bytes: 0,
+            allocated_bytes: zeroed_bytes,
+            zeroed_bytes,
         })
+    }
+
+    fn check_and_finish_current_file(&mut self) -> Result<(), LogError> {
+        if let Some(current) = &self.current_file {
+            current.check_tail()?;
+        }
+        Ok(self.finish_current_file()?)
     }
 
     fn finish_current_file(&mut self) -> Result<(), IoError> {
@@ -410,6 +480,7 @@ impl LogWriter {
             self.dirs
                 .ended_log
                 .replace_log(log.path, log.file, allocated, end)?;
+            self.has_ended_log = true;
         }
         Ok(())
     }
@@ -446,10 +517,19 @@ impl CurrentFile {
         self.end_offset - TAIL_BYTES as u64
     }
 
+    /// The length that the file must have before a batch is written.
+    const fn needed_bytes(&self, batch_bytes: u64) -> u64 {
+        self.end_offset + batch_bytes + PREALLOCATED_BYTES_MIN
+    }
+
+    const fn has_zeros_for(&self, batch_bytes: u64) -> bool {
+        self.needed_bytes(batch_bytes) <= self.zeroed_bytes
+    }
+
     /// Allocates space for a batch of any size and for the entries after it. If the disk has too
     /// little space for that, the file grows only with each write.
     fn reserve(&mut self, batch_bytes: u64, increment: u64) -> Result<(), IoError> {
-        let needed = self.end_offset + batch_bytes + PREALLOCATED_BYTES_MIN;
+        let needed = self.needed_bytes(batch_bytes);
         if increment == 0 || needed <= self.allocated_bytes {
             return Ok(());
         }

@@ -33,6 +33,7 @@ fn a_directory_is_locked_until_all_handles_are_dropped() {
         epochs,
         history,
         space,
+        preparer,
         ..
     } = server.recovered;
     drop(log);
@@ -44,6 +45,8 @@ fn a_directory_is_locked_until_all_handles_are_dropped() {
     drop(history);
     assert!(StorageServer::start_with(&disk, config()).is_err());
     drop(space);
+    assert!(StorageServer::start_with(&disk, config()).is_err());
+    drop(preparer);
     assert!(StorageServer::start_with(&disk, config()).is_ok());
 }
 
@@ -281,6 +284,7 @@ fn a_history_is_truncated_and_replaced_on_the_real_file_system() {
         recovered.snapshots,
         recovered.history,
         recovered.space,
+        recovered.preparer,
         epochs,
     ));
     let mut server = open();

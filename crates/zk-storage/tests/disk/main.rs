@@ -36,6 +36,7 @@ mod history;
 mod install;
 mod live_copies;
 mod lost_files;
+mod next_log;
 mod purge;
 mod repair;
 mod repeated_txns;

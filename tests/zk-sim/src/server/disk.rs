@@ -15,8 +15,8 @@ use zk_server_core::{Effect, Input, QuorumInput, QuorumLink, SnapshotView};
 use zk_startup::{ServerJob, StorageHandles, finish_job, push_storage_job, write_snapshot};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-    Epochs, HistoryError, HistoryReader, LogReadLimits, ReclaimOutcome, SnapshotFeedError,
-    SnapshotStore, SpaceReclaimer, StorageJob, StorageWorker,
+    Epochs, HistoryError, HistoryReader, LogPreparer, LogReadLimits, ReclaimOutcome,
+    SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
 };
 
 use super::planted_storage::ShadowStorage;
@@ -73,6 +73,7 @@ pub(crate) struct SimStorage {
     snapshots: Option<SnapshotStore>,
     history: HistoryReader,
     space: SpaceReclaimer,
+    preparer: LogPreparer,
     queued_work: VecDeque<LogThreadWork>,
     current_work: Option<LogThreadWork>,
     queued_snapshots: VecDeque<SnapshotView>,
@@ -109,6 +110,7 @@ impl SimStorage {
             snapshots: Some(handles.snapshots),
             history: handles.history,
             space: handles.space,
+            preparer: handles.preparer,
             queued_work: VecDeque::new(),
             current_work: None,
             queued_snapshots: VecDeque::new(),
@@ -223,10 +225,22 @@ impl SimStorage {
                 Input::Quorum(QuorumInput::LogRead { link, txns }).into()
             }
         };
+        self.perform_space_jobs();
         if std::mem::take(&mut self.is_reported_early) {
             Ok(DiskOutcome::default())
         } else {
             Ok(outcome)
+        }
+    }
+
+    /// Writes the zeros that the log has requested. Space is freed only after a purge, so that
+    /// crashes also meet logs that still have their padding.
+    fn perform_space_jobs(&mut self) {
+        while let Some(job) = self.worker.take_space_job() {
+            if job == SpaceJob::WriteZeros {
+                // After a failure, the next log begins without zeros.
+                _ = self.preparer.write_zeros().is_ok();
+            }
         }
     }
 

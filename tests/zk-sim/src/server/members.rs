@@ -156,6 +156,7 @@ fn read_config(plan: &WorldPlan, file_system: &dyn FileSystem) -> Result<Config,
     // No key can make these limits as low as a world needs them.
     config.core.turn_steps = plan.turn_steps;
     config.core.long_write_steps = plan.turn_steps.max(100);
+    config.storage.zero_chunk_bytes = NonZeroU64::new(4 << 10).expect("not zero");
     if let Some(bytes) = plan.txn_bytes_max {
         config.core.limits.txn_bytes_max = bytes;
     }

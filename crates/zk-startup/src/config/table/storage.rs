@@ -19,13 +19,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("preAllocSize", Property, KILOBYTES).field(
         |c| Kilobytes(&mut c.storage.pre_alloc_bytes),
         "The server extends log files in increments of this many kilobytes, before it needs the \
-         space. 0 disables this.",
+         space. A busy server also fills its next log file with up to 64 MiB of zeros, which \
+         makes syncs faster. 0 disables both.",
     ),
     key("txnLogSizeLimitInKb", Property, KILOBYTES).setter(
         Some("-1"),
         |c, v| c.storage.log_file_bytes_max = v.kilobytes_to_bytes(),
         "The server starts a new log file when the current one has this many kilobytes. With 0 or \
-         less, it does so only with each snapshot.",
+         less there is no such limit. A new file also begins with each snapshot, and when a file \
+         of zeros is ready or used up.",
     ),
     key("closeSessionTxn.enabled", Property, Bool).field(
         |c| Switch(&mut c.core.close_session_paths),
@@ -35,9 +37,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("snapCount", Property, AtLeast { floor: 2 }).field(
         |c| Count(&mut c.core.snapshot_txns),
         "The server writes a snapshot after a random number of transactions between half of this \
-         and all of it. At least 2. If the last snapshot is longer than 1 MiB, the server also \
-         waits until the log is longer than that snapshot, and for one more transaction per \
-         two znodes. So the cost of snapshots per write stays bounded as the tree grows.",
+         and all of it. At least 2. Each operation of a multi counts. If the last snapshot is \
+         longer than 1 MiB, the server also waits until the log is longer than that snapshot, and \
+         for one more transaction per two znodes. So the cost of snapshots per write stays \
+         bounded as the tree grows. With such a tree, the voters of an ensemble take turns.",
     ),
     key("snapSizeLimitInKb", Property, KILOBYTES).field(
         |c| Kilobytes(&mut c.core.snapshot_log_bytes),
