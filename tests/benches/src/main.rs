@@ -9,8 +9,10 @@ mod chart;
 mod deployment;
 mod etcd;
 mod failover;
+mod flushes;
 mod hostile;
 mod instructions;
+mod loop_disk;
 mod packet_filter;
 mod recipes;
 mod report;
@@ -22,10 +24,11 @@ mod stability;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
 use rustix::process::{Resource, getrlimit, setrlimit};
 
+use crate::loop_disk::{JournaledFileSystem, LoopDisk};
 use crate::results::BenchmarkResults;
 
 /// Measures servers and recipes, and writes docs/benchmarks.md and the table of README.md.
@@ -42,7 +45,8 @@ struct BenchOptions {
     /// Commas separate alternatives. The report goes to target/benchmarks
     #[arg(long, global = true, value_name = "TEXT")]
     only: Option<String>,
-    /// The folder for the data of the servers, on the disk to measure
+    /// The folder for the data of the servers, on the disk to measure. If the default folder has no
+    /// journal, the servers use ext4 with a journal on a loop device in it
     #[arg(long = "data", global = true, default_value_os_t = scratch_folder())]
     data_folder: PathBuf,
 }
@@ -63,6 +67,8 @@ enum BenchCommand {
     Scale(scale::ScaleOptions),
     /// Fail if three servers hold an election under stress
     Stability(stability::StabilityOptions),
+    /// Fail if a batch of the log costs more than one flush on ext4 or XFS
+    Flushes,
     /// Started by `cargo xtask instructions`
     #[command(hide = true)]
     Instructions(instructions::InstructionOptions),
@@ -71,8 +77,9 @@ enum BenchCommand {
 }
 
 fn main() -> Result<()> {
-    let options = BenchOptions::parse();
+    let mut options = BenchOptions::parse();
     std::fs::create_dir_all(&options.data_folder)?;
+    let _disk = options.move_data_to_journal()?;
     // Servers and load generators inherit this limit.
     let mut open_files = getrlimit(Resource::Nofile);
     open_files.current = open_files.maximum;
@@ -84,6 +91,7 @@ fn main() -> Result<()> {
         }
         Some(BenchCommand::Scale(args)) => scale::measure_and_report(&options, args),
         Some(BenchCommand::Stability(args)) => stability::check_leader_stays(&options, args),
+        Some(BenchCommand::Flushes) => flushes::check_flushes_per_batch(&options),
         Some(BenchCommand::Instructions(options)) => instructions::count_instructions(options),
         Some(BenchCommand::RecipeAgent(agent)) => agent.measure_recipe(),
     }
@@ -100,6 +108,27 @@ fn measure_and_report(options: &BenchOptions) -> Result<()> {
 }
 
 impl BenchOptions {
+    /// Mounts a file system with a journal for the data, if the default folder has none. Syncs cost
+    /// less without a journal than they do in production.
+    fn move_data_to_journal(&mut self) -> Result<Option<LoopDisk>> {
+        let times_disk = !matches!(
+            self.command,
+            Some(
+                BenchCommand::Flushes
+                    | BenchCommand::Instructions(_)
+                    | BenchCommand::RecipeAgent(_)
+            )
+        );
+        let is_default = self.data_folder == scratch_folder();
+        if !times_disk || !is_default || loop_disk::has_journal(&self.data_folder)? {
+            return Ok(None);
+        }
+        let disk = LoopDisk::mount(&self.data_folder, "data", JournaledFileSystem::Ext4);
+        let disk = disk.context("cannot mount ext4 with a journal: run as root, or pass --data")?;
+        disk.folder().clone_into(&mut self.data_folder);
+        Ok(Some(disk))
+    }
+
     /// A duration, which `--quick` shortens.
     const fn scale_seconds(&self, seconds: u64) -> Duration {
         Duration::from_millis(seconds * if self.quick { 50 } else { 1000 })

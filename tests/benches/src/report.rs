@@ -14,6 +14,7 @@ use anyhow::{Context, Result};
 use procfs::{CpuInfo, Current, Meminfo};
 
 use crate::deployment::{JAVA_OPTIONS_FOR_MEMORY, JAVA_OPTIONS_FOR_SPEED};
+use crate::loop_disk::describe_file_system;
 use crate::results::{BenchmarkResults, format_number, to_mib};
 use crate::{BenchOptions, chart, etcd, read_output, repository_root, scale, scratch_folder};
 
@@ -60,14 +61,12 @@ pub(crate) fn record_environment(
 }
 
 pub(crate) fn describe_machine(options: &BenchOptions) -> Result<String> {
-    let mut df = Command::new("df");
-    let file_system = read_output(df.arg("--output=fstype").arg(&options.data_folder))?;
     Ok(format!(
         "{} cores ({}), {:.0} GiB of memory, Linux, data on {}",
         std::thread::available_parallelism()?,
         CpuInfo::current()?.model_name(0).unwrap_or("unknown model"),
         to_mib(Meminfo::current()?.mem_total) / 1024.0,
-        file_system.lines().last().unwrap_or_default(),
+        describe_file_system(&options.data_folder)?,
     ))
 }
 
