@@ -22,6 +22,7 @@ mod quorums;
 pub(crate) mod read_only;
 mod recipe_metrics;
 pub(crate) mod reconfig;
+mod rejoin;
 pub(crate) mod replay;
 mod securing;
 pub(crate) mod set_aside;

@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use rustix::process::setpriority_process;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio::task::spawn_blocking;
@@ -205,7 +206,10 @@ impl StorageThread {
             to_space,
             to_loop: to_loop.clone(),
         };
-        let log = spawn("zk-log", to_loop, waiting, |waiting| {
+        let runtime = Handle::current();
+        let log = spawn("zk-log", to_loop, waiting, move |waiting| {
+            // `RecoveryProgress::free_tree` needs the runtime.
+            let _runtime = runtime.enter();
             log_thread.run(waiting)
         })?;
         let join = StorageJoinHandle {
@@ -375,7 +379,7 @@ impl LogThread {
         let view = self
             .final_state
             .recv()
-            .map_err(|_| ServerError::UnexpectedExit("the loop"))?;
+            .map_err(|_| "the loop has ended without a tree")?;
         let (snapshots, _lent) = self.borrow_snapshot_store()?;
         let state = FinalState {
             zxid: view.zxid,
@@ -495,7 +499,7 @@ impl LogThread {
                 trailing_bytes = bytes.map(|bytes| (stream.trailing_bytes, bytes));
                 outcome
             }
-            StorageJob::Truncate(target) => {
+            StorageJob::Truncate { target, .. } => {
                 let outcome = self.worker.perform_job(job)?;
                 if let JobOutcome::Reloaded { report, .. } = &outcome {
                     log_report(report, start.elapsed());
@@ -558,7 +562,7 @@ impl LogThread {
                 Err(error.into())
             }
             Err(reason) => {
-                warn!(%zxid, %reason, "incomplete snapshot from the leader");
+                warn!(%zxid, %reason, "incomplete snapshot from the leader; loading the old data");
                 let outcome = self.worker.perform_job(StorageJob::AbandonSnapshot)?;
                 Ok((outcome, None))
             }

@@ -16,7 +16,7 @@ use zk_proto::{
 };
 
 use crate::membership::KnownMemberships;
-use crate::tree::TreeView;
+use crate::tree::{Tree, TreeView};
 use crate::{AuditedWrite, ConnId, HistoryConflict, LearnerPort, QuorumLink};
 #[cfg(doc)]
 use crate::{Input, QuorumInput};
@@ -279,13 +279,20 @@ pub enum QuorumEffect {
     /// Write the parts of the status that are set: after all earlier writes, and before all later
     /// ones. Only [`EpochUpdate::Current`] removes the mark of incomplete data.
     PersistHistory(HistoryStatus),
-    /// Delete all transactions after this one from the disk, and read back the rest. The answer is
-    /// [`QuorumInput::Reloaded`]. It is [`QuorumInput::ReloadFailed`] if the history on disk does
-    /// not contain this transaction.
-    Truncate(Zxid),
+    /// Delete the newest transactions from the disk, and read back the rest. The answer is
+    /// [`QuorumInput::Reloaded`] or [`QuorumInput::TruncateRefused`].
+    Truncate {
+        /// The last transaction to keep.
+        target: Zxid,
+        /// The old tree. The caller frees it before it builds the next one.
+        tree: Box<Tree>,
+    },
     /// Receive the snapshot that follows the SNAP packet on the stream, and replace the state on
-    /// disk with it. The answer is [`QuorumInput::Reloaded`] or [`QuorumInput::ReloadFailed`].
+    /// disk with it. The answer is [`QuorumInput::Reloaded`] or
+    /// [`QuorumInput::SnapshotAbandoned`].
     ReceiveSnapshot {
+        /// The old tree. The caller frees it before it builds the next one.
+        tree: Box<Tree>,
         /// A committed transaction of this server that the leader is known to lack.
         lost_zxid: Option<Zxid>,
         /// The link. The caller passes no more of its packets to the core before the answer.

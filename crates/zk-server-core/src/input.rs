@@ -10,7 +10,7 @@ use bytes::Bytes;
 use zk_proto::quorum::{FromLeader, FromLearner, Heartbeat, Notification};
 use zk_proto::{ConnectRequest, DecodeError, ErrorCode, Request, RequestHeader, ServerId, Zxid};
 
-use crate::tree::RecoveredState;
+use crate::tree::{RecoveredState, Tree};
 #[cfg(doc)]
 use crate::{Effect, QuorumEffect};
 
@@ -208,10 +208,12 @@ pub enum QuorumInput {
     /// The state on disk was replaced, after [`QuorumEffect::Truncate`] or
     /// [`QuorumEffect::ReceiveSnapshot`]. This is the state that was read back.
     Reloaded(Box<RecoveredState>),
-    /// The state on disk is unchanged, because the replacement failed. Either the snapshot of
-    /// [`QuorumEffect::ReceiveSnapshot`] was incomplete, or the log does not contain the
-    /// transaction of [`QuorumEffect::Truncate`].
-    ReloadFailed,
+    /// The history on disk cannot be cut at the target of [`QuorumEffect::Truncate`], and is
+    /// unchanged. This is the tree of that effect.
+    TruncateRefused(Box<Tree>),
+    /// The snapshot of [`QuorumEffect::ReceiveSnapshot`] was incomplete, and the history on disk is
+    /// unchanged. This is the state that was read back.
+    SnapshotAbandoned(Box<RecoveredState>),
     /// The answer to [`QuorumEffect::ReadLog`].
     LogRead {
         /// The learner that needs the transactions.

@@ -10,7 +10,7 @@ use std::marker::PhantomData;
 
 use tracing::warn;
 use zk_proto::quorum::EnsembleConfig;
-use zk_server_core::tree::{RecoveredState, TreeOptions};
+use zk_server_core::tree::{RecoveredState, Tree, TreeOptions};
 use zk_server_core::{Effect, EpochUpdate, Input, QuorumEffect, QuorumInput, SnapshotView};
 use zk_storage::{JobOutcome, RecoveryReport, SnapshotStore, StorageJob, WorkerHost};
 
@@ -19,10 +19,10 @@ use crate::tree_recovery::complete_state;
 use crate::{Config, DataError, RecoveryObserver, TreeRecovery};
 
 /// A job of a server's storage worker.
-pub type ServerJob = StorageJob<SnapshotView>;
+pub type ServerJob = StorageJob<SnapshotView, Box<Tree>>;
 
 /// The outcome of a [`ServerJob`].
-pub type ServerJobOutcome<O> = JobOutcome<(RecoveredState, O), SnapshotView>;
+pub type ServerJobOutcome<O> = JobOutcome<(RecoveredState, O), SnapshotView, Box<Tree>>;
 
 /// The things that the caller must pass on after a job.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub struct FinishedJob<O> {
     pub snapshot: Option<SnapshotView>,
     /// The store that the worker has borrowed.
     pub returned_store: Option<SnapshotStore>,
-    /// The history that the worker has read after it changed the files.
+    /// The history that the worker has read.
     pub reloaded: Option<(RecoveryReport, O)>,
 }
 
@@ -60,16 +60,20 @@ pub fn push_storage_job(jobs: &mut Vec<ServerJob>, effect: Effect) {
             active_config,
             proposed,
         },
-        Effect::Quorum(QuorumEffect::Truncate(target)) => StorageJob::Truncate(target),
+        Effect::Quorum(QuorumEffect::Truncate { target, tree }) => {
+            StorageJob::Truncate { target, tree }
+        }
         Effect::Quorum(QuorumEffect::ReceiveSnapshot {
             zxid,
             tag,
             lost_zxid,
+            tree,
             ..
         }) => StorageJob::ReceiveSnapshot {
             zxid,
             tag,
             lost_zxid,
+            tree,
         },
         effect => panic!("storage cannot carry out {effect:?}"),
     };
@@ -97,12 +101,25 @@ pub fn finish_job<O: RecoveryObserver>(outcome: ServerJobOutcome<O>) -> Finished
             finished.returned_store = Some(snapshots);
             finished.reloaded = Some((report, observer));
         }
-        JobOutcome::HistoryUnchanged { reason, snapshots } => {
-            if let Some(reason) = reason {
-                warn!(%reason, "cannot truncate the log; requesting a snapshot");
-            }
-            finished.input = Some(Input::Quorum(QuorumInput::ReloadFailed));
+        JobOutcome::TruncateRefused {
+            reason,
+            tree,
+            snapshots,
+        } => {
+            warn!(%reason, "cannot truncate the log; requesting a snapshot");
+            finished.input = Some(Input::Quorum(QuorumInput::TruncateRefused(tree)));
             finished.returned_store = Some(snapshots);
+        }
+        JobOutcome::SnapshotAbandoned {
+            state: (mut state, observer),
+            report,
+            snapshots,
+        } => {
+            complete_state(&mut state, &report);
+            let input = QuorumInput::SnapshotAbandoned(Box::new(state));
+            finished.input = Some(Input::Quorum(input));
+            finished.returned_store = Some(snapshots);
+            finished.reloaded = Some((report, observer));
         }
     }
     finished
@@ -138,7 +155,12 @@ impl<O: RecoveryObserver> WorkerHost for ServerStorageHost<O> {
     type Sink = TreeRecovery<O>;
     type State = (RecoveredState, O);
     type View = SnapshotView;
+    type Tree = Box<Tree>;
     type Error = DataError;
+
+    fn free_tree(&self, tree: Box<Tree>) {
+        O::free_tree(tree);
+    }
 
     fn new_sink(&self) -> TreeRecovery<O> {
         TreeRecovery::new(self.options, self.accepts_holes)

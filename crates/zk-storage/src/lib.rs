@@ -82,6 +82,6 @@ pub use space_reclaimer::{ReclaimOutcome, SpaceReclaimer};
 pub use storage::{RecoveredStorage, Storage};
 pub use stored_history::{RestorePoint, StoredHistory, StoredHistoryError};
 pub use worker::{
-    JobError, JobOutcome, MARK_SYNC_IDLE_DELAY, SnapshotFeedError, StorageJob, StorageWorker,
-    WorkerHost,
+    HostJobOutcome, JobError, JobOutcome, MARK_SYNC_IDLE_DELAY, SnapshotFeedError, StorageJob,
+    StorageWorker, WorkerHost,
 };

@@ -162,6 +162,11 @@ impl Storage {
         repair::recover_or_set_aside(&self.dirs, into)
     }
 
+    /// Checks that no other program has deleted or cut a file of the history.
+    pub(crate) fn check_recovery_files(&self) -> Result<(), LogError> {
+        self.dirs.recovery_files.check(&*self.dirs.fs)
+    }
+
     /// Returns the handles that [`from_handles`](Self::from_handles) took. The history must be
     /// unchanged and end with `last_zxid`. This reads no log, so a damaged one does not matter.
     pub(crate) fn into_handles(

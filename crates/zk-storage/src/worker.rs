@@ -8,14 +8,17 @@
 //! AcceptEpoch, SetCurrentEpoch ────────────────────────────> EpochStored
 //! StoreHistory, StoreMembership, SyncFlushedMark ──────────> Completed, and durable
 //! RollLog ─────────────────────────────────────────────────> LogRolled
-//! Truncate ────────────────────────────────────────────────> Reloaded or HistoryUnchanged
+//! Truncate ────────────────────────────────────────────────> Reloaded or TruncateRefused
 //! ReceiveSnapshot ──> feed_snapshot … ──> InstallSnapshot ─> Reloaded
-//!                                    └──> AbandonSnapshot ─> HistoryUnchanged
+//!                                    └──> AbandonSnapshot ─> SnapshotAbandoned
 //! ```
 //!
 //! [`SnapshotStore::write`](crate::SnapshotStore::write) writes snapshots in parallel to the
 //! worker. A job that changes the history borrows the [`SnapshotStore`], and its outcome returns
 //! it. No snapshot can be written in the meantime.
+//!
+//! Such a job also brings the server's tree. The worker frees that tree before it builds the next
+//! one, so the server never needs memory for two.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +45,13 @@ pub trait WorkerHost {
     type State;
     /// The state in memory at one zxid, from which the server writes a snapshot.
     type View;
+    /// The large part of the state in memory.
+    type Tree;
     /// Why the server must stop.
     type Error: From<JobError>;
+
+    /// Frees a tree. The next sink can use its memory when this returns.
+    fn free_tree(&self, tree: Self::Tree);
 
     /// Creates a receiver with an empty state.
     fn new_sink(&self) -> Self::Sink;
@@ -65,9 +73,9 @@ pub trait WorkerHost {
     ) -> Result<(), Self::Error>;
 }
 
-/// A job for the worker. `V` is [`WorkerHost::View`].
+/// A job for the worker. `V` is [`WorkerHost::View`], and `T` is [`WorkerHost::Tree`].
 #[derive(Debug)]
-pub enum StorageJob<V> {
+pub enum StorageJob<V, T> {
     /// Append transactions with one write and one sync.
     Append(Vec<(Zxid, Bytes)>),
     /// Promise to follow no leader of an older epoch (`acceptedEpoch`).
@@ -88,8 +96,13 @@ pub enum StorageJob<V> {
     /// Make the flushed mark durable. The server sends this when nothing was appended for
     /// [`MARK_SYNC_IDLE_DELAY`].
     SyncFlushedMark,
-    /// Remove the transactions after this one (TRUNC).
-    Truncate(Zxid),
+    /// Remove the newest transactions (TRUNC).
+    Truncate {
+        /// The last transaction to keep.
+        target: Zxid,
+        /// The tree of the present history.
+        tree: T,
+    },
     /// Start to receive a leader's snapshot (SNAP). [`StorageWorker::feed_snapshot`] takes its
     /// bytes.
     ReceiveSnapshot {
@@ -99,18 +112,20 @@ pub enum StorageJob<V> {
         tag: Option<HistoryTag>,
         /// A committed transaction of this server that the snapshot is known to lack.
         lost_zxid: Option<Zxid>,
+        /// The tree of the present history.
+        tree: T,
     },
     /// Replace the history with the received snapshot.
     InstallSnapshot,
-    /// Keep the old history, because the snapshot did not arrive completely.
+    /// Read the old history again, because the snapshot did not arrive completely.
     AbandonSnapshot,
 }
 
-impl<V> StorageJob<V> {
+impl<V, T> StorageJob<V, T> {
     /// Whether the job begins a change of the history. No snapshot may be written during such a
     /// change, so the server first calls [`StorageWorker::lend_snapshot_store`].
     pub const fn needs_snapshot_store(&self) -> bool {
-        matches!(self, Self::Truncate(_) | Self::ReceiveSnapshot { .. })
+        matches!(self, Self::Truncate { .. } | Self::ReceiveSnapshot { .. })
     }
 
     /// The transactions that the job appends.
@@ -124,7 +139,7 @@ impl<V> StorageJob<V> {
 
 /// The result of a job.
 #[derive(Debug)]
-pub enum JobOutcome<S, V> {
+pub enum JobOutcome<S, V, T> {
     /// The transactions up to this one are on disk.
     Flushed(Zxid),
     /// The epoch is on disk.
@@ -142,14 +157,29 @@ pub enum JobOutcome<S, V> {
         /// Returned, so that the server can write snapshots again.
         snapshots: SnapshotStore,
     },
-    /// The history is unchanged, and the leader must send a snapshot.
-    HistoryUnchanged {
-        /// After [`StorageJob::Truncate`]: why the history cannot be truncated.
-        reason: Option<TruncateError>,
+    /// The history cannot be truncated and is unchanged. The leader must send a snapshot.
+    TruncateRefused {
+        /// Why the history cannot be truncated.
+        reason: TruncateError,
+        /// The tree of the job.
+        tree: T,
+        /// Returned, so that the server can write snapshots again.
+        snapshots: SnapshotStore,
+    },
+    /// The history is unchanged, and was read again.
+    SnapshotAbandoned {
+        /// The state after the last transaction of the history.
+        state: S,
+        /// The files and transactions that were read.
+        report: RecoveryReport,
         /// Returned, so that the server can write snapshots again.
         snapshots: SnapshotStore,
     },
 }
+
+/// The [`JobOutcome`] with the types of a host.
+pub type HostJobOutcome<H> =
+    JobOutcome<<H as WorkerHost>::State, <H as WorkerHost>::View, <H as WorkerHost>::Tree>;
 
 /// Why a job failed. The server must stop, because only a restart can find out what is on disk.
 #[derive(Debug, thiserror::Error)]
@@ -285,8 +315,8 @@ impl<H: WorkerHost> StorageWorker<H> {
     /// [`StorageJob::ReceiveSnapshot`].
     pub fn perform_job(
         &mut self,
-        job: StorageJob<H::View>,
-    ) -> Result<JobOutcome<H::State, H::View>, H::Error> {
+        job: StorageJob<H::View, H::Tree>,
+    ) -> Result<HostJobOutcome<H>, H::Error> {
         if !matches!(
             job,
             StorageJob::SyncFlushedMark
@@ -334,23 +364,21 @@ impl<H: WorkerHost> StorageWorker<H> {
                 .log_writer()
                 .sync_flushed_mark()
                 .map_err(JobError::from)?,
-            StorageJob::Truncate(target) => return self.truncate(target),
+            StorageJob::Truncate { target, tree } => return self.truncate(target, tree),
             StorageJob::ReceiveSnapshot {
                 zxid,
                 tag,
                 lost_zxid,
+                tree,
             } => {
+                self.host.free_tree(tree);
                 if let Some(lost) = lost_zxid {
                     self.record_lost_txn(lost);
                 }
                 self.begin_snapshot(zxid, tag)?;
             }
             StorageJob::InstallSnapshot => return self.install_snapshot(),
-            StorageJob::AbandonSnapshot => {
-                let (install, _) = self.take_incoming_snapshot();
-                let storage = install.abandon().map_err(RecoverError::from);
-                return self.reopen_unchanged_history(storage.map_err(JobError::from)?, None);
-            }
+            StorageJob::AbandonSnapshot => return self.abandon_snapshot(),
         }
         Ok(JobOutcome::Completed)
     }
@@ -403,16 +431,25 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(())
     }
 
-    fn truncate(&mut self, target: Zxid) -> Result<JobOutcome<H::State, H::View>, H::Error> {
+    fn truncate(&mut self, target: Zxid, tree: H::Tree) -> Result<HostJobOutcome<H>, H::Error> {
         let mut storage = self.take_storage()?;
         match storage.truncate(target) {
             Ok(()) => {}
+            // The files may be damaged, so the server continues with the tree that it had.
             Err(reason) if reason.needs_snapshot() => {
                 self.sync_finding = set_aside_reason(&reason);
-                return self.reopen_unchanged_history(storage, Some(reason));
+                let handles = storage.into_handles(self.closed_log_zxid);
+                let (log, snapshots) = handles.map_err(|error| JobError::Log(error.into()))?;
+                self.log = Some(log);
+                return Ok(JobOutcome::TruncateRefused {
+                    reason,
+                    tree,
+                    snapshots,
+                });
             }
             Err(source) => return Err(JobError::Truncate { target, source }.into()),
         }
+        self.host.free_tree(tree);
         let mut sink = self.host.new_sink();
         let recovered = storage.recover(&mut sink).map_err(JobError::from)?;
         let state = self.host.finish_recovery(sink)?;
@@ -429,7 +466,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(())
     }
 
-    fn install_snapshot(&mut self) -> Result<JobOutcome<H::State, H::View>, H::Error> {
+    fn install_snapshot(&mut self) -> Result<HostJobOutcome<H>, H::Error> {
         let (mut install, sink) = self.take_incoming_snapshot();
         if let Some(reason) = self.sync_finding.take() {
             install.explain(reason);
@@ -443,11 +480,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(self.finish_reload(state, recovered))
     }
 
-    fn finish_reload(
-        &mut self,
-        state: H::State,
-        recovered: RecoveredStorage,
-    ) -> JobOutcome<H::State, H::View> {
+    fn finish_reload(&mut self, state: H::State, recovered: RecoveredStorage) -> HostJobOutcome<H> {
         self.log = Some(recovered.log);
         JobOutcome::Reloaded {
             state,
@@ -456,16 +489,19 @@ impl<H: WorkerHost> StorageWorker<H> {
         }
     }
 
-    /// Continues the unchanged history. The state in memory still belongs to it.
-    fn reopen_unchanged_history(
-        &mut self,
-        storage: Storage,
-        reason: Option<TruncateError>,
-    ) -> Result<JobOutcome<H::State, H::View>, H::Error> {
-        let handles = storage.into_handles(self.closed_log_zxid);
-        let (log, snapshots) = handles.map_err(|error| JobError::Log(error.into()))?;
-        self.log = Some(log);
-        Ok(JobOutcome::HistoryUnchanged { reason, snapshots })
+    fn abandon_snapshot(&mut self) -> Result<HostJobOutcome<H>, H::Error> {
+        let (install, mut sink) = self.take_incoming_snapshot();
+        let storage = install.abandon().map_err(RecoverError::from);
+        let storage = storage.map_err(JobError::from)?;
+        // Recovery accepts an empty directory. The server must not vote with less than it had.
+        storage.check_recovery_files().map_err(JobError::from)?;
+        let recovered = storage.recover(&mut sink).map_err(JobError::from)?;
+        self.log = Some(recovered.log);
+        Ok(JobOutcome::SnapshotAbandoned {
+            state: self.host.finish_recovery(sink)?,
+            report: recovered.report,
+            snapshots: recovered.snapshots,
+        })
     }
 
     fn log_writer(&mut self) -> &mut LogWriter {

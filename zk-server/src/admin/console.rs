@@ -172,7 +172,7 @@ impl zk_console::HostServer for ConsoleHost {
         visit: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, bool> {
         let view = self.server.query_core(move |core| {
-            let node = core.tree().get(&path)?;
+            let node = core.tree().get(&path).filter(|_| core.has_tree())?;
             let identify = |stat: Stat| (stat.czxid, stat.aversion);
             (identify(node.stat()) == identify(checked)).then(|| node.child_names())
         });

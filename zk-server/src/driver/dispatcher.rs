@@ -171,7 +171,7 @@ impl EffectDispatcher {
             QuorumEffect::PersistEpoch(_)
             | QuorumEffect::PersistHistory(_)
             | QuorumEffect::PersistMembership { .. }
-            | QuorumEffect::Truncate(_) => {
+            | QuorumEffect::Truncate { .. } => {
                 push_storage_job(&mut self.to_storage, Effect::Quorum(effect));
             }
             QuorumEffect::ReceiveSnapshot { link, .. } => {

@@ -292,9 +292,10 @@ impl LoopState {
         while self.core.has_long_txn() {
             self.core.handle(now, Input::Tick);
         }
-        self.dispatcher
-            .storage
-            .send_final_state(self.core.snapshot_view());
+        // A learner has no tree during TRUNC and SNAP.
+        if let Some(view) = self.core.view_between_txns() {
+            self.dispatcher.storage.send_final_state(view);
+        }
     }
 
     fn on_storage_message(&mut self, now: InputTime, from: FromStorage) -> Result<(), ServerError> {

@@ -37,6 +37,7 @@ mod serve;
 mod watch_requests;
 mod watch_table;
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -56,7 +57,10 @@ use crate::session::ids::SessionIdGenerator;
 use crate::session::table::{OpenSession, SessionTable};
 use crate::session::tracker::SessionTracker;
 use crate::tree::{FuzzyRange, RecoveredState, Tree};
-use crate::{ClientLoad, CloseReason, CoreConfig, CoreCounters, Effect, InputTime, SnapshotView};
+use crate::{
+    ClientLoad, CloseReason, CoreConfig, CoreCounters, DisconnectCause, Effect, InputTime,
+    SnapshotView,
+};
 
 pub(crate) use apply::AppliedTxn;
 pub(crate) use connect::RequestedSession;
@@ -71,6 +75,8 @@ pub(crate) struct Replica {
     pub(crate) config: CoreConfig,
     pub(crate) policy: AccessPolicy,
     pub(crate) tree: Tree,
+    /// False while storage changes the history. `tree` is then a [placeholder](Tree::take).
+    pub(crate) has_tree: bool,
     pub(crate) sessions: SessionTable,
     /// Expires the local sessions.
     pub(crate) local_tracker: SessionTracker,
@@ -141,8 +147,25 @@ impl Replica {
             steps: 0,
             held_bytes: HeldBytesTotal::default(),
             tree,
+            has_tree: true,
             config,
         }
+    }
+
+    /// Disconnects all clients and gives up the tree, so that storage can free it before it loads
+    /// the next one.
+    pub(crate) fn take_tree(&mut self) -> Box<Tree> {
+        assert!(self.has_tree, "storage already has the tree");
+        self.disconnect_clients(DisconnectCause::TreeReplaced);
+        self.has_tree = false;
+        Box::new(self.tree.take())
+    }
+
+    /// Replaces the placeholder of [`take_tree`](Self::take_tree).
+    pub(crate) fn set_tree(&mut self, tree: Tree) {
+        assert!(!self.has_tree, "the replica has not given up its tree");
+        self.has_tree = true;
+        self.tree = tree;
     }
 
     /// Replaces the state with one that was read from disk. No client may be connected.
@@ -157,7 +180,7 @@ impl Replica {
             "local sessions outlived their role"
         );
         self.counters = self.total_counters();
-        self.tree = recovered.tree;
+        self.set_tree(recovered.tree);
         self.history.reset(recovered.last_txn);
         self.sessions = SessionTable::new(&recovered.sessions);
         self.fuzzy_range = recovered.fuzzy;
@@ -186,7 +209,7 @@ impl Replica {
     }
 
     pub(crate) fn begin_snapshot(&mut self) -> bool {
-        if self.is_applying_long_txn() || !self.snapshot_schedule.begin_snapshot() {
+        if !self.has_consistent_tree() || !self.snapshot_schedule.begin_snapshot() {
             return false;
         }
         self.effects.push(Effect::Snapshot(self.snapshot_view()));
@@ -197,8 +220,15 @@ impl Replica {
         self.snapshot_schedule.on_written(bytes);
     }
 
+    /// Whether the tree is the state after one transaction: no placeholder, and no half of a
+    /// transaction.
+    pub(crate) fn has_consistent_tree(&self) -> bool {
+        self.has_tree && !self.is_applying_long_txn()
+    }
+
     /// The state after the last applied transaction, as a snapshot holds it.
     pub(crate) fn snapshot_view(&self) -> SnapshotView {
+        assert!(self.has_tree, "a placeholder must never become a snapshot");
         SnapshotView {
             zxid: self.tree.last_zxid(),
             sessions: self.sessions.snapshot_sessions(),

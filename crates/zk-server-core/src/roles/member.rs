@@ -76,7 +76,6 @@ pub(crate) enum MemberRole {
     /// but not applied.
     AwaitingDisk {
         unapplied: VecDeque<UnappliedTxn>,
-        is_reloading: bool,
         /// The next leader, if it is known without an election.
         appointed_leader: Option<ServerId>,
     },
@@ -106,7 +105,6 @@ impl QuorumPeer {
             failover: FailoverState::new(&state.settings, replica, now),
             role: MemberRole::AwaitingDisk {
                 unapplied: VecDeque::new(),
-                is_reloading: false,
                 appointed_leader: None,
             },
             state,
@@ -376,34 +374,20 @@ impl QuorumPeer {
                     MemberRole::Learning(learner) => {
                         return learner.on_reloaded(ctx);
                     }
-                    MemberRole::AwaitingDisk {
-                        is_reloading,
-                        unapplied,
-                        ..
-                    } => {
-                        *is_reloading = false;
-                        unapplied.clear();
-                        self.try_begin_election(replica, now);
-                    }
+                    MemberRole::AwaitingDisk { .. } => self.try_begin_election(replica, now),
                     MemberRole::Looking(_) | MemberRole::Leading(_) => {
                         unreachable!("this role does not reload the state")
                     }
                 }
             }
-            (QuorumInput::ReloadFailed, role) => match role {
-                MemberRole::Learning(learner) => {
-                    ctx.member.needs_snapshot = true;
-                    learner.on_reload_failed();
-                    return Err(LeaveReason::ReloadFailed);
-                }
-                MemberRole::AwaitingDisk { is_reloading, .. } => {
-                    *is_reloading = false;
-                    self.try_begin_election(replica, now);
-                }
-                MemberRole::Looking(_) | MemberRole::Leading(_) => {
-                    unreachable!("this role does not reload the state")
-                }
-            },
+            (QuorumInput::TruncateRefused(tree), _) => {
+                replica.set_tree(*tree);
+                return self.on_reload_failed(replica, now);
+            }
+            (QuorumInput::SnapshotAbandoned(recovered), _) => {
+                replica.replace_state(*recovered);
+                return self.on_reload_failed(replica, now);
+            }
             (input, MemberRole::Learning(learner)) => {
                 return learner.on_input(ctx, input);
             }
@@ -466,6 +450,23 @@ impl QuorumPeer {
             ) => {}
         }
         Ok(())
+    }
+
+    /// Continues with the old history, which TRUNC or SNAP has not changed.
+    fn on_reload_failed(&mut self, replica: &mut Replica, now: InputTime) -> RoleResult {
+        match self.role {
+            MemberRole::Learning(_) => {
+                self.state.needs_snapshot = true;
+                Err(LeaveReason::ReloadFailed)
+            }
+            MemberRole::AwaitingDisk { .. } => {
+                self.try_begin_election(replica, now);
+                Ok(())
+            }
+            MemberRole::Looking(_) | MemberRole::Leading(_) => {
+                unreachable!("this role does not reload the state")
+            }
+        }
     }
 
     fn on_vote(
@@ -667,38 +668,29 @@ impl QuorumPeer {
                 | LeaveReason::LeaderAbandoned
         );
         (replica.effects).push(Effect::Quorum(QuorumEffect::RoleLeft(reason)));
-        let (unapplied, is_reloading) =
+        let unapplied =
             match core::mem::replace(&mut self.role, MemberRole::Looking(LookingRole::default())) {
-                MemberRole::AwaitingDisk {
-                    unapplied,
-                    is_reloading,
-                    ..
-                } => (unapplied, is_reloading),
+                MemberRole::AwaitingDisk { unapplied, .. } => unapplied,
                 MemberRole::Looking(looking) => {
                     looking.leave_role(replica);
-                    (VecDeque::new(), false)
+                    VecDeque::new()
                 }
                 MemberRole::Leading(leader) => {
                     let sequencer = leader.leave_role(replica);
-                    (
-                        sequencer
-                            .map(TxnSequencer::into_unapplied)
-                            .unwrap_or_default(),
-                        false,
-                    )
+                    sequencer
+                        .map(TxnSequencer::into_unapplied)
+                        .unwrap_or_default()
                 }
                 MemberRole::Learning(learner) => {
                     if learner.is_leader_unreachable(&self.state, now) || is_leader_useless {
                         self.election
                             .exclude_leader(now.monotonic, learner.leader());
                     }
-                    let is_reloading = learner.is_reloading();
-                    (learner.leave_role(replica), is_reloading)
+                    learner.leave_role(replica)
                 }
             };
         self.role = MemberRole::AwaitingDisk {
             unapplied,
-            is_reloading,
             appointed_leader: appointed,
         };
         self.election.withdraw_vote();
@@ -731,13 +723,12 @@ impl QuorumPeer {
     fn try_begin_election(&mut self, replica: &mut Replica, now: InputTime) {
         let MemberRole::AwaitingDisk {
             unapplied,
-            is_reloading: false,
             appointed_leader,
         } = &mut self.role
         else {
             return;
         };
-        if !self.state.is_disk_idle() || replica.is_shutting_down {
+        if !self.state.is_disk_idle() || !replica.has_tree || replica.is_shutting_down {
             return;
         }
         let appointed_leader = *appointed_leader;
@@ -803,7 +794,6 @@ fn replace_state(ctx: &mut RoleContext<'_>, mut recovered: RecoveredState) {
         ctx.member.history.tag = Some(tag);
     }
     let previous_config = recovered.previous_config.take();
-    (ctx.replica).disconnect_clients(DisconnectCause::TreeReplaced);
     ctx.replica.replace_state(recovered);
     ctx.member
         .on_recovered(ctx.replica, previous_config, ctx.now);

@@ -83,10 +83,11 @@ impl Core {
         self.is_serving() && !self.is_read_only()
     }
 
-    /// A view of the current state. `None` while a long transaction is partly applied.
+    /// A view of the current state. `None` while a long transaction is partly applied, and while
+    /// the server [has no tree](Self::has_tree).
     #[must_use]
     pub fn view_between_txns(&self) -> Option<SnapshotView> {
-        (!self.replica.is_applying_long_txn()).then(|| self.replica.snapshot_view())
+        (self.replica.has_consistent_tree()).then(|| self.replica.snapshot_view())
     }
 
     fn administers_every_znode(&self, who: &Identities) -> bool {
@@ -99,6 +100,7 @@ impl Core {
             entries <= CHECKED_ACL_ENTRIES_MAX
                 && (**acl == public || policy.authorize(who, acl, Perms::ADMIN))
         };
-        policy.ignores_acls(who) || self.replica.tree.acls().all(is_granted)
+        // A placeholder lacks the ACLs below the root.
+        policy.ignores_acls(who) || self.has_tree() && self.replica.tree.acls().all(is_granted)
     }
 }

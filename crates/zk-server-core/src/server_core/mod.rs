@@ -262,6 +262,9 @@ impl Core {
     }
 
     /// A view of the current state.
+    ///
+    /// # Panics
+    /// If the server [has no tree](Self::has_tree).
     #[must_use]
     pub fn snapshot_view(&self) -> SnapshotView {
         self.replica.snapshot_view()

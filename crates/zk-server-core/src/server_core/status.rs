@@ -19,10 +19,18 @@ use crate::{
 
 /// Information about the server.
 impl Core {
-    /// The data tree: its counters, znodes and ephemerals.
+    /// The data tree: its counters, znodes and ephemerals. It is a placeholder without the znodes
+    /// unless the server [has its tree](Self::has_tree).
     #[must_use]
     pub const fn tree(&self) -> &Tree {
         &self.replica.tree
+    }
+
+    /// Whether the server has its tree. A learner gives it to storage for TRUNC and SNAP, and
+    /// neither serves nor votes until storage has answered.
+    #[must_use]
+    pub const fn has_tree(&self) -> bool {
+        self.replica.has_tree
     }
 
     /// The id of a member's history, and whether its data is incomplete. `None` for a standalone

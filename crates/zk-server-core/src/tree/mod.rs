@@ -155,6 +155,19 @@ impl Tree {
         self.acls.iter()
     }
 
+    /// Returns the tree, and leaves a placeholder that has only the root's ACL, the last zxid and
+    /// the counters of TTL nodes.
+    pub(crate) fn take(&mut self) -> Self {
+        let mut placeholder = Self::without_nodes(self.options);
+        let root = self.get("/").expect("every tree has a root");
+        let acl = placeholder.acls.acquire(root.acl());
+        placeholder.insert_root(None, acl, StatPersisted::default());
+        placeholder.last_zxid = self.last_zxid;
+        placeholder.ttl_nodes_created = self.ttl_nodes_created;
+        placeholder.ttl_nodes_deleted = self.ttl_nodes_deleted;
+        core::mem::replace(self, placeholder)
+    }
+
     /// A tree without any node.
     fn without_nodes(options: TreeOptions) -> Self {
         let key = HashKey::new(options.hash_seed);

@@ -169,6 +169,7 @@ fn receive_snapshot(disk: &MemoryFileSystem, config: &StorageConfig) -> Outcome 
     let mut worker = StorageWorker::new(TestHost, recovered.log, Some(epochs));
     worker.lend_snapshot_store(recovered.snapshots);
     worker.perform_job(StorageJob::ReceiveSnapshot {
+        tree: (),
         zxid: Zxid(NEW_ZXID),
         tag: Some(new_tag()),
         lost_zxid: None,

@@ -50,8 +50,8 @@ fn truncate_then_install(disk: &MemoryFileSystem, damage: impl FnOnce()) {
     damage();
     let target = Zxid(EPOCH_3 + 2);
     worker.lend_snapshot_store(snapshots);
-    let outcome = worker.perform_job(StorageJob::Truncate(target));
-    let JobOutcome::HistoryUnchanged { snapshots, .. } = outcome.unwrap() else {
+    let outcome = worker.perform_job(StorageJob::Truncate { target, tree: () });
+    let JobOutcome::TruncateRefused { snapshots, .. } = outcome.unwrap() else {
         panic!("the history was truncated");
     };
     let zxid = Zxid(EPOCH_5 + 1);
@@ -60,6 +60,7 @@ fn truncate_then_install(disk: &MemoryFileSystem, damage: impl FnOnce()) {
         zxid,
         tag: None,
         lost_zxid: None,
+        tree: (),
     };
     worker.perform_job(job).unwrap();
     worker

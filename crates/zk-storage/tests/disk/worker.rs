@@ -5,7 +5,7 @@ use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{Record, Zxid};
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{
-    JobOutcome, SnapshotStore, SnapshotTrailer, StorageJob, StorageWorker, WorkerHost,
+    JobError, JobOutcome, SnapshotStore, SnapshotTrailer, StorageJob, StorageWorker, WorkerHost,
 };
 
 use crate::common::{
@@ -24,7 +24,10 @@ impl WorkerHost for TestHost {
     type Sink = TestState;
     type State = TestState;
     type View = ();
+    type Tree = ();
     type Error = BoxedError;
+
+    fn free_tree(&self, (): ()) {}
 
     fn new_sink(&self) -> TestState {
         TestState::default()
@@ -57,6 +60,7 @@ fn start_receiving_snapshot(disk: &MemoryFileSystem, zxid: Zxid) -> StorageWorke
         zxid,
         tag: None,
         lost_zxid: None,
+        tree: (),
     };
     worker.perform_job(job).unwrap();
     worker
@@ -122,10 +126,10 @@ fn an_incomplete_snapshot_leaves_the_history_unchanged() {
     let rest = worker.feed_snapshot(Bytes::from_static(&[0; 7]));
     assert!(rest.unwrap().is_none());
     let done = worker.perform_job(StorageJob::AbandonSnapshot).unwrap();
-    assert!(matches!(
-        done,
-        JobOutcome::HistoryUnchanged { reason: None, .. }
-    ));
+    let JobOutcome::SnapshotAbandoned { state, .. } = done else {
+        panic!("the snapshot was incomplete");
+    };
+    assert_eq!(state.history(), THREE_EPOCH_ZXIDS);
     append(&mut worker, &[EPOCH_3 + 4]);
     drop(worker);
     disk.power_cut(|| false);
@@ -134,19 +138,36 @@ fn an_incomplete_snapshot_leaves_the_history_unchanged() {
 }
 
 #[test]
+fn an_incomplete_snapshot_stops_the_server_if_the_old_history_is_gone() {
+    let disk = disk_with_three_epochs();
+    let mut worker = start_receiving_snapshot(&disk, Zxid(EPOCH_5));
+    for path in disk.paths() {
+        if !path.to_string_lossy().contains("500000000") {
+            disk.lose_file(&path);
+        }
+    }
+    let error = worker.perform_job(StorageJob::AbandonSnapshot).unwrap_err();
+    let error = error.downcast_ref::<JobError>();
+    assert!(matches!(error, Some(JobError::Log(lost)) if lost.is_file_lost()));
+}
+
+#[test]
 fn a_truncation_reports_success_or_the_reason() {
     let disk = disk_with_three_epochs();
     let (mut worker, snapshots) = start_worker(&disk);
     let target = Zxid(EPOCH_2 + 1);
     worker.lend_snapshot_store(snapshots);
-    let done = worker.perform_job(StorageJob::Truncate(target));
-    let JobOutcome::HistoryUnchanged { reason, snapshots } = done.unwrap() else {
+    let done = worker.perform_job(StorageJob::Truncate { target, tree: () });
+    let JobOutcome::TruncateRefused {
+        reason, snapshots, ..
+    } = done.unwrap()
+    else {
         panic!("the history does not go through {target}");
     };
-    assert!(reason.unwrap().to_string().contains("not in the log"));
+    assert!(reason.to_string().contains("not in the log"));
     let target = Zxid(EPOCH_1 + 3);
     worker.lend_snapshot_store(snapshots);
-    let done = worker.perform_job(StorageJob::Truncate(target));
+    let done = worker.perform_job(StorageJob::Truncate { target, tree: () });
     let JobOutcome::Reloaded { state, .. } = done.unwrap() else {
         panic!("the history was cut");
     };

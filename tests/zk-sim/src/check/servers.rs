@@ -436,6 +436,9 @@ impl InvariantChecker {
         // A leader that serves no clients still commits transactions and expires sessions.
         let makes_txns = core.change_counts().is_some();
         let is_serving = core.is_serving() && !core.is_read_only() || makes_txns;
+        if !core.has_tree() && (core.is_serving() || is_leading) {
+            self.fail_server_check(now, no, "C1", "serves or leads without its tree");
+        }
         let last = core.last_zxid();
         let observed = self.observed_server(no);
         if is_leading && is_serving {

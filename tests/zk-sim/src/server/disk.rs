@@ -391,7 +391,7 @@ impl LogThreadWork {
             | StorageJob::StoreHistory(_)
             | StorageJob::AbandonSnapshot => 2,
             StorageJob::StoreMembership { .. } => 4,
-            StorageJob::Truncate(_) | StorageJob::InstallSnapshot => 6,
+            StorageJob::Truncate { .. } | StorageJob::InstallSnapshot => 6,
         }
     }
 }

@@ -257,7 +257,7 @@ fn needs_log(effect: &Effect) -> bool {
         effect,
         Effect::Snapshot(_)
             | Effect::Quorum(
-                QuorumEffect::Truncate(_)
+                QuorumEffect::Truncate { .. }
                     | QuorumEffect::ReceiveSnapshot { .. }
                     | QuorumEffect::ReadLog { .. }
             )

@@ -35,23 +35,26 @@ impl ShadowStorage {
         last: Zxid,
     ) -> Result<ServerJobOutcome<RecoveredHistory>, DataError> {
         match (planted, job) {
-            (PlantedBug::TruncForgotten, StorageJob::Truncate(_)) => {
-                worker.perform_job(StorageJob::Truncate(last))
+            (PlantedBug::TruncForgotten, StorageJob::Truncate { tree, .. }) => {
+                worker.perform_job(StorageJob::Truncate { target: last, tree })
             }
-            (PlantedBug::TruncatedInMemory, job @ StorageJob::Truncate(_)) => {
+            (PlantedBug::TruncatedInMemory, job @ StorageJob::Truncate { .. }) => {
                 let before = self.recover_state()?;
                 Ok(with_recovered_state(worker.perform_job(job)?, before))
             }
             (PlantedBug::SnapshotInMemory, StorageJob::InstallSnapshot) => {
-                let received = self.recover_received_snapshot()?;
-                let JobOutcome::HistoryUnchanged { snapshots, .. } =
-                    worker.perform_job(StorageJob::AbandonSnapshot)?
+                let state = self.recover_received_snapshot()?;
+                let JobOutcome::SnapshotAbandoned {
+                    report, snapshots, ..
+                } = worker.perform_job(StorageJob::AbandonSnapshot)?
                 else {
                     unreachable!("the snapshot was given up");
                 };
-                worker.lend_snapshot_store(snapshots);
-                let unchanged = worker.perform_job(StorageJob::Truncate(last))?;
-                Ok(with_recovered_state(unchanged, received))
+                Ok(JobOutcome::Reloaded {
+                    state,
+                    report,
+                    snapshots,
+                })
             }
             (_, job) => {
                 if let StorageJob::ReceiveSnapshot { zxid, .. } = job {

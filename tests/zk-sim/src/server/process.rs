@@ -388,7 +388,7 @@ impl SimServer {
                     ctx.maybe_break_links(learners.map(|(&link, _)| link));
                 }
             }
-            QuorumEffect::Truncate(zxid) => {
+            QuorumEffect::Truncate { target: zxid, .. } => {
                 ctx.trace_server(no, || format!("  truncates to {zxid}"));
                 ctx.checker.record_coverage(CoveragePoint::Trunc);
                 if process.disk.newest_snapshot > zxid {
@@ -686,7 +686,9 @@ impl SimServer {
         };
         match &input {
             Input::Flushed { zxid } => self.on_flushed(ctx, *zxid),
-            Input::Quorum(QuorumInput::Reloaded(recovered)) => {
+            Input::Quorum(
+                QuorumInput::Reloaded(recovered) | QuorumInput::SnapshotAbandoned(recovered),
+            ) => {
                 let read = done.reloaded.expect("the worker has read a history");
                 ctx.checker.on_recovered(ctx.now, self.index, recovered);
                 self.check_volume_after_reload(ctx, &read);
@@ -695,7 +697,7 @@ impl SimServer {
                 }
                 return self.on_history_reloaded(ctx, input);
             }
-            Input::Quorum(QuorumInput::ReloadFailed) => {
+            Input::Quorum(QuorumInput::TruncateRefused(_)) => {
                 return self.on_history_reloaded(ctx, input);
             }
             Input::Quorum(QuorumInput::LogRead { txns, .. }) => {

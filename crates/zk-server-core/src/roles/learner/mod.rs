@@ -405,13 +405,6 @@ impl Learner {
         syncing.on_epoch_persisted(ctx);
     }
 
-    /// Handles a failed replacement of the state. The old state is unchanged.
-    pub(crate) fn on_reload_failed(&mut self) {
-        if let LearnerPhase::Syncing(syncing) = &mut self.phase {
-            syncing.on_reload_failed();
-        }
-    }
-
     /// Handles the end of a replacement of the state. The log has a new end too.
     pub(crate) fn on_reloaded(&mut self, ctx: &mut RoleContext<'_>) -> RoleResult {
         let LearnerPhase::Syncing(syncing) = &mut self.phase else {

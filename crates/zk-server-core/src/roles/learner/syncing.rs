@@ -50,7 +50,7 @@ enum SyncStage {
         /// Whether this learner reported an empty history, so that the leader sends a snapshot.
         requests_snapshot: bool,
     },
-    /// Storage truncates the log (TRUNC), or receives a snapshot (SNAP).
+    /// Storage has the tree, and truncates the log (TRUNC) or receives a snapshot (SNAP).
     Reloading {
         /// The header of the last transaction that both servers should have, as the leader sent it.
         last_common_txn: Option<TxnHeader>,
@@ -166,7 +166,8 @@ impl SyncPhase {
                     buffered_packets,
                 };
                 ctx.member.snapshot_tag = None;
-                ctx.push_effect(QuorumEffect::Truncate(zxid));
+                let tree = ctx.replica.take_tree();
+                ctx.push_effect(QuorumEffect::Truncate { target: zxid, tree });
             }
             (SyncStage::AwaitingSyncMode { .. }, FromLeader::Snap { zxid, .. }) => {
                 let (common, buffered_packets) = (None, Vec::new());
@@ -177,7 +178,9 @@ impl SyncPhase {
                 self.proposals.snapshot_zxid = Some(zxid);
                 ctx.member.snapshot_tag.clone_from(&self.leader_tag);
                 let link = self.uplink.link;
+                let tree = ctx.replica.take_tree();
                 ctx.push_effect(QuorumEffect::ReceiveSnapshot {
+                    tree,
                     link,
                     zxid,
                     tag: self.leader_tag.take(),
@@ -336,13 +339,6 @@ impl SyncPhase {
         self.stage = SyncStage::Synced;
         let zxid = Zxid::of_epoch(self.epoch);
         self.uplink.send(ctx.replica, &FromLearner::Ack { zxid });
-    }
-
-    /// Handles a failed replacement of the state. The old state is unchanged.
-    pub(super) fn on_reload_failed(&mut self) {
-        self.stage = SyncStage::AwaitingSyncMode {
-            requests_snapshot: false,
-        };
     }
 
     /// Handles the end of a replacement of the state. Returns the packets that have arrived since

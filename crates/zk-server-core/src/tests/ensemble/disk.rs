@@ -1,11 +1,13 @@
 //! The disks of the servers.
 
+use alloc::boxed::Box;
+
 use zk_proto::quorum::HistoryTag;
 
 use super::*;
 use crate::EpochUpdate;
 use crate::history::unapplied_txn::UnappliedTxn;
-use crate::tree::{LogReplay, RecoveredState, TreeOptions};
+use crate::tree::{LogReplay, RecoveredState, Tree, TreeOptions};
 
 /// A transaction with its record.
 pub(super) type LoggedTxn = (Zxid, Bytes);
@@ -134,13 +136,13 @@ impl CoreEnsemble {
         self.handle_quorum_input(id, QuorumInput::EpochPersisted);
     }
 
-    pub(super) fn truncate(&mut self, id: ServerId, to: Zxid) {
+    pub(super) fn truncate(&mut self, id: ServerId, to: Zxid, tree: Box<Tree>) {
         if self.faults.hanging_truncations {
             return;
         }
         let disk = self.disk_mut(id);
         if disk.snapshot.is_some() && !disk.has_txn(to) {
-            self.handle_quorum_input(id, QuorumInput::ReloadFailed);
+            self.handle_quorum_input(id, QuorumInput::TruncateRefused(tree));
             return;
         }
         assert!(disk.has_txn(to), "{to} is in the log");

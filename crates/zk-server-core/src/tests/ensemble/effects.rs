@@ -74,7 +74,7 @@ impl CoreEnsemble {
                 status.tag = update.tag.or(status.tag.take());
                 status.is_incomplete |= update.is_incomplete;
             }
-            QuorumEffect::Truncate(to) => self.truncate(id, to),
+            QuorumEffect::Truncate { target, tree } => self.truncate(id, target, tree),
             QuorumEffect::ReadLog { link, after, to } => self.read_log(id, link, after, to),
             QuorumEffect::PersistMembership {
                 active_config,

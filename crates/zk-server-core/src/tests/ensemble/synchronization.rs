@@ -201,6 +201,50 @@ fn a_learner_that_loses_its_leader_after_a_snapshot_keeps_the_snapshot() {
     ensemble.assert_converged();
 }
 
+/// An ensemble with a learner that has `/a`, and waits for a snapshot that also has `/b`.
+fn with_learner_that_awaits_a_snapshot() -> (CoreEnsemble, ServerId) {
+    let mut ensemble = with_snapshots_only(3);
+    ensemble.connect_and_create(ensemble.leader(), "/a");
+    let (_, late, mut client) = ensemble.kill_follower();
+    ensemble.create(&mut client, "/b");
+    ensemble.faults.holds_snapshots = true;
+    ensemble.start_and_run(late, Duration::from_millis(100));
+    (ensemble, late)
+}
+
+#[test]
+fn a_learner_gives_up_its_tree_for_a_snapshot_and_does_not_use_the_placeholder() {
+    let (mut ensemble, late) = with_learner_that_awaits_a_snapshot();
+    assert!(!ensemble.has_node(late, "/a"));
+    let last = ensemble.disk(late).recover().last_zxid;
+    let core = ensemble.servers.get_mut(&late).unwrap().core.as_mut();
+    let core = core.unwrap();
+    assert!(!core.has_tree() && !core.is_serving());
+    assert_eq!(core.last_zxid(), last, "the disk still has this history");
+    assert!(core.view_between_txns().is_none());
+    assert!(!core.begin_snapshot());
+    let rights = core.tree_rights([10, 0, 0, 1].into(), None, None).unwrap();
+    assert!(!rights.administers_every_znode);
+}
+
+#[test]
+fn a_learner_whose_snapshot_breaks_off_votes_only_after_it_has_its_old_tree_again() {
+    let (mut ensemble, late) = with_learner_that_awaits_a_snapshot();
+    let (link, ..) = ensemble.take_held_snapshot();
+    ensemble.break_link(link);
+    ensemble.run_for(Duration::from_secs(1));
+    assert_eq!(ensemble.core(late).leader(), None);
+    ensemble.isolate(late);
+    let recovered = ensemble.disk(late).recover();
+    ensemble.handle_quorum_input(late, QuorumInput::SnapshotAbandoned(recovered.into()));
+    assert_eq!(ensemble.has_nodes(late, ["/a", "/b"]), [true, false]);
+    ensemble.faults.holds_snapshots = false;
+    ensemble.rejoin(late);
+    ensemble.run_for(Duration::from_secs(2));
+    assert!(ensemble.core(late).is_serving());
+    ensemble.assert_converged();
+}
+
 #[test]
 fn a_leader_waits_for_a_learner_that_makes_progress_with_its_snapshot() {
     for takes in [true, false] {

@@ -1,0 +1,73 @@
+//! A member returns to its ensemble in the memory of one tree, and receives only what it lacks.
+#![expect(clippy::unwrap_used, reason = "a test")]
+
+use std::ops::Range;
+
+use zk_proto::{CreateMode, MultiOp, Request};
+use zk_testkit::raw::create_op;
+use zk_tests::{Ensemble, EnsembleSettings, ServerKind, wait_until};
+
+use crate::common::{WAIT_MAX, connect, create_persistent};
+
+const ZNODE_BYTES: usize = 900;
+const ZNODES_PER_MULTI: usize = 100;
+
+#[test]
+fn a_member_frees_its_tree_before_it_receives_a_snapshot() {
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3])
+        .with_faulty_links()
+        .set("commitLogCount", "1")
+        .with_system_property("zookeeper.snapshotSizeFactor", "-1");
+    let mut ensemble = Ensemble::start(&settings);
+    let leader = ensemble.wait_until_all_serve(WAIT_MAX);
+    let sid = leader % 3 + 1;
+    create_znodes(&ensemble, sid, 0..1_000);
+    let one_tree = ensemble.process(sid).peak_memory_bytes();
+    let tree_bytes = (1_000 * ZNODES_PER_MULTI * ZNODE_BYTES) as u64;
+
+    // Another thread has allocated each of these trees.
+    for (number, origin) in ["writes", "a snapshot", "the start"]
+        .into_iter()
+        .enumerate()
+    {
+        let snapshots = count_lines(&ensemble, sid, "replaced the history");
+        ensemble.links().cut(&[sid], &ensemble.other_sids(sid));
+        if origin == "the start" {
+            ensemble.kill(sid);
+            ensemble.spawn(sid);
+        }
+        let mut client = connect(ensemble.address(leader));
+        create_persistent(&mut client, &format!("/missed-{number}"), None);
+        ensemble.links().heal();
+        wait_until("the member has a snapshot", WAIT_MAX, || {
+            count_lines(&ensemble, sid, "replaced the history") > snapshots
+        });
+        ensemble.wait_until_all_serve(WAIT_MAX);
+        let peak = ensemble.process(sid).peak_memory_bytes();
+        assert!(
+            peak < one_tree + tree_bytes / 2,
+            "{peak} bytes after a tree from {origin}, {one_tree} with one tree"
+        );
+    }
+}
+
+/// Creates the znodes of these multis through a member, and waits until it has applied them.
+fn create_znodes(ensemble: &Ensemble, sid: u8, multis: Range<usize>) {
+    let mut client = connect(ensemble.address(sid));
+    for multi in multis {
+        let ops = (0..ZNODES_PER_MULTI).map(|number| {
+            let path = format!("/{multi}-{number}");
+            MultiOp::Create(create_op(
+                &path,
+                Some(&[1; ZNODE_BYTES]),
+                CreateMode::Persistent,
+            ))
+        });
+        client.call_ok(Request::Multi(ops.collect())).unwrap();
+    }
+    client.call_ok(Request::CloseSession).unwrap();
+}
+
+fn count_lines(ensemble: &Ensemble, sid: u8, text: &str) -> usize {
+    ensemble.output(sid).matches(text).count()
+}
