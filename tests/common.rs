@@ -56,6 +56,17 @@ pub(crate) fn stop_and_check_files(ensemble: &mut Ensemble, tree: &TreeDump) {
     check_files(ensemble, tree, &[ServerKind::Ours, ServerKind::Apache]);
 }
 
+/// Whether a log file of a member contains this path.
+pub(crate) fn txn_log_contains(ensemble: &Ensemble, sid: u8, path: &[u8]) -> bool {
+    let folder = ensemble.data_dir(sid).join("version-2");
+    let logs = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let logs = logs.filter(|path| path.to_string_lossy().contains("/log."));
+    logs.map(|log| std::fs::read(log).unwrap())
+        .any(|log| log.windows(path.len()).any(|bytes| bytes == path))
+}
+
 pub(crate) fn unhex(text: &str) -> Bytes {
     let digits = text.as_bytes().chunks(2);
     let bytes = digits.map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap());

@@ -4,10 +4,10 @@
 use std::ops::Range;
 
 use zk_proto::{CreateMode, MultiOp, Request};
-use zk_testkit::raw::create_op;
+use zk_testkit::raw::{create, create_op, exists};
 use zk_tests::{Ensemble, EnsembleSettings, ServerKind, wait_until};
 
-use crate::common::{WAIT_MAX, connect, create_persistent};
+use crate::common::{WAIT_MAX, connect, create_persistent, txn_log_contains};
 
 const ZNODE_BYTES: usize = 900;
 const ZNODES_PER_MULTI: usize = 100;
@@ -49,6 +49,45 @@ fn a_member_frees_its_tree_before_it_receives_a_snapshot() {
             "{peak} bytes after a tree from {origin}, {one_tree} with one tree"
         );
     }
+}
+
+#[test]
+fn a_killed_leader_cuts_its_uncommitted_end_and_receives_the_difference() {
+    // The difference exceeds the leader's memory and its queue. The log exceeds the snapshot.
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3])
+        .with_faulty_links()
+        .set("commitLogCount", "5")
+        .set("limits.bytesPerPeer", "1000000");
+    let mut ensemble = Ensemble::start(&settings);
+    let old = ensemble.wait_until_all_serve(WAIT_MAX);
+    let others = ensemble.other_sids(old);
+    create_znodes(&ensemble, old, 0..100);
+    let mut client = connect(ensemble.address(old));
+    ensemble.links().partition(&[old], &others);
+    let lost = create("/lost", None, CreateMode::Persistent);
+    client.send(&[lost]).unwrap();
+    wait_until("the leader logs /lost", WAIT_MAX, || {
+        txn_log_contains(&ensemble, old, b"/lost")
+    });
+    ensemble.kill(old);
+    // Packets on their way are lost, not delayed.
+    ensemble.links().cut(&[old], &others);
+    let leader = ensemble.wait_until_serving(&others, WAIT_MAX);
+    ensemble.links().heal();
+    create_znodes(&ensemble, leader, 100..125);
+
+    let count_syncs = |ensemble: &Ensemble| {
+        let stats = ensemble.mntr_stats(leader);
+        [stats.number("diff_count"), stats.number("snap_count")]
+    };
+    let [diffs, snapshots] = count_syncs(&ensemble);
+    ensemble.spawn(old);
+    ensemble.wait_until_all_serve(WAIT_MAX);
+    assert_eq!(count_syncs(&ensemble), [diffs + 1, snapshots]);
+    assert_eq!(count_lines(&ensemble, old, "removed the transactions"), 1);
+    let mut client = connect(ensemble.address(old));
+    assert!(client.call_ok(exists("/124-99", false)).is_ok());
+    assert!(client.call_ok(exists("/lost", false)).is_err());
 }
 
 /// Creates the znodes of these multis through a member, and waits until it has applied them.

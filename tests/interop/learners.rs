@@ -1,7 +1,7 @@
 //! A leader of each kind synchronizes a learner of the other kind, in each of the three ways: with
 //! the missing transactions (DIFF), by truncating the learner's log (TRUNC), and with a snapshot
 //! (SNAP). The logs of the servers show which way it was.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
+#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use zk_tests::{
     Ensemble, EnsembleSettings, ServerKind, TreeDump, check_members, create, wait_until,
 };
 
-use crate::common::{WAIT_MAX, connect, create_persistent, stop_and_check_files};
+use crate::common::{WAIT_MAX, connect, create_persistent, stop_and_check_files, txn_log_contains};
 use ServerKind::{Apache, Ours};
 
 /// The number of transactions that a leader keeps in memory, at least Apache's. A learner that
@@ -95,24 +95,13 @@ fn crash_with_uncommitted_write(ensemble: &mut Ensemble) {
         .send(&[create("/lost", Some(b"some"), CreateMode::Ephemeral)])
         .unwrap();
     wait_until("the leader logs /lost", WAIT_MAX, || {
-        txn_log_contains(ensemble, b"/lost")
+        txn_log_contains(ensemble, LEARNER_SID, b"/lost")
     });
     ensemble.kill(LEARNER_SID);
     // Packets on their way are lost, not delayed.
     ensemble.links().cut(&[LEARNER_SID], &others);
     ensemble.wait_until_serving(&others, WAIT_MAX);
     ensemble.links().heal();
-}
-
-/// Whether a log file of the learner contains this path.
-fn txn_log_contains(ensemble: &Ensemble, path: &[u8]) -> bool {
-    let folder = ensemble.data_dir(LEARNER_SID).join("version-2");
-    let logs = std::fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    let logs = logs.filter(|path| path.to_string_lossy().contains("/log."));
-    logs.map(|log| std::fs::read(log).unwrap())
-        .any(|log| log.windows(path.len()).any(|bytes| bytes == path))
 }
 
 fn check_every_sync_mode(leader: ServerKind, learner: ServerKind) {
@@ -148,6 +137,7 @@ fn check_every_sync_mode(leader: ServerKind, learner: ServerKind) {
 /// The missing transactions are no longer in the leader's memory, but still in its log.
 fn check_sync_from_log(leader: ServerKind, learner: ServerKind) {
     let settings = EnsembleSettings::new(&[learner, leader, leader])
+        .with_faulty_links()
         .with_system_property("zookeeper.snapshotSizeFactor", "1000");
     let mut ensemble = Ensemble::start(&settings);
     create_znodes(ensemble.address(LEARNER_SID), 10);
@@ -155,6 +145,11 @@ fn check_sync_from_log(leader: ServerKind, learner: ServerKind) {
     ensemble.wait_until_serving(&[2, 3], WAIT_MAX);
     create_znodes(ensemble.address(2), 2 * TXNS_IN_MEMORY);
     assert_learner_syncs(&mut ensemble, SyncMode::Diff);
+
+    crash_with_uncommitted_write(&mut ensemble);
+    create_znodes(ensemble.address(2), 2 * TXNS_IN_MEMORY);
+    let tree = assert_learner_syncs(&mut ensemble, SyncMode::Trunc);
+    assert!(tree.contains_key("/kept") && !tree.contains_key("/lost"));
 }
 
 #[test]

@@ -39,21 +39,20 @@ use zk_startup::{
     finish_job, write_snapshot,
 };
 use zk_storage::{
-    FinalState, HistoryReader, IoError, JobOutcome, LogPreparer, LogReadLimits,
-    MARK_SYNC_IDLE_DELAY, ReclaimOutcome, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError,
-    SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
-    VolumeReport,
+FinalState, HistoryReader, IoError, JobOutcome, LogPreparer, MARK_SYNC_IDLE_DELAY, ReclaimOutcome, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker, VolumeReport,
 };
 
 use crate::clock::wall_ms;
 use crate::config::{Config, StorageConfig};
 use crate::error::ServerError;
 use crate::lifecycle::recovery::{RecoveryProgress, log_report};
-use crate::peers::SnapshotStream;
+use crate::peers::{ChunkStream, SnapshotStream};
 use crate::stats::{ServerStats, count_writes, to_millis};
 
 /// The log thread flushes a batch once it has this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of chunks of the log that wait for the link to a learner.
+const LOG_CHUNKS_WAITING_MAX: usize = 2;
 /// Pause between two pieces of freed disk space. Each piece delays the log by about a millisecond.
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(5);
 /// Number of jobs that can wait for the space thread.
@@ -102,8 +101,8 @@ pub(crate) struct StorageThread {
     reported_zxid: Zxid,
     stats: Arc<ServerStats>,
     history: HistoryReader,
-    /// Limits for the part of the log that the leader sends to a learner.
-    log_read_limits: LogReadLimits,
+    /// The most bytes of the log that a learner receives, as a share of a snapshot's length.
+    snapshot_size_factor: Option<f64>,
     log_read_tasks: TaskTracker,
     to_loop: UnboundedSender<FromStorage>,
 }
@@ -224,37 +223,50 @@ impl StorageThread {
             reported_zxid: Zxid::ZERO,
             stats: Arc::clone(stats),
             history,
-            log_read_limits: LogReadLimits {
-                snapshot_size_factor: config.quorum.snapshot_size_factor,
-                // The transactions must fit into the queue of the link to the learner.
-                bytes_max: config.limits.bytes_per_peer_max.get() / 2,
-            },
+            snapshot_size_factor: config.quorum.snapshot_size_factor,
             log_read_tasks: join.log_read_tasks.clone(),
             to_loop: to_loop.clone(),
         };
         Ok((storage, join))
     }
 
-    /// Reads the log for a learner in the background. The answer is [`QuorumInput::LogRead`].
-    pub(crate) fn read_log(&self, link: QuorumLink, after: Zxid, to: Zxid) {
-        let (history, limits) = (self.history.clone(), self.log_read_limits);
-        let to_loop = self.to_loop.clone();
+    /// Searches the log for a learner in the background. The answer is [`QuorumInput::LogRead`].
+    pub(crate) fn read_log(&self, link: QuorumLink, after: Zxid, to: Zxid, snapshot_bytes: u64) {
+        let (history, to_loop) = (self.history.clone(), self.to_loop.clone());
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "the limit needs no exact value"
+        )]
+        let bytes_max =
+            (self.snapshot_size_factor).map(|share| (share * snapshot_bytes as f64) as u64);
         self.log_read_tasks.spawn_blocking(move || {
-            let txns = match history.read_for_learner(after, to, limits) {
-                Ok(txns) => txns,
-                Err(error) => {
-                    info!(
-                        %after, %to, %error,
-                        "the log does not reach back far enough for a learner; sending it a \
-                         snapshot"
-                    );
-                    None
-                }
+            let checked = bytes_max.map(|bytes_max| history.check_diff(after, to, bytes_max));
+            if let Some(Err(reason)) = &checked {
+                info!(%after, %to, %reason, "sending a learner a snapshot instead of the log");
+            }
+            let common = checked.and_then(Result::ok);
+            let read = QuorumInput::LogRead {
+                link,
+                has_diff: common.is_some(),
+                common: common.flatten(),
             };
-            let input = Input::Quorum(QuorumInput::LogRead { link, txns });
             // If the loop has ended, no learner is connected.
-            _ = to_loop.send(input.into());
+            _ = to_loop.send(Input::Quorum(read).into());
         });
+    }
+
+    /// Reads transactions for a learner in the background, as fast as its link sends them.
+    pub(crate) fn stream_log(&self, after: Zxid, to: Zxid) -> ChunkStream {
+        let diff = self.history.diff(after, to);
+        let (to_link, chunks) = mpsc::channel(LOG_CHUNKS_WAITING_MAX);
+        let producer = self.log_read_tasks.spawn_blocking(move || {
+            let sent = diff.send(|chunk| to_link.blocking_send(chunk).is_ok());
+            if let Err(error) = &sent {
+                warn!(%after, %to, %error, "cannot read the log for a learner; closing its link");
+            }
+            sent.is_ok()
+        });
+        ChunkStream { chunks, producer }
     }
 
     /// Reports the newest committed transaction. The log thread takes it before any later request.

@@ -302,13 +302,26 @@ pub enum QuorumEffect {
         /// The tag that takes effect together with the snapshot. `None` keeps the present one.
         tag: Option<HistoryTag>,
     },
-    /// Read transactions from the log for a learner, and answer with [`QuorumInput::LogRead`].
+    /// Search the log for the transactions that a learner lacks, and answer with
+    /// [`QuorumInput::LogRead`].
     ReadLog {
         /// The learner's link.
         link: QuorumLink,
         /// The last transaction that the learner has.
         after: Zxid,
         /// The last transaction to read. It is on disk.
+        to: Zxid,
+        /// The approximate length of the snapshot that the learner would receive instead.
+        snapshot_bytes: u64,
+    },
+    /// Send transactions from the log, each as PROPOSAL and COMMIT. Close the link if the log no
+    /// longer has them.
+    SendLog {
+        /// The learner's link.
+        link: QuorumLink,
+        /// The transaction before the first one to send.
+        after: Zxid,
+        /// The last transaction to send.
         to: Zxid,
     },
     /// Write the membership to disk: after all earlier [`Effect::Append`]s, and before all later

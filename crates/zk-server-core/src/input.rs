@@ -8,7 +8,9 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::quorum::{FromLeader, FromLearner, Heartbeat, Notification};
-use zk_proto::{ConnectRequest, DecodeError, ErrorCode, Request, RequestHeader, ServerId, Zxid};
+use zk_proto::{
+    ConnectRequest, DecodeError, ErrorCode, Request, RequestHeader, ServerId, TxnHeader, Zxid,
+};
 
 use crate::tree::{RecoveredState, Tree};
 #[cfg(doc)]
@@ -198,8 +200,8 @@ pub enum QuorumInput {
         /// The packets, in order.
         packets: Vec<FromLearner>,
     },
-    /// Another part of the snapshot of [`QuorumEffect::SendSnapshot`] was written to the link, or
-    /// all of it.
+    /// Another part of [`QuorumEffect::SendSnapshot`] or [`QuorumEffect::SendLog`] was written to
+    /// the link.
     SnapshotProgress(QuorumLink),
     /// A link is closed. This input also follows [`QuorumEffect::Close`].
     Closed(QuorumLink),
@@ -218,9 +220,10 @@ pub enum QuorumInput {
     LogRead {
         /// The learner that needs the transactions.
         link: QuorumLink,
-        /// The transactions in order and without a gap. They begin with the learner's last
-        /// transaction if the log contains it. `None` if the log does not reach back so far, or if
-        /// there are too many transactions.
-        txns: Option<Vec<(Zxid, Bytes)>>,
+        /// Whether the log has all requested transactions, and they are few enough to send.
+        has_diff: bool,
+        /// The newest transaction in the log that is not after the learner's last one. The
+        /// requested transactions follow it without a gap. `None` if the log begins later.
+        common: Option<TxnHeader>,
     },
 }

@@ -414,6 +414,12 @@ pub enum HistoryError {
         /// The last transaction before the newer epoch.
         last: Zxid,
     },
+    /// The transactions are so long that a snapshot is cheaper.
+    #[error("the transactions are longer than {bytes_max} bytes")]
+    TooLong {
+        /// The limit.
+        bytes_max: u64,
+    },
     /// A log was purged before it could be read.
     #[error("{} was purged", path.display())]
     Purged {

@@ -3,14 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use zk_proto::Zxid;
+use bytes::{Bytes, BytesMut};
+use zk_proto::quorum::{FromLeader, put_proposal};
+use zk_proto::{Reader, Record as _, TxnHeader, Zxid};
 
 use crate::directories::DataDirectories;
 use crate::log::flushed_mark;
 use crate::log::sequence::{LocatedTxn, MultiLogReader, TxnOrder, TxnSequence, oldest_needed_log};
 use crate::names::DataFile;
-use crate::snapshot::looks_finished;
 use crate::{HistoryError, RecoverError, names};
 
 /// Number of log bytes that are read at once.
@@ -23,23 +23,14 @@ pub struct HistoryReader {
     dirs: Arc<DataDirectories>,
 }
 
-/// The amount of data to send.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct HistorySize {
-    /// Length of all logs that must be read, from their start.
-    pub log_bytes: u64,
-    /// Length of the newest complete snapshot, if there is one.
-    pub snapshot_bytes: Option<u64>,
-}
-
-/// How much of the log the leader sends to a learner. If more is needed, it sends a snapshot.
-#[derive(Debug, Clone, Copy)]
-pub struct LogReadLimits {
-    /// Maximal length of the logs to read, as a share of the newest snapshot's length
-    /// (`snapshotSizeFactor`). With `None`, the leader always sends a snapshot.
-    pub snapshot_size_factor: Option<f64>,
-    /// Maximal total length of the transactions.
-    pub bytes_max: usize,
+/// Transactions that a leader sends to a learner. They belong to the history that was on disk when
+/// this value was created.
+#[derive(Debug)]
+pub struct LogDiff {
+    history: HistoryReader,
+    history_generation: u64,
+    after: Zxid,
+    to: Zxid,
 }
 
 /// The transactions after a given one, in order and without a gap.
@@ -55,8 +46,8 @@ pub struct TxnCursor {
     /// The first transaction to return. It was read to find the start.
     first_txn: Option<LocatedTxn>,
     start: Zxid,
-    /// The record of the requested transaction, if the log contains it.
-    requested_record: Option<Bytes>,
+    /// The header of `start`, if the log contains it.
+    start_header: Option<TxnHeader>,
     flushed: Zxid,
     is_done: bool,
     /// While this value exists, purged files keep their content.
@@ -97,7 +88,7 @@ impl HistoryReader {
             epoch_ends: milestones.epoch_ends,
             first_txn: None,
             start: from,
-            requested_record: None,
+            start_header: None,
             flushed,
             is_done: false,
             _log_reader_guard: reading,
@@ -112,9 +103,9 @@ impl HistoryReader {
                 txns.first_txn = Some(located);
                 break;
             }
-            newest = newest.max(Some(located.zxid));
-            if located.zxid == from {
-                txns.requested_record = Some(located.entry.body);
+            if newest <= Some(located.zxid) {
+                newest = Some(located.zxid);
+                txns.start_header = TxnHeader::decode(&mut Reader::new(&located.entry.body)).ok();
             }
         }
         // A leader proposes its transactions in order. If the next one in this log is the successor
@@ -125,99 +116,62 @@ impl HistoryReader {
             Some(newest) => newest,
             None => return Err(HistoryError::TooOld { from, oldest }),
         };
+        txns.start_header = (txns.start_header).filter(|header| header.zxid == txns.start);
         txns.sequence = TxnSequence::new(txns.start, [&snapshots[..], &txns.epoch_ends].concat());
         Ok(txns)
     }
 
-    /// Reads the transactions from `from` to `flushed`. `from` itself is left out if the log does
-    /// not contain it.
-    ///
-    /// Returns `None` if the transactions after `from` are longer than `bytes_max`, or if this
-    /// history does not contain `from`.
+    /// Checks that the log can bring a learner with `from` up to `flushed`. Returns the header of
+    /// the [start](TxnCursor::start_zxid), if the log contains that transaction.
     ///
     /// # Errors
-    /// As for [`txns_after`](Self::txns_after).
-    pub fn read_after(
+    /// As for [`txns_after`](Self::txns_after), and [`HistoryError::TooLong`] if the transactions
+    /// after `from` are longer than `bytes_max`.
+    pub fn check_diff(
         &self,
         from: Zxid,
         flushed: Zxid,
-        bytes_max: usize,
-    ) -> Result<Option<Vec<(Zxid, Bytes)>>, HistoryError> {
-        let mut reader = self.txns_after(from, flushed)?;
-        // The counter of a transaction is never 0. Such a zxid stands for the history with which a
-        // leader begins its epoch.
-        if reader.start_zxid() != from && from.counter() != 0 {
-            return Ok(None);
+        bytes_max: u64,
+    ) -> Result<Option<TxnHeader>, HistoryError> {
+        // The file sizes often decide already, without reading gigabytes.
+        if self.bytes_of_later_logs(from)? > bytes_max {
+            return Err(HistoryError::TooLong { bytes_max });
         }
-        let first = reader.requested_record.take();
-        let mut txns: Vec<_> = first.map(|record| (from, record)).into_iter().collect();
+        let mut txns = self.txns_after(from, flushed)?;
         let mut bytes = 0;
         loop {
-            let batch = reader.next_batch(READ_BATCH_BYTES)?;
-            bytes += batch.iter().map(|(_, record)| record.len()).sum::<usize>();
-            if batch.is_empty() || bytes > bytes_max {
-                return Ok(batch.is_empty().then_some(txns));
+            let batch = txns.next_batch(READ_BATCH_BYTES)?;
+            if batch.is_empty() {
+                return Ok(txns.start_header);
             }
-            txns.extend(batch);
+            bytes += batch.iter().map(|(_, record)| record.len()).sum::<usize>();
+            if bytes as u64 > bytes_max {
+                return Err(HistoryError::TooLong { bytes_max });
+            }
         }
     }
 
-    /// Reads the transactions that a learner with `from` lacks, up to `flushed`. The first one is
-    /// `from` itself, if the log contains it. Returns `None` if the leader must send a snapshot
-    /// instead.
-    ///
-    /// # Errors
-    /// As for [`txns_after`](Self::txns_after).
-    pub fn read_for_learner(
-        &self,
-        from: Zxid,
-        flushed: Zxid,
-        limits: LogReadLimits,
-    ) -> Result<Option<Vec<(Zxid, Bytes)>>, HistoryError> {
-        let HistorySize {
-            log_bytes,
-            snapshot_bytes,
-        } = self.size_after(from)?;
-        let (Some(share), Some(snapshot_bytes)) = (limits.snapshot_size_factor, snapshot_bytes)
-        else {
-            return Ok(None);
-        };
-        #[expect(
-            clippy::cast_precision_loss,
-            reason = "the comparison needs no exact value"
-        )]
-        if log_bytes as f64 > share * snapshot_bytes as f64 {
-            return Ok(None);
+    /// The transactions after `after`, up to `to`, which must be on disk. This does no I/O.
+    #[must_use]
+    pub fn diff(&self, after: Zxid, to: Zxid) -> LogDiff {
+        LogDiff {
+            history: self.clone(),
+            history_generation: self.dirs.history_generation(),
+            after,
+            to,
         }
-        self.read_after(from, flushed, limits.bytes_max)
     }
 
-    /// How much [`txns_after`](Self::txns_after) would read, and how long a snapshot is
-    /// (`snapshotSizeFactor`). Space that was allocated ahead does not count.
-    ///
-    /// # Errors
-    /// [`HistoryError`].
-    pub fn size_after(&self, from: Zxid) -> Result<HistorySize, HistoryError> {
+    /// Length of the logs that begin after `from`, without the space allocated ahead in the newest.
+    fn bytes_of_later_logs(&self, from: Zxid) -> Result<u64, HistoryError> {
         let fs = &*self.dirs.fs;
         let mark = flushed_mark::read_mark(fs, &self.dirs.log_dir)?;
         let used = |log: &DataFile| match mark {
             Some(mark) if mark.log == log.zxid => log.bytes.min(mark.offset),
             _ => log.bytes,
         };
-        let logs = self.logs_after(from, Zxid(i64::MAX))?;
-        let log_bytes = logs.iter().map(used).sum();
-        let snapshots = names::list_snapshots(fs, &self.dirs.snap_dir)?;
-        let mut snapshot_bytes = None;
-        for snapshot in snapshots.iter().rev() {
-            if looks_finished(fs, &snapshot.path, snapshot.bytes)? {
-                snapshot_bytes = Some(snapshot.bytes);
-                break;
-            }
-        }
-        Ok(HistorySize {
-            log_bytes,
-            snapshot_bytes,
-        })
+        let logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        Ok(logs.iter().filter(|log| log.zxid > from).map(used).sum())
     }
 
     /// The logs with the transactions after `from`, up to `flushed`.
@@ -226,6 +180,37 @@ impl HistoryReader {
         logs.retain(|log| log.zxid <= flushed);
         logs.drain(..oldest_needed_log(&*self.dirs.fs, &logs, from.next()));
         Ok(logs)
+    }
+}
+
+impl LogDiff {
+    /// Passes the transactions to `send_chunk`, each as PROPOSAL and COMMIT. A chunk has complete
+    /// packets of about 1 MiB. Stops early if `send_chunk` returns false.
+    ///
+    /// # Errors
+    /// [`HistoryError`]. The chunks that were sent remain valid.
+    pub fn send(self, mut send_chunk: impl FnMut(Bytes) -> bool) -> Result<(), HistoryError> {
+        let mut txns = self.history.txns_after(self.after, self.to)?;
+        // The counter of a transaction is never 0. Such a zxid stands for the history with which a
+        // leader begins its epoch.
+        if txns.start != self.after && self.after.counter() != 0 {
+            let (after, next) = (txns.start, self.after);
+            return Err(HistoryError::Gap { after, next });
+        }
+        loop {
+            let batch = txns.next_batch(READ_BATCH_BYTES)?;
+            if self.history.dirs.history_generation() != self.history_generation {
+                return Err(HistoryError::Replaced);
+            }
+            let mut packets = BytesMut::new();
+            for (zxid, record) in batch {
+                put_proposal(&mut packets, zxid, &record);
+                FromLeader::Commit { zxid }.encode(&mut packets);
+            }
+            if packets.is_empty() || !send_chunk(packets.freeze()) {
+                return Ok(());
+            }
+        }
     }
 }
 

@@ -68,7 +68,7 @@ pub use fs::memory;
 pub use fs::{
     DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode, RealFileSystem, SECTOR_BYTES,
 };
-pub use history::{HistoryReader, HistorySize, LogReadLimits, TxnCursor};
+pub use history::{HistoryReader, LogDiff, TxnCursor};
 pub use log::{LogPreparer, LogWriter, SpaceJob, TxnLogItem, TxnLogReader};
 pub use purge::{ExternalPurge, PurgeError};
 pub use recover::{RecoveredFrom, RecoveryReport, RecoverySink, SkippedSnapshot, TornTail};

@@ -179,7 +179,15 @@ impl EffectDispatcher {
                 self.storage.send_snapshot_stream(stream);
                 push_storage_job(&mut self.to_storage, Effect::Quorum(effect));
             }
-            QuorumEffect::ReadLog { link, after, to } => self.storage.read_log(link, after, to),
+            QuorumEffect::ReadLog {
+                link,
+                after,
+                to,
+                snapshot_bytes,
+            } => self.storage.read_log(link, after, to, snapshot_bytes),
+            QuorumEffect::SendLog { link, after, to } => {
+                ensemble.send(link, ToPeer::Log(self.storage.stream_log(after, to)));
+            }
             QuorumEffect::MembershipChanged(known) => {
                 let now = self.server.clock.elapsed();
                 let [old, new] = ensemble.set_membership(now, known);

@@ -47,7 +47,7 @@ use crate::stats::ServerStats;
 use address_check::AddressChecker;
 pub(crate) use election::{ElectionConnections, ElectionEvent};
 pub(crate) use quorum::{SnapshotStream, dial_master};
-pub(crate) use send_queue::{SendQueue, ToPeer};
+pub(crate) use send_queue::{ChunkStream, SendQueue, ToPeer};
 pub(crate) use traffic::LinkTraffic;
 
 /// Maximum number of messages of one kind that wait for the loop. When it is reached, senders wait.

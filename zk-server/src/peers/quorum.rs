@@ -32,7 +32,8 @@ use zk_tls::MaybeTlsStream;
 
 use super::send_queue::DRAIN_TIMEOUT;
 use super::{
-    FromPeer, LinkTraffic, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses, socket,
+    ChunkStream, FromPeer, LinkTraffic, PeerContext, PeerPort, SendQueue, ToPeer, format_addresses,
+    socket,
 };
 use crate::limits::log_limit::warn_limited;
 use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
@@ -104,7 +105,7 @@ pub(crate) enum QuorumEvent {
         /// The snapshot that follows, if the last packet is SNAP.
         snapshot: Option<SnapshotStream>,
     },
-    /// Another part of a snapshot was written to a learner.
+    /// Another part of a snapshot or of the log was written to a learner.
     SnapshotProgress(QuorumLink),
     /// The link has closed.
     Closed(QuorumLink),
@@ -316,8 +317,8 @@ enum QuorumLinkError {
     BadPacket(#[from] DecodeError),
     #[error("the other server did not read the snapshot")]
     SnapshotNotRead,
-    #[error("cannot read the snapshot to send")]
-    SnapshotNotSent,
+    #[error("cannot read the snapshot or the log to send")]
+    HistoryNotSent,
     #[error("the rest of the snapshot did not arrive")]
     SnapshotIncomplete,
     #[error(transparent)]
@@ -567,19 +568,19 @@ async fn write_queued_items(
     let mut packets = VecDeque::new();
     while let Some(items) = outgoing.take().await {
         for item in items {
-            match item {
-                ToPeer::Packets(bytes) => packets.push_back(bytes),
-                ToPeer::Snapshot(view) => {
-                    let written = write_packets(outgoing, &mut packets, &mut socket).await;
-                    if let Err(error) = written {
-                        return error.into();
-                    }
-                    if let Err(ended) =
-                        write_snapshot(outgoing, view, &mut socket, to_loop, link).await
-                    {
-                        return ended;
-                    }
+            let stream = match item {
+                ToPeer::Packets(bytes) => {
+                    packets.push_back(bytes);
+                    continue;
                 }
+                ToPeer::Snapshot(view) => encode_snapshot(view),
+                ToPeer::Log(stream) => stream,
+            };
+            if let Err(error) = write_packets(outgoing, &mut packets, &mut socket).await {
+                return error.into();
+            }
+            if let Err(ended) = write_chunks(outgoing, stream, &mut socket, to_loop, link).await {
+                return ended;
             }
         }
         if let Err(error) = write_packets(outgoing, &mut packets, &mut socket).await {
@@ -623,33 +624,39 @@ fn drop_written_bytes(packets: &mut VecDeque<Bytes>, mut bytes: usize) {
     }
 }
 
-/// Sends a snapshot. Another thread encodes it at the same time.
-async fn write_snapshot(
+/// Encodes a snapshot on another thread.
+fn encode_snapshot(view: SnapshotView) -> ChunkStream {
+    let zxid = view.zxid;
+    let (to_socket, chunks) = mpsc::channel(CHUNKS_WAITING_MAX);
+    let producer = spawn_blocking(move || {
+        // If the link breaks, encoding fails. The link's task then reports the reason.
+        let sent = send_snapshot(&SnapshotViewSource(view), &mut ChannelWriter(to_socket));
+        if let Ok(bytes) = sent {
+            info!(%zxid, bytes, "sent a snapshot to a learner");
+        }
+        sent.is_ok()
+    });
+    ChunkStream { chunks, producer }
+}
+
+/// Sends a snapshot, or a part of the log.
+async fn write_chunks(
     outgoing: &SendQueue,
-    view: SnapshotView,
+    mut stream: ChunkStream,
     socket: &mut WriteHalf<'_>,
     to_loop: &mpsc::Sender<FromPeer>,
     link: QuorumLink,
 ) -> Result<(), QuorumLinkError> {
-    let zxid = view.zxid;
-    let (to_socket, mut chunks) = mpsc::channel(CHUNKS_WAITING_MAX);
-    let encoding = spawn_blocking(move || {
-        // If the link breaks, encoding fails. The write below then reports the reason.
-        send_snapshot(&SnapshotViewSource(view), &mut ChannelWriter(to_socket)).ok()
-    });
-    while let Some(chunk) = chunks.recv().await {
+    while let Some(chunk) = stream.chunks.recv().await {
         outgoing.traffic.count_sent(chunk.len());
         socket.write_all(&chunk).await?;
         socket.flush().await?;
-        outgoing.on_snapshot_bytes_written(chunk.len());
+        outgoing.on_chunk_written(chunk.len());
         send_to_loop(to_loop, QuorumEvent::SnapshotProgress(link)).await;
     }
-    match encoding.await {
-        Ok(Some(bytes)) => {
-            info!(%zxid, bytes, "sent a snapshot to a learner");
-            Ok(())
-        }
-        Ok(None) | Err(_) => Err(QuorumLinkError::SnapshotNotSent),
+    match stream.producer.await {
+        Ok(true) => Ok(()),
+        Ok(false) | Err(_) => Err(QuorumLinkError::HistoryNotSent),
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use zk_server_core::SnapshotView;
@@ -24,6 +25,16 @@ pub(crate) enum ToPeer {
     Packets(Bytes),
     /// The snapshot that follows a SNAP packet. It is encoded while it is sent.
     Snapshot(SnapshotView),
+    /// Packets with transactions from the log. They are read while they are sent.
+    Log(ChunkStream),
+}
+
+/// Bytes that another thread produces while the link sends them.
+#[derive(Debug)]
+pub(crate) struct ChunkStream {
+    pub(crate) chunks: mpsc::Receiver<Bytes>,
+    /// Returns whether it has produced all chunks.
+    pub(crate) producer: JoinHandle<bool>,
 }
 
 /// The queue between the loop and the task of one link. The loop never waits for it.
@@ -126,10 +137,10 @@ impl SendQueue {
         self.unwritten_bytes.fetch_sub(bytes, Relaxed);
     }
 
-    /// Raises the queue's limit by the part of a snapshot that was written. The learner reads
-    /// packets again only after the whole snapshot. Without the higher limit, many writes during
+    /// Raises the queue's limit by the part of a snapshot or of the log that was written. Later
+    /// packets wait for the end of that transfer. Without the higher limit, many writes during
     /// that time would always close the link, and the learner would never catch up.
-    pub(super) fn on_snapshot_bytes_written(&self, bytes: usize) {
+    pub(super) fn on_chunk_written(&self, bytes: usize) {
         self.bytes_max.fetch_add(bytes, Relaxed);
     }
 
@@ -170,7 +181,7 @@ impl SendQueue {
 const fn packets_of(item: &ToPeer) -> Option<&Bytes> {
     match item {
         ToPeer::Packets(packets) => Some(packets),
-        ToPeer::Snapshot(_) => None,
+        ToPeer::Snapshot(_) | ToPeer::Log(_) => None,
     }
 }
 
@@ -209,7 +220,7 @@ mod tests {
     #[tokio::test]
     async fn a_written_snapshot_raises_the_limit_by_its_length() {
         let outgoing = SendQueue::new(10);
-        outgoing.on_snapshot_bytes_written(100);
+        outgoing.on_chunk_written(100);
         assert!(outgoing.post(packets_of_size(110)));
         assert!(outgoing.post(packets_of_size(1)));
         assert!(!outgoing.post(packets_of_size(1)));

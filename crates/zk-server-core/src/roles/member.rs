@@ -428,8 +428,15 @@ impl QuorumPeer {
             (QuorumInput::SnapshotProgress(link), MemberRole::Leading(leader)) => {
                 leader.on_snapshot_progress(ctx, link)
             }
-            (QuorumInput::LogRead { link, txns }, MemberRole::Leading(leader)) => {
-                leader.on_log_read(ctx, link, txns);
+            (
+                QuorumInput::LogRead {
+                    link,
+                    has_diff,
+                    common,
+                },
+                MemberRole::Leading(leader),
+            ) => {
+                leader.on_log_read(ctx, link, has_diff, common);
             }
             (QuorumInput::Dialled { link, .. }, _) => {
                 ctx.push_effect(QuorumEffect::Close(link));

@@ -5,14 +5,15 @@ use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::thread;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use zk_proto::quorum::{FromLeader, split_packet};
 use zk_proto::{Record, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
-use zk_storage::{HistoryError, HistoryReader, HistorySize, RecoverError, StorageConfig};
+use zk_storage::{HistoryError, HistoryReader, LogDiff, RecoverError, StorageConfig};
 
 use crate::common::{
     EPOCH_1, EPOCH_2, EPOCH_3, EPOCH_5, StorageServer, THREE_EPOCH_ZXIDS, TestState, data_path,
-    disk_with_three_epochs, encode_snapshot, epoch_start_zxid, txn_record,
+    disk_with_three_epochs, encode_snapshot, epoch_start_zxid, flip_bit, txn_record,
 };
 
 const LAST_ZXID: i64 = THREE_EPOCH_ZXIDS[THREE_EPOCH_ZXIDS.len() - 1];
@@ -322,38 +323,74 @@ fn a_failed_call_does_not_look_like_the_end_of_the_history() {
     assert!(failures > 10, "{failures}");
 }
 
+/// The transactions in the packets of a diff.
+pub(crate) fn sent_zxids(diff: LogDiff) -> Result<Vec<i64>, HistoryError> {
+    let mut stream = BytesMut::new();
+    diff.send(|chunk| {
+        stream.extend_from_slice(&chunk);
+        true
+    })?;
+    let mut next_packet = || split_packet::<FromLeader>(&mut stream, 1 << 20).unwrap();
+    let mut zxids = Vec::new();
+    while let Some(packet) = next_packet() {
+        let FromLeader::Proposal { zxid, .. } = packet else {
+            panic!("{packet:?}");
+        };
+        assert_eq!(next_packet(), Some(FromLeader::Commit { zxid }));
+        zxids.push(zxid.0);
+    }
+    Ok(zxids)
+}
+
 #[test]
-fn the_size_excludes_preallocated_space_and_unfinished_snapshots() {
+fn a_learner_with_an_uncommitted_end_continues_after_the_last_common_transaction() {
+    let history = open_history(&disk_with_three_epochs());
+    let mut of_epoch = THREE_EPOCH_ZXIDS.into_iter();
+    let common = of_epoch.rfind(|&zxid| zxid < EPOCH_2).unwrap();
+    let (peer, last) = (Zxid(common + 9), Zxid(LAST_ZXID));
+    let header = history.check_diff(peer, last, u64::MAX).unwrap();
+    assert_eq!(header, Some(txn_record(common, 0).header));
+    let sent = sent_zxids(history.diff(Zxid(common), last));
+    assert_eq!(sent.unwrap(), zxids_after(common));
+    let sent = sent_zxids(history.diff(peer, last));
+    assert!(matches!(sent, Err(HistoryError::Gap { .. })), "{sent:?}");
+}
+
+#[test]
+fn only_the_missing_transactions_count_for_the_limit() {
+    let (_disk, mut server) = StorageServer::on_empty_disk();
+    server.append_batch(50, 100).unwrap();
+    let bytes = 2 * txn_record(50, 100).to_bytes().len() as u64;
+    let check = |bytes_max| (server.recovered.history).check_diff(Zxid(48), Zxid(50), bytes_max);
+    assert_eq!(check(bytes).unwrap().unwrap().zxid, Zxid(48));
+    assert!(matches!(
+        check(bytes - 1),
+        Err(HistoryError::TooLong { .. })
+    ));
+}
+
+#[test]
+fn the_limit_excludes_preallocated_space_and_spares_reading_long_logs() {
     let (disk, mut server) = StorageServer::on_empty_disk();
     server.append_batch(3, 100).unwrap();
-    let history = server.recovered.history.clone();
-    let snapshot_bytes = Some(disk.content(&data_path("snapshot.0")).unwrap().len() as u64);
-    let log_bytes = server.recovered.log.file_bytes();
-    assert!(disk.content(&data_path("log.1")).unwrap().len() as u64 > log_bytes);
-    let size = HistorySize {
-        log_bytes,
-        snapshot_bytes,
-    };
-    assert_eq!(history.size_after(Zxid(1)).unwrap(), size);
+    let (log, bytes) = (data_path("log.1"), server.recovered.log.file_bytes());
+    assert!(disk.content(&log).unwrap().len() as u64 > bytes);
+    let check = |bytes_max| (server.recovered.history).check_diff(Zxid(0), Zxid(3), bytes_max);
+    assert_eq!(check(bytes).unwrap(), None);
+    flip_bit(&disk, &log, 50);
+    assert!(matches!(
+        check(bytes - 1),
+        Err(HistoryError::TooLong { .. })
+    ));
+}
 
-    server.recovered.log.roll().unwrap();
-    server.reclaim_space().unwrap();
-    let snapshot = server.write_snapshot();
-    disk.put_file(&data_path("snapshot.7"), b"");
-    server.append_batch(1, 100).unwrap();
-    let newest = server.recovered.log.file_bytes();
-    let snapshot_bytes = Some(snapshot.bytes);
-    for (from, log_bytes) in [
-        (0, log_bytes + newest),
-        (2, log_bytes + newest),
-        (3, newest),
-    ] {
-        let size = HistorySize {
-            log_bytes,
-            snapshot_bytes,
-        };
-        assert_eq!(history.size_after(Zxid(from)).unwrap(), size, "{from}");
-    }
+#[test]
+fn a_diff_is_not_sent_from_a_later_history() {
+    let disk = disk_with_three_epochs();
+    let server = StorageServer::start(&disk);
+    let diff = server.recovered.history.diff(Zxid(1), Zxid(EPOCH_1 + 1));
+    server.into_storage().truncate(Zxid(EPOCH_1 + 2)).unwrap();
+    assert!(matches!(sent_zxids(diff), Err(HistoryError::Replaced)));
 }
 
 fn the_history_is_readable_while_the_log_is_written_and_purged(stride: i64) {

@@ -12,7 +12,7 @@ use crate::common::{
     EPOCH_1, EPOCH_2, StartFailure, StorageServer, config, data_path, recovered_zxids,
     stored_zxids, txn_record,
 };
-use crate::history::{open_history, read_zxids};
+use crate::history::{open_history, read_zxids, sent_zxids};
 use crate::truncate::truncate;
 
 /// The log goes back within an epoch, across a change of epochs, to before the snapshot, and again
@@ -164,10 +164,11 @@ fn recovery_reads_the_log_before_an_empty_one() {
 fn a_learner_receives_the_log_before_an_empty_one() {
     let disk = disk_with_empty_log(1, &[&[2, 3], &[EPOCH_1 + 1]]);
     let history = open_history(&disk);
-    let txns = history.read_after(Zxid(2), Zxid(EPOCH_1 + 1), usize::MAX);
-    let txns = txns.unwrap().unwrap();
-    let sent: Vec<_> = txns.iter().map(|(zxid, _)| zxid.0).collect();
-    assert_eq!(sent, [2, 3, EPOCH_1 + 1]);
+    let (peer, last) = (Zxid(2), Zxid(EPOCH_1 + 1));
+    let common = history.check_diff(peer, last, u64::MAX).unwrap();
+    assert_eq!(common.unwrap().zxid, peer);
+    let sent = sent_zxids(history.diff(peer, last));
+    assert_eq!(sent.unwrap(), [3, EPOCH_1 + 1]);
 }
 
 #[test]

@@ -56,6 +56,8 @@ pub enum CoveragePoint {
     DiffFromLog,
     DiffNotInLog,
     Trunc,
+    /// A learner was truncated, and then received transactions from the leader's log.
+    TruncFromLog,
     TruncWithNewerSnapshot,
     Snap,
     SnapCutOff,

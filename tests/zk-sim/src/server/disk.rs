@@ -15,8 +15,7 @@ use zk_server_core::{Effect, Input, QuorumInput, QuorumLink, SnapshotView};
 use zk_startup::{ServerJob, StorageHandles, finish_job, push_storage_job, write_snapshot};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-    Epochs, HistoryError, HistoryReader, LogPreparer, LogReadLimits, ReclaimOutcome,
-    SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
+Epochs, HistoryError, HistoryReader, LogPreparer, ReclaimOutcome, SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
 };
 
 use super::planted_storage::ShadowStorage;
@@ -221,8 +220,7 @@ impl SimStorage {
         let outcome = match work {
             LogThreadWork::Job(job) => self.perform_job(job)?,
             LogThreadWork::ReadLog { link, after, to } => {
-                let txns = self.read_log(after, to);
-                Input::Quorum(QuorumInput::LogRead { link, txns }).into()
+                Input::Quorum(self.read_log(link, after, to)).into()
             }
         };
         self.perform_space_jobs();
@@ -281,26 +279,41 @@ impl SimStorage {
         })
     }
 
-    /// The transactions in the log after `after`, up to `to`; `None` if the learner needs a
-    /// snapshot.
-    fn read_log(&self, after: Zxid, to: Zxid) -> Option<Vec<(Zxid, Bytes)>> {
-        let from = match self.planted_bug {
-            Some(PlantedBug::DiffWithHole) => self.history.txns_after(after, to).ok()?.start_zxid(),
-            _ => after,
-        };
-        let limits = LogReadLimits {
-            // Snapshots are small in these worlds. With a limit in proportion to them, the log
-            // would never be read.
-            snapshot_size_factor: Some(f64::INFINITY),
-            bytes_max: self.plan.log_read_bytes_max,
-        };
-        let read = self.history.read_for_learner(from, to, limits);
-        let mut txns = read.unwrap_or_else(|_: HistoryError| None)?;
+    /// Searches the log for the transactions that a learner lacks.
+    fn read_log(&self, link: QuorumLink, after: Zxid, to: Zxid) -> QuorumInput {
+        // Snapshots are small in these worlds. With a limit in proportion to them, the log would
+        // never be sent.
+        let bytes_max = self.plan.log_read_bytes_max as u64;
+        let checked = self.history.check_diff(after, to, bytes_max);
+        let has_diff = checked.is_ok();
+        let mut common = checked.ok().flatten();
         // With the planted bug, an earlier transaction passes for the learner's last one.
-        if let Some((first, _)) = txns.first_mut().filter(|(first, _)| *first == from) {
-            *first = after;
+        if self.planted_bug == Some(PlantedBug::DiffWithHole)
+            && let Some(header) = &mut common
+        {
+            header.zxid = after;
         }
-        Some(txns)
+        QuorumInput::LogRead {
+            link,
+            has_diff,
+            common,
+        }
+    }
+
+    /// Adds the packets with the transactions after `after`, up to `to`.
+    pub(super) fn send_log(
+        &self,
+        mut after: Zxid,
+        to: Zxid,
+        packets: &mut Vec<u8>,
+    ) -> Result<(), HistoryError> {
+        if self.planted_bug == Some(PlantedBug::DiffWithHole) {
+            after = self.history.txns_after(after, to)?.start_zxid();
+        }
+        self.history.diff(after, to).send(|chunk| {
+            packets.extend_from_slice(&chunk);
+            true
+        })
     }
 
     /// Takes a part of the leader's snapshot. Once the snapshot is complete, returns the bytes that

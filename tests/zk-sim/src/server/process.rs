@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use zk_proto::quorum::{ElectionMessage, EnsembleConfig, ServerState};
+use zk_proto::quorum::{ElectionMessage, EnsembleConfig, FromLeader, ServerState, split_packet};
 use zk_proto::{
     ConnectRequest, ErrorCode, Reader, Record as _, ReplyHeader, Request, RequestHeader, Response,
     ServerId, TxnHeader, Xid, Zxid, split_frame, write_frame,
@@ -178,6 +178,9 @@ impl SimServer {
                 let core = &process.core;
                 (ctx.checker).on_append(ctx.now, self.index, core, *zxid, record, local);
             }
+        }
+        if let Some(point) = find_sync_from_log(&effects) {
+            ctx.checker.record_coverage(point);
         }
         if let Some(planted) = ctx.plan.planted_bug {
             process.distort_effects(planted, self.clock.now(ctx.now), &mut effects);
@@ -407,8 +410,19 @@ impl SimServer {
                     is_link_lost: false,
                 });
             }
-            QuorumEffect::ReadLog { link, after, to } => {
+            QuorumEffect::ReadLog {
+                link, after, to, ..
+            } => {
                 process.disk.enqueue_log_read(link, after, to);
+            }
+            QuorumEffect::SendLog { link, after, to } => {
+                let (conn, mut packets) = (conn_of_link(link), Vec::new());
+                let sent = process.disk.send_log(after, to, &mut packets);
+                process.queue_bytes(conn, &packets);
+                if let Err(error) = sent {
+                    ctx.trace_server(no, || format!("  cannot send its log: {error}"));
+                    self.close_connection(ctx, conn, true);
+                }
             }
             QuorumEffect::Warn(warning) => {
                 ctx.trace_server(no, || format!("  warns: {warning}"));
@@ -700,11 +714,10 @@ impl SimServer {
             Input::Quorum(QuorumInput::TruncateRefused(_)) => {
                 return self.on_history_reloaded(ctx, input);
             }
-            Input::Quorum(QuorumInput::LogRead { txns, .. }) => {
-                ctx.checker.record_coverage(match txns {
-                    Some(_) => CoveragePoint::DiffFromLog,
-                    None => CoveragePoint::DiffNotInLog,
-                });
+            Input::Quorum(QuorumInput::LogRead {
+                has_diff: false, ..
+            }) => {
+                ctx.checker.record_coverage(CoveragePoint::DiffNotInLog);
             }
             _ => {}
         }
@@ -801,6 +814,23 @@ impl SimServer {
         }
         self.schedule_wakeup(ctx);
     }
+}
+
+/// Whether the effects send a learner the log, after DIFF or after TRUNC.
+fn find_sync_from_log(effects: &[Effect]) -> Option<CoveragePoint> {
+    effects.array_windows().find_map(|pair| {
+        let [
+            Effect::Quorum(QuorumEffect::Send { packets, .. }),
+            Effect::Quorum(QuorumEffect::SendLog { .. }),
+        ] = pair
+        else {
+            return None;
+        };
+        match split_packet(&mut BytesMut::from(&packets[..]), packets.len()) {
+            Ok(Some(FromLeader::Trunc { .. })) => Some(CoveragePoint::TruncFromLog),
+            _ => Some(CoveragePoint::DiffFromLog),
+        }
+    })
 }
 
 fn decode_request(frame: &Bytes) -> IncomingRequest {

@@ -35,9 +35,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
 use zk_proto::quorum::{FromLeader, FromLearner, LearnerInfo, PROTOCOL_VERSION};
-use zk_proto::{Record as _, ServerId, Zxid};
+use zk_proto::{Record as _, ServerId, TxnHeader, Zxid};
 
 use super::context::RoleContext;
 use super::member_state::{MemberState, RoleResult};
@@ -638,11 +637,12 @@ impl Leader {
         &mut self,
         ctx: &mut RoleContext<'_>,
         link: QuorumLink,
-        txns: Option<Vec<(Zxid, Bytes)>>,
+        has_diff: bool,
+        common: Option<TxnHeader>,
     ) {
         if let Some(learner) = self.learners.get_mut(&link) {
             let source = sync_source(self.epoch, &self.stage);
-            source.on_log_read(ctx, learner, link, txns);
+            source.on_log_read(ctx, learner, link, has_diff, common);
         }
     }
 

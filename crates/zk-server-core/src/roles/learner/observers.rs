@@ -261,14 +261,18 @@ impl ServingPhase {
                     observer.on_snapshot_progress(ctx.member, ctx.now);
                 }
             }
-            QuorumInput::LogRead { link, txns } => {
+            QuorumInput::LogRead {
+                link,
+                has_diff,
+                common,
+            } => {
                 let epoch = ctx.member.current_epoch;
                 if let Some(observer) = self.observer(link) {
                     let source = SyncSource {
                         epoch,
                         sequencer: None,
                     };
-                    source.on_log_read(ctx, observer, link, txns);
+                    source.on_log_read(ctx, observer, link, has_diff, common);
                 }
             }
             QuorumInput::Closed(link) => self.forget_observer(link),

@@ -23,7 +23,7 @@ pub(in crate::roles) enum LearnerStage {
     EpochSent,
     /// It has acknowledged the new epoch, and sent its last zxid.
     EpochAcked,
-    /// The missing transactions are being read from the log.
+    /// The log is being searched for the missing transactions.
     ReadingLog,
     /// It was sent everything that it lacks, and NEWLEADER after that.
     Syncing,
@@ -64,6 +64,8 @@ pub(in crate::roles) struct LearnerHandler {
     pub(in crate::roles) awaited_ping_round: Option<u64>,
     /// Packets to send as soon as the log is read.
     buffered_packets: Vec<Bytes>,
+    /// The last transaction that is read from the log.
+    pub(in crate::roles) log_read_end: Zxid,
     /// Transactions that were in memory when the reading began. They follow those in the log.
     pub(in crate::roles) txns_from_memory: Vec<(Zxid, Bytes)>,
 }
@@ -87,6 +89,7 @@ impl LearnerHandler {
             answered_ping_round: 0,
             awaited_ping_round: None,
             buffered_packets: Vec::new(),
+            log_read_end: Zxid::ZERO,
             txns_from_memory: Vec::new(),
         }
     }
@@ -101,7 +104,8 @@ impl LearnerHandler {
         })
     }
 
-    /// The learner has read more of the snapshot. So it is alive, however long the transfer takes.
+    /// The learner has read more of a snapshot or of the log. So it is alive, however long the
+    /// transfer takes.
     pub(in crate::roles) fn on_snapshot_progress(&mut self, member: &MemberState, now: InputTime) {
         if !self.is_synced() {
             self.deadline = now.monotonic + member.settings.transfer_timeout();

@@ -19,19 +19,22 @@ mod learner_handler;
 mod plan;
 
 use alloc::string::ToString as _;
-use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{FromLeader, HistoryStage, put_proposal};
 use zk_proto::{Record as _, TxnHeader, Zxid};
 
 use super::context::RoleContext;
-use crate::history::decode_header;
 use crate::replica::Replica;
 use crate::sequencer::TxnSequencer;
+use crate::tree::Tree;
 use crate::{Effect, QuorumEffect, QuorumLink};
 pub(super) use learner_handler::{LearnerHandler, LearnerStage};
-use plan::{SyncPlan, choose_plan};
+use plan::{SyncPlan, choose_log_start, choose_plan};
+
+/// The bytes of a znode in a snapshot, besides its path and its data: two lengths, the number of
+/// its ACL, and its Stat.
+const SNAPSHOT_BYTES_PER_ZNODE: u64 = 76;
 
 /// The server that synchronizes learners.
 #[derive(Debug, Clone, Copy)]
@@ -63,34 +66,8 @@ impl SyncSource<'_> {
             choose_plan(peer, last, &ctx.replica.history.recent)
         };
         match plan {
-            SyncPlan::Diff if !can_verify_last_txn(peer, ctx.replica.history.header_of(peer)) => {
-                send_snapshot(ctx, learner, link);
-            }
-            SyncPlan::Trunc(to) if ctx.replica.history.header_of(to).is_none() => {
-                send_snapshot(ctx, learner, link)
-            }
-            SyncPlan::Diff => {
-                let (zxid, common) = (last, ctx.replica.history.header_of(peer));
-                let active_config = ctx.member.membership.text_for_learners();
-                let start = FromLeader::Diff {
-                    zxid,
-                    common,
-                    active_config,
-                };
-                let packets = encode_diff(&start, ctx.replica.history.recent.txns_after(peer));
-                send_diff(ctx, learner, link, packets);
-            }
-            SyncPlan::Trunc(to) => {
-                let (zxid, common) = (to, ctx.replica.history.header_of(to));
-                let active_config = ctx.member.membership.text_for_learners();
-                let start = FromLeader::Trunc {
-                    zxid,
-                    common,
-                    active_config,
-                };
-                let packets = encode_diff(&start, ctx.replica.history.recent.txns_after(to));
-                send_diff(ctx, learner, link, packets);
-            }
+            SyncPlan::Diff => send_diff_from_memory(ctx, learner, link, peer),
+            SyncPlan::Trunc(to) => send_diff_from_memory(ctx, learner, link, to),
             // The log on disk may lack the newest committed transactions. They must be in memory
             // then.
             SyncPlan::DiffFromLog
@@ -107,8 +84,13 @@ impl SyncSource<'_> {
                 learner.stage = LearnerStage::ReadingLog;
                 learner.txns_from_memory =
                     ctx.replica.history.recent.txns_after(to).cloned().collect();
-                let after = peer;
-                ctx.push_effect(QuorumEffect::ReadLog { link, after, to });
+                learner.log_read_end = to;
+                ctx.push_effect(QuorumEffect::ReadLog {
+                    link,
+                    after: peer,
+                    to,
+                    snapshot_bytes: estimate_snapshot_bytes(&ctx.replica.tree),
+                });
             }
             SyncPlan::Snapshot => send_snapshot(ctx, learner, link),
         }
@@ -143,14 +125,15 @@ impl SyncSource<'_> {
         }
     }
 
-    /// Sends a learner the transactions that were read from the log. If the log could not be read,
-    /// sends a snapshot instead.
+    /// Sends a learner the transactions that were found in the log, or else a snapshot. See
+    /// [`QuorumInput::LogRead`](crate::QuorumInput::LogRead).
     pub(super) fn on_log_read(
         self,
         ctx: &mut RoleContext<'_>,
         learner: &mut LearnerHandler,
         link: QuorumLink,
-        txns: Option<Vec<(Zxid, Bytes)>>,
+        has_diff: bool,
+        common: Option<TxnHeader>,
     ) {
         assert_eq!(
             learner.stage,
@@ -160,45 +143,86 @@ impl SyncSource<'_> {
         let from_memory = core::mem::take(&mut learner.txns_from_memory);
         let held = learner.take_buffered_packets();
         learner.stage = LearnerStage::Syncing;
-        let peer = learner.last_zxid;
-        let first = txns.as_ref().and_then(|txns| txns.first());
-        let common = first.filter(|(zxid, _)| *zxid == peer);
-        let common = common.and_then(|(_, record)| decode_header(record));
-        if let Some(txns) = txns.filter(|_| can_verify_last_txn(peer, common)) {
-            let last = from_memory.last().or(txns.last());
-            let zxid = last.map_or(peer, |last| last.0);
-            let lacking = txns.iter().filter(|(zxid, _)| *zxid != peer);
-            let active_config = ctx.member.membership.text_for_learners();
-            let start = FromLeader::Diff {
-                zxid,
-                common,
-                active_config,
-            };
-            let lacking = lacking.chain(&from_memory);
-            send_diff(ctx, learner, link, encode_diff(&start, lacking));
-            for packets in held {
-                send_packets(ctx.replica, link, packets);
-            }
-        } else {
+        let start = choose_log_start(learner.last_zxid, common.map(|header| header.zxid));
+        let Some(after) = start.filter(|_| has_diff) else {
             // The snapshot contains the transactions that were held back, or they follow it. So no
             // acknowledgement of them is due yet.
             learner.oldest_unacked = None;
             send_snapshot(ctx, learner, link);
-            self.send_new_leader(ctx, learner, link);
+            return self.send_new_leader(ctx, learner, link);
+        };
+        let to = learner.log_read_end;
+        let last = from_memory.last().map_or(to, |&(zxid, _)| zxid);
+        let common = common.filter(|header| header.zxid == after);
+        let first = begin_diff(ctx, learner, link, after, common, last);
+        send_packets(ctx.replica, link, first.freeze());
+        ctx.push_effect(QuorumEffect::SendLog { link, after, to });
+        if !from_memory.is_empty() {
+            let packets = encode_txns(BytesMut::new(), from_memory.iter());
+            send_packets(ctx.replica, link, packets);
+        }
+        for packets in held {
+            send_packets(ctx.replica, link, packets);
         }
     }
 }
 
-/// Whether a learner can check that its last transaction is the one that this server has under the
-/// same zxid. It needs this server's header for that. A zxid with counter 0 is no transaction.
-const fn can_verify_last_txn(peer: Zxid, header: Option<TxnHeader>) -> bool {
-    header.is_some() || peer.counter() == 0
+fn estimate_snapshot_bytes(tree: &Tree) -> u64 {
+    tree.approximate_data_size() + tree.node_count() as u64 * SNAPSHOT_BYTES_PER_ZNODE
 }
 
-/// The first packet of a synchronization, and committed transactions.
-fn encode_diff<'a>(first: &FromLeader, txns: impl Iterator<Item = &'a (Zxid, Bytes)>) -> Bytes {
-    let mut packets = BytesMut::new();
-    first.encode(&mut packets);
+/// Sends the recent transactions that follow `after`. The learner needs this server's header of
+/// `after`, to check that it has the same transaction. Without that header, this sends a snapshot.
+/// A zxid with counter 0 is no transaction, and needs no header.
+fn send_diff_from_memory(
+    ctx: &mut RoleContext<'_>,
+    learner: &LearnerHandler,
+    link: QuorumLink,
+    after: Zxid,
+) {
+    let common = ctx.replica.history.header_of(after);
+    if common.is_none() && after.counter() != 0 {
+        return send_snapshot(ctx, learner, link);
+    }
+    let last = ctx.replica.tree.last_zxid();
+    let first = begin_diff(ctx, learner, link, after, common, last);
+    let packets = encode_txns(first, ctx.replica.history.recent.txns_after(after));
+    send_packets(ctx.replica, link, packets);
+}
+
+/// Sends the tag of the history. Returns the packet that precedes the transactions from `after` to
+/// `last`: DIFF, or TRUNC if the learner has transactions after `after`.
+fn begin_diff(
+    ctx: &mut RoleContext<'_>,
+    learner: &LearnerHandler,
+    link: QuorumLink,
+    after: Zxid,
+    common: Option<TxnHeader>,
+    last: Zxid,
+) -> BytesMut {
+    send_history_tag(ctx, learner, link);
+    ctx.replica.counters.diffs_sent += 1;
+    let active_config = ctx.member.membership.text_for_learners();
+    let first = if after == learner.last_zxid {
+        FromLeader::Diff {
+            zxid: last,
+            common,
+            active_config,
+        }
+    } else {
+        FromLeader::Trunc {
+            zxid: after,
+            common,
+            active_config,
+        }
+    };
+    let mut packet = BytesMut::new();
+    first.encode(&mut packet);
+    packet
+}
+
+/// Adds committed transactions to `packets`.
+fn encode_txns<'a>(mut packets: BytesMut, txns: impl Iterator<Item = &'a (Zxid, Bytes)>) -> Bytes {
     for (zxid, record) in txns {
         put_proposal(&mut packets, *zxid, record);
         FromLeader::Commit { zxid: *zxid }.encode(&mut packets);
@@ -214,17 +238,6 @@ fn send_history_tag(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: Q
     {
         send_packets(ctx.replica, link, FromLeader::History(tag).to_bytes());
     }
-}
-
-fn send_diff(
-    ctx: &mut RoleContext<'_>,
-    learner: &LearnerHandler,
-    link: QuorumLink,
-    packets: Bytes,
-) {
-    send_history_tag(ctx, learner, link);
-    ctx.replica.counters.diffs_sent += 1;
-    send_packets(ctx.replica, link, packets);
 }
 
 fn send_snapshot(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: QuorumLink) {

@@ -12,8 +12,8 @@ pub(super) enum SyncPlan {
     /// The learner removes the transactions after this zxid from its log. Then send the leader's
     /// transactions after it.
     Trunc(Zxid),
-    /// Send the transactions after the learner's last one from the log on disk. If the log does not
-    /// have them all, send a snapshot.
+    /// Search the log on disk for the transactions that the learner lacks. Then
+    /// [`choose_log_start`] decides.
     DiffFromLog,
     /// Send a snapshot.
     Snapshot,
@@ -52,12 +52,26 @@ pub(super) fn choose_plan(peer: Zxid, last: Zxid, recent: &RecentTxns) -> SyncPl
     }
 }
 
+/// Chooses the zxid after which a learner receives the log, by the rules of [`choose_plan`].
+/// `common` is the newest transaction in the log that is not after `peer`. A result before `peer`
+/// means TRUNC, and `None` means a snapshot.
+pub(super) fn choose_log_start(peer: Zxid, common: Option<Zxid>) -> Option<Zxid> {
+    if peer.counter() == 0 {
+        return Some(peer);
+    }
+    common.filter(|&common| is_txn_of_same_epoch(peer, common))
+}
+
 fn trunc_or_snapshot(peer: Zxid, to: Zxid) -> SyncPlan {
-    if to.epoch() == peer.epoch() && to.counter() > 0 {
+    if is_txn_of_same_epoch(peer, to) {
         SyncPlan::Trunc(to)
     } else {
         SyncPlan::Snapshot
     }
+}
+
+fn is_txn_of_same_epoch(peer: Zxid, zxid: Zxid) -> bool {
+    zxid.epoch() == peer.epoch() && zxid.counter() > 0
 }
 
 #[cfg(test)]
@@ -123,6 +137,20 @@ mod tests {
             choose_plan(zxid(1, 1), zxid(1, 2), &RecentTxns::new(5)),
             SyncPlan::DiffFromLog
         );
+    }
+
+    #[test]
+    fn the_log_truncates_a_learner_only_within_one_epoch() {
+        for (peer, common, start) in [
+            (zxid(3, 5), Some(zxid(3, 5)), Some(zxid(3, 5))),
+            (zxid(3, 7), Some(zxid(3, 5)), Some(zxid(3, 5))),
+            (zxid(4, 1), Some(zxid(3, 5)), None),
+            (zxid(3, 5), None, None),
+            (zxid(4, 0), Some(zxid(3, 5)), Some(zxid(4, 0))),
+            (Zxid::ZERO, None, Some(Zxid::ZERO)),
+        ] {
+            assert_eq!(choose_log_start(peer, common), start, "{peer}");
+        }
     }
 
     #[test]

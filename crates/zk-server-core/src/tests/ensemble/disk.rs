@@ -6,6 +6,7 @@ use zk_proto::quorum::HistoryTag;
 
 use super::*;
 use crate::EpochUpdate;
+use crate::history::decode_header;
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::tree::{LogReplay, RecoveredState, Tree, TreeOptions};
 
@@ -164,15 +165,29 @@ impl CoreEnsemble {
     }
 
     /// Searches a server's log for the transactions that a learner lacks.
-    pub(super) fn read_log(&mut self, id: ServerId, link: QuorumLink, after: Zxid, to: Zxid) {
+    pub(super) fn read_log(&mut self, id: ServerId, link: QuorumLink, after: Zxid) {
         if self.faults.holds_log_reads {
             self.held_log_reads.push((id, link));
             return;
         }
-        let mut txns = self.disk(id).history();
-        let has_start = after == Zxid::ZERO || txns.iter().any(|(zxid, _)| *zxid == after);
-        txns.retain(|(zxid, _)| (after..=to).contains(zxid));
-        let txns = (has_start && !self.faults.purged_logs).then_some(txns);
-        self.handle_quorum_input(id, QuorumInput::LogRead { link, txns });
+        let txns = self.disk(id).history();
+        let common = txns.iter().rfind(|(zxid, _)| *zxid <= after);
+        let read = QuorumInput::LogRead {
+            link,
+            has_diff: !self.faults.purged_logs,
+            common: common.and_then(|(_, record)| decode_header(record)),
+        };
+        self.handle_quorum_input(id, read);
+    }
+
+    pub(super) fn send_log(&mut self, id: ServerId, link: QuorumLink, after: Zxid, to: Zxid) {
+        let mut packets = BytesMut::new();
+        for (zxid, record) in self.disk(id).history() {
+            if after < zxid && zxid <= to {
+                FromLeader::Proposal { zxid, record }.encode(&mut packets);
+                FromLeader::Commit { zxid }.encode(&mut packets);
+            }
+        }
+        self.send_on_link(link, id, LinkData::Packets(packets.freeze()));
     }
 }

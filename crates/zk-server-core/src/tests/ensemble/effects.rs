@@ -75,7 +75,8 @@ impl CoreEnsemble {
                 status.is_incomplete |= update.is_incomplete;
             }
             QuorumEffect::Truncate { target, tree } => self.truncate(id, target, tree),
-            QuorumEffect::ReadLog { link, after, to } => self.read_log(id, link, after, to),
+            QuorumEffect::ReadLog { link, after, .. } => self.read_log(id, link, after),
+            QuorumEffect::SendLog { link, after, to } => self.send_log(id, link, after, to),
             QuorumEffect::PersistMembership {
                 active_config,
                 proposed,

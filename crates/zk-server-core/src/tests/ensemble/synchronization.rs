@@ -40,6 +40,42 @@ fn a_learner_far_behind_gets_transactions_from_the_log_or_a_snapshot() {
     }
 }
 
+/// An ensemble whose former leader is down. It has logged `/lost`, which no other server has. The
+/// transaction before that has left the memory of the next leader.
+fn with_killed_leader() -> (CoreEnsemble, ServerId) {
+    let mut ensemble = CoreEnsemble::with_settings(3, 0, |settings| settings.recent_txns = 3);
+    let old = ensemble.leader();
+    let mut client = ensemble.connect_and_create(old, "/kept");
+    ensemble.isolate(old);
+    ensemble.send_and_deliver(&mut client, create_request("/lost"));
+    ensemble.kill(old);
+    ensemble.run_for(Duration::from_secs(1));
+    let (_, mut client) = ensemble.connect_to_leader();
+    ensemble.create_many(&mut client, "n", 20);
+    (ensemble, old)
+}
+
+#[test]
+fn a_former_leader_far_behind_is_truncated_and_gets_transactions_from_the_log() {
+    let (mut ensemble, old) = with_killed_leader();
+    ensemble.start_and_run(old, Duration::from_secs(2));
+    ensemble.assert_converged();
+    assert_eq!(ensemble.has_nodes(old, ["/kept", "/lost"]), [true, false]);
+    assert!(ensemble.disk(old).snapshot.is_none());
+}
+
+#[test]
+fn a_learner_that_is_truncated_from_the_log_checks_the_common_transaction() {
+    let (mut ensemble, old) = with_killed_leader();
+    let (_, common) = ensemble.disk_mut(old).log.iter_mut().nth_back(1).unwrap();
+    let mut other = TxnRecord::decode(&mut Reader::new(common)).unwrap();
+    other.header.cxid.0 += 1;
+    *common = other.to_bytes();
+    ensemble.start_and_run(old, Duration::from_secs(2));
+    ensemble.assert_converged();
+    assert!(ensemble.disk(old).snapshot.is_some());
+}
+
 #[test]
 fn a_leader_sends_only_snapshots_if_configured() {
     for force_snapshot_sync in [false, true] {
@@ -171,7 +207,12 @@ fn a_learner_does_not_acknowledge_the_transactions_in_a_snapshot() {
     let held = ensemble.held_log_reads.pop();
     let (reader, link) = held.expect("the leader reads its log for the learner");
     assert_eq!(reader, leader);
-    ensemble.handle_quorum_input(leader, QuorumInput::LogRead { link, txns: None });
+    let read = QuorumInput::LogRead {
+        link,
+        has_diff: false,
+        common: None,
+    };
+    ensemble.handle_quorum_input(leader, read);
     ensemble.run_until_idle();
     assert!(ensemble.core(late).is_serving());
     ensemble.roles_left.clear();

@@ -142,8 +142,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| Size(&mut c.limits.bytes_per_peer_max),
         "Most bytes that wait for another server of the ensemble. Above the limit, the server \
          closes the connection, so that a server that hangs does not use the memory of others. It \
-         synchronizes again when it reconnects. While a learner loads a snapshot, the limit grows \
-         by the size of the snapshot.",
+         synchronizes again when it reconnects. While a learner receives a snapshot or a part of \
+         the log, the limit grows by the bytes that were sent.",
     ),
 ];
 
