@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::disk_space::{SpaceUser, retry_if_full};
 use crate::error::IoContext;
 use crate::log::next_log::NextLog;
+use crate::log::positions::LogPositions;
 use crate::recovery_files::RecoveryFiles;
 use crate::repair::PendingRepair;
 use crate::space_reclaimer::LogPaddingTrimmer;
@@ -21,6 +22,7 @@ pub(crate) struct DataDirectories {
     pub(crate) snap_dir: PathBuf,
     pub(crate) log_dir: PathBuf,
     pub(crate) recovery_files: RecoveryFiles,
+    pub(crate) log_positions: LogPositions,
     pub(crate) ended_log: LogPaddingTrimmer,
     pub(crate) next_log: NextLog,
     /// Every reader of logs holds a clone, from before it lists the logs. While there is a clone,
@@ -67,6 +69,7 @@ impl DataDirectories {
             snap_dir,
             log_dir,
             recovery_files: RecoveryFiles::default(),
+            log_positions: LogPositions::default(),
             ended_log: LogPaddingTrimmer::default(),
             next_log: NextLog::default(),
             log_readers: Arc::default(),
@@ -128,6 +131,7 @@ impl DataDirectories {
 
     pub(crate) fn advance_history_generation(&self) {
         self.history_generation.fetch_add(1, Ordering::AcqRel);
+        self.log_positions.clear();
     }
 
     /// While a repair is pending, no handle may change a file.

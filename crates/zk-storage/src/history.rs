@@ -62,8 +62,8 @@ impl HistoryReader {
     /// Finds the transactions after `from`, up to `flushed`.
     ///
     /// `flushed` must be on disk ([`LogWriter::flushed_zxid`](crate::LogWriter::flushed_zxid)). The
-    /// log after it may be incomplete and is not read. This reads the log from the start of the
-    /// file that contains `from`.
+    /// log after it may be incomplete and is not read. If another process has written the file that
+    /// contains `from`, this reads that file from its start.
     ///
     /// # Errors
     /// [`HistoryError`]. Send a snapshot instead, unless the history was replaced.
@@ -93,6 +93,8 @@ impl HistoryReader {
             is_done: false,
             _log_reader_guard: reading,
         };
+        let skipped = txns.reader.skip_towards(&self.dirs, from);
+        skipped.map_err(|error| to_history_error(error.into()))?;
         let mut newest = snapshots
             .iter()
             .filter(|&&zxid| zxid <= from)
@@ -281,19 +283,21 @@ impl TxnCursor {
         if self.is_done {
             return Ok(None);
         }
-        let located = self
-            .reader
-            .next(&*self.dirs.fs)
-            .map_err(|error| match error {
-                RecoverError::Io(error) if error.source.kind() == io::ErrorKind::NotFound => {
-                    HistoryError::Purged { path: error.path }
-                }
-                error => error.into(),
-            })?;
+        let located = self.reader.next(&*self.dirs.fs).map_err(to_history_error)?;
         let located = located.filter(|located| located.zxid <= self.flushed);
         self.is_done = located
             .as_ref()
             .is_none_or(|located| located.zxid == self.flushed);
         Ok(located)
+    }
+}
+
+/// A log that has disappeared since it was listed was purged.
+fn to_history_error(error: RecoverError) -> HistoryError {
+    match error {
+        RecoverError::Io(error) if error.source.kind() == io::ErrorKind::NotFound => {
+            HistoryError::Purged { path: error.path }
+        }
+        error => error.into(),
     }
 }

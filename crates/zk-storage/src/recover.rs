@@ -214,6 +214,7 @@ pub(crate) fn recover(
     let ReplayBase {
         from,
         zxid: base,
+        trailer,
         skipped_snapshots,
         unreadable_snapshots,
     } = recover_snapshot(dirs, snapshots, &logs, sink)?;
@@ -270,6 +271,7 @@ pub(crate) fn recover(
     }
     mark_file.truncate_milestones(last)?;
     record_recovery_files(dirs, &from, &logs, log_end, last);
+    dirs.recovery_files.set_loaded_trailer(trailer);
     let mut torn_tail = None;
     for log in unfinished {
         let path = &log.file.path;
@@ -455,6 +457,7 @@ fn open_flushed_mark(
 pub(crate) struct ReplayBase {
     from: RecoveredFrom,
     pub(crate) zxid: Zxid,
+    trailer: Option<SnapshotTrailer>,
     skipped_snapshots: Vec<SkippedSnapshot>,
     /// Completed snapshots that could not be read. The history reached their zxids.
     pub(crate) unreadable_snapshots: Vec<DataFile>,
@@ -488,11 +491,12 @@ pub(crate) fn recover_snapshot(
         };
         let path = snapshot.path;
         match result {
-            Ok(()) => {
+            Ok(trailer) => {
                 let (zxid, bytes) = (snapshot.zxid, snapshot.bytes);
                 return Ok(ReplayBase {
                     from: RecoveredFrom::Snapshot { path, zxid, bytes },
                     zxid,
+                    trailer: Some(trailer),
                     skipped_snapshots: skipped,
                     unreadable_snapshots,
                 });
@@ -520,6 +524,7 @@ pub(crate) fn recover_snapshot(
     Ok(ReplayBase {
         from,
         zxid: Zxid::ZERO,
+        trailer: None,
         skipped_snapshots: Vec::new(),
         unreadable_snapshots,
     })
@@ -531,7 +536,7 @@ fn try_recover_snapshot(
     dirs: &DataDirectories,
     snapshot: &DataFile,
     into: &mut impl RecoverySink,
-) -> Result<(), SnapshotReadError> {
+) -> Result<SnapshotTrailer, SnapshotReadError> {
     let invalid = |what: String| SnapshotReadError::Invalid {
         offset: snapshot.bytes,
         what,
@@ -551,7 +556,8 @@ fn try_recover_snapshot(
         .map_err(|source| SnapshotReadError::Rejected {
             offset: snapshot.bytes,
             source,
-        })
+        })?;
+    Ok(trailer)
 }
 
 /// A log whose first batch was interrupted by a crash.

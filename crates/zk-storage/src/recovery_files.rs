@@ -8,7 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use zk_proto::Zxid;
 
 use crate::error::IoContext;
-use crate::{FileSystem, IoError, IoOp, LogError, OpenMode, SnapshotFile};
+use crate::names::DataFile;
+use crate::{FileSystem, IoError, IoOp, LogError, OpenMode, SnapshotFile, SnapshotTrailer};
 
 /// The newest intact snapshot, and the finished logs after it.
 #[derive(Debug, Default)]
@@ -17,6 +18,8 @@ pub(crate) struct RecoveryFiles(Mutex<FileList>);
 #[derive(Debug, Default)]
 struct FileList {
     snapshot: Option<SnapshotFile>,
+    /// The end of that snapshot, if recovery has read the file.
+    trailer: Option<SnapshotTrailer>,
     logs: Vec<FinishedLog>,
 }
 
@@ -35,8 +38,22 @@ impl RecoveryFiles {
 
     /// Begins another history, which so far has only this snapshot.
     pub(crate) fn reset(&self, snapshot: Option<SnapshotFile>) {
-        let logs = Vec::new();
-        *self.lock() = FileList { snapshot, logs };
+        *self.lock() = FileList {
+            snapshot,
+            ..FileList::default()
+        };
+    }
+
+    /// Notes the end of the snapshot, which recovery has read and verified.
+    pub(crate) fn set_loaded_trailer(&self, trailer: Option<SnapshotTrailer>) {
+        self.lock().trailer = trailer;
+    }
+
+    /// The end of `file`, if recovery has read this snapshot and it is still the newest.
+    pub(crate) fn loaded_trailer(&self, file: &DataFile) -> Option<SnapshotTrailer> {
+        let files = self.lock();
+        let snapshot = files.snapshot.as_ref()?;
+        (files.trailer).filter(|_| snapshot.path == file.path && snapshot.bytes == file.bytes)
     }
 
     /// Renames the file `partial` to a snapshot. This may replace the snapshot that
@@ -52,6 +69,7 @@ impl RecoveryFiles {
             .context(IoOp::Rename, partial)?;
         files.logs.retain(|log| log.last_zxid > snapshot.zxid);
         files.snapshot = Some(snapshot.clone());
+        files.trailer = None;
         Ok(())
     }
 

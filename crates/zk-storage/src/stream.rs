@@ -108,7 +108,7 @@ impl fmt::Debug for ChunkReader {
     }
 }
 
-/// Reads a file from its start.
+/// Reads a file from an offset to its end.
 struct FileReader {
     file: Arc<dyn File>,
     offset: u64,
@@ -175,20 +175,25 @@ impl Drop for ChunkSource {
 }
 
 impl ByteStream {
-    /// Opens a file to read its bytes unchanged.
-    pub(crate) fn open_plain(fs: &dyn FileSystem, path: &Path) -> Result<Self, IoError> {
-        Self::open(fs, path, None, false)
+    /// Opens a file to read its bytes unchanged, from `offset` on.
+    pub(crate) fn open_plain(
+        fs: &dyn FileSystem,
+        path: &Path,
+        offset: u64,
+    ) -> Result<Self, IoError> {
+        Self::open(fs, path, offset, None, false)
     }
 
     /// Opens a snapshot. Decompresses it if its name ends like a compressed file, and computes the
     /// [`checksum`](Self::checksum).
     pub(crate) fn open_snapshot(fs: &dyn FileSystem, path: &Path) -> Result<Self, IoError> {
-        Self::open(fs, path, Compression::detect(fs, path)?, true)
+        Self::open(fs, path, 0, Compression::detect(fs, path)?, true)
     }
 
     fn open(
         fs: &dyn FileSystem,
         path: &Path,
+        offset: u64,
         compression: Option<Compression>,
         sums: bool,
     ) -> Result<Self, IoError> {
@@ -199,7 +204,7 @@ impl ByteStream {
         let file_bytes = file.len().context(IoOp::Length, path)?;
         let plain = FileReader {
             file: Arc::clone(&file),
-            offset: 0,
+            offset,
         };
         let chunk_bytes = match compression {
             None => usize::try_from(file_bytes).map_or(CHUNK_BYTES, |all| all.min(CHUNK_BYTES)),
@@ -221,7 +226,7 @@ impl ByteStream {
             content_bytes: compression.is_none().then_some(file_bytes),
             chunks: ChunkSource::start(source, read_ahead).context(IoOp::Read, path)?,
             window: Bytes::new(),
-            offset: 0,
+            offset,
             newest_chunk: ChecksummedBytes::EMPTY,
             previous_chunk: ChecksummedBytes::EMPTY,
         })
@@ -371,6 +376,6 @@ mod tests {
         file.write_all_at(&content, 0).unwrap();
         assert_stream_matches(&RealFileSystem, &path, &content);
         // A reader that stops early ends its thread.
-        drop(ByteStream::open_plain(&RealFileSystem, &path).unwrap());
+        drop(ByteStream::open_plain(&RealFileSystem, &path, 0).unwrap());
     }
 }

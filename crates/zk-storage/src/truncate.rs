@@ -34,18 +34,16 @@ pub(crate) fn truncate(dirs: &DataDirectories, target: Zxid) -> Result<(), Trunc
     let kept_log = last.map_or(Zxid(-1), |log| log.zxid);
     let snapshots: Vec<_> = snapshots.iter().filter(|file| file.zxid > base).collect();
     let later: Vec<_> = logs.iter().filter(|file| file.zxid > kept_log).collect();
-    let is_cut = last
+    let cut = last
         .and_then(|log| log.truncate_at)
-        .is_some_and(|(offset, _)| {
-            let log = logs.iter().find(|file| file.zxid == kept_log);
-            log.is_some_and(|file| file.bytes > offset)
+        .and_then(|(offset, _)| {
+            let log = logs.iter().find(|file| file.zxid == kept_log)?;
+            (log.bytes > offset).then_some((log, offset))
         });
-    if snapshots.is_empty() && later.is_empty() && !is_cut {
+    if snapshots.is_empty() && later.is_empty() && cut.is_none() {
         return Ok(());
     }
-    let changed = logs
-        .iter()
-        .filter(|file| file.zxid > kept_log || is_cut && file.zxid == kept_log);
+    let changed = cut.into_iter().chain(later.iter().map(|&log| (log, 0)));
     if let Some((first, log)) = read_txns_after(dirs, changed, target)? {
         set_log_aside(dirs, target, first, &log)?;
     }
@@ -58,10 +56,11 @@ pub(crate) fn truncate(dirs: &DataDirectories, target: Zxid) -> Result<(), Trunc
     Ok(intent.persist_and_apply(dirs)?)
 }
 
-/// Returns the first transaction after `target`, and a log with all readable ones.
+/// Returns the first transaction after `target`, and a log with all readable ones. Reads each of
+/// `logs` from its offset on.
 fn read_txns_after<'a>(
     dirs: &DataDirectories,
-    logs: impl Iterator<Item = &'a DataFile>,
+    logs: impl Iterator<Item = (&'a DataFile, u64)>,
     target: Zxid,
 ) -> Result<Option<(Zxid, Vec<u8>)>, TruncateError> {
     let damaged = |error: IoError| TruncateError::Damaged {
@@ -69,8 +68,11 @@ fn read_txns_after<'a>(
         source: error.into(),
     };
     let (mut first, mut content) = (None, LogHeader::default().to_bytes().to_vec());
-    for log in logs {
-        let mut scanner = LogScanner::open(&*dirs.fs, &log.path, Some(log.zxid))?;
+    for (log, offset) in logs {
+        let mut scanner = match offset {
+            0 => LogScanner::open(&*dirs.fs, &log.path, Some(log.zxid))?,
+            _ => LogScanner::open_at(&*dirs.fs, &log.path, offset)?,
+        };
         while let Some(part) = scanner.next().map_err(damaged)? {
             if let ScannedPart::Entry(entry) = part
                 && entry.zxid() > Some(target)
@@ -113,27 +115,31 @@ fn find_base_snapshot(
 ) -> Result<Zxid, TruncateError> {
     let mut reason = None;
     for snapshot in snapshots.iter().rev().filter(|file| file.zxid <= target) {
-        let (fs, path) = (&*dirs.fs, &snapshot.path);
-        let what = match looks_finished(fs, path, snapshot.bytes) {
-            Ok(false) => "the file is incomplete".to_owned(),
-            Ok(true) => match read_snapshot(fs, path, |_, _| Ok(())) {
-                Ok(trailer) => {
-                    // Apache's server writes a snapshot while it applies transactions, so its
-                    // content can be newer than its name.
-                    let digest = trailer.digest.map(|(zxid, _)| zxid);
-                    let reach = trailer.last_zxid.max(digest).max(Some(snapshot.zxid));
-                    match reach.filter(|&reach| reach > target) {
-                        None => return Ok(snapshot.zxid),
-                        Some(reach) => format!("it contains changes of transactions up to {reach}"),
-                    }
-                }
-                Err(error) => error.to_string(),
-            },
-            Err(error) => error.to_string(),
+        let what = match read_newest_change(dirs, snapshot) {
+            Ok(newest) if newest <= target => return Ok(snapshot.zxid),
+            Ok(newest) => format!("it contains changes of transactions up to {newest}"),
+            Err(what) => what,
         };
-        reason.get_or_insert_with(|| format!("{}: {what}", path.display()));
+        reason.get_or_insert_with(|| format!("{}: {what}", snapshot.path.display()));
     }
     Err(TruncateError::NoBaseSnapshot { target, reason })
+}
+
+/// The newest transaction with changes in a snapshot, or the reason why the file is unreadable.
+/// This reads the whole file, unless recovery has done so.
+fn read_newest_change(dirs: &DataDirectories, snapshot: &DataFile) -> Result<Zxid, String> {
+    let (fs, path) = (&*dirs.fs, &snapshot.path);
+    if !looks_finished(fs, path, snapshot.bytes).map_err(|error| error.to_string())? {
+        return Err("the file is incomplete".to_owned());
+    }
+    let trailer = match dirs.recovery_files.loaded_trailer(snapshot) {
+        Some(trailer) => trailer,
+        None => read_snapshot(fs, path, |_, _| Ok(())).map_err(|error| error.to_string())?,
+    };
+    // Apache's server writes a snapshot while it applies transactions, so its content can be newer
+    // than its name.
+    let in_trailer = trailer.last_zxid.max(trailer.digest.map(|(zxid, _)| zxid));
+    Ok(in_trailer.map_or(snapshot.zxid, |zxid| zxid.max(snapshot.zxid)))
 }
 
 /// Reads the logs from the snapshot to `target`, and finds the log that will be the newest.

@@ -3,6 +3,7 @@
 pub(crate) mod flushed_mark;
 pub(crate) mod milestones;
 pub(crate) mod next_log;
+pub(crate) mod positions;
 mod reader;
 pub(crate) mod scan;
 pub(crate) mod sequence;

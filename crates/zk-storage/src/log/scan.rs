@@ -169,9 +169,18 @@ impl LogScanner {
         first: Option<Zxid>,
     ) -> Result<Self, IoError> {
         Ok(Self {
-            stream: ByteStream::open_plain(fs, path)?,
+            stream: ByteStream::open_plain(fs, path, 0)?,
             state: ScanState::Header,
             expected_zxid: first.map_or(ExpectedZxid::Any, ExpectedZxid::Exactly),
+        })
+    }
+
+    /// Opens a log at `offset`, where an entry begins or the content ends.
+    pub(crate) fn open_at(fs: &dyn FileSystem, path: &Path, offset: u64) -> Result<Self, IoError> {
+        Ok(Self {
+            stream: ByteStream::open_plain(fs, path, offset)?,
+            state: ScanState::Entry,
+            expected_zxid: ExpectedZxid::Any,
         })
     }
 

@@ -4,6 +4,7 @@ use zk_proto::Zxid;
 
 use super::scan::{LogScanner, ScannedEntry, ScannedPart};
 use super::{decode_record, is_successor};
+use crate::directories::DataDirectories;
 use crate::names::DataFile;
 use crate::recover::{check_older_log_end, checked_entry_zxid, conflict_error, damaged_log_error};
 use crate::{FileSystem, IoError, RecoverError};
@@ -65,6 +66,22 @@ impl MultiLogReader {
             scanner: None,
             last_zxid_in_log: Zxid::ZERO,
         }
+    }
+
+    /// Skips the part of the first log before the last known position up to `zxid`. Call this
+    /// before the first read.
+    pub(crate) fn skip_towards(
+        &mut self,
+        dirs: &DataDirectories,
+        zxid: Zxid,
+    ) -> Result<(), IoError> {
+        if let Some(log) = self.logs.first()
+            && let Some(position) = dirs.log_positions.find(log.zxid, zxid)
+        {
+            self.scanner = Some(LogScanner::open_at(&*dirs.fs, &log.path, position.offset)?);
+            self.last_zxid_in_log = Zxid(position.zxid.0 - 1);
+        }
+        Ok(())
     }
 
     pub(crate) fn logs(&self) -> &[DataFile] {

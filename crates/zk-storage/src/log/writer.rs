@@ -8,6 +8,7 @@ use zk_proto::{LogHeader, Record, Zxid, encode_entry};
 
 use super::flushed_mark::{FlushedMark, MarkFile};
 use super::next_log::{ReadyLog, ZeroedFile};
+use super::positions::LogPosition;
 use super::{BATCH_BYTES_MAX, is_successor};
 use crate::directories::DataDirectories;
 use crate::disk_space::{SpaceUser, is_out_of_space, retry_if_full};
@@ -356,6 +357,11 @@ impl LogWriter {
         current.end_offset += bytes.len() as u64;
         current.tail = bytes.last_chunk().copied();
         self.flushed_zxid = batch.last_zxid;
+        self.dirs.log_positions.record(LogPosition {
+            log: current.first_zxid,
+            offset,
+            zxid: batch.first_zxid,
+        });
         if self.dirs.config.force_sync {
             self.update_committed();
             self.mark.write(FlushedMark {

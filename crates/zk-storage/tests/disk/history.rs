@@ -385,6 +385,39 @@ fn the_limit_excludes_preallocated_space_and_spares_reading_long_logs() {
 }
 
 #[test]
+fn the_end_of_a_long_log_is_found_without_reading_its_start() {
+    let (disk, mut server) = StorageServer::on_empty_disk();
+    for _ in 0..40 {
+        server.append_batch(2, 100_000).unwrap();
+    }
+    let count_calls = |from: i64| {
+        let before = disk.call_count();
+        let read = read_zxids(&server.recovered.history, from, from + 1);
+        assert_eq!(read.unwrap(), (from, vec![from + 1]));
+        disk.call_count() - before
+    };
+    let calls: Vec<_> = (1..80).map(count_calls).collect();
+    let (first, second) = calls.split_at(40);
+    assert!(second.iter().max() <= first.iter().max(), "{calls:?}");
+}
+
+#[test]
+fn positions_in_a_log_are_forgotten_with_its_history() {
+    let (_disk, mut server) = StorageServer::on_empty_disk();
+    for _ in 0..30 {
+        server.append_batch(1, 100_000).unwrap();
+    }
+    let mut storage = server.into_storage();
+    storage.truncate(Zxid(0)).unwrap();
+    let mut state = TestState::default();
+    let recovered = storage.recover(&mut state).unwrap();
+    let mut server = StorageServer { state, recovered };
+    server.append_batch(30, 10).unwrap();
+    let read = read_zxids(&server.recovered.history, 29, 30);
+    assert_eq!(read.unwrap(), (29, vec![30]));
+}
+
+#[test]
 fn a_diff_is_not_sent_from_a_later_history() {
     let disk = disk_with_three_epochs();
     let server = StorageServer::start(&disk);

@@ -155,6 +155,28 @@ fn truncating_removes_a_snapshot_with_changes_of_later_transactions() {
 }
 
 #[test]
+fn a_truncation_after_a_start_reads_the_log_once_and_the_snapshot_not_at_all() {
+    let count_calls = |in_snapshot: usize, in_log: usize| {
+        let (disk, mut server) = StorageServer::on_empty_disk();
+        server.append_batch(8, in_snapshot).unwrap();
+        server.recovered.log.roll().unwrap();
+        server.write_snapshot();
+        server.append_batch(8, in_log).unwrap();
+        server.append([17]);
+        drop(server.into_storage());
+        let mut storage = StorageServer::start(&disk).into_storage();
+        let before = disk.call_count();
+        storage.truncate(Zxid(16)).unwrap();
+        disk.call_count() - before
+    };
+    // One call reads about one transaction of this length.
+    let long = 256 << 10;
+    let few = count_calls(10, 10);
+    assert_eq!(count_calls(long, 10), few);
+    assert!(count_calls(10, long) < few + 16, "{few}");
+}
+
+#[test]
 fn truncating_ignores_damage_in_the_removed_part() {
     let disk = disk_with_three_epochs();
     let log = data_path("log.300000001");
