@@ -23,9 +23,10 @@ fn a_member_frees_its_tree_before_it_receives_a_snapshot() {
     let sid = leader % 3 + 1;
     create_znodes(&ensemble, sid, 0..1_000);
     let one_tree = ensemble.process(sid).peak_memory_bytes();
-    let tree_bytes = (1_000 * ZNODES_PER_MULTI * ZNODE_BYTES) as u64;
+    // A second tree needs more than this. The buffers of a transfer need about half.
+    let data_bytes = (1_000 * ZNODES_PER_MULTI * ZNODE_BYTES) as u64;
 
-    // Another thread has allocated each of these trees.
+    // The loop allocates the first of these trees, and the log thread allocates the others.
     for (number, origin) in ["writes", "a snapshot", "the start"]
         .into_iter()
         .enumerate()
@@ -45,7 +46,7 @@ fn a_member_frees_its_tree_before_it_receives_a_snapshot() {
         ensemble.wait_until_all_serve(WAIT_MAX);
         let peak = ensemble.process(sid).peak_memory_bytes();
         assert!(
-            peak < one_tree + tree_bytes / 2,
+            peak < one_tree + data_bytes,
             "{peak} bytes after a tree from {origin}, {one_tree} with one tree"
         );
     }

@@ -135,7 +135,7 @@ fn check_every_sync_mode(leader: ServerKind, learner: ServerKind) {
 }
 
 /// The missing transactions are no longer in the leader's memory, but still in its log.
-fn check_sync_from_log(leader: ServerKind, learner: ServerKind) {
+fn check_sync_from_log(leader: ServerKind, learner: ServerKind) -> Ensemble {
     let settings = EnsembleSettings::new(&[learner, leader, leader])
         .with_faulty_links()
         .with_system_property("zookeeper.snapshotSizeFactor", "1000");
@@ -145,11 +145,7 @@ fn check_sync_from_log(leader: ServerKind, learner: ServerKind) {
     ensemble.wait_until_serving(&[2, 3], WAIT_MAX);
     create_znodes(ensemble.address(2), 2 * TXNS_IN_MEMORY);
     assert_learner_syncs(&mut ensemble, SyncMode::Diff);
-
-    crash_with_uncommitted_write(&mut ensemble);
-    create_znodes(ensemble.address(2), 2 * TXNS_IN_MEMORY);
-    let tree = assert_learner_syncs(&mut ensemble, SyncMode::Trunc);
-    assert!(tree.contains_key("/kept") && !tree.contains_key("/lost"));
+    ensemble
 }
 
 #[test]
@@ -159,7 +155,12 @@ fn apaches_leader_synchronizes_our_learner_from_its_log() {
 
 #[test]
 fn our_leader_synchronizes_apaches_learner_from_its_log() {
-    check_sync_from_log(Ours, Apache);
+    let mut ensemble = check_sync_from_log(Ours, Apache);
+    // Apache's leader sends a snapshot in this case.
+    crash_with_uncommitted_write(&mut ensemble);
+    create_znodes(ensemble.address(2), 2 * TXNS_IN_MEMORY);
+    let tree = assert_learner_syncs(&mut ensemble, SyncMode::Trunc);
+    assert!(tree.contains_key("/kept") && !tree.contains_key("/lost"));
 }
 
 #[test]

@@ -26,7 +26,6 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use rustix::process::setpriority_process;
-use tokio::runtime::Handle;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio::task::spawn_blocking;
@@ -39,7 +38,9 @@ use zk_startup::{
     finish_job, write_snapshot,
 };
 use zk_storage::{
-FinalState, HistoryReader, IoError, JobOutcome, LogPreparer, MARK_SYNC_IDLE_DELAY, ReclaimOutcome, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker, VolumeReport,
+    FinalState, HistoryReader, IoError, JobOutcome, LogPreparer, MARK_SYNC_IDLE_DELAY,
+    ReclaimOutcome, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError,
+    SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker, VolumeReport,
 };
 
 use crate::clock::wall_ms;
@@ -205,10 +206,7 @@ impl StorageThread {
             to_space,
             to_loop: to_loop.clone(),
         };
-        let runtime = Handle::current();
-        let log = spawn("zk-log", to_loop, waiting, move |waiting| {
-            // `RecoveryProgress::free_tree` needs the runtime.
-            let _runtime = runtime.enter();
+        let log = spawn("zk-log", to_loop, waiting, |waiting| {
             log_thread.run(waiting)
         })?;
         let join = StorageJoinHandle {
@@ -554,7 +552,8 @@ impl LogThread {
     }
 
     /// Replaces the history with a leader's snapshot, if the snapshot arrives completely. In that
-    /// case, also returns the bytes after the snapshot.
+    /// case, also returns the bytes after the snapshot. Otherwise reads the old history again,
+    /// unless the server stops.
     fn receive_snapshot(
         &mut self,
         zxid: Zxid,
@@ -573,6 +572,7 @@ impl LogThread {
             Err(SnapshotTransferError::Invalid(SnapshotFeedError::Disk(error))) => {
                 Err(error.into())
             }
+            Err(_) if self.to_loop.is_closed() => Ok((JobOutcome::Completed, None)),
             Err(reason) => {
                 warn!(%zxid, %reason, "incomplete snapshot from the leader; loading the old data");
                 let outcome = self.worker.perform_job(StorageJob::AbandonSnapshot)?;

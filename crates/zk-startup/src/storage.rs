@@ -158,10 +158,6 @@ impl<O: RecoveryObserver> WorkerHost for ServerStorageHost<O> {
     type Tree = Box<Tree>;
     type Error = DataError;
 
-    fn free_tree(&self, tree: Box<Tree>) {
-        O::free_tree(tree);
-    }
-
     fn new_sink(&self) -> TreeRecovery<O> {
         TreeRecovery::new(self.options, self.accepts_holes)
     }

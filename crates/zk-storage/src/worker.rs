@@ -50,9 +50,6 @@ pub trait WorkerHost {
     /// Why the server must stop.
     type Error: From<JobError>;
 
-    /// Frees a tree. The next sink can use its memory when this returns.
-    fn free_tree(&self, tree: Self::Tree);
-
     /// Creates a receiver with an empty state.
     fn new_sink(&self) -> Self::Sink;
 
@@ -360,10 +357,11 @@ impl<H: WorkerHost> StorageWorker<H> {
                 self.log_writer().roll().map_err(JobError::from)?;
                 return Ok(JobOutcome::LogRolled(view));
             }
-            StorageJob::SyncFlushedMark => self
-                .log_writer()
-                .sync_flushed_mark()
-                .map_err(JobError::from)?,
+            StorageJob::SyncFlushedMark => {
+                if let Some(log) = &mut self.log {
+                    log.sync_flushed_mark().map_err(JobError::from)?;
+                }
+            }
             StorageJob::Truncate { target, tree } => return self.truncate(target, tree),
             StorageJob::ReceiveSnapshot {
                 zxid,
@@ -371,7 +369,7 @@ impl<H: WorkerHost> StorageWorker<H> {
                 lost_zxid,
                 tree,
             } => {
-                self.host.free_tree(tree);
+                drop(tree);
                 if let Some(lost) = lost_zxid {
                     self.record_lost_txn(lost);
                 }
@@ -449,7 +447,7 @@ impl<H: WorkerHost> StorageWorker<H> {
             }
             Err(source) => return Err(JobError::Truncate { target, source }.into()),
         }
-        self.host.free_tree(tree);
+        drop(tree);
         let mut sink = self.host.new_sink();
         let recovered = storage.recover(&mut sink).map_err(JobError::from)?;
         let state = self.host.finish_recovery(sink)?;

@@ -172,10 +172,12 @@ impl ServerDriver {
             state.on_phase_end();
             state.end_iteration(now)?;
             if state.is_shutdown_complete(now) {
+                // A later failure is the result of its thread. Storage must see this before the
+                // link of a snapshot closes, or it would load the old data again.
+                from_storage.close();
                 if let Some(ensemble) = &state.dispatcher.ensemble {
                     ensemble.drain_and_close().await;
                 }
-                from_storage.close(); // A later failure is the result of its thread.
                 while let Some(from) = from_storage.recv().await {
                     state.on_storage_message(now, from)?;
                 }

@@ -23,8 +23,6 @@ const SMALL_SNAPSHOT_BYTES: u64 = 1 << 20;
 /// In a larger tree, this many znodes delay a snapshot by one more transaction. A snapshot costs
 /// more for each znode than for its bytes, so the length of the log alone is a poor measure.
 const ZNODES_PER_TXN: u64 = 2;
-/// Length of a znode in a snapshot, without its path and data.
-const ZNODE_OVERHEAD_BYTES: u64 = 76;
 
 /// The size of the files that a restart would read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -52,8 +50,7 @@ impl RecoverySize {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct TreeSize {
     pub(crate) znodes: u64,
-    /// Length of all paths and data.
-    pub(crate) content_bytes: u64,
+    pub(crate) snapshot_bytes: u64,
 }
 
 /// Measures the log since the last snapshot. Each limit has a random part, so that servers without
@@ -128,7 +125,7 @@ impl SnapshotSchedule {
         }
         let is_outgrown = self.is_outgrown(tree.znodes);
         let exceeds = |limit: u64| self.recovery_size.log_bytes > limit;
-        let next_bytes = tree.content_bytes + tree.znodes * ZNODE_OVERHEAD_BYTES;
+        let next_bytes = tree.snapshot_bytes;
         match self.rank {
             Some(rank) if next_bytes > SMALL_SNAPSHOT_BYTES => {
                 // The voter waits for its slot from half of the maximum on. It stops waiting in the
@@ -201,7 +198,7 @@ mod tests {
     /// Its snapshot has 711 MB, and its slots 16 s.
     const LARGE_TREE: TreeSize = TreeSize {
         znodes: 3_000_000,
-        content_bytes: 483_000_000,
+        snapshot_bytes: LARGE_SNAPSHOT_BYTES,
     };
     const LARGE_SNAPSHOT_BYTES: u64 = 711_000_000;
 

@@ -197,7 +197,7 @@ impl Replica {
     pub(crate) fn snapshot_if_due(&mut self) {
         let tree = TreeSize {
             znodes: self.tree.node_count() as u64,
-            content_bytes: self.tree.approximate_data_size(),
+            snapshot_bytes: self.tree.snapshot_bytes(),
         };
         if (self.snapshot_schedule).is_due(tree, self.history.last_time_ms()) {
             self.begin_snapshot();

@@ -161,7 +161,8 @@ impl Tree {
         let mut placeholder = Self::without_nodes(self.options);
         let root = self.get("/").expect("every tree has a root");
         let acl = placeholder.acls.acquire(root.acl());
-        placeholder.insert_root(None, acl, StatPersisted::default());
+        let record = NodeRecord::new("", "", None, StatPersisted::default());
+        placeholder.insert_root(record, acl);
         placeholder.last_zxid = self.last_zxid;
         placeholder.ttl_nodes_created = self.ttl_nodes_created;
         placeholder.ttl_nodes_deleted = self.ttl_nodes_deleted;

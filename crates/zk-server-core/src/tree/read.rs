@@ -81,6 +81,13 @@ impl Tree {
         self.content_size + 1
     }
 
+    /// The approximate length of a snapshot of this tree.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        /// Two lengths, the number of the ACL, and the stat.
+        const ZNODE_OVERHEAD_BYTES: u64 = 76;
+        self.content_size + self.nodes.len() as u64 * ZNODE_OVERHEAD_BYTES
+    }
+
     /// Number of znodes below `path`. `None` if there is no znode at `path`.
     #[must_use]
     pub fn descendant_count(&self, path: &str) -> Option<usize> {

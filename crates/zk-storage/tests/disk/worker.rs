@@ -27,8 +27,6 @@ impl WorkerHost for TestHost {
     type Tree = ();
     type Error = BoxedError;
 
-    fn free_tree(&self, (): ()) {}
-
     fn new_sink(&self) -> TestState {
         TestState::default()
     }

@@ -15,7 +15,8 @@ use zk_server_core::{Effect, Input, QuorumInput, QuorumLink, SnapshotView};
 use zk_startup::{ServerJob, StorageHandles, finish_job, push_storage_job, write_snapshot};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-Epochs, HistoryError, HistoryReader, LogPreparer, ReclaimOutcome, SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
+    Epochs, HistoryError, HistoryReader, LogPreparer, ReclaimOutcome, SnapshotFeedError,
+    SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
 };
 
 use super::planted_storage::ShadowStorage;

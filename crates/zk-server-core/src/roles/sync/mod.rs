@@ -27,14 +27,9 @@ use zk_proto::{Record as _, TxnHeader, Zxid};
 use super::context::RoleContext;
 use crate::replica::Replica;
 use crate::sequencer::TxnSequencer;
-use crate::tree::Tree;
 use crate::{Effect, QuorumEffect, QuorumLink};
 pub(super) use learner_handler::{LearnerHandler, LearnerStage};
 use plan::{SyncPlan, choose_log_start, choose_plan};
-
-/// The bytes of a znode in a snapshot, besides its path and its data: two lengths, the number of
-/// its ACL, and its Stat.
-const SNAPSHOT_BYTES_PER_ZNODE: u64 = 76;
 
 /// The server that synchronizes learners.
 #[derive(Debug, Clone, Copy)]
@@ -89,7 +84,7 @@ impl SyncSource<'_> {
                     link,
                     after: peer,
                     to,
-                    snapshot_bytes: estimate_snapshot_bytes(&ctx.replica.tree),
+                    snapshot_bytes: ctx.replica.tree.snapshot_bytes(),
                 });
             }
             SyncPlan::Snapshot => send_snapshot(ctx, learner, link),
@@ -165,10 +160,6 @@ impl SyncSource<'_> {
             send_packets(ctx.replica, link, packets);
         }
     }
-}
-
-fn estimate_snapshot_bytes(tree: &Tree) -> u64 {
-    tree.approximate_data_size() + tree.node_count() as u64 * SNAPSHOT_BYTES_PER_ZNODE
 }
 
 /// Sends the recent transactions that follow `after`. The learner needs this server's header of
