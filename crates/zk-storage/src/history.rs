@@ -164,15 +164,18 @@ impl HistoryReader {
         }
     }
 
-    /// Length of the logs that begin after `from`, without the space allocated ahead in the newest.
+    /// Length of the logs that begin after `from`. The newest has space allocated ahead, so it
+    /// counts only up to the flushed mark.
     fn bytes_of_later_logs(&self, from: Zxid) -> Result<u64, HistoryError> {
         let fs = &*self.dirs.fs;
         let mark = flushed_mark::read_mark(fs, &self.dirs.log_dir)?;
+        let logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        let newest = logs.last().map(|log| log.zxid);
         let used = |log: &DataFile| match mark {
             Some(mark) if mark.log == log.zxid => log.bytes.min(mark.offset),
+            _ if Some(log.zxid) == newest => 0,
             _ => log.bytes,
         };
-        let logs = names::list_logs(fs, &self.dirs.log_dir)?;
         Ok(logs.iter().filter(|log| log.zxid > from).map(used).sum())
     }
 
