@@ -142,6 +142,7 @@ impl Replica {
             | Request::GetAcl { path }
             | Request::GetChildren { path, .. }
             | Request::GetChildren2 { path, .. } => path,
+            Request::Page(page) if !page.has_data => &page.path,
             _ => return false,
         };
         // Any change of a znode can also update the statistics of a quota.

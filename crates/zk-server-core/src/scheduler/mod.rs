@@ -133,6 +133,10 @@ impl Scheduler {
         }
     }
 
+    pub(crate) fn has_txn_waiters(&self) -> bool {
+        !self.waiting_for_txns.is_empty()
+    }
+
     pub(crate) fn wake_txn_waiters(&mut self, conns: &mut ConnectionTable) {
         for conn in core::mem::take(&mut self.waiting_for_txns) {
             self.wake_by_id(conns, conn);

@@ -65,7 +65,14 @@ impl Core {
         let mut is_tick_due = self.role_deadline().is_some_and(|at| at <= now.monotonic);
         while !self.replica.is_txn_budget_spent() {
             if self.has_long_txn() {
+                let was_applying = self.replica.is_applying_long_txn();
+                let has_waiters = self.replica.scheduler.has_txn_waiters();
                 self.resume_long_txn(now);
+                if has_waiters && was_applying && !self.replica.is_applying_long_txn() {
+                    // Waiting reads come first. Otherwise they could wait for a whole backlog of
+                    // long transactions.
+                    return (self.replica.scheduler).wake_txn_waiters(&mut self.replica.conns);
+                }
                 continue;
             }
             let scheduler = &mut self.replica.scheduler;

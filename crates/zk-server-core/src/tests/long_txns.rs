@@ -1,10 +1,14 @@
 //! Clients can read while a long transaction is prepared and applied, but they never see a part of
 //! it.
 
+use alloc::boxed::Box;
+use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use zk_proto::{ErrorCode, OpCode, ReplyHeader, Request, Response, Stat, Txn, Xid, Zxid};
+use zk_proto::{
+    ErrorCode, OpCode, PageRequest, ReplyHeader, Request, Response, Stat, Txn, Xid, Zxid,
+};
 
 use super::standalone::{StandaloneClient, StandaloneWorld, decode_response, incoming_request};
 use super::{
@@ -187,6 +191,42 @@ fn a_read_during_a_long_transaction_shows_one_state_and_its_watch_misses_no_chan
         early_reads += usize::from(is_early && has_event);
     }
     assert!(early_reads > 0);
+}
+
+#[test]
+fn a_read_waits_for_at_most_one_of_many_long_transactions() {
+    let page_of = |path: &str| {
+        Request::Page(Box::new(PageRequest {
+            path: path.into(),
+            count_max: 10,
+            bytes_max: 1_000,
+            ..PageRequest::default()
+        }))
+    };
+    let reads = [
+        (page_of("/other"), 0),
+        (page_of("/p"), 1),
+        (exists_request("/p/missing", false), 1),
+    ];
+    for (read, awaited_txns) in reads {
+        let (mut world, writer, reader) = world_with_nodes();
+        let before = world.server.last_zxid();
+        for multi in 0..5 {
+            let ops = (0..4).map(|index| create_op(&format!("/p/{multi}-{index}")));
+            world.send(&writer, Request::Multi(ops.collect()));
+        }
+        world.finish_work();
+        world.runs_single_turns = true;
+        world.flush();
+        world.handle_input(Input::Tick);
+        world.send(&reader, read);
+        world.finish_work();
+        let [(_, zxid, _)] = take_replies(&mut world, &reader)[..] else {
+            panic!("expected one reply");
+        };
+        assert_eq!(zxid.0 - before.0, awaited_txns);
+        assert_eq!(world.server.last_zxid().0 - before.0, 5);
+    }
 }
 
 #[test]
