@@ -6,9 +6,8 @@
 //!
 //! A small snapshot fits into one batch, and needs no thread.
 
-use std::io;
 use std::panic::resume_unwind;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::{SyncSender, channel, sync_channel};
 use std::thread::{self, JoinHandle};
 
 use zk_proto::SnapshotNode;
@@ -40,29 +39,31 @@ impl ParallelLoader {
         }
     }
 
-    /// The loader for the sessions and the ACLs.
+    /// The loader, for the sessions and the ACLs.
     ///
     /// # Panics
     /// May panic after the first node.
-    pub(crate) fn before_nodes(&mut self) -> &mut TreeLoader {
+    pub(crate) fn loader(&mut self) -> &mut TreeLoader {
         let loader = self.loader.as_mut();
         loader.expect("sessions and ACLs come before the nodes")
     }
 
-    /// Adds a node. Only [`finish`](Self::finish) reports a node that does not fit into the tree.
-    pub(crate) fn add_node(&mut self, node: &SnapshotNode<'_>) -> io::Result<()> {
+    /// Adds a node. If it does not fit into the tree, a later call may return the error.
+    pub(crate) fn add_node(&mut self, node: &SnapshotNode<'_>) -> Result<(), RecoveryError> {
         self.batch.push(node);
         if !self.batch.is_full() {
             return Ok(());
         }
-        if let Some(loader) = self.loader.take() {
-            self.linker = Some(LinkerThread::start(loader)?);
+        if self.linker.is_none() {
+            self.linker = LinkerThread::start(&mut self.loader);
         }
+        let batch = self.batch.take();
         if let Some(linker) = &self.linker {
             // If the thread has ended, `finish` returns its error.
-            _ = linker.batches.send(self.batch.take());
+            _ = linker.batches.send(batch);
+            return Ok(());
         }
-        Ok(())
+        self.loader().add_batch(batch)
     }
 
     /// Returns the loader with all nodes.
@@ -84,16 +85,22 @@ impl Drop for ParallelLoader {
 }
 
 impl LinkerThread {
-    fn start(mut loader: TreeLoader) -> io::Result<Self> {
+    /// Takes the loader, unless the system refuses another thread.
+    fn start(loader: &mut Option<TreeLoader>) -> Option<Self> {
+        let (to_thread, received) = channel::<TreeLoader>();
         let (batches, waiting) = sync_channel(WAITING_BATCHES_MAX);
-        let thread = thread::Builder::new().name("zk-load".to_owned());
-        let thread = thread.spawn(move || {
+        let link_nodes = move || {
+            let mut loader = received.recv().expect("the loader follows the start");
             for batch in waiting {
                 loader.add_batch(batch)?;
             }
             Ok(loader)
-        })?;
-        Ok(Self { batches, thread })
+        };
+        let builder = thread::Builder::new().name("zk-load".to_owned());
+        let thread = builder.spawn(link_nodes).ok()?;
+        let sent = to_thread.send(loader.take().expect("no other thread has the loader"));
+        sent.expect("the thread waits for the loader");
+        Some(Self { batches, thread })
     }
 
     fn join(self) -> Result<TreeLoader, RecoveryError> {

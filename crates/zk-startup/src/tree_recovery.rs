@@ -81,12 +81,12 @@ impl<O: RecoveryObserver> RecoverySink for TreeRecovery<O> {
     }
 
     fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError> {
-        self.loader.before_nodes().add_session(session);
+        self.loader.loader().add_session(session);
         Ok(())
     }
 
     fn add_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), SinkError> {
-        self.loader.before_nodes().add_acl(id, &acl);
+        self.loader.loader().add_acl(id, &acl);
         Ok(())
     }
 
