@@ -18,6 +18,9 @@ use crate::{FileSystem, IoError, IoOp, OpenMode, SinkError};
 const FILE_TERMINATOR: [u8; 5] = [0, 0, 0, 1, b'/'];
 /// Shorter files are not snapshots, as in Apache's server (`SnapStream`, 3.9.5).
 const FILE_BYTES_MIN: u64 = 10;
+/// The reader holds a longer part in memory only after it has verified the file's checksum. A
+/// damaged length could otherwise take gigabytes.
+const UNVERIFIED_PART_BYTES_MAX: usize = 8 << 20;
 
 /// A part of a snapshot. The parts come in this order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +70,9 @@ pub fn read_snapshot(
     visit: impl FnMut(u64, SnapshotPart<'_>) -> Result<(), SinkError>,
 ) -> Result<SnapshotTrailer, SnapshotReadError> {
     let mut parser = SnapshotParser {
+        fs,
         stream: ByteStream::open_snapshot(fs, path)?,
+        is_verified: false,
         visit,
     };
     parser.read_body()?;
@@ -97,12 +102,24 @@ pub(crate) fn looks_finished(
     Ok(ending == FILE_TERMINATOR)
 }
 
-struct SnapshotParser<V> {
+/// Whether the last seal of a file matches all bytes before it.
+fn has_valid_last_seal(fs: &dyn FileSystem, path: &Path) -> Result<bool, IoError> {
+    let mut stream = ByteStream::open_snapshot(fs, path)?;
+    while stream.fill(CHECKSUM_SEAL_BYTES + 1)? {
+        stream.advance(stream.window().len() - CHECKSUM_SEAL_BYTES);
+    }
+    Ok(Reader::new(stream.window()).i64() == Ok(stream.checksum().into()))
+}
+
+struct SnapshotParser<'a, V> {
+    fs: &'a dyn FileSystem,
     stream: ByteStream,
+    /// Whether the file [has a valid last seal](has_valid_last_seal).
+    is_verified: bool,
     visit: V,
 }
 
-impl<V: FnMut(u64, SnapshotPart<'_>) -> Result<(), SinkError>> SnapshotParser<V> {
+impl<V: FnMut(u64, SnapshotPart<'_>) -> Result<(), SinkError>> SnapshotParser<'_, V> {
     fn read_body(&mut self) -> Result<(), SnapshotReadError> {
         self.read_value(SnapshotHeader::decode)?;
         let mut decoder = BodyDecoder::new();
@@ -187,7 +204,17 @@ impl<V: FnMut(u64, SnapshotPart<'_>) -> Result<(), SinkError>> SnapshotParser<V>
     /// Lengthens the window to `needed` bytes. If the file is too short, fails with `error`, which
     /// names the incomplete value.
     fn fill_window(&mut self, needed: usize, error: &DecodeError) -> Result<(), SnapshotReadError> {
-        if needed as u64 > self.stream.remaining_bytes() || !self.stream.fill(needed)? {
+        if needed as u64 > self.stream.remaining_bytes() {
+            return Err(self.invalid_snapshot_error(error));
+        }
+        if needed > UNVERIFIED_PART_BYTES_MAX && !self.is_verified {
+            self.is_verified = has_valid_last_seal(self.fs, self.stream.path())?;
+            if !self.is_verified {
+                let what = format!("a part has {needed} bytes, and the file's checksum is wrong");
+                return Err(self.invalid_snapshot_error(&what));
+            }
+        }
+        if !self.stream.fill(needed)? {
             return Err(self.invalid_snapshot_error(error));
         }
         Ok(())

@@ -1,13 +1,17 @@
 //! Recovery never accepts damaged data. It either recovers the whole history, or fails with an
 //! error that names the file.
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 
 use std::sync::Arc;
 
 use zk_proto::{LogHeader, Record, Zxid, encode_entry};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
-use zk_storage::{RecoverError, Storage, StorageConfig, TxnLogItem, TxnLogReader};
+use zk_storage::{
+    RecoverError, SnapshotTrailer, Storage, StorageConfig, TxnLogItem, TxnLogReader,
+    encode_snapshot_file, read_snapshot,
+};
 
 use crate::common::{
     StartFailure, StorageServer, TestState, XorShift, assert_contains, config, data_path,
@@ -227,6 +231,27 @@ fn damage_in_an_older_log_is_rejected_unless_a_snapshot_covers_it() {
         covered = disk.fork();
         covered.lose_file(&data_path("snapshot.5"));
     }
+}
+
+#[test]
+fn a_long_part_of_a_snapshot_is_read_only_from_an_intact_file() {
+    const DATA_BYTES: usize = 9 << 20;
+    let mut state = TestState::sample();
+    state.nodes.push(("/long".into(), vec![7; DATA_BYTES], 1));
+    let mut content = Vec::new();
+    let Ok(()) = encode_snapshot_file::<Infallible>(&state, SnapshotTrailer::default(), |chunk| {
+        content.extend_from_slice(chunk);
+        Ok(())
+    });
+    let disk = initialized_disk();
+    let path = data_path("snapshot.1");
+    disk.put_file(&path, &content);
+    read_snapshot(&disk, &path, |_, _| Ok(())).unwrap();
+
+    content[DATA_BYTES] ^= 1;
+    disk.put_file(&path, &content);
+    let error = read_snapshot(&disk, &path, |_, _| Ok(())).unwrap_err();
+    assert_contains(&error.to_string(), "the file's checksum is wrong");
 }
 
 #[test]
