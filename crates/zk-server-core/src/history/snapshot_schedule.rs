@@ -66,6 +66,8 @@ pub(crate) struct SnapshotSchedule {
     recovery_size: RecoverySize,
     thresholds: SnapshotThresholds,
     is_writing: bool,
+    /// The time at which the next snapshot began to wait for its slot.
+    waiting_since_ms: Option<u64>,
     /// `None` unless this server is one of several voters.
     pub(crate) rank: Option<VoterRank>,
 }
@@ -88,6 +90,7 @@ impl SnapshotSchedule {
             recovery_size,
             thresholds: SnapshotThresholds::default(),
             is_writing: false,
+            waiting_since_ms: None,
             rank: None,
         };
         snapshots.choose_thresholds();
@@ -119,7 +122,7 @@ impl SnapshotSchedule {
     }
 
     /// Whether to begin a snapshot after a transaction with this time.
-    pub(crate) fn is_due(&self, tree: TreeSize, time_ms: u64) -> bool {
+    pub(crate) fn check_due(&mut self, tree: TreeSize, time_ms: u64) -> bool {
         if self.is_writing {
             return false;
         }
@@ -133,7 +136,11 @@ impl SnapshotSchedule {
                 let limits = self.bytes_max.zip(self.thresholds.log_bytes_max);
                 let is_long = limits.is_some_and(|(max, _)| exceeds(max / 2));
                 let is_urgent = limits.is_some_and(|(max, random)| exceeds(random.midpoint(max)));
-                is_urgent || ((is_outgrown || is_long) && rank.may_begin(next_bytes, time_ms))
+                let is_waiting = is_outgrown || is_long;
+                let since_ms = self.waiting_since_ms.unwrap_or(time_ms);
+                self.waiting_since_ms = is_waiting.then_some(since_ms);
+                let waited_ms = time_ms.abs_diff(since_ms);
+                is_urgent || (is_waiting && rank.may_begin(next_bytes, time_ms, waited_ms))
             }
             _ => is_outgrown || self.thresholds.log_bytes_max.is_some_and(exceeds),
         }
@@ -159,6 +166,7 @@ impl SnapshotSchedule {
             return false;
         }
         self.is_writing = true;
+        self.waiting_since_ms = None;
         (self.recovery_size.log_txns, self.recovery_size.log_bytes) = (0, 0);
         true
     }
@@ -206,12 +214,12 @@ mod tests {
         vec![0; bytes].into()
     }
 
-    fn is_due_with(snapshots: &SnapshotSchedule, znodes: u64) -> bool {
+    fn check_due_with(snapshots: &mut SnapshotSchedule, znodes: u64) -> bool {
         let tree = TreeSize {
             znodes,
             ..TreeSize::default()
         };
-        snapshots.is_due(tree, 0)
+        snapshots.check_due(tree, 0)
     }
 
     /// Lets voters with [`LARGE_TREE`] log for two hours, and restarts one of them every 100 s.
@@ -237,7 +245,7 @@ mod tests {
                 }
                 schedule.recovery_size.log_txns += txns_per_step;
                 schedule.recovery_size.log_bytes += txns_per_step * 500;
-                if schedule.is_due(LARGE_TREE, time_ms) && schedule.begin_snapshot() {
+                if schedule.check_due(LARGE_TREE, time_ms) && schedule.begin_snapshot() {
                     snapshots.push((time_ms, position));
                     schedule.on_written(LARGE_SNAPSHOT_BYTES);
                 }
@@ -277,10 +285,23 @@ mod tests {
         });
         snapshots.recovery_size.log_txns = 101;
         snapshots.recovery_size.log_bytes = 75_000_000;
-        assert!(snapshots.is_due(TreeSize::default(), time_of_other_slot));
-        assert!(!snapshots.is_due(LARGE_TREE, time_of_other_slot));
+        assert!(snapshots.check_due(TreeSize::default(), time_of_other_slot));
+        assert!(!snapshots.check_due(LARGE_TREE, time_of_other_slot));
         snapshots.recovery_size.log_bytes = 100_000_000;
-        assert!(snapshots.is_due(LARGE_TREE, time_of_other_slot));
+        assert!(snapshots.check_due(LARGE_TREE, time_of_other_slot));
+    }
+
+    #[test]
+    fn a_voter_stops_waiting_if_the_writes_miss_its_slot() {
+        const ROUND_MS: u64 = 3 << 14;
+        let mut snapshots = new_schedule(1, 0);
+        snapshots.rank = Some(VoterRank {
+            position: 1,
+            voters: 3,
+        });
+        snapshots.recovery_size.log_txns = 101;
+        let are_due = [0, 1, 2].map(|round| snapshots.check_due(LARGE_TREE, round * ROUND_MS));
+        assert_eq!(are_due, [false, false, true]);
     }
 
     #[test]
@@ -301,7 +322,7 @@ mod tests {
         snapshots.on_append(&multi.to_bytes());
         assert_eq!(snapshots.recovery_size.log_txns, 101);
         assert_eq!(RecoverySize::weight_of(&multi.txn), 101);
-        assert!(is_due_with(&snapshots, 0));
+        assert!(check_due_with(&mut snapshots, 0));
     }
 
     fn new_schedule(seed: u64, snapshot_bytes: u64) -> SnapshotSchedule {
@@ -321,7 +342,7 @@ mod tests {
     fn txns_until_due(snapshots: &mut SnapshotSchedule, bytes: usize) -> u64 {
         let mut txns = 0;
         let record = record_of(bytes);
-        while !is_due_with(snapshots, 0) {
+        while !check_due_with(snapshots, 0) {
             snapshots.on_append(&record);
             txns += 1;
         }
@@ -358,7 +379,7 @@ mod tests {
             let mut snapshots = new_schedule(1, snapshot_bytes);
             let txns = (1..).find(|_| {
                 snapshots.on_append(&record_of(10_000));
-                is_due_with(&snapshots, 9_000)
+                check_due_with(&mut snapshots, 9_000)
             });
             assert!(expected.contains(&txns.unwrap()), "{txns:?}");
         }
@@ -380,14 +401,14 @@ mod tests {
             log_txns: 200_000,
             log_bytes,
         };
-        assert!(!is_due_with(
-            &SnapshotSchedule::new(&config, on_disk(1_900_000)),
+        assert!(!check_due_with(
+            &mut SnapshotSchedule::new(&config, on_disk(1_900_000)),
             0
         ));
         let mut snapshots = SnapshotSchedule::new(&config, on_disk(3_000_000));
-        assert!(is_due_with(&snapshots, 0));
+        assert!(check_due_with(&mut snapshots, 0));
         snapshots.on_reloaded(on_disk(0));
-        assert!(!is_due_with(&snapshots, 0));
+        assert!(!check_due_with(&mut snapshots, 0));
     }
 
     #[test]
@@ -397,8 +418,8 @@ mod tests {
         for _ in 0..200 {
             snapshots.on_append(&record_of(1));
         }
-        assert!(!is_due_with(&snapshots, 0) && !snapshots.begin_snapshot());
+        assert!(!check_due_with(&mut snapshots, 0) && !snapshots.begin_snapshot());
         snapshots.on_written(1);
-        assert!(is_due_with(&snapshots, 0));
+        assert!(check_due_with(&mut snapshots, 0));
     }
 }

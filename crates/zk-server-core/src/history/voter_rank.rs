@@ -33,12 +33,15 @@ impl VoterRank {
         (voters > 1).then_some(Self { position, voters })
     }
 
-    /// Whether this voter may begin a snapshot of this length at this time.
-    pub(super) const fn may_begin(self, snapshot_bytes: u64, time_ms: u64) -> bool {
+    /// Whether this voter may begin a snapshot of this length at this time, after it has waited
+    /// for `waited_ms`.
+    pub(super) const fn may_begin(self, snapshot_bytes: u64, time_ms: u64, waited_ms: u64) -> bool {
         // With a power of two, the slots stay where they are while the tree changes a little.
         let slot_ms = (snapshot_bytes / SNAPSHOT_BYTES_PER_MS).next_power_of_two();
         let is_own_slot = time_ms / slot_ms % self.voters == self.position;
-        is_own_slot && time_ms % slot_ms <= slot_ms / SLOT_PARTS
+        // Rare writes can miss every slot of this voter.
+        let has_missed_slot = waited_ms > slot_ms * self.voters;
+        is_own_slot && time_ms % slot_ms <= slot_ms / SLOT_PARTS || has_missed_slot
     }
 }
 

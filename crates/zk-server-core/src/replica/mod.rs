@@ -199,7 +199,9 @@ impl Replica {
             znodes: self.tree.node_count() as u64,
             snapshot_bytes: self.tree.snapshot_bytes(),
         };
-        if (self.snapshot_schedule).is_due(tree, self.history.last_time_ms()) {
+        let time_ms = self.history.last_time_ms();
+        let is_due = self.snapshot_schedule.check_due(tree, time_ms);
+        if is_due {
             self.begin_snapshot();
         }
     }
