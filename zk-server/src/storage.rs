@@ -52,6 +52,9 @@ use crate::stats::{ServerStats, count_writes, to_millis};
 
 /// The log thread flushes a batch once it has this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// A learner that lacks more of the log receives a snapshot. The leader first reads that part of the
+/// log, and holds the learner's new proposals in memory for that time.
+const LOG_DIFF_BYTES_MAX: u64 = 1 << 30;
 /// Maximum number of chunks of the log that wait for the link to a learner.
 const LOG_CHUNKS_WAITING_MAX: usize = 2;
 /// Pause between two pieces of freed disk space. Each piece delays the log by about a millisecond.
@@ -237,6 +240,7 @@ impl StorageThread {
         )]
         let bytes_max =
             (self.snapshot_size_factor).map(|share| (share * snapshot_bytes as f64) as u64);
+        let bytes_max = bytes_max.map(|bytes| bytes.min(LOG_DIFF_BYTES_MAX));
         self.log_read_tasks.spawn_blocking(move || {
             let checked = bytes_max.map(|bytes_max| history.check_diff(after, to, bytes_max));
             if let Some(Err(reason)) = &checked {

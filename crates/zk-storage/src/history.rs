@@ -135,10 +135,6 @@ impl HistoryReader {
         flushed: Zxid,
         bytes_max: u64,
     ) -> Result<Option<TxnHeader>, HistoryError> {
-        // The file sizes often decide already, without reading gigabytes.
-        if self.bytes_of_later_logs(from)? > bytes_max {
-            return Err(HistoryError::TooLong { bytes_max });
-        }
         let mut txns = self.txns_after(from, flushed)?;
         let mut bytes = 0;
         loop {
@@ -164,26 +160,17 @@ impl HistoryReader {
         }
     }
 
-    /// Length of the logs that begin after `from`. The newest has space allocated ahead, so it
-    /// counts only up to the flushed mark.
-    fn bytes_of_later_logs(&self, from: Zxid) -> Result<u64, HistoryError> {
-        let fs = &*self.dirs.fs;
-        let mark = flushed_mark::read_mark(fs, &self.dirs.log_dir)?;
-        let logs = names::list_logs(fs, &self.dirs.log_dir)?;
-        let newest = logs.last().map(|log| log.zxid);
-        let used = |log: &DataFile| match mark {
-            Some(mark) if mark.log == log.zxid => log.bytes.min(mark.offset),
-            _ if Some(log.zxid) == newest => 0,
-            _ => log.bytes,
-        };
-        Ok(logs.iter().filter(|log| log.zxid > from).map(used).sum())
-    }
-
-    /// The logs with the transactions after `from`, up to `flushed`.
+    /// The logs with `from` and the transactions after it, up to `flushed`.
     fn logs_after(&self, from: Zxid, flushed: Zxid) -> Result<Vec<DataFile>, HistoryError> {
         let mut logs = names::list_logs(&*self.dirs.fs, &self.dirs.log_dir)?;
         logs.retain(|log| log.zxid <= flushed);
-        logs.drain(..oldest_needed_log(&*self.dirs.fs, &logs, from.next()));
+        // A learner needs the header of `from`. A zxid with counter 0 is no transaction.
+        let first = if from.counter() == 0 {
+            from.next()
+        } else {
+            from
+        };
+        logs.drain(..oldest_needed_log(&*self.dirs.fs, &logs, first));
         Ok(logs)
     }
 }

@@ -18,7 +18,7 @@ pub(crate) struct RecoveryFiles(Mutex<FileList>);
 #[derive(Debug, Default)]
 struct FileList {
     snapshot: Option<SnapshotFile>,
-    /// The end of that snapshot, if recovery has read the file.
+    /// The end of that snapshot, if recovery has read the file and nothing was logged since.
     trailer: Option<SnapshotTrailer>,
     logs: Vec<FinishedLog>,
 }

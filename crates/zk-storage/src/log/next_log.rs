@@ -46,11 +46,12 @@ impl LogPreparer {
     /// # Errors
     /// [`IoError`]. Only speed is lost, and the next call begins another file.
     pub fn write_zeros(&self) -> Result<(), IoError> {
-        let mut slot = self.dirs.next_log.lock();
-        let Err(error) = append_chunk(&self.dirs, &mut slot) else {
+        let Err(error) = append_chunk(&self.dirs, &mut self.dirs.next_log.lock()) else {
             return Ok(());
         };
-        remove_file(&self.dirs, &mut slot)?;
+        // The count lets another write try again, if it has failed because of these zeros.
+        let mut deletions = self.dirs.space_deletions();
+        *deletions += u64::from(remove_next_log(&self.dirs)?);
         if is_out_of_space(&error.source) {
             Ok(())
         } else {
@@ -115,10 +116,7 @@ impl<'a> ReadyLog<'a> {
 
 /// Removes the file, also that of an earlier process. Returns whether there was one.
 pub(crate) fn remove_next_log(dirs: &DataDirectories) -> Result<bool, IoError> {
-    remove_file(dirs, &mut dirs.next_log.lock())
-}
-
-fn remove_file(dirs: &DataDirectories, slot: &mut Option<ZeroedFile>) -> Result<bool, IoError> {
+    let mut slot = dirs.next_log.lock();
     *slot = None;
     let has_file = atomic::remove_if_exists(&*dirs.fs, &next_log_path(dirs))?;
     if has_file {

@@ -331,6 +331,10 @@ impl LogWriter {
         );
         let mut current = self.take_file_for(batch)?;
         let is_created = current.end_offset == 0;
+        if is_created {
+            // A later TRUNC may come after weeks, and must verify the snapshot again.
+            self.dirs.recovery_files.set_loaded_trailer(None);
+        }
         // Header and entries go into one write. If a crash interrupts it, the sector that holds
         // both is either complete or lost.
         let with_header =

@@ -13,7 +13,7 @@ use zk_storage::{HistoryError, HistoryReader, LogDiff, RecoverError, StorageConf
 
 use crate::common::{
     EPOCH_1, EPOCH_2, EPOCH_3, EPOCH_5, StorageServer, THREE_EPOCH_ZXIDS, TestState, data_path,
-    disk_with_three_epochs, encode_snapshot, epoch_start_zxid, flip_bit, txn_record,
+    disk_with_three_epochs, encode_snapshot, epoch_start_zxid, txn_record,
 };
 
 const LAST_ZXID: i64 = THREE_EPOCH_ZXIDS[THREE_EPOCH_ZXIDS.len() - 1];
@@ -370,18 +370,13 @@ fn only_the_missing_transactions_count_for_the_limit() {
 }
 
 #[test]
-fn the_limit_excludes_preallocated_space_and_spares_reading_long_logs() {
-    let (disk, mut server) = StorageServer::on_empty_disk();
-    server.append_batch(3, 100).unwrap();
-    let (log, bytes) = (data_path("log.1"), server.recovered.log.file_bytes());
-    assert!(disk.content(&log).unwrap().len() as u64 > bytes);
-    let check = |bytes_max| (server.recovered.history).check_diff(Zxid(0), Zxid(3), bytes_max);
-    assert_eq!(check(bytes).unwrap(), None);
-    flip_bit(&disk, &log, 50);
-    assert!(matches!(
-        check(bytes - 1),
-        Err(HistoryError::TooLong { .. })
-    ));
+fn a_learner_whose_last_transaction_ends_a_log_receives_its_header() {
+    let (_disk, mut server) = StorageServer::on_empty_disk();
+    server.append([1, 2]);
+    server.recovered.log.roll().unwrap();
+    server.append([3]);
+    let header = (server.recovered.history).check_diff(Zxid(2), Zxid(3), u64::MAX);
+    assert_eq!(header.unwrap().unwrap().zxid, Zxid(2));
 }
 
 #[test]

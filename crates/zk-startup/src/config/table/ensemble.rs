@@ -156,8 +156,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ensemble_key("snapshotSizeFactor", Property, Float).field(
         |c| Share(&mut c.quorum.snapshot_size_factor),
         "The leader sends a learner the missing transactions from its log if they are smaller \
-         than this share of a snapshot of its tree. Otherwise it sends the snapshot. Below 0, it \
-         always sends a snapshot.",
+         than this share of a snapshot of its tree, and than 1 GiB. Otherwise it sends the \
+         snapshot. Below 0, it always sends a snapshot.",
     ),
     key("db.autocreate", Property, Bool).field(
         |c| Switch(&mut c.storage.trusts_empty_database),
