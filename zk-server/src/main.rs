@@ -10,6 +10,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::thread::{self, available_parallelism};
+use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
@@ -33,6 +34,8 @@ use zk_tls::GeneratedFiles;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// Interval at which the program returns free memory to the system.
+const MEMORY_RETURN_INTERVAL: Duration = Duration::from_secs(2);
 /// Default and maximum number of servers in an ensemble for development.
 const DEV_SERVERS_DEFAULT: u16 = 3;
 const DEV_SERVERS_MAX: u16 = 9;
@@ -389,6 +392,7 @@ fn serve(
     started: impl FnOnce(&[RunningServer]),
 ) -> Result<ExitCode, ServerError> {
     raise_file_limit();
+    start_memory_thread().map_err(system_error("cannot start a thread"))?;
     let runtime = build_runtime().map_err(system_error("cannot start the runtime"))?;
     let ended = runtime.block_on(async {
         let mut terminate =
@@ -433,6 +437,19 @@ fn serve(
     // an address takes long if no name server answers.
     runtime.shutdown_background();
     ended
+}
+
+/// Starts the thread that returns free memory to the system. The allocator itself does that only
+/// while the server works.
+fn start_memory_thread() -> io::Result<()> {
+    let builder = thread::Builder::new().name("zk-memory".to_owned());
+    let thread = builder.spawn(|| {
+        loop {
+            thread::sleep(MEMORY_RETURN_INTERVAL);
+            mimalloc::collect(true);
+        }
+    });
+    thread.map(drop)
 }
 
 /// Creates a runtime that uses half of the processors. The storage threads and the kernel need the
