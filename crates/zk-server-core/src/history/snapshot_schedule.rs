@@ -203,7 +203,7 @@ mod tests {
 
     use super::*;
 
-    /// Its snapshot has 711 MB, and its slots 16 s.
+    /// Its snapshot has 711 MB, and its slots 8 s.
     const LARGE_TREE: TreeSize = TreeSize {
         znodes: 3_000_000,
         snapshot_bytes: LARGE_SNAPSHOT_BYTES,
@@ -270,7 +270,7 @@ mod tests {
                     assert!(own.count() >= 18, "{snapshots:?}");
                 }
                 let gaps = snapshots.windows(2).map(|pair| pair[1].0 - pair[0].0);
-                assert!(gaps.min() >= Some(12_000), "{snapshots:?}");
+                assert!(gaps.min() >= Some(6_000), "{snapshots:?}");
             }
         }
     }
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_voter_stops_waiting_if_the_writes_miss_its_slot() {
-        const ROUND_MS: u64 = 3 << 14;
+        const ROUND_MS: u64 = 3 << 13;
         let mut snapshots = new_schedule(1, 0);
         snapshots.rank = Some(VoterRank {
             position: 1,

@@ -14,7 +14,7 @@ use zk_proto::ServerId;
 use zk_proto::quorum::EnsembleConfig;
 
 /// A slot suffices for a server that writes and verifies a snapshot at this rate.
-const SNAPSHOT_BYTES_PER_MS: u64 = 50_000;
+const SNAPSHOT_BYTES_PER_MS: u64 = 100_000;
 /// A snapshot begins in the first of this many parts of a slot.
 const SLOT_PARTS: u64 = 4;
 
