@@ -203,12 +203,12 @@ impl UnindexedNodes {
 }
 
 impl ChildHash {
-    #[expect(clippy::cast_possible_truncation, reason = "takes the two halves")]
+    #[expect(clippy::cast_possible_truncation, reason = "takes parts of the hash")]
     #[inline]
     fn new(key: &HashKey, parent: u32, name: &[u8]) -> Self {
         let hash = key.hash_child(parent, name);
         Self {
-            shard: (hash >> 32) as usize % SHARDS,
+            shard: choose_shard((hash >> 48) as u16),
             in_shard: hash as u32,
         }
     }
@@ -227,6 +227,15 @@ fn node_hasher(key: &HashKey, nodes: &NodePages) -> impl Fn(&u32) -> u64 + Copy 
     |&id| table_hash(ChildHash::of_node(key, nodes.get(id)).in_shard)
 }
 
+/// The first shard gets twice as many hashes as the last one. Equal shards would all have to grow
+/// at about the same time.
+const fn choose_shard(hash: u16) -> usize {
+    // The slope of x² + 2x doubles between 0 and 1, where the value reaches 3.
+    const ONE: u64 = 1 << u16::BITS;
+    let x = hash as u64;
+    ((x * x + 2 * x * ONE) / (3 * ONE * ONE / SHARDS as u64)) as usize
+}
+
 /// A table uses the lowest and the highest bits of its hash.
 const fn table_hash(in_shard: u32) -> u64 {
     (in_shard as u64) << 32 | in_shard as u64
@@ -234,4 +243,19 @@ const fn table_hash(in_shard: u32) -> u64 {
 
 fn shard_mut(shards: &mut [Arc<HashTable<u32>>], shard: usize) -> &mut HashTable<u32> {
     Arc::make_mut(shards.get_mut(shard).expect(MISSING_SHARD_MESSAGE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shares_of_the_shards_differ_by_a_factor_of_two() {
+        let mut hashes = [0; SHARDS];
+        for hash in 0..=u16::MAX {
+            hashes[choose_shard(hash)] += 1;
+        }
+        assert!(hashes.iter().all(|count| (48..=97).contains(count)));
+        assert!(hashes[0] >= 95 && hashes[SHARDS - 1] <= 49);
+    }
 }
