@@ -52,8 +52,8 @@ use crate::stats::{ServerStats, count_writes, to_millis};
 
 /// The log thread flushes a batch once it has this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// A learner that lacks more of the log receives a snapshot. The leader first reads that part of the
-/// log, and holds the learner's new proposals in memory for that time.
+/// A learner that lacks more of the log receives a snapshot. The leader first reads that part of
+/// the log, and holds the learner's new proposals in memory for that time.
 const LOG_DIFF_BYTES_MAX: u64 = 1 << 30;
 /// Maximum number of chunks of the log that wait for the link to a learner.
 const LOG_CHUNKS_WAITING_MAX: usize = 2;

@@ -86,6 +86,7 @@ fn use_one_processor() -> Result<()> {
 
 fn count_operations(server: &Path) -> Result<InstructionCounts> {
     let mut counts = InstructionCounts::new();
+    measure_create_in_multi(server, &mut counts)?;
     let mut one = CountedServers::start(server, 1)?;
     let mut client = one.connect()?;
     create_znodes(&mut client, "/load", ZNODES, &VALUE)?;
@@ -105,7 +106,6 @@ fn count_operations(server: &Path) -> Result<InstructionCounts> {
         Ok(1)
     })?;
     measure_hand_over(&mut one, &mut counts)?;
-    measure_create_in_multi(&mut one, &mut counts)?;
     drop(one);
 
     let mut three = CountedServers::start(server, 3)?;
@@ -119,16 +119,17 @@ fn count_operations(server: &Path) -> Result<InstructionCounts> {
 
 /// Creates znodes with names of 24 bytes, paths of 115 and data of 46. A multi has 90 of them for
 /// one of 20 directories, and 10 for a directory that all multis share.
-fn measure_create_in_multi(one: &mut CountedServers, counts: &mut InstructionCounts) -> Result<()> {
+fn measure_create_in_multi(server: &Path, counts: &mut InstructionCounts) -> Result<()> {
     const TABLES: usize = 20;
     let directory =
         |table| format!("/database/tables/{table:038}/shard_01/replicas/replica_01/parts");
     let mode = CreateMode::Persistent;
+    let mut one = CountedServers::start(server, 1)?;
     let mut client = one.connect()?;
     for table in 0..=TABLES {
         let path = directory(table) + "/";
         for (end, _) in path.match_indices('/').skip(1) {
-            // The first two levels exist after the first table. A multi fails if another is missing.
+            // The first two levels may exist. If another one is missing, a multi fails.
             client.call(create(path.split_at(end).0, None, mode))?;
         }
     }

@@ -167,7 +167,8 @@ impl OutstandingChanges {
         }
     }
 
-    /// The hash for a new znode at `path`. `None` if there is a znode after the outstanding changes.
+    /// The hash for a new znode at `path`. `None` if a znode is there after the outstanding
+    /// changes.
     pub(super) fn hash_if_vacant(&mut self, tree: &Tree, path: &str) -> Option<PathHash> {
         let hash = self.hash_path(path);
         let is_vacant = match self.latest_change(hash, path) {

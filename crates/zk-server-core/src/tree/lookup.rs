@@ -229,6 +229,7 @@ fn node_hasher(key: &HashKey, nodes: &NodePages) -> impl Fn(&u32) -> u64 + Copy 
 
 /// The first shard gets twice as many hashes as the last one. Equal shards would all have to grow
 /// at about the same time.
+#[expect(clippy::cast_possible_truncation, reason = "it is below SHARDS")]
 const fn choose_shard(hash: u16) -> usize {
     // The slope of x² + 2x doubles between 0 and 1, where the value reaches 3.
     const ONE: u64 = 1 << u16::BITS;
