@@ -146,7 +146,8 @@ fn a_read_during_a_long_transaction_shows_one_state_and_its_watch_misses_no_chan
         let (mut world, writer, reader) = world_with_nodes();
         world.create_all(&writer, &["/q", "/q/gone"]);
         let stat_now = |world: &StandaloneWorld| Some(world.server.tree().get(path)?.stat());
-        let (zxid_before, stat_before) = (world.server.last_zxid(), stat_now(&world));
+        let zxid_before = world.server.last_zxid();
+        let stat_before = stat_now(&world);
         world.send(&writer, Request::Multi(ops.to_vec()));
         world.finish_work();
         world.runs_single_turns = true;
@@ -156,7 +157,8 @@ fn a_read_during_a_long_transaction_shows_one_state_and_its_watch_misses_no_chan
         world.send(&reader, exists_request(path, true));
         world.finish_work();
 
-        let (mut seen, mut has_event) = (None, false);
+        let mut seen = None;
+        let mut has_event = false;
         for effect in world.take_effects() {
             match effect {
                 Effect::Reply {

@@ -95,9 +95,9 @@ fn a_client_that_watches_data_and_children_receives_one_event_for_a_deletion() {
     world.call_ok(&writer, get_children_request("/a", true));
     world.call_ok(&writer, get_children_request("/", true));
     let events = [
+        "NodeDeleted /a z4 to [1]",
         "NodeDeleted /a z4 to [2]",
         "NodeChildrenChanged / z4 to [2]",
-        "NodeDeleted /a z4 to [1]",
     ];
     world.assert_events(&writer, delete_request("/a"), &events);
     assert_eq!(world.server.watch_summary(), WatchSummary::default());
