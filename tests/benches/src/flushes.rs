@@ -45,7 +45,8 @@ fn count_flushes_and_batches(disk: &LoopDisk) -> Result<(u64, i64)> {
     let mut client = RawClient::connect(server.address(1), SESSION_AND_START_TIMEOUT)?;
     client.call_ok(create(PATH, None, CreateMode::Persistent))?;
     write_one_by_one(&mut client, WARM_UP_WRITES)?;
-    let (flushes, batches) = (disk.count_flushes()?, count_batches());
+    let flushes = disk.count_flushes()?;
+    let batches = count_batches();
     write_one_by_one(&mut client, COUNTED_WRITES)?;
     Ok((disk.count_flushes()? - flushes, count_batches() - batches))
 }

@@ -127,7 +127,8 @@ fn file_system_type(folder: &Path) -> Result<String> {
 /// The folder in `/sys` of the block device that holds `folder`.
 fn device_folder(folder: &Path) -> Result<PathBuf> {
     let device = fs::metadata(folder)?.dev();
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let major = rustix::fs::major(device);
+    let minor = rustix::fs::minor(device);
     Ok(fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"))?)
 }
 

@@ -9,7 +9,7 @@ use zk_tests::{Ensemble, ServerKind};
 
 use super::tree::SNAPSHOT_ZXID;
 use super::writers::{
-    WritePattern, Writers, connect_sessions, create_written_znodes, write_windows,
+    WritePattern, WritingSessions, connect_sessions, create_written_znodes, write_windows,
 };
 use super::{STEP_TIMEOUT, TreeSubject};
 use crate::deployment::{Deployment, resident_mib};
@@ -87,7 +87,7 @@ pub(super) fn measure_killed_leader(
     let ensemble = &mut servers.ensemble;
     let leader = ensemble.wait_until_all_serve(STEP_TIMEOUT);
     ensure!(leader == FIRST_LEADER, "the leader has changed too early");
-    let load = Writers::start(connect_sessions(&ensemble.addresses())?, WritePattern::FULL);
+    let load = WritingSessions::start(connect_sessions(&ensemble.addresses())?, WritePattern::FULL);
     thread::sleep(subject.options.scale_seconds(1));
     load.stop()?;
     kill_with_uncommitted_end(ensemble, leader)?;
@@ -97,7 +97,7 @@ pub(super) fn measure_killed_leader(
     let snapshots_before = count_sent_snapshots(ensemble, successor);
     write_windows(ensemble.address(successor), MISSED_WINDOWS)?;
     let sessions = connect_sessions(&[ensemble.address(successor)])?;
-    let load = Writers::start(sessions, WritePattern::LIGHT);
+    let load = WritingSessions::start(sessions, WritePattern::LIGHT);
     measure_return(ensemble, leader, results);
     load.stop()?;
     let transfer = if count_sent_snapshots(ensemble, successor) > snapshots_before {
@@ -117,7 +117,7 @@ fn kill_with_uncommitted_end(ensemble: &mut Ensemble, leader: u8) -> Result<()> 
     let sessions = connect_sessions(&[ensemble.address(leader)])?;
     let followers = ensemble.other_sids(leader);
     followers.iter().for_each(|sid| ensemble.pause(*sid));
-    let _burst = Writers::start(sessions, WritePattern::BURST);
+    let _burst = WritingSessions::start(sessions, WritePattern::BURST);
     thread::sleep(FOLLOWER_PAUSE);
     ensemble.kill(leader);
     followers.iter().for_each(|sid| ensemble.resume(*sid));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use zk_tests::{Ensemble, wait_until};
 
-use super::writers::{WritePattern, WriteWindow, Writers, connect_sessions};
+use super::writers::{WritePattern, WriteWindow, WritingSessions, connect_sessions};
 use super::{STEP_TIMEOUT, TreeSubject};
 use crate::deployment::Deployment;
 use crate::results::{BenchmarkResults, to_millis};
@@ -36,7 +36,7 @@ pub(super) fn measure_writes(
     wait_until("no member writes a snapshot", STEP_TIMEOUT, || {
         writing_sids(ensemble).is_empty()
     });
-    let load = Writers::start(connect_sessions(&ensemble.addresses())?, WritePattern::FULL);
+    let load = WritingSessions::start(connect_sessions(&ensemble.addresses())?, WritePattern::FULL);
     let phases = watch_snapshots(ensemble, &load);
     let windows = load.stop()?;
     let phases = phases?;
@@ -59,7 +59,7 @@ pub(super) fn measure_writes(
 }
 
 /// Returns when each member has finished a snapshot, or when the load has failed.
-fn watch_snapshots(ensemble: &Ensemble, load: &Writers) -> Result<Vec<SnapshotPhase>> {
+fn watch_snapshots(ensemble: &Ensemble, load: &WritingSessions) -> Result<Vec<SnapshotPhase>> {
     let started = Instant::now();
     let mut awaited_sids = ensemble.sids();
     let mut phases = Vec::new();

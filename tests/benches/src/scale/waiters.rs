@@ -21,14 +21,14 @@ const SEMAPHORE_PERMITS: u32 = 5;
 const WARM_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy)]
-enum Recipe {
+enum ContendedRecipe {
     Mutex,
     Election,
     Semaphore,
 }
 
 /// The totals at one moment.
-struct Totals {
+struct HandOverTotals {
     at: Instant,
     hand_overs: u64,
     client_cpu: Duration,
@@ -38,9 +38,9 @@ struct Totals {
 
 pub(super) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) {
     for (name, recipe) in [
-        ("mutex", Recipe::Mutex),
-        ("election", Recipe::Election),
-        ("semaphore", Recipe::Semaphore),
+        ("mutex", ContendedRecipe::Mutex),
+        ("election", ContendedRecipe::Election),
+        ("semaphore", ContendedRecipe::Semaphore),
     ] {
         for waiters in [50, 500] {
             let name = format!("{name}-{waiters}-waiters");
@@ -57,7 +57,7 @@ pub(super) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults
 #[tokio::main]
 async fn measure_hand_overs(
     servers: &Deployment,
-    recipe: Recipe,
+    recipe: ContendedRecipe,
     waiters: usize,
     duration: Duration,
     results: &mut BenchmarkResults,
@@ -70,10 +70,10 @@ async fn measure_hand_overs(
         loops.spawn(recipe.repeat_hand_overs(zk, Arc::clone(&hand_overs)));
     }
     wait_for_hand_overs(&hand_overs, waiters as u64).await?;
-    let before = Totals::read(&servers.ensemble, &hand_overs)?;
+    let before = HandOverTotals::read(&servers.ensemble, &hand_overs)?;
     sleep(duration).await;
     wait_for_hand_overs(&hand_overs, before.hand_overs + 1).await?;
-    let after = Totals::read(&servers.ensemble, &hand_overs)?;
+    let after = HandOverTotals::read(&servers.ensemble, &hand_overs)?;
     if let Some(ended) = loops.try_join_next() {
         bail!("a client has ended: {ended:?}");
     }
@@ -98,7 +98,7 @@ async fn wait_for_hand_overs(hand_overs: &AtomicU64, count: u64) -> Result<()> {
     Ok(())
 }
 
-impl Recipe {
+impl ContendedRecipe {
     async fn repeat_hand_overs(self, zk: Client, hand_overs: Arc<AtomicU64>) -> Result<()> {
         let mutex = Mutex::new(&zk, "/mutex");
         let latch = LeaderLatch::new(&zk, "/election", "candidate");
@@ -114,7 +114,7 @@ impl Recipe {
     }
 }
 
-impl Totals {
+impl HandOverTotals {
     fn read(ensemble: &Ensemble, hand_overs: &AtomicU64) -> Result<Self> {
         let server_bytes = |sid| -> i64 {
             let stats = ensemble.mntr_stats(sid);

@@ -24,7 +24,7 @@ pub(super) struct WritePattern {
 }
 
 /// Running sessions. Dropping this stops them after their current windows.
-pub(super) struct Writers {
+pub(super) struct WritingSessions {
     threads: Vec<JoinHandle<Result<Vec<WriteWindow>>>>,
     is_stopped: Arc<AtomicBool>,
 }
@@ -62,7 +62,7 @@ impl WritePattern {
     }
 }
 
-impl Writers {
+impl WritingSessions {
     pub(super) fn start(sessions: Vec<RawClient>, pattern: WritePattern) -> Self {
         let is_stopped = Arc::new(AtomicBool::new(false));
         let threads = sessions.into_iter().enumerate().map(|(index, session)| {
@@ -91,7 +91,7 @@ impl Writers {
     }
 }
 
-impl Drop for Writers {
+impl Drop for WritingSessions {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
@@ -104,7 +104,7 @@ pub(super) fn connect_sessions(servers: &[SocketAddr]) -> Result<Vec<RawClient>>
     addresses.map(connect).collect()
 }
 
-/// Creates the znodes that [`Writers`] change.
+/// Creates the znodes that [`WritingSessions`] change.
 pub(super) fn create_written_znodes(server: SocketAddr) -> Result<()> {
     let mut session = RawClient::connect(server, SESSION_AND_START_TIMEOUT)?;
     let paths = (0..SESSIONS).flat_map(written_paths);
