@@ -29,7 +29,11 @@ install_tools() {
         python3 -m venv "$python"
         "$python/bin/pip" install --quiet kazoo kerberos pure-sasl kubernetes-validate selenium cryptography_vectors
     fi
-    [[ -x $tools/bin/helm ]] || micromamba create --yes --quiet --prefix "$tools" --channel conda-forge kubernetes-helm actionlint
+    if ! ls "$tools"/bin/{helm,actionlint,mdbook,lychee} &>/dev/null; then
+        local action=create
+        [[ -d $tools/conda-meta ]] && action=install
+        micromamba "$action" --yes --quiet --prefix "$tools" --channel conda-forge kubernetes-helm actionlint mdbook=0.5 lychee=0.23
+    fi
     cargo nextest --version 2>/dev/null || cargo install --locked cargo-nextest
 }
 

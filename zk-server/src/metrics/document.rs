@@ -8,7 +8,7 @@ use super::table::{
 };
 use super::{Metric, MetricKind};
 
-const INTRODUCTION: &str = include_str!("document.md");
+const INTRODUCTION: &str = include_str!("document.md.in");
 
 /// Each area with its heading and a sentence about all of its metrics.
 const DOCUMENT_SECTIONS: [(&str, &str, &[Metric]); 9] = [

@@ -5,7 +5,7 @@ use super::key::{ConfigKey, KeySource, KeySupport};
 use super::table::KEY_GROUPS;
 use std::fmt::{self, Write as _};
 
-const INTRODUCTION: &str = include_str!("document.md");
+const INTRODUCTION: &str = include_str!("document.md.in");
 
 /// The text of `docs/operators/configuration.md`: every key with its format, default, status and
 /// meaning.
