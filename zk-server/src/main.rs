@@ -49,7 +49,13 @@ struct ServerArgs {
     #[command(subcommand)]
     command: ServerCommand,
     /// The format of log lines. The server writes them to standard error.
-    #[arg(long, value_enum, default_value_t, global = true)]
+    #[arg(
+        long,
+        value_enum,
+        default_value_t,
+        env = "ZK_LOG_FORMAT",
+        global = true
+    )]
     log_format: LogFormat,
     /// Which lines to log: a level such as `debug`, or a list of `target=level`, separated by
     /// commas [default: info, and warn for dev].

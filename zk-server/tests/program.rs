@@ -24,6 +24,7 @@ use crate::common::{
 fn server_command() -> Command {
     let mut program = Command::new(env!("CARGO_BIN_EXE_zk-server"));
     program.env_remove("RUST_LOG").env_remove("JVMFLAGS");
+    program.env_remove("ZK_LOG_FORMAT");
     program
 }
 
@@ -658,14 +659,19 @@ fn log_format_json_writes_json_lines() {
     let dir = tempdir().unwrap();
     let no_directory = dir.path().join("zoo.cfg/data");
     let config = write_config(dir.path(), &no_directory, "unknownKey=1");
-    let output = run_to_exit(&["start-foreground", &config, "--log-format", "json"]);
-    assert_eq!(output.status.code(), Some(3));
-    let lines = to_text(&output.stderr);
-    let levels = lines.lines().map(|line| {
-        let line: serde_json::Value = serde_json::from_str(line).unwrap();
-        line["level"].as_str().unwrap().to_owned()
-    });
-    assert_eq!(levels.collect::<Vec<_>>(), ["WARN", "ERROR"], "{lines}");
+    let with_option = run_to_exit(&["start-foreground", &config, "--log-format", "json"]);
+    let mut program = server_command();
+    program.args(["start-foreground", &config]);
+    let with_variable = program.env("ZK_LOG_FORMAT", "json").output().unwrap();
+    for output in [with_option, with_variable] {
+        assert_eq!(output.status.code(), Some(3));
+        let lines = to_text(&output.stderr);
+        let levels = lines.lines().map(|line| {
+            let line: serde_json::Value = serde_json::from_str(line).unwrap();
+            line["level"].as_str().unwrap().to_owned()
+        });
+        assert_eq!(levels.collect::<Vec<_>>(), ["WARN", "ERROR"], "{lines}");
+    }
 }
 
 #[tokio::test]
