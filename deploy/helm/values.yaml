@@ -1,4 +1,14 @@
 # docs/operators/kubernetes.md explains how to install, scale, secure and restore an ensemble.
+# As a dependency, the chart also takes `enabled`, and imageRegistry, imagePullSecrets, storageClass
+# and defaultStorageClass of `global`.
+
+# The objects have the name RELEASE-zookeeper, or RELEASE if it contains "zookeeper". An alias or
+# nameOverride replaces "zookeeper". Do not change the name later: the claims and members have it.
+nameOverride: ""
+fullnameOverride: ""
+# For all objects and pods.
+commonLabels: {}
+commonAnnotations: {}
 
 # The servers that vote. Use an odd number. You can change both numbers while clients work.
 replicas: 3
@@ -6,6 +16,7 @@ replicas: 3
 observers: 0
 
 image:
+  registry: ""
   repository: zk-server
   tag: 0.1.0
   pullPolicy: IfNotPresent
@@ -19,6 +30,12 @@ config:
   syncLimit: 5
   maxSessionTimeout: 40000
   4lw.commands.whitelist: srvr,ruok,mntr,conf,load
+# Options of the form -Dkey=value. The server ignores the options of Java itself.
+jvmFlags: ""
+# A level such as debug, or a list of target=level. Empty means info.
+logLevel: ""
+# text or json.
+logFormat: text
 
 # Each write waits for the disks of a majority, so choose a class with fast syncs. Kubernetes cannot
 # change these values after the installation.
@@ -28,6 +45,24 @@ storage:
   className: ""
   # With a size, the transaction log gets a volume of its own.
   logSize: ""
+  # Pod N uses the claims data-NAME-N and data-log-NAME-N if they exist. This is the folder in the
+  # first one that holds myid and version-2: `data` for a volume of Bitnami's chart.
+  subPath: ""
+  # Claims with other names, for an ensemble of one server.
+  existingClaim: ""
+  existingLogClaim: ""
+
+# The Service for clients.
+service:
+  type: ClusterIP
+  annotations: {}
+  ports: {client: 2181, tls: 2281}
+  # With the same keys as `ports`.
+  nodePorts: {}
+  loadBalancerSourceRanges: []
+  # The Service NAME-headless, which gives each server a name.
+  headless:
+    annotations: {}
 
 # With a memory limit, a quarter of it is the budget for clients.
 resources:
@@ -39,6 +74,7 @@ nodeSelector: {}
 tolerations: []
 topologySpreadConstraints: []
 priorityClassName: ""
+podLabels: {}
 podAnnotations: {}
 podSecurityContext:
   runAsNonRoot: true
@@ -49,6 +85,13 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 clusterDomain: cluster.local
 
+# Additions to the pods of the servers, in the format of Kubernetes. They may contain templates.
+extraEnvVars: []
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+sidecars: []
+
 tls:
   # none, accept (the ports 2181 and 2281), or require (only 2281).
   clients: none
@@ -57,7 +100,7 @@ tls:
   # Whether clients need a certificate: need, want, or none.
   clientAuth: need
   # A secret with tls.crt, tls.key and ca.crt. The certificate must name
-  # *.RELEASE-servers.NAMESPACE.svc.cluster.local and RELEASE.NAMESPACE.svc.cluster.local.
+  # *.NAME-headless.NAMESPACE.svc.cluster.local and NAME.NAMESPACE.svc.cluster.local.
   # If clients need a certificate, the backup job and the test use tls.crt and tls.key of a second
   # secret, which has the same name with the suffix -client.
   existingSecret: ""

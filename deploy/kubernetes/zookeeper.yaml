@@ -6,24 +6,20 @@ kind: NetworkPolicy
 metadata:
   name: zookeeper
   labels:
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
 spec:
   podSelector: {matchLabels: {app.kubernetes.io/name: zk-server, app: "zookeeper"}}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: 2181}, {port: 2281}]
-      from: []
     # The quorum port, the reports of member.sh, and the election port.
     - ports: [{port: 2888}, {port: 2889}, {port: 3888}]
       from: [{podSelector: {matchLabels: {app.kubernetes.io/name: zk-server, app: "zookeeper"}}}]
     # Backups, tests and the web console.
     - ports: [{port: 2181}, {port: 2281}, {port: 8080}]
-      from:
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: zk-server
-              app.kubernetes.io/instance: zookeeper
+      from: [{podSelector: {matchLabels: {zk-server/ensemble: "zookeeper"}}}]
 
 ---
 apiVersion: policy/v1
@@ -31,8 +27,9 @@ kind: PodDisruptionBudget
 metadata:
   name: zookeeper
   labels:
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
 spec:
   maxUnavailable: 1
   selector: {matchLabels: {app.kubernetes.io/name: zk-server, app: "zookeeper", role: voter}}
@@ -43,16 +40,18 @@ kind: ServiceAccount
 metadata:
   name: zookeeper
   labels:
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: zookeeper
   labels:
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
 data:
   zoo.cfg: |
     dataDir=/data
@@ -335,8 +334,9 @@ kind: Role
 metadata:
   name: zookeeper
   labels:
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
 rules:
   - apiGroups: [apps]
     resources: [statefulsets/scale]
@@ -348,8 +348,9 @@ kind: RoleBinding
 metadata:
   name: zookeeper
   labels:
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: zookeeper}
 subjects:
   - {kind: ServiceAccount, name: zookeeper}
@@ -361,29 +362,38 @@ kind: Service
 metadata:
   name: zookeeper
   labels:
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
 spec:
+  type: ClusterIP
   selector: {app.kubernetes.io/name: zk-server, app: "zookeeper"}
   ports:
-    - {name: client, port: 2181}
+    - name: client
+      port: 2181
+      targetPort: 2181
+      appProtocol: tcp
 ---
 # The names of the servers. Servers must find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: zookeeper-servers
+  name: zookeeper-headless
   labels:
     app.kubernetes.io/component: servers
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: zk-server, app: "zookeeper"}
   ports:
-    - {name: quorum, port: 2888}
-    - {name: election, port: 3888}
+    - {name: client, port: 2181, appProtocol: tcp}
+    - {name: quorum, port: 2888, appProtocol: tcp}
+    - {name: reports, port: 2889, appProtocol: tcp}
+    - {name: election, port: 3888, appProtocol: tcp}
+    - {name: admin, port: 8080, appProtocol: http}
 
 ---
 apiVersion: apps/v1
@@ -391,13 +401,14 @@ kind: StatefulSet
 metadata:
   name: zookeeper
   labels:
-    app.kubernetes.io/name: zk-server
     app.kubernetes.io/instance: zookeeper
+    app.kubernetes.io/name: zk-server
+    zk-server/ensemble: zookeeper
   annotations:
-    zk-server/tls-servers: none
     zk-server/sasl-servers: none
+    zk-server/tls-servers: none
 spec:
-  serviceName: zookeeper-servers
+  serviceName: zookeeper-headless
   replicas: 3
   # No server becomes ready before a majority runs.
   podManagementPolicy: Parallel
@@ -406,12 +417,13 @@ spec:
     metadata:
       labels:
         app: zookeeper
-        role: voter
-        app.kubernetes.io/name: zk-server
         app.kubernetes.io/instance: zookeeper
+        app.kubernetes.io/name: zk-server
+        role: voter
+        zk-server/ensemble: zookeeper
       annotations:
-        kubectl.kubernetes.io/default-container: zookeeper
         checksum/config: fbba19e717f6fc55653a187ebd8448f37c439debffcabab8350da840092ffe8b
+        kubectl.kubernetes.io/default-container: zookeeper
     spec:
       serviceAccountName: zookeeper
       terminationGracePeriodSeconds: 90
@@ -439,11 +451,14 @@ spec:
           env:
             - {name: NAME, value: "zookeeper"}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: DOMAIN, value: $(NAME)-servers.$(NAMESPACE).svc.cluster.local}
+            - {name: DOMAIN, value: $(NAME)-headless.$(NAMESPACE).svc.cluster.local}
             - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
             - {name: LOG_DIR, value: /data}
+            - {name: ZK_LOG_FORMAT, value: "text"}
           ports:
             - {name: client, containerPort: 2181}
+            - {name: quorum, containerPort: 2888}
+            - {name: election, containerPort: 3888}
             - {name: admin, containerPort: 8080}
           # Loading a large database takes time, and the port opens afterwards.
           startupProbe:
@@ -477,9 +492,12 @@ spec:
           env:
             - {name: NAME, value: "zookeeper"}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: DOMAIN, value: $(NAME)-servers.$(NAMESPACE).svc.cluster.local}
+            - {name: DOMAIN, value: $(NAME)-headless.$(NAMESPACE).svc.cluster.local}
             - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
             - {name: LOG_DIR, value: /data}
+            - {name: ZK_LOG_FORMAT, value: "text"}
+          ports:
+            - {name: reports, containerPort: 2889}
           startupProbe:
             exec: {command: [/chart/member.sh, is_joined]}
             periodSeconds: 2
@@ -488,8 +506,11 @@ spec:
           resources:
             requests: {cpu: 10m, memory: 16Mi}
             limits: {memory: 128Mi}
+  # Argo CD reports a difference for ever if these lack apiVersion and kind.
   volumeClaimTemplates:
-    - metadata: {name: data}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 10Gi}}

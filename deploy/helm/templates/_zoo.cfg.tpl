@@ -1,8 +1,8 @@
-{{- define "zk.config" -}}
+{{- define "zk-server.config" -}}
 {{- $tls := .Values.tls }}
 {{- $sasl := .Values.sasl -}}
 dataDir=/data
-{{- if .Values.storage.logSize }}
+{{- if include "zk-server.hasLogVolume" . }}
 dataLogDir=/datalog
 {{- end }}
 clientPort=2181
@@ -15,7 +15,7 @@ quorumListenOnAllIPs=true
 metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
 {{- end }}
 
-{{- if include "zk.hasTls" . }}
+{{- if include "zk-server.hasTls" . }}
 admin.portUnification=true
 {{- range eq $tls.clients "none" | ternary (list "ssl.quorum") (list "ssl.quorum" "ssl") }}
 {{ . }}.keyStore.location=/tls/tls.crt

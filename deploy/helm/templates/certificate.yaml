@@ -1,34 +1,31 @@
-{{- if and (include "zk.hasTls" .) (not .Values.tls.existingSecret) -}}
+{{- $name := include "zk-server.fullname" . -}}
+{{- if and (include "zk-server.hasTls" .) (not .Values.tls.existingSecret) -}}
 {{- $domain := printf "%s.svc.%s" .Release.Namespace .Values.clusterDomain -}}
 apiVersion: cert-manager.io/v1
 kind: Certificate
-metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "zk.labels" . | nindent 4 }}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name) | nindent 2 }}
 spec:
-  secretName: {{ include "zk.tlsSecret" . }}
+  secretName: {{ include "zk-server.tlsSecret" . }}
   issuerRef: {{ toJson .Values.tls.issuerRef }}
-  commonName: {{ .Release.Name }}
+  commonName: {{ $name }}
   # The wildcard also names the servers that join later.
   dnsNames:
-    - "*.{{ .Release.Name }}-servers.{{ $domain }}"
-    - {{ .Release.Name }}.{{ $domain }}
-    - {{ .Release.Name }}.{{ .Release.Namespace }}.svc
-    - {{ .Release.Name }}.{{ .Release.Namespace }}
-    - {{ .Release.Name }}
+    - "*.{{ $name }}-headless.{{ $domain }}"
+    - {{ $name }}.{{ $domain }}
+    - {{ $name }}.{{ .Release.Namespace }}.svc
+    - {{ $name }}.{{ .Release.Namespace }}
+    - {{ $name }}
   usages: [digital signature, key encipherment, server auth, client auth]
-{{- if include "zk.needsClientCertificate" . }}
+{{- if include "zk-server.needsClientCertificate" . }}
 ---
 # For the backup job and the test. This certificate names no host, so it cannot join the ensemble.
 apiVersion: cert-manager.io/v1
 kind: Certificate
-metadata:
-  name: {{ .Release.Name }}-client
-  labels: {{- include "zk.labels" . | nindent 4 }}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" (print $name "-client")) | nindent 2 }}
 spec:
-  secretName: {{ include "zk.tlsSecret" . }}-client
+  secretName: {{ include "zk-server.tlsSecret" . }}-client
   issuerRef: {{ toJson .Values.tls.issuerRef }}
-  commonName: {{ .Release.Name }}-client
+  commonName: {{ $name }}-client
   usages: [digital signature, key encipherment, client auth]
 {{- end }}
 {{- end }}

@@ -1,10 +1,9 @@
+{{- $name := include "zk-server.fullname" . -}}
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "zk.labels" . | nindent 4 }}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name) | nindent 2 }}
 data:
-  zoo.cfg: | {{- include "zk.config" . | nindent 4 }}
+  zoo.cfg: | {{- include "zk-server.config" . | nindent 4 }}
   member.sh: | {{- .Files.Get "files/member.sh" | trim | nindent 4 }}
   {{- if .Values.backup.enabled }}
   backup.sh: | {{- .Files.Get "files/backup.sh" | trim | nindent 4 }}

@@ -1,26 +1,21 @@
+{{- $name := include "zk-server.fullname" . -}}
 apiVersion: v1
 kind: ServiceAccount
-metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "zk.labels" . | nindent 4 }}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name) | nindent 2 }}
 ---
 # The pods read how many replicas there should be.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "zk.labels" . | nindent 4 }}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name) | nindent 2 }}
 rules:
   - apiGroups: [apps]
     resources: [statefulsets/scale]
-    resourceNames: [{{ .Release.Name }}, {{ .Release.Name }}-observer]
+    resourceNames: [{{ $name }}, {{ $name }}-observer]
     verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "zk.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Name }}}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name) | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ .Release.Name }}}
+  - {kind: ServiceAccount, name: {{ $name }}}

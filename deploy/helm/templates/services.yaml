@@ -1,34 +1,37 @@
+{{- $name := include "zk-server.fullname" . -}}
+{{- $service := .Values.service -}}
+{{- $ports := include "zk-server.ports" . | fromYamlArray -}}
 # Clients connect to this name.
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ .Release.Name }}
-  labels: {{- include "zk.labels" . | nindent 4 }}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name "annotations" $service.annotations) | nindent 2 }}
 spec:
-  selector: { {{- include "zk.selector" . }}}
+  type: {{ $service.type }}
+  {{- with $service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  selector: { {{- include "zk-server.selector" . }}}
   ports:
-    {{- if ne .Values.tls.clients "require" }}
-    - {name: client, port: 2181}
-    {{- end }}
-    {{- if ne .Values.tls.clients "none" }}
-    - {name: secure-client, port: 2281}
-    {{- end }}
+    {{- range $ports }}{{ if .serviceKey }}
+    - name: {{ .name }}
+      port: {{ get $service.ports .serviceKey }}
+      targetPort: {{ .port }}
+      appProtocol: {{ .appProtocol }}
+      {{- with get ($service.nodePorts | default dict) .serviceKey }}
+      nodePort: {{ . }}
+      {{- end }}
+    {{- end }}{{ end }}
 ---
 # The names of the servers. Servers must find each other before they are ready.
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ .Release.Name }}-servers
-  labels:
-    app.kubernetes.io/component: servers
-    {{- include "zk.labels" . | nindent 4 }}
+{{- $labels := dict "app.kubernetes.io/component" "servers" }}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" (print $name "-headless") "labels" $labels "annotations" $service.headless.annotations) | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: { {{- include "zk.selector" . }}}
+  selector: { {{- include "zk-server.selector" . }}}
   ports:
-    - {name: quorum, port: 2888}
-    - {name: election, port: 3888}
-    {{- if .Values.metrics.enabled }}
-    - {name: metrics, port: 7000}
+    {{- range $ports }}
+    - {name: {{ .name }}, port: {{ .port }}, appProtocol: {{ .appProtocol }}}
     {{- end }}

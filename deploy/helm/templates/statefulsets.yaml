@@ -1,34 +1,28 @@
+{{- $name := include "zk-server.fullname" . -}}
 {{- /* The template of the pods must not depend on the replicas, or scaling would restart them. */ -}}
-{{- $name := .Release.Name }}
+{{- $storage := .Values.storage }}
+{{- $ports := include "zk-server.ports" . | fromYamlArray }}
+{{- $steps := dict "zk-server/tls-servers" .Values.tls.servers "zk-server/sasl-servers" .Values.sasl.servers }}
+{{- $checksum := print (include "zk-server.config" .) (.Files.Get "files/member.sh") | sha256sum }}
+{{- $podAnnotations := dict "kubectl.kubernetes.io/default-container" "zookeeper" "checksum/config" $checksum }}
+{{- $podAnnotations = merge $podAnnotations (.Values.podAnnotations | default dict) }}
 {{- range $role := .Values.observers | int | lt 0 | ternary (list "voter" "observer") (list "voter") }}
 {{- with $ }}
 {{- $isVoter := eq $role "voter" }}
-{{- $selector := printf "{matchLabels: {%s, role: %s}}" (include "zk.selector" .) $role }}
+{{- $selector := printf "{matchLabels: {%s, role: %s}}" (include "zk-server.selector" .) $role }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata:
-  name: {{ $name }}{{ if not $isVoter }}-observer{{ end }}
-  labels: {{- include "zk.labels" . | nindent 4 }}
-  annotations:
-    zk-server/tls-servers: {{ .Values.tls.servers }}
-    zk-server/sasl-servers: {{ .Values.sasl.servers }}
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" (print $name ($isVoter | ternary "" "-observer")) "annotations" $steps) | nindent 2 }}
 spec:
-  serviceName: {{ $name }}-servers
+  serviceName: {{ $name }}-headless
   replicas: {{ $isVoter | ternary .Values.replicas .Values.observers }}
   # No server becomes ready before a majority runs.
   podManagementPolicy: Parallel
   selector: {{ $selector }}
   template:
-    metadata:
-      labels:
-        app: {{ $name }}
-        role: {{ $role }}
-        {{- include "zk.labels" . | nindent 8 }}
-      annotations:
-        kubectl.kubernetes.io/default-container: zookeeper
-        checksum/config: {{ print (include "zk.config" .) (.Files.Get "files/member.sh") | sha256sum }}
-        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    {{- $podLabels := merge (dict "app" $name "role" $role) (.Values.podLabels | default dict) }}
+    metadata: {{- include "zk-server.metadata" (dict "root" $ "labels" $podLabels "annotations" $podAnnotations) | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
       terminationGracePeriodSeconds: 90
@@ -45,31 +39,36 @@ spec:
       {{- with .Values.topologySpreadConstraints }}
       topologySpreadConstraints: {{ toJson . }}
       {{- end }}
-      {{- include "zk.pod" . | nindent 6 }}
+      {{- include "zk-server.pod" . | nindent 6 }}
       volumes:
         - name: chart
           configMap: {name: {{ $name }}, defaultMode: 365} # r-xr-xr-x
-        {{- if include "zk.hasTls" . }}
+        {{- if include "zk-server.hasTls" . }}
         - name: tls
-          secret: {secretName: {{ include "zk.tlsSecret" . }}}
+          secret: {secretName: {{ include "zk-server.tlsSecret" . }}}
         {{- end }}
-        {{- if include "zk.hasSasl" . }}
+        {{- if include "zk-server.hasSasl" . }}
         - name: sasl
           secret: {secretName: {{ .Values.sasl.existingSecret }}}
         {{- end }}
+        {{- with $storage.existingClaim }}
+        - {name: data, persistentVolumeClaim: {claimName: {{ . }}}}
+        {{- end }}
+        {{- with $storage.existingLogClaim }}
+        - {name: data-log, persistentVolumeClaim: {claimName: {{ . }}}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}{{ tpl (toYaml .) $ | nindent 8 }}{{ end }}
+      {{- with .Values.initContainers }}
+      initContainers: {{- tpl (toYaml .) $ | nindent 8 }}
+      {{- end }}
       containers:
         - name: zookeeper
           command: [/chart/member.sh, serve]
-          {{- include "zk.memberContainer" . | nindent 10 }}
+          {{- include "zk-server.memberContainer" . | nindent 10 }}
           ports:
-            - {name: client, containerPort: 2181}
-            - {name: admin, containerPort: 8080}
-            {{- if ne .Values.tls.clients "none" }}
-            - {name: secure-client, containerPort: 2281}
-            {{- end }}
-            {{- if .Values.metrics.enabled }}
-            - {name: metrics, containerPort: 7000}
-            {{- end }}
+            {{- range $ports }}{{ if eq .container "zookeeper" }}
+            - {name: {{ .name }}, containerPort: {{ .port }}}
+            {{- end }}{{ end }}
           # Loading a large database takes time, and the port opens afterwards.
           startupProbe:
             httpGet: {path: /livez, port: admin}
@@ -90,7 +89,11 @@ spec:
           resources: {{ toJson .Values.resources }}
         - name: membership
           command: [/chart/member.sh, manage]
-          {{- include "zk.memberContainer" . | nindent 10 }}
+          {{- include "zk-server.memberContainer" . | nindent 10 }}
+          ports:
+            {{- range $ports }}{{ if eq .container "membership" }}
+            - {name: {{ .name }}, containerPort: {{ .port }}}
+            {{- end }}{{ end }}
           startupProbe:
             exec: {command: [/chart/member.sh, is_joined]}
             periodSeconds: 2
@@ -99,39 +102,53 @@ spec:
           resources:
             requests: {cpu: 10m, memory: 16Mi}
             limits: {memory: 128Mi}
+        {{- with .Values.sidecars }}{{ tpl (toYaml .) $ | nindent 8 }}{{ end }}
+  {{- $sizes := dict }}
+  {{- if not $storage.existingClaim }}{{ $_ := set $sizes "data" $storage.size }}{{ end }}
+  {{- if and $storage.logSize (not $storage.existingLogClaim) }}{{ $_ := set $sizes "data-log" $storage.logSize }}{{ end }}
+  {{- with $sizes }}
+  # Argo CD reports a difference for ever if these lack apiVersion and kind.
   volumeClaimTemplates:
-    - metadata: {name: data}
-      spec: {{- include "zk.claim" .Values.storage | nindent 8 }}
-    {{- with .Values.storage.logSize }}
-    - metadata: {name: log}
-      spec: {{- include "zk.claim" (dict "size" . "className" $.Values.storage.className) | nindent 8 }}
+    {{- range $claim, $size := . }}
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata: {name: {{ $claim }}}
+      spec: {{- include "zk-server.claim" (dict "root" $ "size" $size "className" $storage.className) | nindent 8 }}
     {{- end }}
+  {{- end }}
 {{- end }}
 {{- end }}
 
-{{- define "zk.memberContainer" -}}
-{{ include "zk.container" . }}
+{{- define "zk-server.memberContainer" -}}
+{{ include "zk-server.container" . }}
 volumeMounts:
   - {name: chart, mountPath: /chart}
-  {{- if include "zk.hasTls" . }}
+  {{- if include "zk-server.hasTls" . }}
   - {name: tls, mountPath: /tls}
   {{- end }}
-  {{- if include "zk.hasSasl" . }}
+  {{- if include "zk-server.hasSasl" . }}
   - {name: sasl, mountPath: /sasl}
   {{- end }}
-  - {name: data, mountPath: /data}
-  {{- if .Values.storage.logSize }}
-  - {name: log, mountPath: /datalog}
+  - {name: data, mountPath: /data{{ with .Values.storage.subPath }}, subPath: {{ quote . }}{{ end }}}
+  {{- if include "zk-server.hasLogVolume" . }}
+  - {name: data-log, mountPath: /datalog}
   {{- end }}
+  {{- with .Values.extraVolumeMounts }}{{ tpl (toYaml .) $ | nindent 2 }}{{ end }}
 env:
-  - {name: NAME, value: {{ .Release.Name | quote }}}
+  - {name: NAME, value: {{ include "zk-server.fullname" . | quote }}}
   - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-  - {name: DOMAIN, value: $(NAME)-servers.$(NAMESPACE).svc.{{ .Values.clusterDomain }}}
+  - {name: DOMAIN, value: $(NAME)-headless.$(NAMESPACE).svc.{{ .Values.clusterDomain }}}
   - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
-  - {name: LOG_DIR, value: {{ empty .Values.storage.logSize | ternary "/data" "/datalog" }}}
-  {{- if include "zk.hasSasl" . }}
+  - {name: LOG_DIR, value: {{ include "zk-server.hasLogVolume" . | empty | ternary "/data" "/datalog" }}}
+  {{- if include "zk-server.hasSasl" . }}
   - {name: SERVER_JVMFLAGS, value: -Djava.security.auth.login.config=/sasl/jaas.conf}
   - {name: KRB5RCACHEDIR, value: /dev/shm}
   {{- end }}
-  {{- with include "zk.loginEnv" . | trim }}{{ nindent 2 . }}{{ end }}
+  {{- with include "zk-server.loginEnv" . | trim }}{{ nindent 2 . }}{{ end }}
+  {{- range $variable, $value := dict "JVMFLAGS" .Values.jvmFlags "RUST_LOG" .Values.logLevel "ZK_LOG_FORMAT" .Values.logFormat }}
+  {{- with $value }}
+  - {name: {{ $variable }}, value: {{ quote . }}}
+  {{- end }}
+  {{- end }}
+  {{- with .Values.extraEnvVars }}{{ tpl (toYaml .) $ | nindent 2 }}{{ end }}
 {{- end }}

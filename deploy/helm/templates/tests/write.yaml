@@ -1,16 +1,13 @@
+{{- $name := include "zk-server.fullname" . -}}
 # `helm test` writes an ephemeral znode through the Service.
 apiVersion: v1
 kind: Pod
-metadata:
-  name: {{ .Release.Name }}-test
-  labels: {{- include "zk.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/hook: test
+metadata: {{- include "zk-server.metadata" (dict "root" $ "name" (print $name "-test") "annotations" (dict "helm.sh/hook" "test")) | nindent 2 }}
 spec:
   restartPolicy: Never
   automountServiceAccountToken: false
-  {{- include "zk.pod" . | nindent 2 }}
-  {{- with include "zk.clientVolumes" . | trim }}
+  {{- include "zk-server.pod" . | nindent 2 }}
+  {{- with include "zk-server.clientVolumes" . | trim }}
   volumes: {{- nindent 4 . }}
   {{- end }}
   containers:
@@ -23,9 +20,9 @@ spec:
           exec zk --waitforconnection create -e -s /helm-test-
       env:
         - name: ZK_SERVER
-          value: {{ .Release.Name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ include "zk.clientPort" . }}
-        {{- with include "zk.clientEnv" . | trim }}{{ nindent 8 . }}{{ end }}
-      {{- include "zk.container" . | nindent 6 }}
-      {{- with include "zk.clientMounts" . | trim }}
+          value: {{ include "zk-server.serviceAddress" . }}
+        {{- with include "zk-server.clientEnv" . | trim }}{{ nindent 8 . }}{{ end }}
+      {{- include "zk-server.container" . | nindent 6 }}
+      {{- with include "zk-server.clientMounts" . | trim }}
       volumeMounts: {{- nindent 8 . }}
       {{- end }}

@@ -1,0 +1,4 @@
+zookeeper:
+  enabled: true
+second:
+  enabled: false
