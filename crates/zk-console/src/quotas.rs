@@ -1,7 +1,6 @@
 //! Quotas and the sizes of subtrees.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::Query;
@@ -11,41 +10,45 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use zk_client::{ErrorKind, Handle, Parents};
 use zk_proto::path::{join, split};
+use zk_proto::quota::{
+    INITIAL_STATS_TEXT, LIMITS_NODE_NAME, QUOTA_PATH, QuotaValues, STATS_NODE_NAME, UNLIMITED,
+};
 
 use crate::browser_sessions::UserHandle;
 use crate::error::{ApiError, Result};
 use crate::tree::PathQuery;
 use crate::walk::{ChunkedWalk, NODES_PER_CHUNK_MAX};
 
-const QUOTA_ROOT: &str = "/zookeeper/quota";
-const LIMITS_NODE: &str = "zookeeper_limits";
-const STATS_NODE: &str = "zookeeper_stats";
-
 /// The number of children whose subtrees are counted for one answer, and the number of subtrees
 /// that are shown.
 const SUBTREES_COUNTED_MAX: usize = 10_000;
 const SUBTREES_SHOWN_MAX: usize = 50;
 const IN_FLIGHT_MAX: usize = 64;
-/// The longest regular text of a quota has about 130 bytes.
-const QUOTA_BYTES_MAX: usize = 256;
 
 /// Lists the quotas. If the quotas have more than [`NODES_PER_CHUNK_MAX`] directories, this lists
 /// only the first ones.
 pub(crate) async fn list(zk: UserHandle) -> Result<Json<Value>> {
-    let mut walk = ChunkedWalk::new(&zk, QUOTA_ROOT, None);
+    let mut walk = ChunkedWalk::new(&zk, QUOTA_PATH, None);
     let mut quotas = Vec::new();
-    while let Some((directory, limits)) = walk.next(1, |name| name == LIMITS_NODE).await? {
+    while let Some((directory, limits)) = walk.next(1, |name| name == LIMITS_NODE_NAME).await? {
         if !limits.names.is_empty() {
             let path = directory
-                .strip_prefix(QUOTA_ROOT)
+                .strip_prefix(QUOTA_PATH)
                 .filter(|path| !path.is_empty());
-            let (limits, version) = read_quota_values(&zk, join(&directory, LIMITS_NODE)).await?;
-            let (used, _) = read_quota_values(&zk, join(&directory, STATS_NODE)).await?;
+            let Some(limits) = zk
+                .get(join(&directory, LIMITS_NODE_NAME))
+                .optional()
+                .await?
+            else {
+                continue;
+            };
+            let stats = zk.get(join(&directory, STATS_NODE_NAME)).optional().await?;
+            let usage = stats.map(|stats| QuotaValues::parse(&stats.data).usage_entries());
             quotas.push(json!({
                 "path": path.unwrap_or("/"),
-                "limits": limits,
-                "version": version,
-                "used": used,
+                "limits": QuotaValues::parse(&limits.data).limit_entries(),
+                "version": limits.stat.version,
+                "used": usage.unwrap_or_default(),
             }));
         }
     }
@@ -53,20 +56,6 @@ pub(crate) async fn list(zk: UserHandle) -> Result<Json<Value>> {
     Ok(Json(
         json!({ "quotas": quotas, "visited_max": is_cut.then_some(NODES_PER_CHUNK_MAX) }),
     ))
-}
-
-/// Reads numbers such as `count=10,bytes=-1=;byteHardLimit=-1;countHardLimit=-1`, and their
-/// version. The value −1 means no limit. Returns no numbers if the znode does not exist.
-async fn read_quota_values(zk: &Handle, path: String) -> Result<(BTreeMap<String, i64>, i32)> {
-    let Some(node) = zk.get(path).optional().await? else {
-        return Ok(Default::default());
-    };
-    let text = String::from_utf8_lossy(node.data.get(..QUOTA_BYTES_MAX).unwrap_or(&node.data));
-    let pairs = text.split([',', ';']).filter_map(|pair| {
-        let (name, value) = pair.split_once('=')?;
-        Some((name.to_owned(), value.trim_end_matches('=').parse().ok()?))
-    });
-    Ok((pairs.collect(), node.stat.version))
 }
 
 /// The limits that a user sets for a subtree. `None` means no limit.
@@ -90,16 +79,19 @@ pub(crate) async fn set(
     Json(change): Json<SetQuotaRequest>,
 ) -> Result<Json<Value>> {
     let path = change.path;
-    let quota = format!("{QUOTA_ROOT}{path}");
-    let limits = [
-        change.count,
-        change.bytes,
-        change.bytes_hard,
-        change.count_hard,
-    ];
+    let quota = format!("{QUOTA_PATH}{path}");
+    let to_limit =
+        |limit: Option<u64>| limit.map_or(UNLIMITED, |limit| limit.try_into().unwrap_or(i64::MAX));
+    let limits = QuotaValues {
+        count: to_limit(change.count),
+        bytes: to_limit(change.bytes),
+        count_hard: to_limit(change.count_hard),
+        bytes_hard: to_limit(change.bytes_hard),
+    };
+    let is_unlimited = limits == QuotaValues::default();
     let changed = match change.version {
-        Some(version) if limits == [None; 4] => delete(&zk, &quota, version).await,
-        None if limits == [None; 4] => {
+        Some(version) if is_unlimited => delete(&zk, &quota, version).await,
+        None if is_unlimited => {
             let text = "A new quota has at least one limit.".to_owned();
             return Err(ApiError(StatusCode::BAD_REQUEST, text));
         }
@@ -126,11 +118,11 @@ pub(crate) async fn set(
 
 /// Rejects a path at which servers would not apply a quota.
 async fn check_quota_path(zk: &UserHandle, path: &str, quota: &str) -> Result<()> {
-    let is_quota = path == QUOTA_ROOT || path.starts_with(&format!("{QUOTA_ROOT}/"));
+    let is_quota = path == QUOTA_PATH || path.starts_with(&format!("{QUOTA_PATH}/"));
     if path == "/" || is_quota || zk.exists(path).await?.is_none() {
         let text = format!(
             "{path:?} cannot have a quota. Enter the path of a znode that exists, is not the \
-             root, and is not below {QUOTA_ROOT}."
+             root, and is not below {QUOTA_PATH}."
         );
         return Err(ApiError(StatusCode::BAD_REQUEST, text));
     }
@@ -141,25 +133,24 @@ async fn check_quota_path(zk: &UserHandle, path: &str, quota: &str) -> Result<()
     Ok(())
 }
 
-/// Writes the limits in the order of their text. Without a version, the quota must not exist yet.
+/// Writes the limits. Without a version, the quota must not exist yet.
 async fn write_limits(
     zk: &Handle,
     quota: &str,
-    limits: [Option<u64>; 4],
+    limits: QuotaValues,
     version: Option<i32>,
 ) -> zk_client::Result<()> {
-    let [count, bytes, bytes_hard, count_hard] =
-        limits.map(|limit| limit.map_or_else(|| "-1".to_owned(), |limit| limit.to_string()));
-    let text = format!(
-        "count={count},bytes={bytes}=;byteHardLimit={bytes_hard};countHardLimit={count_hard}"
-    );
-    let limits = join(quota, LIMITS_NODE);
+    let text = limits.to_string();
+    let limits = join(quota, LIMITS_NODE_NAME);
     match version {
         Some(version) => _ = zk.set(limits, text).version(version).await?,
         None => _ = zk.create(limits, text).parents(Parents::Persistent).await?,
     }
     // The server keeps the usage in this znode from now on.
-    match zk.create(join(quota, STATS_NODE), "count=0,bytes=0").await {
+    match zk
+        .create(join(quota, STATS_NODE_NAME), INITIAL_STATS_TEXT)
+        .await
+    {
         Err(error) if error.kind() != ErrorKind::NodeExists => Err(error),
         _ => Ok(()),
     }
@@ -167,11 +158,11 @@ async fn write_limits(
 
 /// Deletes a quota, and the directories above it that become empty.
 async fn delete(zk: &Handle, quota: &str, version: i32) -> zk_client::Result<()> {
-    let limits = zk.delete(join(quota, LIMITS_NODE)).version(version);
+    let limits = zk.delete(join(quota, LIMITS_NODE_NAME)).version(version);
     limits.optional().await?;
-    zk.delete(join(quota, STATS_NODE)).optional().await?;
+    zk.delete(join(quota, STATS_NODE_NAME)).optional().await?;
     let mut emptied = quota;
-    while emptied.len() > QUOTA_ROOT.len()
+    while emptied.len() > QUOTA_PATH.len()
         && let Some((above, _)) = split(emptied)
     {
         match zk.delete(emptied).optional().await {
@@ -186,18 +177,18 @@ async fn delete(zk: &Handle, quota: &str, version: i32) -> zk_client::Result<()>
 /// Finds a quota above or among the first znodes below this one. The servers would use only the
 /// quota that is nearest to a znode.
 async fn find_nested_quota(zk: &UserHandle, quota: &str) -> Result<Option<String>> {
-    let shown = |path: &str| path.strip_prefix(QUOTA_ROOT).map(ToOwned::to_owned);
+    let shown = |path: &str| path.strip_prefix(QUOTA_PATH).map(ToOwned::to_owned);
     let mut below = quota;
     while let Some((above, _)) = split(below)
-        && above.len() > QUOTA_ROOT.len()
+        && above.len() > QUOTA_PATH.len()
     {
-        if zk.exists(join(above, LIMITS_NODE)).await?.is_some() {
+        if zk.exists(join(above, LIMITS_NODE_NAME)).await?.is_some() {
             return Ok(shown(above));
         }
         below = above;
     }
     let mut walk = ChunkedWalk::new(zk, quota, None);
-    while let Some((directory, limits)) = walk.next(1, |name| name == LIMITS_NODE).await? {
+    while let Some((directory, limits)) = walk.next(1, |name| name == LIMITS_NODE_NAME).await? {
         if directory != quota && !limits.names.is_empty() {
             return Ok(shown(&directory));
         }

@@ -25,6 +25,7 @@ mod ids;
 mod op;
 pub mod path;
 pub mod quorum;
+pub mod quota;
 mod request;
 mod response;
 mod snapshot;

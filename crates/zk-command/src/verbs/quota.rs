@@ -1,103 +1,47 @@
-//! Reads and writes quotas. They are znodes below `/zookeeper/quota` that the servers read
-//! (`StatsTrack`, `SetQuotaCommand`, `DelQuotaCommand`, 3.9.5).
-//!
-//! ```text
-//! /zookeeper/quota/PATH/zookeeper_limits   count=10,bytes=-1=;byteHardLimit=-1;countHardLimit=-1
-//! /zookeeper/quota/PATH/zookeeper_stats    count=2,bytes=12        kept by the server
-//! ```
-
-use std::collections::BTreeMap;
-use std::fmt;
+//! Reads and writes the [znodes of quotas](zk_proto::quota) (`SetQuotaCommand`, `DelQuotaCommand`,
+//! 3.9.5).
 
 use serde_json::json;
 use zk_client::{ErrorKind, Handle};
 use zk_proto::path::{join, parent_of};
+use zk_proto::quota::{
+    INITIAL_STATS_TEXT, LIMITS_NODE_NAME, QUOTA_PATH, QuotaText, QuotaValues, STATS_NODE_NAME,
+    UNLIMITED,
+};
 
 use crate::args::QuotaLimitArgs;
 use crate::error::{CliError, Result};
 use crate::output::{MessageOutput, Printer, TextOrJson};
 use crate::session::CliSession;
 
-const QUOTA_ROOT: &str = "/zookeeper/quota";
-const LIMITS_NODE: &str = "zookeeper_limits";
-const STATS_NODE: &str = "zookeeper_stats";
-/// The names of the limits, in the order of the flags -n -b -N -B.
-const LIMIT_KEYS: [&str; 4] = ["count", "bytes", "countHardLimit", "byteHardLimit"];
-const UNLIMITED: i64 = -1;
-
-/// Numbers or limits by name.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct QuotaValues(BTreeMap<String, i64>);
-
-impl QuotaValues {
-    fn parse(path: &str, data: &[u8]) -> Result<Self> {
-        let bad = || {
-            let text = String::from_utf8_lossy(data);
-            CliError::InvalidData(format!("{path} holds no quota: {text:?}"))
-        };
-        let text = std::str::from_utf8(data).map_err(|_| bad())?;
-        let pairs = text.split([',', ';']).filter(|pair| !pair.is_empty());
-        let pairs = pairs.map(|pair| {
-            let (key, value) = pair.split_once('=')?;
-            let value = value.trim_end_matches('=');
-            let value = if value.is_empty() {
-                UNLIMITED
-            } else {
-                value.parse().ok()?
-            };
-            Some((key.to_owned(), value))
-        });
-        pairs.collect::<Option<_>>().map(Self).ok_or_else(bad)
-    }
-
-    fn get(&self, key: &str) -> i64 {
-        self.0.get(key).copied().unwrap_or(UNLIMITED)
-    }
-
-    fn set(&mut self, key: &str, value: i64) {
-        self.0.insert(key.to_owned(), value);
-    }
-}
-
-/// Writes the soft limits first. Readers before version 3.7 stop at the `=` after them.
-impl fmt::Display for QuotaValues {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "count={},bytes={}", self.get("count"), self.get("bytes"))?;
-        let soft = ["count", "bytes"];
-        let mut separator = "=;";
-        for (key, value) in self
-            .0
-            .iter()
-            .filter(|(key, _)| !soft.contains(&key.as_str()))
-        {
-            write!(f, "{separator}{key}={value}")?;
-            separator = ";";
-        }
-        Ok(())
-    }
-}
-
 /// The path of the znode that contains the quota of `path`.
 fn quota_path(session: &CliSession, path: &str) -> String {
     match session.prepend_chroot(path).as_str() {
-        "/" => QUOTA_ROOT.to_owned(),
-        path => format!("{QUOTA_ROOT}{path}"),
+        "/" => QUOTA_PATH.to_owned(),
+        path => format!("{QUOTA_PATH}{path}"),
     }
 }
 
-async fn read_quota_node(zk: &Handle, quota: &str, name: &str) -> Result<Option<QuotaValues>> {
-    let path = join(quota, name);
-    match zk.get(path.clone()).await {
-        Ok(node) => QuotaValues::parse(&path, &node.data).map(Some),
-        Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-        Err(error) => Err(error.into()),
+async fn read_quota_node(zk: &Handle, quota: &str, name: &str) -> Result<Option<QuotaText>> {
+    let node = zk.get(join(quota, name)).optional().await?;
+    Ok(node.map(|node| QuotaText::parse(&node.data)))
+}
+
+/// Replaces the limits that have a value in `changes`, in the order of the flags -n -b -N -B.
+fn change_limits(limits: QuotaValues, changes: [Option<i64>; 4]) -> QuotaValues {
+    let [count, bytes, count_hard, bytes_hard] = changes;
+    QuotaValues {
+        count: count.unwrap_or(limits.count),
+        bytes: bytes.unwrap_or(limits.bytes),
+        count_hard: count_hard.unwrap_or(limits.count_hard),
+        bytes_hard: bytes_hard.unwrap_or(limits.bytes_hard),
     }
 }
 
 pub(super) async fn list(session: &CliSession, out: Printer, path: &str) -> Result {
     let (zk, quota) = (session.root_handle(), quota_path(session, path));
-    let limits = read_quota_node(zk, &quota, LIMITS_NODE).await?;
-    let stats = read_quota_node(zk, &quota, STATS_NODE).await?;
+    let limits = read_quota_node(zk, &quota, LIMITS_NODE_NAME).await?;
+    let stats = read_quota_node(zk, &quota, STATS_NODE_NAME).await?;
     let (Some(limits), Some(stats)) = (limits, stats) else {
         return Err(CliError::InvalidData(format!(
             "quota for {path} does not exist."
@@ -105,10 +49,14 @@ pub(super) async fn list(session: &CliSession, out: Printer, path: &str) -> Resu
     };
     Ok(out.print(&TextOrJson {
         text: format!(
-            "absolute path is {quota}/{LIMITS_NODE}\nOutput quota for {path} {limits}\nOutput stat \
-             for {path} {stats}"
+            "absolute path is {quota}/{LIMITS_NODE_NAME}\nOutput quota for {path} {limits}\n\
+             Output stat for {path} {stats}"
         ),
-        json: json!({ "path": path, "limits": limits.0, "stats": stats.0 }),
+        json: json!({
+            "path": path,
+            "limits": limits.values.limit_entries(),
+            "stats": stats.values.usage_entries(),
+        }),
     })?)
 }
 
@@ -119,9 +67,9 @@ pub(super) async fn set(
     limit: QuotaLimitArgs,
 ) -> Result {
     let absolute = session.prepend_chroot(path);
-    if absolute == QUOTA_ROOT || absolute.starts_with(&format!("{QUOTA_ROOT}/")) {
+    if absolute == QUOTA_PATH || absolute.starts_with(&format!("{QUOTA_PATH}/")) {
         return Err(CliError::Usage(format!(
-            "cannot set a quota under {QUOTA_ROOT}"
+            "cannot set a quota under {QUOTA_PATH}"
         )));
     }
     let zk: &Handle = session.root_handle();
@@ -131,36 +79,32 @@ pub(super) async fn set(
     let quota = quota_path(session, path);
     reject_nested_quota(zk, path, &quota).await?;
     create_with_parents(zk, &quota).await?;
-    let limits = read_quota_node(zk, &quota, LIMITS_NODE).await?;
+    let limits = read_quota_node(zk, &quota, LIMITS_NODE_NAME).await?;
     let exists = limits.is_some();
-    let unlimited = || QuotaValues(LIMIT_KEYS.map(|key| (key.to_owned(), UNLIMITED)).into());
-    let mut limits = limits.unwrap_or_else(unlimited);
     let flags = [limit.count, limit.bytes, limit.hard_count, limit.hard_bytes];
-    for (key, value) in LIMIT_KEYS.into_iter().zip(flags) {
-        if let Some(value) = value {
-            limits.set(key, value);
-        }
-    }
-    let limits_path = join(&quota, LIMITS_NODE);
+    let limits = change_limits(limits.unwrap_or_default().values, flags);
+    let limits_path = join(&quota, LIMITS_NODE_NAME);
     if exists {
         zk.set(limits_path, limits.to_string()).await?;
     } else {
         zk.create(limits_path, limits.to_string()).await?;
-        zk.create(join(&quota, STATS_NODE), "count=0,bytes=0")
+        zk.create(join(&quota, STATS_NODE_NAME), INITIAL_STATS_TEXT)
             .await?;
     }
     warn_if_exceeded(zk, out, &quota, &limits).await?;
-    Ok(out.print_if_json(json!({ "path": path, "limits": limits.0 }))?)
+    Ok(out.print_if_json(json!({ "path": path, "limits": limits.limit_entries() }))?)
 }
 
 /// Prints a warning if the current usage already exceeds a limit.
 async fn warn_if_exceeded(zk: &Handle, out: Printer, quota: &str, limits: &QuotaValues) -> Result {
-    let Some(stats) = read_quota_node(zk, quota, STATS_NODE).await? else {
+    let Some(stats) = read_quota_node(zk, quota, STATS_NODE_NAME).await? else {
         return Ok(());
     };
-    for (what, hard) in [("count", "countHardLimit"), ("bytes", "byteHardLimit")] {
-        let used = stats.get(what);
-        let limits = [limits.get(what), limits.get(hard)];
+    let usage = stats.values;
+    for (what, used, limits) in [
+        ("count", usage.count, [limits.count, limits.count_hard]),
+        ("bytes", usage.bytes, [limits.bytes, limits.bytes_hard]),
+    ] {
         if limits
             .into_iter()
             .any(|limit| limit > UNLIMITED && limit < used)
@@ -177,9 +121,12 @@ async fn warn_if_exceeded(zk: &Handle, out: Printer, quota: &str, limits: &Quota
 /// Rejects a quota above or below another one, because servers use only the nearest quota.
 async fn reject_nested_quota(zk: &Handle, path: &str, quota: &str) -> Result {
     let mut above = parent_of(quota);
-    while above.len() > QUOTA_ROOT.len() {
-        if read_quota_node(zk, above, LIMITS_NODE).await?.is_some() {
-            let other = above.trim_start_matches(QUOTA_ROOT);
+    while above.len() > QUOTA_PATH.len() {
+        if read_quota_node(zk, above, LIMITS_NODE_NAME)
+            .await?
+            .is_some()
+        {
+            let other = above.trim_start_matches(QUOTA_PATH);
             return Err(CliError::InvalidData(format!(
                 "{path} has a parent {other} which has a quota"
             )));
@@ -191,8 +138,8 @@ async fn reject_nested_quota(zk: &Handle, path: &str, quota: &str) -> Result {
     }
     let mut walk = zk.walk(quota);
     while let Some(visited) = walk.try_next().await? {
-        if visited.depth > 0 && visited.children.iter().any(|name| name == LIMITS_NODE) {
-            let other = visited.path.trim_start_matches(QUOTA_ROOT);
+        if visited.depth > 0 && visited.children.iter().any(|name| name == LIMITS_NODE_NAME) {
+            let other = visited.path.trim_start_matches(QUOTA_PATH);
             return Err(CliError::InvalidData(format!(
                 "{path} has a child {other} which has a quota"
             )));
@@ -201,13 +148,13 @@ async fn reject_nested_quota(zk: &Handle, path: &str, quota: &str) -> Result {
     Ok(())
 }
 
-/// Creates a path below [`QUOTA_ROOT`].
+/// Creates a path below [`QUOTA_PATH`].
 async fn create_with_parents(zk: &Handle, quota: &str) -> Result {
     let ends = quota
         .match_indices('/')
         .map(|(at, _)| at)
         .chain([quota.len()]);
-    for end in ends.filter(|end| *end > QUOTA_ROOT.len()) {
+    for end in ends.filter(|end| *end > QUOTA_PATH.len()) {
         match zk.create(quota.get(..end).unwrap_or(quota), "").await {
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NodeExists => {}
@@ -217,8 +164,8 @@ async fn create_with_parents(zk: &Handle, quota: &str) -> Result {
     Ok(())
 }
 
-/// Removes the limits that `which` selects, in the order of [`LIMIT_KEYS`]. If it selects none,
-/// this deletes the whole quota and all parents that become empty.
+/// Removes the limits that `which` selects, in the order -n -b -N -B. If it selects none, this
+/// deletes the whole quota and all parents that become empty.
 pub(super) async fn delete(
     session: &CliSession,
     out: Printer,
@@ -226,19 +173,18 @@ pub(super) async fn delete(
     which: [bool; 4],
 ) -> Result {
     let (zk, quota) = (session.root_handle(), quota_path(session, path));
-    let Some(mut limits) = read_quota_node(zk, &quota, LIMITS_NODE).await? else {
+    let Some(limits) = read_quota_node(zk, &quota, LIMITS_NODE_NAME).await? else {
         let message = format!("Quota does not exist for {path}");
         return Ok(out.print(&MessageOutput { message })?);
     };
     if which.contains(&true) {
-        for (key, _) in LIMIT_KEYS.into_iter().zip(which).filter(|(_, lift)| *lift) {
-            limits.set(key, UNLIMITED);
-        }
-        zk.set(join(&quota, LIMITS_NODE), limits.to_string())
+        let changes = which.map(|is_selected| is_selected.then_some(UNLIMITED));
+        let limits = change_limits(limits.values, changes);
+        zk.set(join(&quota, LIMITS_NODE_NAME), limits.to_string())
             .await?;
-        return Ok(out.print_if_json(json!({ "path": path, "limits": limits.0 }))?);
+        return Ok(out.print_if_json(json!({ "path": path, "limits": limits.limit_entries() }))?);
     }
-    for name in [LIMITS_NODE, STATS_NODE] {
+    for name in [LIMITS_NODE_NAME, STATS_NODE_NAME] {
         match zk.delete(join(&quota, name)).await {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::NoNode => {}
@@ -246,7 +192,7 @@ pub(super) async fn delete(
         }
     }
     let mut emptied = quota.as_str();
-    while emptied.len() > QUOTA_ROOT.len() {
+    while emptied.len() > QUOTA_PATH.len() {
         match zk.delete(emptied).await {
             Ok(()) => emptied = parent_of(emptied),
             Err(error) if matches!(error.kind(), ErrorKind::NotEmpty | ErrorKind::NoNode) => break,
@@ -254,26 +200,4 @@ pub(super) async fn delete(
         }
     }
     Ok(out.print_if_json(json!({ "path": path }))?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn limits_have_the_format_of_apache() {
-        let text = "count=10,bytes=-1=;byteHardLimit=-1;countHardLimit=-1";
-        let limits = QuotaValues::parse("/q", text.as_bytes()).unwrap();
-        assert_eq!(limits.get("count"), 10);
-        assert_eq!(limits.to_string(), text);
-        let stats = QuotaValues::parse("/q", b"count=2,bytes=12").unwrap();
-        assert_eq!(stats.to_string(), "count=2,bytes=12");
-    }
-
-    #[test]
-    fn invalid_quotas_are_rejected() {
-        for text in [&b"count"[..], b"count=x", b"\xff"] {
-            assert!(QuotaValues::parse("/q", text).is_err());
-        }
-    }
 }

@@ -24,6 +24,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
 
+use zk_proto::quota::QUOTA_TEXT_BYTES_MAX;
 use zk_proto::{
     Acl, Create, CreateMode, EphemeralOwner, ErrorCode, MultiOp, OpCode, Path, Perms, Request,
     SessionId, StatPersisted, TTL_MS_MAX, Txn, TxnHeader, Xid, Zxid,
@@ -32,7 +33,7 @@ use zk_proto::{
 use crate::auth::{AccessPolicy, AuthError, Identities};
 use crate::scheduler::chunk_steps;
 use crate::scheduler::cost::{ITEM_STEPS, encoded_bytes};
-use crate::tree::{CONFIG_PATH, QUOTA_TEXT_BYTES_MAX, QuotaNode, SharedAcl, Tree};
+use crate::tree::{CONFIG_PATH, QuotaNode, SharedAcl, Tree};
 use crate::{
     ChangeCounts, CoreConfig, CoreCounters, Effect, Limit, Limits, QuotaExceeded, QuotaResource,
 };

@@ -10,8 +10,9 @@ use alloc::vec::Vec;
 use hashbrown::HashMap;
 use smol_str::SmolStr;
 use zk_proto::Zxid;
+use zk_proto::quota::QuotaValues;
 
-use crate::tree::{QuotaNode, QuotaValues, Tree};
+use crate::tree::{QuotaNode, Tree};
 use crate::util::hash::HashKey;
 
 /// The outstanding changes of limits and usage, by the path on which the quota is set.

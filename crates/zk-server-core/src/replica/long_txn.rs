@@ -4,13 +4,14 @@
 //! while a transaction is partly applied, clients can only read znodes that it has not changed yet.
 //! Such a read comes before the transaction, and its watch receives the events of the later parts.
 
+use zk_proto::quota::QUOTA_PATH;
 use zk_proto::{Request, Txn, Zxid};
 
 use super::Replica;
 use super::apply::AppliedTxn;
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::scheduler::cost::txn_steps;
-use crate::tree::{ApplyProgress, ApplyResult, QUOTA_PATH};
+use crate::tree::{ApplyProgress, ApplyResult};
 
 /// A transaction that has too many changes or watchers for one chunk.
 #[derive(Debug)]

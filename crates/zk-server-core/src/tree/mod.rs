@@ -30,13 +30,13 @@ mod view;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::fmt;
 
+use zk_proto::quota::{QUOTA_PATH, QuotaText};
 use zk_proto::{Acl, EphemeralOwner, Id, Perms, SessionId, StatPersisted, Zxid};
 
 use crate::util::hash::HashKey;
 use acl::{AclCache, AclId};
 use arena::NO_SLOT;
 use node::{DataVersion, NAME_BYTES_MAX, NodeArena, NodeExtras, NodeRecord};
-use quota::QuotaText;
 
 pub use acl::SharedAcl;
 pub(crate) use acl::WeakAcl;
@@ -50,8 +50,8 @@ pub use load::{LogReplay, RecoveredState, RecoveryError, TreeLoader};
 pub(crate) use lookup::{ChildIndex, RecentDirectory};
 pub(crate) use node::client_stat;
 pub use node_batch::NodeBatch;
-pub(crate) use quota::{QUOTA_PATH, QUOTA_TEXT_BYTES_MAX, QuotaNode};
-pub use quota::{Quota, QuotaValues};
+pub use quota::Quota;
+pub(crate) use quota::QuotaNode;
 pub(crate) use read::{ChildCursor, NodeView, PathBuilder, ReaperCursor, ViewedNode};
 pub use read::{ChildNames, NodeRef};
 pub use view::{NodeWalk, TreeView};

@@ -1,33 +1,14 @@
-//! Quotas (`Quotas`, `StatsTrack` and the quota half of `DataTree`, 3.9.5).
+//! Quotas (the quota half of `DataTree`, 3.9.5). [`zk_proto::quota`] describes their nodes.
 //!
-//! The quota of `/a/b` consists of two nodes. Clients write
-//! `/zookeeper/quota/a/b/zookeeper_limits`. Each server updates its own copy of
-//! `/zookeeper/quota/a/b/zookeeper_stats`. Both contain text:
-//!
-//! ```text
-//! count=N,bytes=M
-//! count=N,bytes=M=;byteHardLimit=B;countHardLimit=C
-//! ```
-//!
-//! The unusual separators allow ZooKeeper 3.4 to parse the first two values. The quota of the
-//! nearest ancestor applies to a node, where the node itself counts as an ancestor. The root has no
-//! quota.
+//! The quota of the nearest ancestor applies to a node, where the node itself counts as an
+//! ancestor. The root has no quota.
 
-use alloc::collections::BTreeMap;
-use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
-use core::fmt::{self, Write as _};
+
+use zk_proto::quota::{LIMITS_NODE_NAME, QUOTA_PATH, QuotaText, QuotaValues, STATS_NODE_NAME};
 
 use super::Tree;
-
-/// Maximum length of the text in a limits or statistics node. All four values need half of it.
-pub(crate) const QUOTA_TEXT_BYTES_MAX: usize = 256;
-
-/// The parent of all quota nodes.
-pub(crate) const QUOTA_PATH: &str = "/zookeeper/quota";
-const LIMITS_NODE_NAME: &str = "zookeeper_limits";
-const STATS_NODE_NAME: &str = "zookeeper_stats";
 
 /// The quota that applies to a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,19 +20,6 @@ pub struct Quota {
     pub limits: QuotaValues,
     /// The current usage, in `count` and `bytes`.
     pub usage: QuotaValues,
-}
-
-/// The values in a limits or statistics node. A missing value is −1.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct QuotaValues {
-    /// Number of nodes, or its soft limit.
-    pub count: i64,
-    /// Bytes of data, or their soft limit.
-    pub bytes: i64,
-    /// The hard limit of nodes.
-    pub count_hard: i64,
-    /// The hard limit of bytes.
-    pub bytes_hard: i64,
 }
 
 /// The two nodes of a quota.
@@ -78,13 +46,6 @@ impl QuotaNode {
             Self::Limits => LIMITS_NODE_NAME,
             Self::Stats => STATS_NODE_NAME,
         }
-    }
-}
-
-impl QuotaValues {
-    /// The values in the data of a limits or statistics node.
-    pub(crate) fn parse(data: &[u8]) -> Self {
-        QuotaText::parse(data).values
     }
 }
 
@@ -193,15 +154,16 @@ impl Tree {
     }
 
     fn recount_quota(&mut self, prefix: &str, stats: u32) {
-        let top = self.find(prefix).map(|top| self.nodes.get(top));
-        let (count, bytes) = top.map_or((0, 0), |top| {
-            let nodes = u64::from(top.extras().descendant_count) + 1;
-            (nodes, top.extras().descendant_bytes + top.data_len() as u64)
-        });
-        let text = format!("{COUNT_KEY}={count},{BYTES_KEY}={bytes}");
-        self.write_stats(stats, &text);
-        self.quota_texts
-            .insert(stats, QuotaText::parse(text.as_bytes()));
+        let mut text = QuotaText::default();
+        text.values.count = 0;
+        text.values.bytes = 0;
+        if let Some(top) = self.find(prefix).map(|top| self.nodes.get(top)) {
+            let bytes = top.extras().descendant_bytes + top.data_len() as u64;
+            text.values.count = i64::from(top.extras().descendant_count) + 1;
+            text.values.bytes = bytes.cast_signed();
+        }
+        self.write_stats(stats, &text.to_string());
+        self.quota_texts.insert(stats, text);
     }
 
     /// Writes a statistics node. The path only matters for the digest, and nodes below
@@ -243,69 +205,4 @@ impl Tree {
 fn quota_prefix(path: &str) -> Option<&str> {
     path.strip_prefix(QUOTA_PATH)
         .filter(|prefix| prefix.is_empty() || prefix.starts_with('/'))
-}
-
-const COUNT_KEY: &str = "count";
-const BYTES_KEY: &str = "bytes";
-const COUNT_HARD_KEY: &str = "countHardLimit";
-const BYTES_HARD_KEY: &str = "byteHardLimit";
-
-/// The text of a limits or statistics node.
-#[derive(Debug)]
-pub(super) struct QuotaText {
-    values: QuotaValues,
-    /// Other entries of a statistics node. The server keeps them when it updates the usage.
-    other_entries: String,
-}
-
-impl QuotaText {
-    /// Parses the text, and ignores everything that is not a name with a number, because clients
-    /// write these nodes.
-    ///
-    /// A text longer than [`QUOTA_TEXT_BYTES_MAX`] counts as empty. This server refuses such a
-    /// text, but other servers may have accepted it.
-    fn parse(data: &[u8]) -> Self {
-        let data = if data.len() <= QUOTA_TEXT_BYTES_MAX {
-            data
-        } else {
-            &[]
-        };
-        let text = core::str::from_utf8(data).unwrap_or_default();
-        let value = |pair| {
-            let (name, value): (&str, &str) = str::split_once(pair, '=')?;
-            // The value of `bytes` can be followed by another `=`.
-            let value = value.split('=').next().unwrap_or(value);
-            Some((name, value.parse().ok()?))
-        };
-        let values: BTreeMap<&str, i64> = text.split([',', ';']).filter_map(value).collect();
-        let of = |name| values.get(name).copied().unwrap_or(-1);
-        let mut other_entries = String::new();
-        for (name, value) in &values {
-            if ![COUNT_KEY, BYTES_KEY].contains(name) {
-                let separator = if other_entries.is_empty() { "=;" } else { ";" };
-                write!(other_entries, "{separator}{name}={value}")
-                    .expect("a string takes any text");
-            }
-        }
-        Self {
-            values: QuotaValues {
-                count: of(COUNT_KEY),
-                bytes: of(BYTES_KEY),
-                count_hard: of(COUNT_HARD_KEY),
-                bytes_hard: of(BYTES_HARD_KEY),
-            },
-            other_entries,
-        }
-    }
-}
-
-impl fmt::Display for QuotaText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let QuotaValues { count, bytes, .. } = self.values;
-        write!(
-            f,
-            "{COUNT_KEY}={count},{BYTES_KEY}={bytes}{}",
-            self.other_entries
-        )
-    }
 }

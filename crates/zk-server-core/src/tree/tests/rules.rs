@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use zk_proto::quota::QuotaValues;
 use zk_proto::{
     Acl, CreateTxn, EphemeralOwner, ErrorCode, Id, OpCode, Perms, SessionId, SnapshotNode,
     SnapshotSession, Stat, StatPersisted, Txn, TxnDigest, TxnRecord, Zxid,
@@ -12,8 +13,8 @@ use zk_proto::{
 
 use super::model::txn_header;
 use crate::tree::{
-    LogReplay, QuotaValues, RecentDirectory, RecoveryError, Tree, TreeLoader, TreeOptions,
-    TxnOutcome, ZnodeChange, ZnodeChangeKind,
+    LogReplay, RecentDirectory, RecoveryError, Tree, TreeLoader, TreeOptions, TxnOutcome,
+    ZnodeChange, ZnodeChangeKind,
 };
 
 const OPTIONS: TreeOptions = TreeOptions {
