@@ -143,10 +143,13 @@ def requests() -> None:
 
 def configurations() -> None:
     """Every key with its default and other values, in the file, as a flag and on the command line."""
-    page = (ROOT.parent.parent / "docs/operators" / "configuration.md").read_text(encoding="utf-8")
-    rows = re.findall(r"^\| `([^`]+)` \| ([^|]+) \| (?:`([^`]*)`|[^|]*) \|", page, re.MULTILINE)
+    guides = ROOT.parent.parent / "docs/operators"
+    page = (guides / "configuration.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^- \*\*`([^`]+)`\*\* \((?:.*?; default `([^`]*)`)?", page, re.MULTILINE)
+    _, page = (guides / "compatibility.md").read_text(encoding="utf-8").split("### Refused keys")
+    rows += re.findall(r"`([^`]+)`(?: \(`([^`]*)`[^)]*\))?", page)
     least = "dataDir=/data\nclientPort=2181\n"
-    for key, _, default in rows:
+    for key, default in rows:
         for value in filter(None, (default, "1", "true", "/x")):
             line = f"{key}={value}"
             seed("zoo_cfg", f"{least}{line}\n".encode())

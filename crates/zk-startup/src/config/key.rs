@@ -24,7 +24,7 @@ pub(super) struct ConfigKey {
     /// The default of a key without a field, as text of the key's format.
     default: Option<&'static str>,
     /// The unit, the special values and the behaviour at a limit, or the reason why the server does
-    /// not support the key. `docs/operators/configuration.md` contains this text.
+    /// not support the key. The operators' guides contain this text.
     pub(super) description: &'static str,
 }
 

@@ -33,7 +33,6 @@
 mod address;
 mod admin;
 mod client_port;
-mod document;
 mod effective;
 mod error;
 mod field;
@@ -58,12 +57,13 @@ mod table;
 mod tls;
 
 #[cfg(test)]
+mod document;
+#[cfg(test)]
 mod tests;
 
 pub use address::ListenAddress;
 pub use admin::{AdminConfig, ConsoleMode};
 pub use client_port::{ClientPortConfig, SecurePortConfig};
-pub use document::reference_markdown;
 pub use effective::{EffectiveConfig, EffectiveSetting};
 pub use error::{ConfigError, invalid};
 pub use format::DIGEST_ALGORITHMS;
