@@ -21,6 +21,10 @@ tests:
       - {series: 'set_aside_committed_copies{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'set_aside_damaged_copies{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'disk_space_low{job="zookeeper", instance="leader"}', values: 0x30}
+      - {series: 'data_dir_free_bytes{job="zookeeper", instance="leader"}', values: 6x30}
+      - {series: 'data_dir_total_bytes{job="zookeeper", instance="leader"}', values: 100x30}
+      - {series: 'log_dir_free_bytes{job="zookeeper", instance="leader"}', values: 6x30}
+      - {series: 'log_dir_total_bytes{job="zookeeper", instance="leader"}', values: 100x30}
       - {series: 'election_time_count{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'fsynctime_sum{job="zookeeper", instance="leader"}', values: 0+1000x30}
       - {series: 'fsynctime_count{job="zookeeper", instance="leader"}', values: 0+500x30}
@@ -108,3 +112,53 @@ tests:
         exp_samples:
           - {labels: '{alertname="ZooKeeperHasNoLeader"}', value: 1}
           - {labels: '{alertname="ZooKeeperServerNotServing"}', value: 1}
+
+  - name: each server with an almost full disk has one alert
+    interval: 1m
+    input_series:
+      - {series: 'data_dir_free_bytes{job="zookeeper", instance="data"}', values: 3x9}
+      - {series: 'data_dir_total_bytes{job="zookeeper", instance="data"}', values: 100x9}
+      - {series: 'log_dir_free_bytes{job="zookeeper", instance="data"}', values: 50x9}
+      - {series: 'log_dir_total_bytes{job="zookeeper", instance="data"}', values: 100x9}
+      - {series: 'data_dir_free_bytes{job="zookeeper", instance="log"}', values: 50x9}
+      - {series: 'data_dir_total_bytes{job="zookeeper", instance="log"}', values: 100x9}
+      - {series: 'log_dir_free_bytes{job="zookeeper", instance="log"}', values: 3x9}
+      - {series: 'log_dir_total_bytes{job="zookeeper", instance="log"}', values: 100x9}
+      - {series: 'data_dir_free_bytes{job="zookeeper", instance="both"}', values: 3x9}
+      - {series: 'data_dir_total_bytes{job="zookeeper", instance="both"}', values: 100x9}
+      - {series: 'log_dir_free_bytes{job="zookeeper", instance="both"}', values: 3x9}
+      - {series: 'log_dir_total_bytes{job="zookeeper", instance="both"}', values: 100x9}
+    promql_expr_test:
+      - eval_time: 5m
+        expr: count by (instance) (ALERTS{alertname="ZooKeeperDiskAlmostFull", alertstate="firing"})
+        exp_samples:
+          - {labels: '{instance="data"}', value: 1}
+          - {labels: '{instance="log"}', value: 1}
+          - {labels: '{instance="both"}', value: 1}
+
+  # The clock of a test begins at 0, so these series begin after 30 hours.
+  - name: the newest backup of any member counts, also after that member has lost its disk
+    interval: 1h
+    input_series:
+      - {series: 'last_backup_timestamp_seconds{job="zookeeper", instance="a"}', values: _x30 108000x1 _x2 0x30}
+      - {series: 'last_backup_timestamp_seconds{job="zookeeper", instance="b"}', values: _x30 0x34}
+    promql_expr_test:
+      - eval_time: 56h
+        expr: count_over_time(ALERTS{alertname="ZooKeeperBackupTooOld"}[56h])
+        exp_samples: []
+      - eval_time: 58h
+        expr: count(ALERTS{alertname="ZooKeeperBackupTooOld", alertstate="firing"})
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: an ensemble without any backup has one hour to get the first
+    interval: 1h
+    input_series:
+      - {series: 'last_backup_timestamp_seconds{job="zookeeper", instance="a"}', values: _x30 0x2}
+      - {series: 'last_backup_timestamp_seconds{job="zookeeper", instance="b"}', values: _x30 0x2}
+    promql_expr_test:
+      - eval_time: 30h59m
+        expr: count(ALERTS{alertname="ZooKeeperBackupTooOld", alertstate="firing"})
+        exp_samples: []
+      - eval_time: 31h1m
+        expr: count(ALERTS{alertname="ZooKeeperBackupTooOld", alertstate="firing"})
+        exp_samples: [{labels: '{}', value: 1}]

@@ -1,5 +1,5 @@
-# Alert rules for an ensemble that Prometheus reads as the job `zookeeper`. docs/operators/operating.md
-# explains what to do about each alert. Remove the first rule for a server that runs alone.
+# Alert rules for an ensemble that Prometheus reads as the job `zookeeper`. Remove the first rule for
+# a server that runs alone. `runbook` is a path in the sources and in share/doc/zk-server.
 
 groups:
   - name: zookeeper
@@ -10,6 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The ensemble has no leader. Clients cannot write.
+          runbook: docs/operators/alerts.md#zookeeperhasnoleader
 
       - alert: ZooKeeperServerDown
         expr: up{job="zookeeper"} == 0
@@ -17,6 +18,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} does not answer.
+          runbook: docs/operators/alerts.md#zookeeperserverdown
 
       - alert: ZooKeeperServerNotServing
         expr: up{job="zookeeper"} == 1 unless on (instance) znode_count{job="zookeeper"}
@@ -24,6 +26,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} runs and does not serve clients.
+          runbook: docs/operators/alerts.md#zookeeperservernotserving
 
       - alert: ZooKeeperFollowerMissing
         expr: >-
@@ -33,30 +36,35 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Only {{ $value }} followers have the data of the leader {{ $labels.instance }}.
+          runbook: docs/operators/alerts.md#zookeeperfollowermissing
 
       - alert: ZooKeeperDataDiffers
         expr: increase(digest_mismatches_count{job="zookeeper"}[1h]) > 0
         labels: {severity: critical}
         annotations:
           summary: The data of {{ $labels.instance }} differs from the data of its leader.
+          runbook: docs/operators/alerts.md#zookeeperdatadiffers
 
       - alert: ZooKeeperLostCommittedWrites
         expr: set_aside_committed_copies{job="zookeeper"} > 0
         labels: {severity: critical}
         annotations:
           summary: The ensemble has lost committed writes. {{ $labels.instance }} has a copy.
+          runbook: docs/operators/alerts.md#zookeeperlostcommittedwrites
 
       - alert: ZooKeeperFilesDamaged
         expr: set_aside_damaged_copies{job="zookeeper"} > 0
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} found damaged files and set them aside.
+          runbook: docs/operators/alerts.md#zookeeperfilesdamaged
 
       - alert: ZooKeeperElectsTooOften
         expr: increase(election_time_count{job="zookeeper"}[15m]) > 3
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} took part in {{ $value }} recent elections.
+          runbook: docs/operators/alerts.md#zookeeperelectstoooften
 
       - alert: ZooKeeperDiskRunsOut
         expr: disk_space_low{job="zookeeper"} > 0
@@ -64,6 +72,28 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A disk of the server {{ $labels.instance }} will soon be full.
+          runbook: docs/operators/alerts.md#zookeeperdiskrunsout
+
+      - alert: ZooKeeperDiskAlmostFull
+        expr: >-
+          data_dir_free_bytes{job="zookeeper"} / data_dir_total_bytes{job="zookeeper"} < 0.05
+          or log_dir_free_bytes{job="zookeeper"} / log_dir_total_bytes{job="zookeeper"} < 0.05
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Only {{ $value | humanizePercentage }} of a disk of {{ $labels.instance }} is free.
+          runbook: docs/operators/alerts.md#zookeeperdiskalmostfull
+
+      # The range keeps the backups of a member that is down or has lost its disk.
+      - alert: ZooKeeperBackupTooOld
+        expr: >-
+          time() - max by (job) (max_over_time(last_backup_timestamp_seconds{job="zookeeper"}[26h]))
+          > 26 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: No member has sent a backup within the last 26 hours.
+          runbook: docs/operators/alerts.md#zookeeperbackuptooold
 
       - alert: ZooKeeperDiskSlow
         expr: >-
@@ -73,6 +103,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.instance }} needs {{ $value }} ms to sync a write.
+          runbook: docs/operators/alerts.md#zookeeperdiskslow
 
       - alert: ZooKeeperWritesSlow
         expr: >-
@@ -82,6 +113,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: One of a hundred writes takes longer than {{ $value }} ms.
+          runbook: docs/operators/alerts.md#zookeeperwritesslow
 
       - alert: ZooKeeperRequestsWait
         expr: outstanding_requests{job="zookeeper"} > 500
@@ -89,12 +121,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} has {{ $value }} unanswered requests.
+          runbook: docs/operators/alerts.md#zookeeperrequestswait
 
       - alert: ZooKeeperRefusesConnections
         expr: increase(connection_rejected{job="zookeeper"}[5m]) > 0
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} refuses connections because of a limit.
+          runbook: docs/operators/alerts.md#zookeeperrefusesconnections
 
       - alert: ZooKeeperFilesRunOut
         expr: >-
@@ -104,6 +138,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} uses most of the files that it may open.
+          runbook: docs/operators/alerts.md#zookeeperfilesrunout
 
       - alert: ZooKeeperMemoryRunsOut
         expr: >-
@@ -113,12 +148,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} uses most of the memory that it may use.
+          runbook: docs/operators/alerts.md#zookeepermemoryrunsout
 
       - alert: ZooKeeperCertificateExpires
         expr: tls_certificate_expiry_seconds{job="zookeeper"} - time() < 14 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: A certificate or revocation list of {{ $labels.instance }} expires within 14 days.
+          runbook: docs/operators/alerts.md#zookeepercertificateexpires
 
       - alert: ZooKeeperCannotReloadCertificates
         expr: tls_reload_failed{job="zookeeper"} > 0
@@ -126,3 +163,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} cannot read its TLS stores, and keeps the old ones.
+          runbook: docs/operators/alerts.md#zookeepercannotreloadcertificates

@@ -52,6 +52,9 @@ async fn each_query_of_the_dashboard_has_a_result() {
     let mut ensemble = ensemble.start().await.unwrap();
     let targets = [1, 2, 3].map(|id| ensemble.member(id).server().metrics_addr().unwrap().port());
     let zk = ensemble.client().await.unwrap();
+    let backup = zk.read_snapshot(0).await.unwrap();
+    let rest = zk.read_snapshot(backup.len() as u64).await.unwrap();
+    assert!(rest.is_empty());
     zk.ensure("/app").await.unwrap();
     let _load = tokio::spawn(async move {
         while zk.set("/app", "data").await.is_ok() && zk.get("/app").await.is_ok() {

@@ -19,6 +19,7 @@ use crate::limits::memory::{MemoryBudget, MemoryReservation};
 use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
 use crate::messages::{CoreQuery, ToCore};
 use crate::metrics::recent::RecentMetrics;
+use crate::monitoring::disk::DiskMonitor;
 use crate::monitoring::quota_log::QuotaRefusals;
 use crate::mutex::lock;
 use crate::net::ClientPorts;
@@ -42,6 +43,7 @@ pub(crate) struct ServerContext {
     /// The mask that `stmk` sets and `gtmk` shows. It has no effect: `--log` chooses the log lines.
     pub(crate) trace_mask: AtomicI64,
     pub(crate) recent_metrics: RecentMetrics,
+    pub(crate) disk_monitor: Arc<DiskMonitor>,
     pub(crate) quota_refusals: QuotaRefusals,
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) registry: ConnectionRegistry,
@@ -77,6 +79,7 @@ impl ServerContext {
         config: Config,
         clock: ServerClock,
         stats: Arc<ServerStats>,
+        disk_monitor: Arc<DiskMonitor>,
         core: mpsc::Sender<ToCore>,
         queries: mpsc::Sender<CoreQuery>,
     ) -> Self {
@@ -96,6 +99,7 @@ impl ServerContext {
             counters_at_reset: Mutex::default(),
             trace_mask: AtomicI64::new(INITIAL_TRACE_MASK),
             recent_metrics: RecentMetrics::default(),
+            disk_monitor,
             quota_refusals: QuotaRefusals::default(),
             clock,
             registry,

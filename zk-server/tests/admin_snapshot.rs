@@ -1,6 +1,6 @@
 //! Tests of the admin command `snapshot`, and of the same request on the client port.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::io::AsyncReadExt as _;
 use zk_proto::{Acl, ErrorCode, Id, Perms, Request, Response};
@@ -10,8 +10,9 @@ use zk_storage::RealFileSystem;
 use zk_testkit::raw::{AsyncRawClient, digest_auth, set_acl, set_data};
 
 use crate::common::{
-    assert_contains, create_request, open_connection, open_session, reply_code,
-    send_four_letter_word, start_members, start_temp_server, stop_ensemble, wait_for_status,
+    assert_contains, create_request, mntr_value, open_connection, open_session, reply_code,
+    send_four_letter_word, start_members, start_server, start_temp_server, stop_ensemble,
+    wait_for_status, wait_until,
 };
 
 const LARGE_DATA_BYTES: usize = 1_000_000;
@@ -79,6 +80,15 @@ async fn read_rest(client: &mut AsyncRawClient, content: &mut Vec<u8>) -> Result
         }
         content.extend(bytes);
     }
+}
+
+async fn last_backup_seconds(server: &RunningServer) -> u64 {
+    let value = mntr_value(server.local_addr(), "last_backup_timestamp_seconds");
+    value.await.unwrap()
+}
+
+fn unix_seconds() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap().as_secs()
 }
 
 /// Creates znodes whose snapshot is larger than the buffers of the server and of the sockets.
@@ -159,8 +169,10 @@ async fn a_paused_download_delays_no_write_and_shows_one_zxid() {
         );
     }
     assert_eq!(snapshot_status(&server, "ip").await, 429);
+    assert_eq!(last_backup_seconds(&server).await, 0);
     let (mut body, file) = (Vec::new(), dir.path().join("backup"));
     download.socket().read_to_end(&mut body).await.unwrap();
+    assert_ne!(last_backup_seconds(&server).await, 0);
     std::fs::write(&file, &body).unwrap();
     let backup = Backup::read_file(&RealFileSystem, &file).unwrap();
     assert_contains(&head, &format!("last_zxid: {}\r", backup.zxid()));
@@ -262,4 +274,30 @@ async fn a_member_without_a_leader_refuses_a_snapshot() {
     wait_for_status(&ensemble[1], |status| status.is_serving).await;
     assert_eq!(snapshot_status(ensemble[1].server(), "ip").await, 200);
     stop_ensemble(ensemble).await;
+}
+
+#[tokio::test]
+async fn only_a_complete_download_is_a_backup_and_its_time_survives_a_restart() {
+    let (dir, server) = start_temp_server(enable_snapshots).await;
+    let mut client = open_session(server.local_addr()).await;
+    assert_eq!(snapshot_status(&server, "ip").await, 200);
+    let mut content = read_snapshot(&mut client, 0).await.unwrap();
+    assert_eq!(last_backup_seconds(&server).await, 0);
+
+    let earliest = unix_seconds();
+    read_rest(&mut client, &mut content).await.unwrap();
+    let seconds = last_backup_seconds(&server).await;
+    assert!((earliest..=unix_seconds()).contains(&seconds), "{seconds}");
+    let file = dir.path().join("lastBackup");
+    wait_until("the time is on disk", async || file.exists()).await;
+    server.shutdown().await.unwrap();
+
+    let server = start_server(dir.path(), enable_snapshots).await;
+    assert_eq!(last_backup_seconds(&server).await, seconds);
+    server.shutdown().await.unwrap();
+
+    std::fs::write(&file, "damaged").unwrap();
+    let server = start_server(dir.path(), enable_snapshots).await;
+    assert_eq!(last_backup_seconds(&server).await, 0);
+    server.shutdown().await.unwrap();
 }

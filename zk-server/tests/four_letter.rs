@@ -153,6 +153,8 @@ async fn mntr_has_all_series_of_apache() {
     for name in ["committed_copies", "damaged_copies", "bytes"] {
         assert!(more.remove(&*format!("set_aside_{name}")));
     }
+    assert!(more.remove("last_backup_timestamp_seconds"));
+    more.retain(|name| !name.starts_with("data_dir_") && !name.starts_with("log_dir_"));
     // Apache's server has these counters from version 3.10.
     more.retain(|name| !name.starts_with("op_count_") && !name.starts_with("ttl_node_"));
     assert_eq!(more, SERIES_SINCE_3_9.into());

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Instant;
 
 use tempfile::tempdir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use zk_proto::CreateMode;
 use zk_server::{Config, Server, ServerError};
+use zk_storage::memory::MemoryFileSystem;
 use zk_testkit::raw::get_data;
 
+use crate::common::gated_disk::GatedDisk;
 use crate::common::{
-    assert_contains, create_ephemeral, create_request_with_mode, open_connection, open_session_at,
-    start_members, start_server, start_temp_server, stop_ensemble, wait_until,
+    assert_contains, create_ephemeral, create_request_with_mode, mntr_value, open_connection,
+    open_session_at, start_members, start_server, start_temp_server, stop_ensemble, wait_until,
 };
 
 /// Metrics in Apache's and Bitnami's alert rules and in the Grafana dashboard 10465.
@@ -99,6 +102,8 @@ const COUNTED_WRITES_MIN: f64 = WRITE_COUNT - 5.0;
 
 /// The alert rules for Prometheus. Each metric in them is followed by its job.
 const ALERT_RULES: &str = include_str!("../../deploy/prometheus/alerts.yaml");
+const ALERT_TESTS: &str = include_str!("../../deploy/prometheus/alerts.test.yaml");
+const ALERT_GUIDE: &str = include_str!("../../docs/operators/alerts.md");
 
 fn enable_metrics(config: &mut Config) {
     config.metrics.is_enabled = true;
@@ -170,7 +175,10 @@ async fn dashboards_and_alerts_find_plausible_values_under_load() {
         .iter()
         .filter(|name| name.contains('_') && !name.starts_with("tls_"))
     {
-        assert!(text.contains(&format!("\n{name}")), "{name}: {text}");
+        // A scrape omits the disk space if the measurement is slow.
+        let line = format!("\n{name}");
+        let has_metric = async || http_get(address, "/metrics").await.1.contains(&line);
+        wait_until(name, has_metric).await;
     }
     let quantile = sample_value(&text, "updatelatency{quantile=\"0.99\"}").unwrap();
     // The server can read the maximum before a slow write, and the quantile after it.
@@ -180,6 +188,29 @@ async fn dashboards_and_alerts_find_plausible_values_under_load() {
     };
     wait_until("the quantile is at most the maximum", is_below_max).await;
     stop_ensemble(ensemble).await;
+}
+
+#[test]
+fn each_alert_has_a_test_and_links_to_its_section_of_the_guide() {
+    let split_items = |text: &'static str, marker| -> Vec<(&str, &str)> {
+        let items = text.split(marker).skip(1);
+        items.map(|item| item.split_once('\n').unwrap()).collect()
+    };
+    let rules = split_items(ALERT_RULES, "- alert: ");
+    let sections = split_items(ALERT_GUIDE, "\n## ");
+    assert!(!rules.is_empty());
+    assert_eq!(rules.len(), sections.len());
+    for ((name, rule), (heading, section)) in rules.into_iter().zip(sections) {
+        assert_eq!(name, heading);
+        let link = format!(
+            "runbook: docs/operators/alerts.md#{}\n",
+            name.to_lowercase()
+        );
+        assert_contains(rule, &link);
+        assert_contains(section, "- **Confirm:** ");
+        assert_contains(section, "- **Do:** ");
+        assert_contains(ALERT_TESTS, &format!("alertname=\"{name}\""));
+    }
 }
 
 #[tokio::test]
@@ -248,5 +279,33 @@ async fn a_server_whose_metrics_port_is_taken_does_not_start() {
     let error = refused.unwrap_err();
     assert!(matches!(error, ServerError::MetricsPort { .. }), "{error}");
     assert_contains(&error.to_string(), "metricsProvider.httpPort");
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_space_of_a_volume_is_absent_while_it_is_unknown() {
+    const CAPACITY_BYTES: u64 = 50 << 20;
+    let disk = GatedDisk::new(MemoryFileSystem::new(), "data");
+    let mut config = Config::dev(Path::new("/data"), 0);
+    config.storage.pre_alloc_bytes = None;
+    let builder = Server::builder().config(config).file_system(disk.clone());
+    let server = builder.start().await.unwrap();
+    let value = async |name| mntr_value(server.local_addr(), name).await;
+    assert_eq!(value("data_dir_free_bytes").await, None, "it has no size");
+
+    disk.disk.set_capacity(Some(CAPACITY_BYTES));
+    for name in ["data_dir_total_bytes", "log_dir_total_bytes"] {
+        wait_until(name, async || value(name).await == Some(CAPACITY_BYTES)).await;
+    }
+    let is_partly_free = |bytes| (CAPACITY_BYTES / 2..CAPACITY_BYTES).contains(&bytes);
+    for name in ["data_dir_free_bytes", "log_dir_free_bytes"] {
+        wait_until(name, async || value(name).await.is_some_and(is_partly_free)).await;
+    }
+
+    disk.close_gate();
+    assert_eq!(value("data_dir_free_bytes").await, None, "the disk hangs");
+    disk.open_gate();
+    let is_known = async || value("data_dir_free_bytes").await.is_some();
+    wait_until("the disk answers again", is_known).await;
     server.shutdown().await.unwrap();
 }

@@ -17,7 +17,7 @@ use axum::extract::Query;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
-use futures::{StreamExt as _, stream};
+use futures::{Stream, StreamExt as _, stream};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::spawn_blocking;
@@ -32,6 +32,7 @@ use super::{AdminError, RateLimiter};
 use crate::access::{Action, Credentials};
 use crate::config::AdminConfig;
 use crate::context::ServerContext;
+use crate::monitoring::disk::DiskMonitor;
 
 /// Chunks that wait for the client. Each has about 64 KiB, or one larger znode.
 const QUEUED_CHUNKS_MAX: usize = 4;
@@ -165,8 +166,8 @@ async fn stream_to_client(
     // The thread owns the permit, because it continues after the client has disconnected.
     let measured = spawn_blocking(move || (source.file_bytes(), source, permit));
     let (bytes, source, permit) = measured.await.map_err(|_| AdminError::stopping())?;
-    let mut chunks = SnapshotChunks::spawn(server, caller.peer, source, permit);
-    let chunks = stream::poll_fn(move |cx| chunks.receiver.poll_recv(cx)).map(Ok::<_, Infallible>);
+    let chunks = SnapshotChunks::spawn(server, caller.peer, source, permit);
+    let chunks = body_stream(chunks, bytes, Arc::clone(&server.disk_monitor));
     // The length lets every HTTP client detect an incomplete answer.
     let content = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -175,9 +176,29 @@ async fn stream_to_client(
     Ok((
         snapshot_headers(zxid, bytes),
         content,
-        Body::from_stream(chunks),
+        Body::from_stream(chunks.map(Ok::<_, Infallible>)),
     )
         .into_response())
+}
+
+/// Records the backup with the last chunk, because the connection polls a body of a known length no
+/// further.
+fn body_stream(
+    chunks: SnapshotChunks,
+    file_bytes: u64,
+    monitor: Arc<DiskMonitor>,
+) -> impl Stream<Item = Bytes> {
+    stream::unfold((chunks, 0), move |(mut chunks, offset)| {
+        let monitor = Arc::clone(&monitor);
+        async move {
+            let chunk = chunks.next().await?;
+            let end = offset + chunk.len() as u64;
+            if end == file_bytes {
+                monitor.record_backup().await;
+            }
+            Some((chunk, (chunks, end)))
+        }
+    })
 }
 
 /// Repeats `action` until it succeeds. Each attempt checks the access in the same step, so that

@@ -15,6 +15,7 @@ use crate::clock::ServerClock;
 use crate::config::Config;
 use crate::lifecycle::recovery;
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
+use crate::monitoring::disk::DiskMonitor;
 use crate::stats::ServerStats;
 
 /// The loop of a standalone server with an empty database.
@@ -22,9 +23,10 @@ async fn standalone_driver(clock: ServerClock) -> ServerDriver {
     let mut config = Config::dev(Path::new("/data"), 0);
     config.storage.pre_alloc_bytes = None;
     let stats = Arc::new(ServerStats::default());
+    let disk = Arc::new(MemoryFileSystem::new());
+    let disk_monitor = DiskMonitor::open(&config, disk.clone());
     let opening = {
         let (config, stats) = (config.clone(), Arc::clone(&stats));
-        let disk = Arc::new(MemoryFileSystem::new());
         spawn_blocking(move || recovery::recover_server(&config, disk, clock, &stats))
     };
     let opened = opening.await.unwrap().unwrap();
@@ -35,7 +37,12 @@ async fn standalone_driver(clock: ServerClock) -> ServerDriver {
     ServerDriver {
         core: opened.core,
         server: Arc::new(ServerContext::new(
-            config, clock, stats, to_core, to_queries,
+            config,
+            clock,
+            stats,
+            disk_monitor,
+            to_core,
+            to_queries,
         )),
         messages,
         queries,

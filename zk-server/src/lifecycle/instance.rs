@@ -35,6 +35,7 @@ use crate::lifecycle::status::ServerStatus;
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
 use crate::metrics;
 use crate::monitoring::audit::{AuditJoinHandle, AuditLog};
+use crate::monitoring::disk::DiskMonitor;
 use crate::net::{BoundClientPort, ClientPorts, accept_clients};
 use crate::peers::{PeerContext, PeerListeners};
 use crate::security::Security;
@@ -87,9 +88,10 @@ impl ServerInstance {
         let (clock, file_system) = (environment.clock, Arc::clone(&environment.file_system));
         let stats = Arc::new(ServerStats::default());
         let start_stats = Arc::clone(&stats);
-        let (config, opened) = tokio::task::spawn_blocking(move || {
+        let (config, disk_monitor, opened) = tokio::task::spawn_blocking(move || {
+            let disk_monitor = DiskMonitor::open(&config, Arc::clone(&file_system));
             let opened = recovery::recover_server(&config, file_system, clock, &start_stats);
-            (config, opened)
+            (config, disk_monitor, opened)
         })
         .await
         .map_err(|_| ServerError::UnexpectedExit("the start"))?;
@@ -112,7 +114,8 @@ impl ServerInstance {
             StorageThread::start(opened.storage, &config, &stats, &to_loop)?;
         let (to_core, messages) = mpsc::channel(MESSAGES_WAITING_MAX);
         let (to_queries, queries) = mpsc::channel(QUERIES_WAITING_MAX);
-        let mut server = ServerContext::new(config, clock, stats, to_core, to_queries);
+        let mut server =
+            ServerContext::new(config, clock, stats, disk_monitor, to_core, to_queries);
         server.stop = environment.stop.child_token();
         server.status = environment.status.clone();
         (server.client_ports, server.security) = (client_ports, Arc::clone(security));

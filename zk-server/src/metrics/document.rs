@@ -14,7 +14,9 @@ const INTRODUCTION: &str = include_str!("document.md.in");
 const DOCUMENT_SECTIONS: [(&str, &str, &[Metric]); 9] = [
     (
         "Clients",
-        "Connections, sessions and requests at this server.",
+        "Connections, sessions and requests at this server. A namespace is the first name of a \
+         path. `client_work_us_per_second` is an estimate, and only `/metrics` has it. The leader \
+         expires the global sessions.",
         clients::METRICS,
     ),
     (
@@ -31,12 +33,14 @@ const DOCUMENT_SECTIONS: [(&str, &str, &[Metric]); 9] = [
     ("Data tree", "Znodes, watches and quotas.", tree::METRICS),
     (
         "Disk and system",
-        "The transaction log, snapshots, the start, and open files.",
+        "The transaction log, snapshots, the start, and open files. The four values of the volumes \
+         are left out if the disk fails, reports no size, or does not answer within a second.",
         disk::METRICS,
     ),
     (
         "Ensemble",
-        "Elections, members, and the way of a transaction between them.",
+        "Elections, members, and the way of a transaction between them. The age of a transaction \
+         begins when the leader creates it. Each `key` is a server id.",
         ensemble::METRICS,
     ),
     (

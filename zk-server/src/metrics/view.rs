@@ -12,6 +12,7 @@ use super::MetricValue;
 use super::process::ProcessStats;
 use crate::context::ServerContext;
 use crate::four_letter::{CoreStats, ServerMode};
+use crate::monitoring::disk::DirectoryVolumes;
 use crate::monitoring::quota_log::{namespace, namespace_entry};
 use crate::stats::{ServerStats, SizeStats, to_millis};
 
@@ -23,6 +24,7 @@ pub(crate) struct MetricsSnapshot<'a> {
     pub(super) server: &'a ServerContext,
     pub(super) stats: &'a ServerStats,
     pub(super) process: ProcessStats,
+    pub(super) volumes: DirectoryVolumes,
     counters: CoreCounters,
     /// The counters of the core at the last `srst`.
     counters_at_reset: CoreCounters,
@@ -54,6 +56,8 @@ impl<'a> MetricsSnapshot<'a> {
     /// Reads the state of the server; `None` if it is stopping. Without `shows_names`, the metrics
     /// that name znodes or clients have no samples.
     pub(crate) async fn of(server: &'a ServerContext, shows_names: bool) -> Option<Self> {
+        // This can take a second, and the values of the core must not be that old.
+        let volumes = server.disk_monitor.measure_volumes().await;
         let query = |core: &Core| {
             let serving = core.is_serving().then(|| ServingStats::of(core));
             (core.counters(), serving)
@@ -63,6 +67,7 @@ impl<'a> MetricsSnapshot<'a> {
             server,
             stats: &server.stats,
             process: ProcessStats::read().await,
+            volumes,
             counters,
             counters_at_reset: server.counters_at_reset(),
             serving,

@@ -1,6 +1,7 @@
-//! The logs of a server, and the probe with which a program reads a server's role.
+//! The logs of a server, the state of its disks, and the probe that reads a server's role.
 
 pub(crate) mod audit;
+pub(crate) mod disk;
 #[cfg(feature = "program")]
 pub mod logging;
 pub(crate) mod probe;

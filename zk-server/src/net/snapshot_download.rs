@@ -33,6 +33,8 @@ struct RunningDownload {
     rest: Bytes,
     /// The offset that the next request must have.
     offset: u64,
+    /// A client that repeats its last request has no newer backup.
+    is_recorded: bool,
 }
 
 impl ConnectionDownload {
@@ -66,6 +68,11 @@ impl ConnectionDownload {
             Some(_) | None => return Err(ErrorCode::BAD_ARGUMENTS),
         };
         let bytes = download.read_next().await?;
+        if bytes.is_empty() && !download.is_recorded {
+            // The request for this offset proves that the client has received all bytes.
+            download.is_recorded = true;
+            server.disk_monitor.record_backup().await;
+        }
         self.0 = Some(download);
         Ok(bytes)
     }
@@ -84,6 +91,7 @@ impl RunningDownload {
                 chunks,
                 rest: Bytes::new(),
                 offset: 0,
+                is_recorded: false,
             }),
             Err(AdminError(status, reason)) => {
                 warn_limited!(

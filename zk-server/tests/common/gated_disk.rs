@@ -11,11 +11,11 @@ use zk_storage::{DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode};
 
 use super::WAIT_MAX;
 
-/// A disk on which certain files can be opened for writing only while a gate is open.
+/// A disk on which certain paths can be opened for writing, or measured, only while a gate is open.
 #[derive(Debug)]
 pub(crate) struct GatedDisk<D> {
     pub(crate) disk: D,
-    /// The beginning of the names of these files.
+    /// The beginning of the names of these files or directories.
     gated_prefix: &'static str,
     is_closed: Mutex<bool>,
     gate_opened: Condvar,
@@ -48,22 +48,29 @@ impl<D: FileSystem> GatedDisk<D> {
         let waits = timeout(WAIT_MAX, self.open_blocked.notified()).await;
         waits.expect("a file is opened in time");
     }
+
+    fn pass_gate(&self, path: &Path) {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if !name.starts_with(self.gated_prefix) {
+            return;
+        }
+        let closed = self.is_closed.lock().unwrap();
+        if *closed {
+            self.open_blocked.notify_one();
+        }
+        // The wait is limited, because a failed test does not open the gate.
+        let opened = self
+            .gate_opened
+            .wait_timeout_while(closed, 2 * WAIT_MAX, |closed| *closed);
+        drop(opened.unwrap());
+    }
 }
 
 impl<D: FileSystem> FileSystem for GatedDisk<D> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
         // A purge reads logs. It must not pass for the thread that writes them.
-        if name.starts_with(self.gated_prefix) && !matches!(mode, OpenMode::Read) {
-            let closed = self.is_closed.lock().unwrap();
-            if *closed {
-                self.open_blocked.notify_one();
-            }
-            // The wait is limited, because a failed test does not open the gate.
-            let opened = self
-                .gate_opened
-                .wait_timeout_while(closed, 2 * WAIT_MAX, |closed| *closed);
-            drop(opened.unwrap());
+        if !matches!(mode, OpenMode::Read) {
+            self.pass_gate(path);
         }
         self.disk.open(path, mode)
     }
@@ -113,6 +120,7 @@ impl<D: FileSystem> FileSystem for GatedDisk<D> {
     }
 
     fn disk_space(&self, dir: &Path) -> io::Result<DiskSpace> {
+        self.pass_gate(dir);
         self.disk.disk_space(dir)
     }
 

@@ -193,6 +193,15 @@ pub(crate) async fn send_four_letter_word(address: SocketAddr, word: &str) -> St
     send_four_letter_word_async(address, word).await.unwrap()
 }
 
+/// The value of a whole number in `mntr`, by its name without `zk_`.
+pub(crate) async fn mntr_value(address: SocketAddr, name: &str) -> Option<u64> {
+    let mntr = send_four_letter_word(address, "mntr").await;
+    assert_contains(&mntr, "zk_server_state");
+    let prefix = format!("zk_{name}\t");
+    let value = mntr.lines().find_map(|line| line.strip_prefix(&prefix));
+    value.map(|value| value.parse().unwrap())
+}
+
 pub(crate) async fn assert_answer(address: SocketAddr, word: &str, expected: &str) {
     let answer = send_four_letter_word(address, word).await;
     assert_eq!(answer, expected, "{word}");

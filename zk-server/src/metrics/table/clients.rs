@@ -17,9 +17,9 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("client_memory_limit_bytes", |it| {
         Some(it.server.memory.limit_bytes().into())
     })
-    .help("the limit for `client_memory_bytes`: `limits.memoryBytes` or its default"),
+    .help("the limit for `client_memory_bytes`"),
     counter("client_memory_disconnects", |it| &it.clients_evicted)
-        .help("clients that were disconnected because they held most at that limit"),
+        .help("clients that were disconnected at that limit"),
     metric(
         "client_work_us_per_second",
         Gauge,
@@ -29,7 +29,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
             labelled.collect()
         }),
     )
-    .help("estimated work for the ten busiest addresses, in µs per second. Not in `mntr`"),
+    .help("work for the ten busiest addresses, in µs per second"),
     gauge("global_sessions", |it| {
         it.value_if_serving(|core| core.global_sessions)
     })
@@ -55,7 +55,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("max_latency", |it| Some(it.stats.latency().max().into()))
         .help("longest time of a request since the start or `srst`, in ms"),
     percentiles("readlatency", |it| &it.read_latency)
-        .help("time from reading a request to its reply, for requests that change nothing, in ms"),
+        .help("time from a read request to its reply, in ms"),
     percentiles("updatelatency", |it| &it.update_latency)
         .help("time from reading a request to its reply, for writes, in ms"),
     gauge("last_client_response_size", |it| {
@@ -78,13 +78,13 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Summary,
         Keyed(|it| &it.read_per_namespace),
     )
-    .help("bytes of path, content and Stat of each successful read, by the path's first name"),
+    .help("bytes of path, data and Stat of each successful read"),
     metric(
         "write_per_namespace",
         Summary,
         Keyed(|it| &it.write_per_namespace),
     )
-    .help("bytes of path and data of each logged change, by the path's first name"),
+    .help("bytes of path and data of each logged change"),
     counter("connection_request_count", |it| &it.connection_requests)
         .help("requests to open or resume a session"),
     counter("connection_rejected", |it| &it.connections_rejected)
@@ -96,10 +96,9 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     counter("sessionless_connections_expired", |it| {
         &it.sessionless_expired
     })
-    .help("connections that the server closed because they opened no session in time"),
-    core_counter("stale_sessions_expired", |core| core.sessions_expired).help(
-        "expired sessions. Global sessions count at the leader, or at a server that runs alone",
-    ),
+    .help("connections that opened no session in time"),
+    core_counter("stale_sessions_expired", |core| core.sessions_expired)
+        .help("sessions that this server has expired"),
     gauge("auth_failed_count", |it| {
         Some(it.auth_failed_count().into())
     })

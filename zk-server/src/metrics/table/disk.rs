@@ -7,7 +7,7 @@ use crate::metrics::Metric;
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
     summary("fsynctime", |it| &it.log.flush_time)
-        .help("time to write and sync the transaction log, in ms. Every write waits for it"),
+        .help("time to write and sync the transaction log, in ms"),
     counter("sync_processor_request_queued", |it| &it.log.txns)
         .help("transactions passed to the log thread"),
     summary("sync_processor_queue_size", |it| &it.log.queue_size)
@@ -25,16 +25,16 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     percentiles("sync_processor_queue_and_flush_time_ms", |it| {
         &it.log.queue_and_flush_time
     })
-    .help("time from passing a transaction to the log thread until it is on disk, in ms"),
+    .help("time to queue, write and sync a transaction, in ms"),
     summary("snapshottime", |it| &it.snapshot_time).help("time to write a snapshot, in ms"),
     counter("snapshot_error_count", |it| &it.snapshot_errors)
-        .help("snapshots that the admin command `snapshot` could not send completely"),
+        .help("downloads of a snapshot that ended early"),
     counter("snapshot_rate_limited_count", |it| {
         &it.snapshots_rate_limited
     })
     .help("calls of the admin command `snapshot` that the rate limit rejected"),
     counter("restore_error_count", |it| &it.restore_errors)
-        .help("uploads that the admin command `restore` rejected or could not write"),
+        .help("uploads for `restore` that failed or were rejected"),
     counter("restore_rate_limited_count", |it| &it.restores_rate_limited)
         .help("calls of the admin command `restore` that the rate limit rejected"),
     summary("restore_time", |it| &it.restore_time)
@@ -50,29 +50,47 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("set_aside_committed_copies", |it| {
         Some((&it.stats.set_aside.committed_copies).into())
     })
-    .help(
-        "set-aside copies with committed transactions that a leader lacked. Not in Apache's server",
-    ),
+    .help("set-aside copies with commits that a leader lacked"),
     gauge("set_aside_damaged_copies", |it| {
         Some((&it.stats.set_aside.damaged_copies).into())
     })
-    .help("set-aside copies that were made because of damaged files. Not in Apache's server"),
+    .help("set-aside copies of damaged files"),
     gauge("set_aside_bytes", |it| {
         Some((&it.stats.set_aside.bytes).into())
     })
-    .help("disk space of all set-aside copies, in bytes. Not in Apache's server"),
+    .help("disk space of all set-aside copies, in bytes"),
+    gauge("data_dir_free_bytes", |scrape| {
+        Some(scrape.volumes.data?.free_bytes.into())
+    })
+    .help("free space on the volume of `dataDir`, in bytes"),
+    gauge("data_dir_total_bytes", |scrape| {
+        Some(scrape.volumes.data?.total_bytes.into())
+    })
+    .help("used and free space on the volume of `dataDir`, in bytes"),
+    gauge("log_dir_free_bytes", |scrape| {
+        Some(scrape.volumes.log?.free_bytes.into())
+    })
+    .help("free space on the volume of the log, in bytes"),
+    gauge("log_dir_total_bytes", |scrape| {
+        Some(scrape.volumes.log?.total_bytes.into())
+    })
+    .help("used and free space on the volume of the log, in bytes"),
+    gauge("last_backup_timestamp_seconds", |scrape| {
+        Some(scrape.server.disk_monitor.last_backup_seconds().into())
+    })
+    .help("Unix time of the last backup from this server, or 0"),
     gauge("disk_space_available_bytes", |scrape| {
         Some((&scrape.stats.disk_space.available_bytes).into())
     })
-    .help("disk space that is free or that the server can free, in bytes. Not in Apache's server"),
+    .help("disk space that is free or that the server can free, in bytes"),
     gauge("disk_space_low", |scrape| {
         Some(u64::from(scrape.stats.disk_space.is_low.load(Relaxed)).into())
     })
-    .help("1 if a disk of the server will soon be full. Not in Apache's server"),
+    .help("1 if a disk of the server will soon be full"),
     gauge("autopurge_enabled", |it| {
         Some(u64::from(it.server.config.storage.is_purge_enabled).into())
     })
-    .help("1 if the server deletes old snapshots and logs. Not in Apache's server"),
+    .help("1 if the server deletes old snapshots and logs"),
     counter("unrecoverable_error_count", |it| &it.connection_panics)
         .help("bugs in the server that ended a connection"),
     gauge("open_file_descriptor_count", |it| {

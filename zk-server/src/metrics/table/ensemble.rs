@@ -32,21 +32,21 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("last_proposal_size", |it| {
         Some((&it.leader_stats()?.proposal_sizes.last).into())
     })
-    .help("size of the last proposal of this leader in bytes, −1 before the first"),
+    .help("bytes of this leader's last proposal, or −1"),
     gauge("min_proposal_size", |it| {
         Some((&it.leader_stats()?.proposal_sizes.min).into())
     })
-    .help("size of the smallest proposal of this leader in bytes, −1 before the first"),
+    .help("bytes of this leader's smallest proposal, or −1"),
     gauge("max_proposal_size", |it| {
         Some((&it.leader_stats()?.proposal_sizes.max).into())
     })
-    .help("size of the largest proposal of this leader in bytes, −1 before the first"),
+    .help("bytes of this leader's largest proposal, or −1"),
     counter("looking_count", |it| &it.quorum.elections_started)
         .help("elections that this server began"),
     summary("election_time", |it| &it.quorum.election_time)
         .help("time from the beginning of an election to its result, in ms"),
     summary("unavailable_time", |it| &it.quorum.unavailable_time)
-        .help("time that this server could not serve clients because of an election, in ms"),
+        .help("time without service because of an election, in ms"),
     summary("leader_unavailable_time", |it| {
         &it.quorum.leader_unavailable_time
     })
@@ -72,43 +72,42 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         &it.quorum.commits_received
     })
     .help("commits received from the leader"),
-    percentiles("quorum_ack_latency", |it| &it.quorum.quorum_ack_latency).help(
-        "time from creating a transaction until a quorum has acknowledged it, at the leader, in ms",
-    ),
+    percentiles("quorum_ack_latency", |it| &it.quorum.quorum_ack_latency)
+        .help("age of a transaction at a quorum's ACK, in ms"),
     metric(
         "ack_latency",
         Percentiles,
         Keyed(|it| &it.quorum.ack_latency),
     )
-    .help("time from creating a transaction until this leader has its ACK, by server id, in ms"),
+    .help("age of a transaction at a server's ACK, in ms"),
     metric(
         "learner_handler_qp_size",
         Summary,
         Keyed(|it| &it.quorum.learner_queue_size),
     )
-    .help("packets in the queue to a learner when this server adds some, by server id"),
+    .help("packets in the queue to a learner"),
     metric(
         "learner_handler_qp_time_ms",
         Percentiles,
         Keyed(|it| &it.quorum.learner_queue_time),
     )
-    .help("time until a batch of packets for a learner is written, by server id, in ms"),
+    .help("time until packets for a learner are written, in ms"),
     percentiles("proposal_latency", |it| &it.quorum.proposal_latency)
-        .help("time from creating a transaction until its proposal reaches this follower, in ms"),
+        .help("age of a transaction when its proposal arrives, in ms"),
     percentiles("proposal_ack_creation_latency", |it| {
         &it.quorum.ack_creation_latency
     })
-    .help("time from creating a transaction until this server acknowledges it, in ms"),
+    .help("age of a transaction when this server sends its ACK, in ms"),
     percentiles("commit_propagation_latency", |it| {
         &it.quorum.commit_propagation_latency
     })
-    .help("time from creating a transaction until its commit reaches this server, in ms"),
+    .help("age of a transaction when its commit arrives, in ms"),
     percentiles("propagation_latency", |it| &it.log.propagation_latency)
-        .help("time from creating a transaction until this server has applied it, in ms"),
+        .help("age of a transaction when this server applies it, in ms"),
     metric(
         "digest_mismatches_count",
         Counter,
         Computed(|it| Some(it.digest_mismatches().into())),
     )
-    .help("transactions after which this server's tree differed from the leader's"),
+    .help("transactions after which the tree differed from the leader's"),
 ];

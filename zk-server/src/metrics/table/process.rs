@@ -53,7 +53,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
             labelled_bytes("heap", it.process.memory_bytes_max)
         }),
     )
-    .help("memory that the process may use: the limit of its cgroup, or the whole machine"),
+    .help("memory of the cgroup, or of the machine"),
     metric(
         "jvm_memory_pool_bytes_used",
         Gauge,
@@ -61,7 +61,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
             labelled_bytes("process", it.process.resident_bytes)
         }),
     )
-    .help("memory in use, as `process_resident_memory_bytes`. The only pool is `process`"),
+    .help("memory in use. The only pool is `process`"),
     summary("jvm_gc_collection_seconds", |_| &EMPTY_DISTRIBUTION)
         .help("always zero, because there is no garbage collector"),
     gauge("jvm_threads_current", |it| Some(it.process.threads?.into()))

@@ -11,17 +11,17 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("tls_certificate_expiry_seconds", |it| {
         it.server.security.first_expiry_s().map(Into::into)
     })
-    .help("when the first own certificate or revocation list expires, in seconds since 1970"),
+    .help("Unix time when a certificate or revocation list first expires"),
     gauge("tls_reload_failed", |it| {
         let security = &it.server.security;
         let has_failed = u64::from(security.has_stale_stores.load(Relaxed));
         security.first_expiry_s().map(|_| has_failed.into())
     })
-    .help("1 while the server uses old TLS stores, because it cannot read the new ones"),
+    .help("1 while the server cannot read its new TLS stores"),
     gauge("quorum_authentication_required", |it| {
         Some(u64::from(it.server.config.authenticates_members()).into())
     })
-    .help("1 if other servers must show a certificate or log in. Not in Apache's server"),
+    .help("1 if other servers must show a certificate or log in"),
     gauge("outstanding_tls_handshake", |it| {
         let clients = it.server.security.clients.as_ref();
         Some(clients.map_or(0, |tls| tls.handshakes_in_progress()).into())
@@ -38,7 +38,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Counter,
         Computed(|it| Some((&it.server.security.stats.excess_handshakes).into())),
     )
-    .help("connections that the server closed because too many handshakes were in progress"),
+    .help("connections closed because of too many handshakes"),
     metric(
         "insecure_admin_count",
         Counter,
@@ -48,7 +48,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("non_mtls_remote_conn_count", |it| {
         Some((&it.server.security.anonymous_connections[0]).into())
     })
-    .help("connections without a certificate from other machines, if the client port has TLS"),
+    .help("remote connections without a certificate, on a port with TLS"),
     gauge("non_mtls_local_conn_count", |it| {
         Some((&it.server.security.anonymous_connections[1]).into())
     })

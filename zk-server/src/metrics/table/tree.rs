@@ -29,11 +29,11 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     summary("node_deleted_watch_count", |it| &it.watch_triggers.deleted)
         .help("connections that received an event because a znode was deleted"),
     summary("node_changed_watch_count", |it| &it.watch_triggers.changed)
-        .help("connections that received an event because the data of a znode changed"),
+        .help("connections notified of changed data"),
     summary("node_children_watch_count", |it| {
         &it.watch_triggers.children
     })
-    .help("connections that received an event because the children of a znode changed"),
+    .help("connections notified of changed children"),
     quota_gauge("quota_count_limit_per_namespace", |sums| sums.count_limit)
         .help("znodes that the quotas allow, by the first name of the path"),
     quota_gauge("quota_bytes_limit_per_namespace", |sums| sums.bytes_limit)
