@@ -14,6 +14,6 @@ config: {jute.maxbuffer: 4194304}
 tls: {clients: require, servers: require, issuerRef: {kind: Issuer, name: ca}}
 sasl: {clients: require, servers: require, existingSecret: jaas}
 superUser: {existingSecret: super}
-metrics: {enabled: true, serviceMonitor: true, prometheusRule: true, labels: {release: prometheus}}
+metrics: {enabled: true, serviceMonitor: true, prometheusRule: true, runbookUrl: "http://localhost/alerts.html", labels: {release: prometheus}}
 backup: {enabled: true}
 awaitRestore: true

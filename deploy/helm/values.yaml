@@ -130,6 +130,8 @@ metrics:
   serviceMonitor: false
   prometheusRule: false
   labels: {}
+  # The address at which you publish docs/operators/alerts.md. Each alert links to its section.
+  runbookUrl: ""
 
 # Closes the ports between servers and the admin port to other pods.
 networkPolicy:

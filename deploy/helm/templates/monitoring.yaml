@@ -22,5 +22,9 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name "labels" .Values.metrics.labels) | nindent 2 }}
 {{- $job := printf "job=\"%s/%s\"" .Release.Namespace $name }}
-spec: {{- .Files.Get "files/alerts.yaml" | replace "job=\"zookeeper\"" $job | fromYaml | toYaml | nindent 2 }}
+{{- $rules := .Files.Get "files/alerts.yaml" | replace "job=\"zookeeper\"" $job }}
+{{- with .Values.metrics.runbookUrl }}
+{{- $rules = replace "runbook: docs/operators/alerts.md" (print "runbook_url: " .) $rules }}
+{{- end }}
+spec: {{- $rules | fromYaml | toYaml | nindent 2 }}
 {{- end }}
