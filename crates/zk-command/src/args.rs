@@ -21,6 +21,7 @@ use crate::error::CliError;
 use crate::help;
 use crate::inspect::{SnapshotDiffArgs, SnapshotTopArgs};
 use crate::member::MemberVerb;
+use crate::pod::PodArgs;
 use crate::purge::PurgeArgs;
 use crate::restore::RestoreArgs;
 use crate::restore_points::RestorePointsArgs;
@@ -218,6 +219,9 @@ pub(crate) enum CliCommand {
     Digest(DigestArgs),
     /// Measure the speed of a server
     Bench(BenchArgs),
+    /// Run or restore a server in a pod of the Helm chart
+    #[command(hide = true)]
+    Pod(PodArgs),
     /// Write manual pages and shell completions into a folder such as /usr/local/share
     #[command(hide = true)]
     Manuals { share: PathBuf },

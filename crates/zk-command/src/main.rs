@@ -17,6 +17,7 @@ mod help;
 mod inspect;
 mod member;
 mod output;
+mod pod;
 mod probe;
 mod purge;
 mod restore;
@@ -111,6 +112,7 @@ fn run(cli: Cli) -> Result<u8> {
         Some(CliCommand::Member(verb)) => {
             block_on(run_until_ctrl_c(member::run(&options, &verb))).map(|()| 0)
         }
+        Some(CliCommand::Pod(args)) => block_on(pod::run(&options, args)).map(|()| 0),
         Some(CliCommand::Manuals { share }) => {
             zk_startup::write_manuals(Cli::definition(), &share)?;
             Ok(0)

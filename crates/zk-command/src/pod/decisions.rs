@@ -1,0 +1,231 @@
+//! When an ensemble begins, and which pod joins, leaves or is ready. This module does no I/O.
+//!
+//! A pod that does not answer may have data, and so may a claim that no pod mounts.
+
+use super::names::{ChartNames, PodId, PodIds, list_ids};
+use super::report::{PodReports, PodState};
+
+/// A pod looks for the claims of this many voters. The chart's Role lists the same claims.
+const CHECKED_CLAIMS: u8 = 9;
+
+/// The content of the volumes of a pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum VolumeContent {
+    Empty,
+    /// A membership. The server checks the data itself.
+    Member,
+    /// The files of a restore that has not ended.
+    Restoring,
+    /// The snapshots and logs of a server of another chart, in the folders that this server uses.
+    EarlierServer,
+    /// Snapshots without logs. A start would lose the writes after the last snapshot.
+    OnlySnapshots,
+    /// A file or folder with this path, which may contain data.
+    Unknown(String),
+}
+
+/// The facts for the start of a pod.
+#[derive(Debug)]
+pub(super) struct StartFacts {
+    pub(super) own_id: PodId,
+    pub(super) volumes: VolumeContent,
+    /// The value `awaitRestore`.
+    pub(super) awaits_restore: bool,
+    /// The value `takeOverServers`.
+    pub(super) earlier_servers: u8,
+    /// The reports of all other wanted pods.
+    pub(super) reports: PodReports,
+    /// Those of [`Self::podless_ids`] that have a claim. `None` until a decision needs them.
+    pub(super) claims: Option<PodIds>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum StartStep {
+    /// Run the server with the membership that it has.
+    Run,
+    /// Copy the membership of one of these servers, and follow without a vote.
+    Join(PodIds),
+    /// Begin a history, as its only member.
+    Begin,
+    /// Continue the history of another chart, with these members.
+    TakeOver(PodIds),
+    /// Decide again with [`StartFacts::claims`].
+    ReadClaims,
+    Wait(WaitReason),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum WaitReason {
+    Restore,
+    FirstPod,
+    EarlierEnsemble,
+    SilentPod(PodId),
+    PodWithData(PodId),
+    UnusedClaim(PodId),
+    NoTakeOver,
+    MissingLogs,
+    UnknownFile(String),
+    NoRestore,
+}
+
+impl StartFacts {
+    /// The voters that the replicas do not include.
+    pub(super) fn podless_ids(&self) -> PodIds {
+        let mut ids = list_ids(CHECKED_CLAIMS, 0);
+        ids.retain(|id| *id != self.own_id && !self.reports.contains_key(id));
+        ids
+    }
+
+    /// Returns `step` only if no server outside of `members` may have data.
+    fn require_no_other_data(&self, members: &PodIds, step: StartStep) -> StartStep {
+        let others = self.reports.iter().filter(|(id, _)| !members.contains(id));
+        for (&id, report) in others {
+            match report.map(|report| report.state) {
+                Some(PodState::Empty) => {}
+                Some(_) => return StartStep::Wait(WaitReason::PodWithData(id)),
+                None => return StartStep::Wait(WaitReason::SilentPod(id)),
+            }
+        }
+        let Some(claims) = &self.claims else {
+            return StartStep::ReadClaims;
+        };
+        match claims.difference(members).next() {
+            Some(&id) => StartStep::Wait(WaitReason::UnusedClaim(id)),
+            None => step,
+        }
+    }
+}
+
+pub(super) fn decide_start(facts: &StartFacts) -> StartStep {
+    let serving = list_serving(&facts.reports);
+    let earlier = list_ids(facts.earlier_servers, 0);
+    let reason = match &facts.volumes {
+        VolumeContent::Member => return StartStep::Run,
+        VolumeContent::Restoring => WaitReason::Restore,
+        VolumeContent::OnlySnapshots => WaitReason::MissingLogs,
+        VolumeContent::Unknown(path) => WaitReason::UnknownFile(path.clone()),
+        VolumeContent::EarlierServer if !earlier.contains(&facts.own_id) => WaitReason::NoTakeOver,
+        VolumeContent::EarlierServer if !serving.is_empty() => return StartStep::TakeOver(earlier),
+        // With too few members, a quorum could lack acknowledged writes.
+        VolumeContent::EarlierServer => {
+            return facts.require_no_other_data(&earlier, StartStep::TakeOver(earlier.clone()));
+        }
+        VolumeContent::Empty if !serving.is_empty() => return StartStep::Join(serving),
+        VolumeContent::Empty if facts.awaits_restore => WaitReason::Restore,
+        VolumeContent::Empty if !earlier.is_empty() => WaitReason::EarlierEnsemble,
+        VolumeContent::Empty if facts.own_id != PodId::FIRST => WaitReason::FirstPod,
+        VolumeContent::Empty => {
+            return facts.require_no_other_data(&PodIds::new(), StartStep::Begin);
+        }
+    };
+    StartStep::Wait(reason)
+}
+
+/// [`StartStep::Begin`] allows a restore. A restore that was interrupted can be repeated.
+pub(super) fn decide_restore(facts: &StartFacts) -> StartStep {
+    let is_empty = matches!(
+        facts.volumes,
+        VolumeContent::Empty | VolumeContent::Restoring
+    );
+    if is_empty && facts.awaits_restore && facts.own_id == PodId::FIRST {
+        facts.require_no_other_data(&PodIds::new(), StartStep::Begin)
+    } else {
+        StartStep::Wait(WaitReason::NoRestore)
+    }
+}
+
+/// Returns the next members, if they differ. Surplus servers leave. A wanted server joins once it
+/// serves, because it has then copied the data.
+pub(super) fn plan_members(
+    members: &PodIds,
+    wanted: &PodIds,
+    reports: &PodReports,
+) -> Option<PodIds> {
+    let next = wanted & &(members | &list_serving(reports));
+    let has_voter = next.iter().any(|id| id.is_voter());
+    (has_voter && next != *members).then_some(next)
+}
+
+/// Why the other voters cannot rely on a pod yet.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum JoinObstacle {
+    NoMember,
+    /// This voter still finds the address of an earlier pod under the name.
+    Unresolved(PodId),
+}
+
+/// `reports` come from the voters. A voter that does not answer is not ready itself, so it stops a
+/// rolling restart too.
+pub(super) fn check_joined(
+    own_id: PodId,
+    members: &PodIds,
+    reports: &PodReports,
+) -> Result<(), JoinObstacle> {
+    if !members.contains(&own_id) {
+        return Err(JoinObstacle::NoMember);
+    }
+    let mut answers = reports.values().flatten();
+    match answers.find(|report| !report.finds_caller) {
+        Some(report) => Err(JoinObstacle::Unresolved(report.id)),
+        None => Ok(()),
+    }
+}
+
+/// Whether a pod that is ending must first leave the ensemble, because it will not return.
+pub(super) fn must_leave(own_id: PodId, members: &PodIds, wanted: &PodIds) -> bool {
+    members.contains(&own_id) && !wanted.contains(&own_id) && !wanted.is_empty()
+}
+
+/// The servers that the ensemble should have. Without voters, this is empty, and no member leaves:
+/// a stopped ensemble keeps its members.
+pub(super) fn list_wanted(voters: u8, observers: u8) -> PodIds {
+    list_ids(voters, if voters == 0 { 0 } else { observers })
+}
+
+fn list_serving(reports: &PodReports) -> PodIds {
+    let answers = reports.values().flatten();
+    let serving = answers.filter(|report| report.state == PodState::Serving);
+    serving.map(|report| report.id).collect()
+}
+
+impl WaitReason {
+    pub(super) fn explain(&self, names: &ChartNames) -> String {
+        match self {
+            Self::Restore => "no server serves, and the ensemble awaits a restore".to_owned(),
+            Self::FirstPod => "no server serves yet".to_owned(),
+            Self::EarlierEnsemble => "no server serves yet, and takeOverServers forbids a new \
+                ensemble; if all pods are empty, check the names of the claims"
+                .to_owned(),
+            Self::SilentPod(id) => {
+                format!("{} does not answer, and may have data", names.pod(*id))
+            }
+            Self::PodWithData(id) => format!(
+                "{} has data, and does not serve; read its log",
+                names.pod(*id)
+            ),
+            Self::UnusedClaim(id) => format!(
+                "the claim {} may have data; return to the former number of servers, or delete \
+                 the claim",
+                names.claim(*id)
+            ),
+            Self::NoTakeOver => "the volume has the data of another chart, and takeOverServers \
+                does not include this pod; set it to the former number of servers, or delete the \
+                claims of this pod"
+                .to_owned(),
+            Self::MissingLogs => "the volumes have snapshots and no transaction log; mount the \
+                former dataLogDir, or delete the claims of this pod if the other servers serve"
+                .to_owned(),
+            Self::UnknownFile(path) => format!(
+                "{path} may contain data that the server would not read; mount the folder that \
+                 contains version-2, or delete the claims of this pod"
+            ),
+            Self::NoRestore => format!(
+                "a restore needs the pod {} with empty volumes, and awaitRestore=true",
+                names.pod(PodId::FIRST)
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

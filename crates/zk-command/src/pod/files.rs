@@ -1,0 +1,260 @@
+//! The files of a pod: its volumes, and those of the chart's ConfigMap.
+#![expect(clippy::disallowed_methods, reason = "it reads and writes files")]
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use zk_storage::{RealFileSystem, atomic};
+
+use super::decisions::VolumeContent;
+use super::names::{PodId, PodIds, list_members};
+
+/// While this file exists, the data is incomplete.
+const BACKUP_NAME: &str = "restore.zk";
+/// With this file, the server accepts an empty `dataDir` although `db.autocreate` is false.
+const INITIALIZE_NAME: &str = "initialize";
+/// The entries that a volume without data can have, besides hidden ones.
+const BLANK_NAMES: [&str; 3] = ["lost+found", "conf", INITIALIZE_NAME];
+
+#[derive(Debug, Clone, clap::Args)]
+pub(super) struct PodFiles {
+    /// The folder of the ConfigMap
+    #[arg(long, default_value = "/chart")]
+    chart_dir: PathBuf,
+    /// The dataDir
+    #[arg(long, default_value = "/data")]
+    pub(super) data_dir: PathBuf,
+    /// The dataLogDir
+    #[arg(long, env = "LOG_DIR", default_value = "/data")]
+    pub(super) log_dir: PathBuf,
+}
+
+impl PodFiles {
+    /// The server rewrites this file, so it is on the volume.
+    pub(super) fn config_path(&self) -> PathBuf {
+        self.config_dir().join("zoo.cfg")
+    }
+
+    pub(super) fn backup_path(&self) -> PathBuf {
+        self.data_dir.join(BACKUP_NAME)
+    }
+
+    pub(super) fn inspect_volumes(&self) -> Result<VolumeContent> {
+        // A restore writes the membership before it removes the backup.
+        let is_restoring = self.backup_path().try_exists()?;
+        if self.config_path().try_exists()? {
+            return Ok(VolumeContent::Member);
+        }
+        if is_restoring {
+            return Ok(VolumeContent::Restoring);
+        }
+        if has_server_file(&self.data_dir, "snapshot.")? {
+            return Ok(if has_server_file(&self.log_dir, "log.")? {
+                VolumeContent::EarlierServer
+            } else {
+                VolumeContent::OnlySnapshots
+            });
+        }
+        for dir in [&self.data_dir, &self.log_dir] {
+            let is_blank = |name: &str| name.starts_with('.') || BLANK_NAMES.contains(&name);
+            if let Some(name) = list_names(dir)?.iter().find(|name| !is_blank(name)) {
+                return Ok(VolumeContent::Unknown(dir.join(name).display().to_string()));
+            }
+        }
+        Ok(VolumeContent::Empty)
+    }
+
+    /// Kubernetes updates this file without a restart of the pod.
+    pub(super) fn awaits_restore(&self) -> Result<bool> {
+        Ok(self.chart_dir.join("await-restore").try_exists()?)
+    }
+
+    /// Kubernetes updates this file without a restart of the pod.
+    pub(super) fn read_earlier_servers(&self) -> Result<u8> {
+        let text = read_if_exists(&self.chart_dir.join("take-over-servers"))?;
+        let count = text.map_or(Ok(0), |text| text.trim().parse());
+        count.context("takeOverServers is not valid")
+    }
+
+    pub(super) fn read_chart_setting(&self, key: &str) -> Result<Option<String>> {
+        let settings = read_text(&self.chart_dir.join("zoo.cfg"))?;
+        Ok(find_setting(&settings, key).map(str::to_owned))
+    }
+
+    /// The last members that the server has received from a leader, if any.
+    pub(super) fn read_members(&self) -> Result<PodIds> {
+        let config = read_if_exists(&self.config_path())?.unwrap_or_default();
+        match find_setting(&config, "dynamicConfigFile") {
+            Some(path) => Ok(list_members(&read_text(path.as_ref())?.parse()?)),
+            None => Ok(PodIds::new()),
+        }
+    }
+
+    /// Gives the pod its first members. Only with `begins_history` may the server vote without data.
+    pub(super) fn write_members(&self, lines: &[String], begins_history: bool) -> Result<()> {
+        fs::create_dir_all(self.config_dir())?;
+        let initialize = self.data_dir.join(INITIALIZE_NAME);
+        if begins_history {
+            fs::write(initialize, "")?;
+        } else {
+            atomic::remove_if_exists(&RealFileSystem, &initialize)?;
+        }
+        atomic::sync_dir(&RealFileSystem, &self.data_dir)?;
+        self.write_config(&lines.join("\n"))
+    }
+
+    /// Replaces all settings by those of the chart, and keeps the members.
+    pub(super) fn prepare_start(&self, id: PodId) -> Result<()> {
+        let (config, settings) = (self.config_path(), self.chart_dir.join("zoo.cfg"));
+        let (config, settings) = (read_text(&config)?, read_text(&settings)?);
+        let is_about_members =
+            |line: &&str| line.starts_with("server.") || line.starts_with("dynamicConfigFile=");
+        let members = config.lines().filter(is_about_members);
+        let lines: Vec<_> = settings.lines().chain(members).collect();
+        self.write_config(&lines.join("\n"))?;
+        let myid = format!("{id}\n");
+        atomic::replace_file(&RealFileSystem, &self.data_dir, "myid", myid.as_bytes())?;
+        Ok(())
+    }
+
+    fn config_dir(&self) -> PathBuf {
+        self.data_dir.join("conf")
+    }
+
+    fn write_config(&self, text: &str) -> Result<()> {
+        let (dir, text) = (self.config_dir(), format!("{text}\n"));
+        atomic::replace_file(&RealFileSystem, &dir, "zoo.cfg", text.as_bytes())?;
+        Ok(())
+    }
+}
+
+/// The chart and the server write each setting as `key=value`. The last one counts.
+fn find_setting<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    let mut lines = text.lines().rev();
+    lines.find_map(|line| line.strip_prefix(key)?.strip_prefix('='))
+}
+
+fn has_server_file(dir: &Path, prefix: &str) -> Result<bool> {
+    let dir = dir.join("version-2");
+    let names = if dir.try_exists()? {
+        list_names(&dir)?
+    } else {
+        Vec::new()
+    };
+    Ok(names.iter().any(|name| name.starts_with(prefix)))
+}
+
+fn list_names(dir: &Path) -> Result<Vec<String>> {
+    let read_name =
+        |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+    let names: io::Result<_> =
+        fs::read_dir(dir).and_then(|entries| entries.map(read_name).collect());
+    names.with_context(|| format!("cannot list {}", dir.display()))
+}
+
+pub(super) fn read_text(path: &Path) -> Result<String> {
+    read_if_exists(path)?.with_context(|| format!("{} does not exist", path.display()))
+}
+
+fn read_if_exists(path: &Path) -> Result<Option<String>> {
+    match fs::read_to_string(path) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::pod::names::tests::{ids, names};
+
+    /// Blanks separate the paths of empty files.
+    pub(in crate::pod) fn create_files(paths: &str) -> (TempDir, PodFiles) {
+        let root = tempfile::tempdir().unwrap();
+        let blank = "chart/zoo.cfg data/lost+found/1 log/.snapshot/1";
+        for path in blank.split(' ').chain(paths.split_whitespace()) {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+        let files = PodFiles {
+            chart_dir: root.path().join("chart"),
+            data_dir: root.path().join("data"),
+            log_dir: root.path().join("log"),
+        };
+        (root, files)
+    }
+
+    #[test]
+    fn only_volumes_without_any_unknown_file_are_empty() {
+        let unknown = |path: &str| VolumeContent::Unknown(path.to_owned());
+        for (paths, expected) in [
+            ("", VolumeContent::Empty),
+            (
+                "data/initialize data/conf/zoo.cfg.tmp",
+                VolumeContent::Empty,
+            ),
+            ("data/conf/zoo.cfg", VolumeContent::Member),
+            ("data/conf/zoo.cfg data/restore.zk", VolumeContent::Member),
+            (
+                "data/restore.zk data/version-2/snapshot.1",
+                VolumeContent::Restoring,
+            ),
+            (
+                "data/version-2/snapshot.0 log/version-2/log.1",
+                VolumeContent::EarlierServer,
+            ),
+            (
+                "data/version-2/snapshot.0 data/version-2/log.1",
+                VolumeContent::OnlySnapshots,
+            ),
+            ("data/data/version-2/snapshot.0", unknown("data/data")),
+            ("data/version-2/log.1", unknown("data/version-2")),
+            ("log/version-2/log.1", unknown("log/version-2")),
+        ] {
+            let (root, files) = create_files(paths);
+            let expected = match expected {
+                VolumeContent::Unknown(path) => unknown(root.path().join(path).to_str().unwrap()),
+                content => content,
+            };
+            assert_eq!(files.inspect_volumes().unwrap(), expected, "{paths}");
+        }
+    }
+
+    #[test]
+    fn a_missing_volume_is_an_error() {
+        let (_root, files) = create_files("");
+        fs::remove_dir_all(&files.log_dir).unwrap();
+        files.inspect_volumes().unwrap_err();
+    }
+
+    #[test]
+    fn a_pod_that_joins_after_an_interrupted_begin_does_not_vote_without_data() {
+        let (_root, files) = create_files("");
+        let lines = names().server_lines(&ids(&[1]));
+        for begins_history in [true, false] {
+            files.write_members(&lines, begins_history).unwrap();
+            assert_eq!(files.data_dir.join("initialize").exists(), begins_history);
+        }
+    }
+
+    #[test]
+    fn a_start_takes_the_settings_of_the_chart_and_keeps_the_members() {
+        let (root, files) = create_files("data/conf/zoo.cfg");
+        let dynamic = root.path().join("members");
+        let pointer = format!("dynamicConfigFile={}\n", dynamic.display());
+        fs::write(dynamic, "server.1=a:1:2\nserver.2=b:1:2").unwrap();
+        fs::write(files.config_path(), format!("tickTime=1\n{pointer}")).unwrap();
+        fs::write(files.chart_dir.join("zoo.cfg"), "tickTime=2").unwrap();
+        files.prepare_start(PodId::FIRST).unwrap();
+        let config = read_text(&files.config_path()).unwrap();
+        assert_eq!(config, format!("tickTime=2\n{pointer}"));
+        assert_eq!(read_text(&files.data_dir.join("myid")).unwrap(), "1\n");
+        assert_eq!(files.read_members().unwrap(), ids(&[1, 2]));
+    }
+}
