@@ -157,3 +157,6 @@ backup:
 
 # With true, servers whose volumes are all empty wait for a backup instead of serving an empty tree.
 awaitRestore: false
+# The number of servers of another chart whose volumes these pods continue with. The pods then never
+# begin an empty ensemble. See docs/operators/migrating-from-bitnami.md.
+takeOverServers: 0

@@ -10,10 +10,21 @@ use crate::common::run_program;
 
 /// `zk lock` ends the writer if it loses the lock. The writer has a session of its own, which owns
 /// an ephemeral znode.
-const SCRIPT: &str = r#"exec zk --timeout 15s lock /lock -- bash -c '{
+const SCRIPT: &str = r#"exec zk --timeout $TIMEOUT lock /lock -- bash -c '{
     echo "create -e /$HOSTNAME"; echo "create /written"
     while sleep 0.1; do echo "create -s /written/$HOSTNAME-"; done
-} | zk --timeout 15s --waitforconnection'"#;
+} | zk --timeout $TIMEOUT --waitforconnection'"#;
+
+#[derive(Clone, Copy)]
+pub(super) enum ClientKind {
+    Plain,
+    /// Uses the secrets `tls` and `sasl`.
+    Secure,
+    /// Its sessions outlast a restart of all servers.
+    LongSession,
+    /// The same, as the SASL user `app`.
+    LongSaslSession,
+}
 
 pub(super) struct WritingClient<'a> {
     namespace: &'a TestNamespace,
@@ -21,16 +32,19 @@ pub(super) struct WritingClient<'a> {
 }
 
 impl<'a> WritingClient<'a> {
-    /// A secure client uses the secrets `tls` and `sasl`.
-    pub(super) fn start(namespace: &'a TestNamespace, is_secure: bool) -> Self {
-        let (pod, port) = if is_secure {
-            ("secure-client", 2281)
-        } else {
-            ("client", 2181)
+    pub(super) fn start(namespace: &'a TestNamespace, kind: ClientKind) -> Self {
+        let (pod, port, timeout) = match kind {
+            ClientKind::Plain => ("client", 2181, "15s"),
+            ClientKind::Secure => ("secure-client", 2281, "15s"),
+            ClientKind::LongSession | ClientKind::LongSaslSession => ("client", 2181, "5m"),
         };
-        let server = format!("zookeeper.{}.svc.cluster.local:{port}", namespace.name);
-        let mut variables = vec![("ZK_SERVER", &*server)];
-        if is_secure {
+        let (service, name) = (namespace.ensemble, &namespace.name);
+        let server = format!("{service}.{name}.svc.cluster.local:{port}");
+        let mut variables = vec![("ZK_SERVER", &*server), ("TIMEOUT", timeout)];
+        if matches!(kind, ClientKind::LongSaslSession) {
+            variables.extend([("ZK_SASL_USER", "app"), ("ZK_SASL_PASSWORD", "secret")]);
+        }
+        if matches!(kind, ClientKind::Secure) {
             variables.extend([
                 ("ZK_TLS_CA", "/secrets/ca.crt"),
                 ("ZK_TLS_CERT", "/secrets/tls.crt"),
@@ -44,7 +58,8 @@ impl<'a> WritingClient<'a> {
         let env = variables
             .iter()
             .map(|(name, value)| json!({ "name": name, "value": value }));
-        let secrets = ["tls", "sasl"].map(|name| json!({ "secret": { "name": name } }));
+        let secrets =
+            ["tls", "sasl"].map(|name| json!({ "secret": { "name": name, "optional": true } }));
         let spec = json!({
             "restartPolicy": "Never",
             "securityContext": {
@@ -86,7 +101,7 @@ impl<'a> WritingClient<'a> {
             .kubectl(&format!("logs --timestamps {}", self.pod));
         let lines = log
             .lines()
-            .filter_map(|it| it.split_once(" Created /written/"));
+            .filter_map(|line| line.split_once(" Created /written/"));
         lines
             .map(|(time, name)| (time.parse().unwrap(), name.to_owned()))
             .collect()
@@ -102,7 +117,7 @@ impl<'a> WritingClient<'a> {
             assert_has_writes(self.namespace, &pod, &writes);
         }
         self.namespace
-            .zk("zookeeper-0", &format!("stat /{}", self.pod));
+            .zk(&self.namespace.first_pod(), &format!("stat /{}", self.pod));
         let times: Vec<_> = writes.iter().skip(before - 1).map(|it| it.0).collect();
         let pauses = times.iter().zip(times.iter().skip(1));
         pauses

@@ -1,11 +1,13 @@
-//! A namespace in the cluster of `KUBECONFIG`, with one release of the chart.
+//! A namespace in the cluster of `KUBECONFIG`, with one ensemble.
 
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use crate::common::run_program;
 
-const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
+pub(super) const PARENT_CHART: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/parent-chart");
+pub(super) const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
 const ACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Polls once a second, because each call of kubectl costs the cluster some work.
@@ -20,14 +22,17 @@ pub(super) fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
 pub(super) struct TestNamespace {
     pub(super) name: String,
     pub(super) image: String,
+    /// The name of the StatefulSet and the Service.
+    pub(super) ensemble: &'static str,
 }
 
 impl TestNamespace {
-    pub(super) fn create() -> Self {
+    pub(super) fn create(ensemble: &'static str) -> Self {
         let image = std::env::var("ZK_TESTS_IMAGE");
         let namespace = Self {
             name: format!("zk-tests-{:08x}", rand::random::<u32>()),
             image: image.expect("ZK_TESTS_IMAGE names an image that the nodes have, with its tag"),
+            ensemble,
         };
         let (name, level) = (
             &namespace.name,
@@ -55,16 +60,44 @@ impl TestNamespace {
     }
 
     /// The values fit a small cluster, which may have fewer nodes than voters.
-    pub(super) fn install(&self, values: &str) {
+    fn format_small_values(&self, prefix: &str) -> String {
         let (repository, tag) = self.image.rsplit_once(':').unwrap();
-        let mut install = self.command("helm", "install zookeeper");
-        install
-            .args([CHART, "--set", values, "--set-string"])
-            .arg(format!(
-                "image.repository={repository},image.tag={tag},podAntiAffinity=preferred,\
+        let values = format!(
+            "image.repository={repository},image.tag={tag},podAntiAffinity=preferred,\
              resources.requests.cpu=10m,storage.size=1Gi,backup.size=1Gi"
-            ));
-        run_program(&mut install, "");
+        );
+        format!("{prefix}{}", values.replace(',', &format!(",{prefix}")))
+    }
+
+    pub(super) fn install(&self, values: &str) {
+        let mut install = self.command("helm", "install zookeeper");
+        install.args([CHART, "--set", values, "--set-string"]);
+        run_program(install.arg(self.format_small_values("")), "");
+    }
+
+    /// Applies a chart without Helm's access to the cluster, as Argo CD does.
+    pub(super) fn apply_template(&self, chart: &str, options: &str) {
+        let mut template = self.command("helm", &format!("template shop --skip-tests {options}"));
+        let objects = run_program(template.arg(chart), "").0;
+        run_program(&mut self.command("kubectl", "apply --filename -"), &objects);
+    }
+
+    pub(super) fn apply_parent_chart(&self, replicas: u8) {
+        let values = self.format_small_values("zookeeper.");
+        let options = format!("--set zookeeper.replicas={replicas} --set-string {values}");
+        self.apply_template(PARENT_CHART, &options);
+    }
+
+    pub(super) fn first_pod(&self) -> String {
+        format!("{}-0", self.ensemble)
+    }
+
+    /// Waits until the first pod logs why its server does not start.
+    pub(super) fn wait_for_refusal(&self, reason: &str) {
+        wait_until(reason, || {
+            let mut logs = self.command("kubectl", &format!("logs {}", self.first_pod()));
+            String::from_utf8_lossy(&logs.output().unwrap().stdout).contains(reason)
+        });
     }
 
     pub(super) fn upgrade_command(&self, values: &str) -> Command {
@@ -88,7 +121,7 @@ impl TestNamespace {
         wait_until("surplus pods have ended", || {
             self.server_pods().len() == ids.len()
         });
-        let config = self.zk("zookeeper-0", "config");
+        let config = self.zk(&self.first_pod(), "config");
         let lines = config.lines().filter_map(|it| it.strip_prefix("server."));
         let found = lines.map(|line| line.split_once('=').unwrap().0.parse().unwrap());
         let mut found: Vec<u8> = found.collect();
@@ -97,18 +130,22 @@ impl TestNamespace {
     }
 
     pub(super) fn server_pods(&self) -> Vec<String> {
-        let pods = self.kubectl("get pods --selector app=zookeeper --output name");
+        let pods = self.kubectl("get pods --selector statefulset.kubernetes.io/pod-name -o name");
         pods.lines().map(|it| it.replace("pod/", "")).collect()
     }
 
     /// Runs `zk` on the server in this pod.
     pub(super) fn zk(&self, pod: &str, arguments: &str) -> String {
-        self.kubectl(&format!("exec {pod} -- /chart/member.sh zk {arguments}"))
+        self.kubectl(&format!("exec {pod} -- zk {arguments}"))
     }
 
     pub(super) fn leader_pod(&self) -> String {
         let mut pods = self.server_pods().into_iter();
-        let leader = pods.find(|pod| self.zk(pod, "ensemble").contains(" leader "));
+        let leader = pods.find(|pod| {
+            let mut query = self.command("kubectl", &format!("exec {pod} -- bash -c"));
+            query.arg("echo srvr | nc 127.0.0.1 2181");
+            run_program(&mut query, "").0.contains("Mode: leader")
+        });
         leader.unwrap()
     }
 

@@ -1,5 +1,5 @@
-//! The Helm chart in the cluster of `KUBECONFIG`. No action may lose an acknowledged write, end a
-//! session, or stop writes for more than 5 s.
+//! The Helm chart in the cluster of `KUBECONFIG`. No action may lose an acknowledged write or end
+//! a session. Only a migration may stop writes for more than 5 s.
 #![expect(
     clippy::unwrap_used,
     clippy::print_stdout,
@@ -7,6 +7,7 @@
     reason = "a test"
 )]
 
+mod bitnami;
 mod client;
 mod cluster;
 
@@ -15,7 +16,7 @@ use std::process::Command;
 use jiff::SignedDuration;
 
 use crate::common::run_program;
-use client::{WritingClient, assert_has_writes};
+use client::{ClientKind, WritingClient, assert_has_writes};
 use cluster::{TestNamespace, wait_until};
 
 const PAUSE_MAX: SignedDuration = SignedDuration::from_secs(5);
@@ -48,7 +49,7 @@ echo secret | kubectl -n "$1" create secret generic super --from-file password=/
 
 #[test]
 fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
-    let namespace = &TestNamespace::create();
+    let namespace = &TestNamespace::create("zookeeper");
     let folder = tempfile::tempdir().unwrap();
     let mut script = Command::new("bash");
     script.args(["-ec", CREATE_SECRETS, "-", &namespace.name]);
@@ -58,7 +59,7 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     namespace.helm("test zookeeper");
 
     println!("| Action | Longest pause of writes |\n|---|---:|");
-    let client = WritingClient::start(namespace, false);
+    let client = WritingClient::start(namespace, ClientKind::Plain);
     let upgrade = |client: &WritingClient<'_>, values: &str, members: &[u8]| {
         check_action(client, values, || namespace.upgrade(values, members));
     };
@@ -94,12 +95,12 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     );
     upgrade(&client, "tls.servers=use,sasl.servers=use", THREE);
     client.stop();
-    let client = WritingClient::start(namespace, true);
+    let client = WritingClient::start(namespace, ClientKind::Secure);
     let secure =
         "tls.servers=require,sasl.servers=require,tls.clients=require,sasl.clients=require";
     upgrade(&client, secure, THREE);
     namespace.helm("test zookeeper");
-    namespace.kubectl("exec zookeeper-0 -- /chart/member.sh doctor");
+    namespace.kubectl("exec zookeeper-0 -- zk doctor");
     assert_report_has_no_members(namespace);
     upgrade(&client, "replicas=1", &[1]);
     // The pods return with their old volumes.
@@ -115,6 +116,31 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     }
 }
 
+#[test]
+fn a_dependency_without_helm_scales_and_begins_no_second_history() {
+    let namespace = &TestNamespace::create("shop-zookeeper");
+    namespace.apply_parent_chart(3);
+    namespace.wait_for_members(THREE);
+    let address = namespace.kubectl("get configmap shop --output jsonpath={.data.ZK_SERVER}");
+    namespace.zk("shop-zookeeper-0", &format!("--server {address} sync /"));
+    let client = WritingClient::start(namespace, ClientKind::Plain);
+    check_action(&client, "apply the parent chart with 4 replicas", || {
+        namespace.apply_parent_chart(4);
+        namespace.wait_for_members(&[1, 2, 3, 4]);
+    });
+    let writes = client.writes();
+    client.stop();
+
+    // Only pod 0 runs, and the data is in claims without a pod.
+    namespace.kubectl("delete statefulset shop-zookeeper --cascade=foreground");
+    namespace.kubectl("delete pvc data-shop-zookeeper-0");
+    namespace.apply_parent_chart(1);
+    namespace.wait_for_refusal("the claim data-shop-zookeeper-1 may have data");
+    namespace.apply_parent_chart(4);
+    namespace.wait_for_members(&[1, 2, 3, 4]);
+    assert_has_writes(namespace, "shop-zookeeper-0", &writes);
+}
+
 fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {
     let pause = client.write_during(action);
     println!("| {name} | {:.1} s |", pause.as_secs_f64());
@@ -125,10 +151,13 @@ fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {
 }
 
 fn assert_report_has_no_members(namespace: &TestNamespace) {
-    let mut stranger = namespace.command("kubectl", "exec zookeeper-0 -- bash -c");
-    stranger.arg("echo 2 | nc -w 10 127.0.0.1 2889");
-    let report = run_program(&mut stranger, "").0;
-    assert_eq!(report.trim_end(), "id 1\nunresolved\nserving");
+    // The caller cannot probe which ids are members.
+    for id in [2, 4, 101] {
+        let mut stranger = namespace.command("kubectl", "exec zookeeper-0 -- bash -c");
+        stranger.arg(format!("echo {id} | nc -w 10 127.0.0.1 2889"));
+        let report = run_program(&mut stranger, "").0;
+        assert_eq!(report.trim_end(), "id 1\nunresolved\nserving");
+    }
 }
 
 /// Evicts only the leader, so that the client and the pods of others stay.
@@ -167,7 +196,7 @@ fn restore_into_empty_volumes(namespace: &TestNamespace, values: &str) {
     namespace.kubectl("rollout status deployment/zookeeper-backups --timeout 5m");
     namespace.kubectl("wait pod/zookeeper-0 --for jsonpath={.status.phase}=Running --timeout 5m");
     let copy = "kubectl -n $0 exec deployment/zookeeper-backups -- sh -c 'cat *.zk' \
-                | kubectl -n $0 exec -i zookeeper-0 -- /chart/member.sh restore";
+                | kubectl -n $0 exec -i zookeeper-0 -- zk pod restore";
     run_program(Command::new("bash").args(["-c", copy, &namespace.name]), "");
     namespace.wait_for_members(THREE);
 }

@@ -11,7 +11,7 @@ spec:
       {{- with .Values.networkPolicy.clientsFrom }}
       from: {{ toJson . }}
       {{- end }}
-    # The quorum port, the reports of member.sh, and the election port.
+    # The quorum port, the reports of `zk pod`, and the election port.
     - ports: [{port: 2888}, {port: 2889}, {port: 3888}]
       from: [{podSelector: {matchLabels: { {{- include "zk-server.selector" . }}}}}]
     # Backups, tests and the web console.

@@ -3,7 +3,8 @@
 {{- $storage := .Values.storage }}
 {{- $ports := include "zk-server.ports" . | fromYamlArray }}
 {{- $steps := dict "zk-server/tls-servers" .Values.tls.servers "zk-server/sasl-servers" .Values.sasl.servers }}
-{{- $checksum := print (include "zk-server.config" .) (.Files.Get "files/member.sh") | sha256sum }}
+{{- $checksum := include "zk-server.config" . | sha256sum }}
+{{- $zk := eq .Values.logFormat "json" | ternary "zk, --json" "zk" }}
 {{- $podAnnotations := dict "kubectl.kubernetes.io/default-container" "zookeeper" "checksum/config" $checksum }}
 {{- $podAnnotations = merge $podAnnotations (.Values.podAnnotations | default dict) }}
 {{- range $role := .Values.observers | int | lt 0 | ternary (list "voter" "observer") (list "voter") }}
@@ -25,6 +26,7 @@ spec:
     metadata: {{- include "zk-server.metadata" (dict "root" $ "labels" $podLabels "annotations" $podAnnotations) | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
+      automountServiceAccountToken: true
       terminationGracePeriodSeconds: 90
       affinity:
         podAntiAffinity:
@@ -42,7 +44,7 @@ spec:
       {{- include "zk-server.pod" . | nindent 6 }}
       volumes:
         - name: chart
-          configMap: {name: {{ $name }}, defaultMode: 365} # r-xr-xr-x
+          configMap: {name: {{ $name }}}
         {{- if include "zk-server.hasTls" . }}
         - name: tls
           secret: {secretName: {{ include "zk-server.tlsSecret" . }}}
@@ -63,7 +65,7 @@ spec:
       {{- end }}
       containers:
         - name: zookeeper
-          command: [/chart/member.sh, serve]
+          command: [{{ $zk }}, pod, serve]
           {{- include "zk-server.memberContainer" . | nindent 10 }}
           ports:
             {{- range $ports }}{{ if eq .container "zookeeper" }}
@@ -85,17 +87,17 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 5
           lifecycle:
-            preStop: {exec: {command: [/chart/member.sh, leave]}}
+            preStop: {exec: {command: [zk, pod, leave]}}
           resources: {{ toJson .Values.resources }}
         - name: membership
-          command: [/chart/member.sh, manage]
+          command: [{{ $zk }}, pod, manage]
           {{- include "zk-server.memberContainer" . | nindent 10 }}
           ports:
             {{- range $ports }}{{ if eq .container "membership" }}
             - {name: {{ .name }}, containerPort: {{ .port }}}
             {{- end }}{{ end }}
           startupProbe:
-            exec: {command: [/chart/member.sh, is_joined]}
+            exec: {command: [zk, pod, joined]}
             periodSeconds: 2
             timeoutSeconds: 30
             failureThreshold: 1800
@@ -138,8 +140,18 @@ env:
   - {name: NAME, value: {{ include "zk-server.fullname" . | quote }}}
   - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
   - {name: DOMAIN, value: $(NAME)-headless.$(NAMESPACE).svc.{{ .Values.clusterDomain }}}
+  - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
   - {name: POD_IPS, valueFrom: {fieldRef: {fieldPath: status.podIPs}}}
   - {name: LOG_DIR, value: {{ include "zk-server.hasLogVolume" . | empty | ternary "/data" "/datalog" }}}
+  - {name: ZK_AUTH_FILE, value: /dev/shm/super-login}
+  {{- if eq .Values.tls.clients "none" }}
+  - {name: ZK_SERVER, value: "127.0.0.1:2181"}
+  {{- else }}
+  - {name: ZK_SERVER, value: "$(POD_NAME).$(DOMAIN):2281"}
+  - {name: ZK_TLS_CA, value: /tls/ca.crt}
+  - {name: ZK_TLS_CERT, value: /tls/tls.crt}
+  - {name: ZK_TLS_KEY, value: /tls/tls.key}
+  {{- end }}
   {{- if include "zk-server.hasSasl" . }}
   - {name: SERVER_JVMFLAGS, value: -Djava.security.auth.login.config=/sasl/jaas.conf}
   - {name: KRB5RCACHEDIR, value: /dev/shm}
