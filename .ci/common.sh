@@ -1,11 +1,16 @@
 #!/usr/bin/env bash
 # The environment and the functions that the scripts in .ci share. They source this file in the
 # root of the repository.
+# shellcheck disable=SC2034 # the scripts use the variables
 
 python=$PWD/target/ci/python
 tools=$PWD/target/ci/tools
 export ZK_TESTS_PYTHON=$python/bin/python
-# shellcheck disable=SC2034 # the scripts check-packages and check-dependencies use it
+dist=$PWD/target/dist
+# A second folder for builds. testcontainers changes the features of tokio, so the tests with
+# containers would share little with the other builds.
+background_dir=$PWD/target/ci/background
+version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 published_crates=(zk-proto zk-tls zk-sasl zk-client zk-recipes zk-server-core zk-storage zk-startup zk-console
     zk-server zk-command zk-testkit-macros zk-testkit)
 # Both make a build slower, and nobody edits or debugs here.
@@ -23,7 +28,7 @@ install_debian_packages() {
 
 install_tools() {
     install_debian_packages zookeeper libzookeeper-java default-jdk-headless libcurator-recipes-java \
-        libcurator-discovery-java strace curl docker-compose shellcheck prometheus chromium chromium-driver \
+        libcurator-discovery-java strace curl jq docker-compose shellcheck prometheus chromium chromium-driver \
         openssl krb5-kdc krb5-admin-server krb5-user libkrb5-dev libclang-dev python3-dev python3-venv
     if ! "$ZK_TESTS_PYTHON" -c 'import kazoo, kerberos, puresasl, kubernetes_validate, selenium, cryptography_vectors' 2>/dev/null; then
         python3 -m venv "$python"

@@ -1,4 +1,5 @@
-//! The files of `cargo xtask dist` work on a new Debian system, which runs systemd in a container.
+//! The Debian package and the tarball for amd64 in `target/dist` work on a new Debian system, which
+//! runs systemd in a container.
 
 use std::process::Command;
 
@@ -80,10 +81,10 @@ fn the_release_files_work_on_debian() {
 
 fn check_new_installation(system: &DebianSystem) {
     system.run(
-        "cd /dist; sha256sum --check SHA256SUMS; apt-get install --yes ./*.deb
+        "apt-get install --yes /dist/*_amd64.deb; dpkg --verify zk-server | diff /dev/null -
         systemctl enable --now zk-server; zk create /a hello
         cd /usr/share; ls man/man1/zk{,-server,-backup}.1* bash-completion/completions/zk*
-        zgrep -q '^======== tokio v' doc/zk-server/THIRD-PARTY-LICENSES*
+        grep -A 9 '^======== tokio v' doc/zk-server/THIRD-PARTY-LICENSES | grep -q Copyright
         systemd-analyze security --threshold 20 zk-server
         systemctl kill --signal KILL zk-server",
     );
@@ -101,7 +102,7 @@ fn check_new_installation(system: &DebianSystem) {
 /// in its flags.
 fn check_take_over(system: &DebianSystem) {
     system.run(
-        "apt-get install --yes zookeeperd /dist/*.deb
+        "apt-get install --yes zookeeperd /dist/*_amd64.deb
         systemctl stop zookeeper; cd /etc/zookeeper/conf; echo 7 >myid
         printf '%s\\n' dataDir=/var/lib/zookeeper initLimit=5 syncLimit=5 reconfigEnabled=true \\
             standaloneEnabled=false 'server.7=localhost:2888:3888;2181' >zoo.cfg

@@ -1,23 +1,8 @@
-# The image of zk-server. Build it from the root of the repository:
-#
-#   docker build --file deploy/docker/Dockerfile --tag zk-server .
-#
-# Where no registry is reachable, deploy/docker/build makes the same image.
-
-# An image of Debian with Rust and a C compiler.
-ARG BUILD_IMAGE=rust:1.95-bookworm
-# The image below the server. The build copies its own tools, C library and /etc/passwd over it.
-ARG BASE_IMAGE=scratch
-
-FROM ${BUILD_IMAGE} AS build
-RUN apt-get update && apt-get install --yes --no-install-recommends libkrb5-dev libclang-dev
-WORKDIR /source
-COPY . .
-RUN cargo build --release --locked --package zk-server --package zk-command --features kerberos \
-    && deploy/docker/rootfs target/release /rootfs
-
-FROM ${BASE_IMAGE}
-COPY --from=build /rootfs/ /
+# The image of zk-server. deploy/docker/build collects its files, and builds it with this file.
+# No step runs a program, so each machine can build the image for each architecture.
+FROM scratch
+COPY root/ /
+COPY --chown=1000:1000 writable/ /
 ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     ZOOCFGDIR=/conf \
     ZOO_CONF_DIR=/conf \
@@ -31,10 +16,8 @@ ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     ZOO_MAX_CLIENT_CNXNS=60 \
     ZOO_STANDALONE_ENABLED=true \
     ZOO_ADMINSERVER_ENABLED=true
-# Probes run bin/zkServer.sh from the folder that the official image has.
+# The official image has this folder.
 WORKDIR /apache-zookeeper-3.9.5-bin
-RUN mkdir -p bin conf /data /datalog /logs && ln -s /usr/local/bin/zk*.sh bin \
-    && chown zookeeper:zookeeper /conf /data /datalog /logs
 VOLUME ["/data", "/datalog", "/logs"]
 # Clients, the other servers (quorum and election), and the admin server.
 EXPOSE 2181 2888 3888 8080

@@ -9,9 +9,8 @@ use serde_json::Value;
 /// The environment variable from which tests and benchmarks read the folder of the programs.
 pub(crate) const PROGRAMS_DIR_VARIABLE: &str = "ZK_TESTS_PROGRAMS";
 
-/// The packages of the container image, whose build is then reused.
-pub(crate) const RELEASE_PACKAGES: [&str; 3] =
-    ["-pzk-server", "-pzk-command", "--features=kerberos"];
+/// The options of `deploy/build-programs`, whose build is then reused.
+const RELEASE_PACKAGES: [&str; 3] = ["-pzk-server", "-pzk-command", "--features=kerberos"];
 
 /// `cargo run` sets the variable. Its value during the build may name another checkout, if both
 /// share a target folder.

@@ -4,7 +4,6 @@
 
 mod api;
 mod cargo;
-mod dist;
 mod soak;
 mod suites;
 mod tools;
@@ -36,8 +35,6 @@ enum Task {
         #[arg(long)]
         record: bool,
     },
-    /// Builds a tarball and a Debian package for this machine into target/dist.
-    Dist,
     /// Repeats the long campaigns with new seeds. Ctrl-C stops it at any time.
     Soak {
         /// No campaign begins after this time, such as `30m`. The build does not count.
@@ -81,11 +78,12 @@ fn run_task(task: Task) -> Result<()> {
     match task {
         Task::Test { suite, arguments } => suites::run_suite(suite, &arguments),
         Task::Api { record } => api::check_api(record),
-        Task::Dist => dist::build_dist(),
         Task::Soak { duration, seed } => soak::run_campaigns(duration, seed),
         Task::Bench { profile, arguments } => {
             tools::require_tools(&[tools::APACHE, tools::CURATOR, tools::KAZOO])?;
-            let programs = build_programs(&profile, &["zk-server", "zk", "zk-benches"])?;
+            // In one build, the features of the benchmarks would change the measured programs.
+            build_programs(&profile, &["zk-benches"])?;
+            let programs = build_programs(&profile, &["zk-server", "zk"])?;
             let mut benchmark = Command::new(programs.join("zk-benches"));
             run_command(
                 benchmark

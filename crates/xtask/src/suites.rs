@@ -9,10 +9,9 @@ use crate::cargo::{
     build_kerberos_programs, build_programs, cargo_command, nextest_command, read_output,
     run_command,
 };
-use crate::dist::build_dist;
 use crate::tools::{
-    self, APACHE, BROWSER, CARGO_DEB, CURATOR, CURL, DOCKER, ExternalTool, GSSAPI, KAZOO, KERBEROS,
-    KUBERNETES, MMDEBSTRAP, MOUNT_NAMESPACES, NEXTEST, PKITS, PROMETHEUS, STRACE,
+    self, APACHE, BROWSER, CURATOR, CURL, DOCKER, ExternalTool, JQ, KAZOO, KERBEROS, KUBERNETES,
+    MMDEBSTRAP, MOUNT_NAMESPACES, NEXTEST, PKITS, PROMETHEUS, RELEASE_FILES, STRACE,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -27,13 +26,13 @@ pub(crate) enum Suite {
     Planted,
     /// The image, and ensembles in containers, with a development build of the programs.
     Containers,
-    /// The image with a release build of the programs.
+    /// The image in target/dist.
     Image,
-    /// The Debian package, in a new Debian system with systemd.
+    /// The Debian package and the tarball in target/dist, in a new Debian system with systemd.
     Package,
     /// The Helm chart, in the cluster of KUBECONFIG, with the image in ZK_TESTS_IMAGE.
     Kubernetes,
-    /// All suites that need no cluster.
+    /// All suites that need neither a cluster nor the files of a release.
     All,
 }
 
@@ -54,21 +53,31 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
     if suite == Suite::Interop {
         build_kerberos_programs()?;
     }
-    if suite == Suite::Package {
-        build_dist()?;
-    }
-    let programs = build_programs(suite.cargo_profile(), &["zk-server", "zk"])?;
+    let programs = build_programs("dev", &["zk-server", "zk"])?;
     let mut tests = nextest_command(&programs);
-    if matches!(suite, Suite::Containers | Suite::Image) {
+    if suite == Suite::Containers {
         let mut build_image = Command::new("bash");
         build_image.arg("deploy/docker/build");
         run_command(build_image.env("PROGRAMS_DIR", &programs))?;
+    }
+    if suite == Suite::Image {
+        load_release_image()?;
+    }
+    if matches!(suite, Suite::Containers | Suite::Image) {
         tests.args(["--features", "container", "--test", "containers"]);
     } else {
         tests.args(["--features", "suites", "--run-ignored", "all"]);
         tests.args(["--filterset", &tests_outside_cargo_test()?]);
     }
     run_command(tests.args(["--profile", profile]).args(arguments))
+}
+
+/// Loads the image from `target/dist`, and gives it the name that the tests use.
+fn load_release_image() -> Result<()> {
+    let version = env!("CARGO_PKG_VERSION");
+    let archive = format!("target/dist/zk-server-image-{version}-amd64.tar.gz");
+    run_command(Command::new("docker").args(["load", "--input", &archive]))?;
+    run_command(Command::new("docker").args(["tag", &format!("zk-server:{version}"), "zk-server"]))
 }
 
 /// Runs each suite, also after another one has failed.
@@ -83,8 +92,6 @@ fn run_all_suites(arguments: &[String]) -> Result<()> {
         Suite::Sim,
         Suite::Planted,
         Suite::Containers,
-        Suite::Image,
-        Suite::Package,
     ] {
         println!("== {suite:?}");
         if let Err(error) = run_suite(suite, arguments) {
@@ -108,14 +115,6 @@ fn tests_outside_cargo_test() -> Result<String> {
 }
 
 impl Suite {
-    /// The Cargo profile of the programs that the tests start.
-    const fn cargo_profile(self) -> &'static str {
-        match self {
-            Self::Image => "release",
-            _ => "dev",
-        }
-    }
-
     const fn required_tools(self) -> &'static [ExternalTool] {
         match self {
             Self::E2e => &[NEXTEST, STRACE, CURL, MOUNT_NAMESPACES, PROMETHEUS],
@@ -131,14 +130,13 @@ impl Suite {
                 PKITS,
             ],
             Self::Sim | Self::Planted => &[NEXTEST],
-            Self::Containers => &[NEXTEST, DOCKER, APACHE],
-            Self::Image => &[NEXTEST, DOCKER, GSSAPI],
-            Self::Package => &[NEXTEST, DOCKER, MMDEBSTRAP],
+            Self::Containers => &[NEXTEST, DOCKER, JQ, APACHE],
+            Self::Image => &[NEXTEST, DOCKER, RELEASE_FILES],
+            Self::Package => &[NEXTEST, DOCKER, MMDEBSTRAP, RELEASE_FILES],
             Self::Kubernetes => &[NEXTEST, KUBERNETES],
             Self::All => &[
                 PROMETHEUS,
-                MMDEBSTRAP,
-                CARGO_DEB,
+                JQ,
                 NEXTEST,
                 STRACE,
                 CURL,

@@ -4,6 +4,8 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 
+use crate::cargo::workspace_root;
+
 /// A program, library or permission that a machine may lack.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ExternalTool {
@@ -86,15 +88,15 @@ pub(crate) const PROMETHEUS: ExternalTool = ExternalTool {
     probe: "prometheus --version",
     install_hint: "apt-get install prometheus",
 };
-pub(crate) const GSSAPI: ExternalTool = ExternalTool {
-    name: "the headers of MIT Kerberos, and libclang",
-    probe: "krb5-config && dpkg -s libclang-dev",
-    install_hint: "apt-get install libkrb5-dev libclang-dev",
+pub(crate) const JQ: ExternalTool = ExternalTool {
+    name: "jq",
+    probe: "jq --version",
+    install_hint: "apt-get install jq",
 };
-pub(crate) const CARGO_DEB: ExternalTool = ExternalTool {
-    name: "cargo-deb",
-    probe: "cargo deb --version && dpkg-shlibdeps --version",
-    install_hint: "apt-get install dpkg-dev && cargo install --locked cargo-deb",
+pub(crate) const RELEASE_FILES: ExternalTool = ExternalTool {
+    name: "the files of a release in target/dist",
+    probe: "test -e target/dist/SHA256SUMS",
+    install_hint: ".ci/release dist",
 };
 pub(crate) const MMDEBSTRAP: ExternalTool = ExternalTool {
     name: "mmdebstrap, and root",
@@ -121,8 +123,9 @@ pub(crate) fn require_tools(tools: &[ExternalTool]) -> Result<()> {
 
 impl ExternalTool {
     fn is_installed(&self) -> bool {
-        let output = Command::new("sh").args(["-c", self.probe]).output();
-        output.is_ok_and(|output| output.status.success())
+        let mut shell = Command::new("sh");
+        shell.args(["-c", self.probe]).current_dir(workspace_root());
+        shell.output().is_ok_and(|output| output.status.success())
     }
 }
 
