@@ -14,12 +14,12 @@ use zk_tests::reserve_address;
 use crate::common::{python_command, send_input, spawn_piped};
 
 /// Starts three members with admin servers.
-async fn start_ensemble(dir: &Path) -> Vec<RunningServer> {
+async fn start_ensemble(dir: &Path, whitelist: &str) -> Vec<RunningServer> {
     let ports = [(); 3].map(|()| reserve_address().port());
     let mut servers = Vec::new();
     for (member, port) in local_ensemble(&ports).unwrap().into_iter().zip(ports) {
         let mut config = Config::dev(&dir.join(port.to_string()), port);
-        config.client_port.four_letter_words = FourLetterWords::parse("*");
+        config.client_port.four_letter_words = FourLetterWords::parse(whitelist);
         config.admin.is_enabled = true;
         config.admin.port = 0;
         let server = Server::builder().config(config).member(member.membership);
@@ -36,7 +36,7 @@ async fn start_ensemble(dir: &Path) -> Vec<RunningServer> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_shows_every_view_and_follows_the_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let mut servers = start_ensemble(dir.path()).await;
+    let mut servers = start_ensemble(dir.path(), "*").await;
     let addresses: Vec<_> = servers
         .iter()
         .map(|server| server.local_addr().to_string())
@@ -90,6 +90,7 @@ async fn a_browser_shows_every_view_and_follows_the_leader() {
     let leader = servers.remove(leader);
     let admin_address = servers[0].admin_addr().unwrap().to_string();
     let mut tour = python_command("console_tour.py", &admin_address);
+    tour.arg("all-words");
     tour.args(std::env::var_os("CONSOLE_SCREENSHOTS"));
     let (mut tour, mut lines) = spawn_piped(&mut tour);
     let line = lines.next().unwrap().unwrap();
@@ -97,5 +98,30 @@ async fn a_browser_shows_every_view_and_follows_the_leader() {
     leader.shutdown().await.unwrap();
     assert_eq!(line, old);
     send_input(&mut tour, "go on\n");
+    assert!(tour.wait().unwrap().success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_shows_no_invented_number_with_the_default_whitelist() {
+    let dir = tempfile::tempdir().unwrap();
+    let servers = start_ensemble(dir.path(), "srvr").await;
+    let [host, other, _] = &servers[..] else {
+        panic!("the ensemble has three members");
+    };
+    let mut clients = Vec::new();
+    for (server, paths) in [(host, &["/a", "/b"][..]), (other, &["/c"])] {
+        let address = server.local_addr().to_string();
+        let zk = Client::connect(&*address).await.unwrap();
+        for &path in paths {
+            zk.create(path, "").ephemeral().await.unwrap();
+        }
+        let watch = zk.exists("/missing").watched().await.unwrap();
+        clients.push((zk, watch));
+    }
+    let admin_address = host.admin_addr().unwrap().to_string();
+    let mut tour = python_command("console_tour.py", &admin_address);
+    tour.arg("default-words");
+    tour.args(std::env::var_os("CONSOLE_SCREENSHOTS"));
+    let (mut tour, _lines) = spawn_piped(&mut tour);
     assert!(tour.wait().unwrap().success());
 }

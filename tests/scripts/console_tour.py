@@ -1,9 +1,11 @@
 """Opens every view of the console in a browser, and follows a change of the leader.
 
-usage: console_tour.py ADDRESS [FOLDER]
+usage: console_tour.py ADDRESS all-words|default-words [FOLDER]
 
-When the script has read who leads, it prints that and waits for a line; by then another server has to
-lead. Every message in the browser's log is an error. FOLDER gets a screenshot of each view.
+The second argument names the whitelist of the servers. With all words, the script prints who leads and
+waits for a line; by then another server has to lead.
+
+Every message in the browser's log is an error. FOLDER gets a screenshot of each view.
 """
 
 import re
@@ -51,6 +53,7 @@ class Tour:
         message = f"the page does not show {texts}"
         WebDriverWait(self.browser, TIMEOUT_S).until(shows_all, message)
         self.check_names()
+        assert not re.search(r"\b(NaN|undefined|null)\b|\[object", self.text())
 
     def check_names(self):
         """Fails if a screen reader would find a control without a name, or a table without headers."""
@@ -155,7 +158,8 @@ def visit_views(tour):
     tour.browser.refresh()
     first_lines = "return [...document.querySelectorAll('.chart .line')].map((it) => it.getAttribute('d'))"
     lines = WebDriverWait(tour.browser, TIMEOUT_S, 0.05).until(lambda it: it.execute_script(first_lines))
-    assert all("L" in line for line in lines), lines
+    # A server without requests has no latency. That is the second of its four charts.
+    assert all("L" in line for index, line in enumerate(lines) if index % 4 != 1), lines
 
     tour.tab_to("Tree")
     tour.wait_for("app", "zookeeper", "Until somebody deletes it")
@@ -301,17 +305,50 @@ def edit(tour):
     tour.wait_for("Until somebody deletes it", "zookeeper")
 
 
-def main(address, folder=None):
+def follow_leader(tour):
+    tour.click("Ensemble")
+    old = tour.leader()
+    print(old, flush=True)
+    sys.stdin.readline()
+    tour.wait_for(f"Not serving clients: {old}.")
+    assert tour.leader() != old
+
+
+def visit_with_default_words(tour):
+    """This page's server shows everything. The others answer only srvr."""
+    tour.wait_for("All 3 servers serve clients.", "Add mntr", " sessions")
+    memory = "return [...document.querySelectorAll('.chart:last-child .value')].map((value) => value.textContent)"
+    assert tour.browser.execute_script(memory).count("unknown") == 2
+    tour.keep("default-ensemble")
+
+    tour.click("Sessions")
+    tour.wait_for("at least 3 sessions", "does not show its watches")
+    cells = """return [...document.querySelectorAll('tbody tr')].map(
+        (row) => [...row.cells].map((cell) => cell.textContent))"""
+    by_ephemerals = {row[3]: row for row in tour.browser.execute_script(cells)}
+    assert by_ephemerals["2"][4] == "1", by_ephemerals
+    assert by_ephemerals["1"][4:] == ["unknown"] * 5, by_ephemerals
+    tour.keep("default-sessions")
+    tour.browser.find_element(By.LINK_TEXT, by_ephemerals["1"][0]).click()
+    tour.wait_for("Holds 1", "Waits for unknown", "Watches unknown", "does not show its watches")
+    assert "Nothing" not in tour.text()
+
+    formats = """return import('/console/api.js').then((api) =>
+        ['number', 'short', 'inUnit', 'plural', 'bytes', 'ago', 'date'].flatMap(
+            (name) => [null, undefined, NaN].map((value) => api[name](value, 'path'))))"""
+    texts = tour.browser.execute_script(formats)
+    assert all("unknown" in text for text in texts), texts
+
+
+def main(address, whitelist, folder=None):
     tour = Tour(address, folder and Path(folder))
     try:
-        visit_views(tour)
-        edit(tour)
-        tour.click("Ensemble")
-        old = tour.leader()
-        print(old, flush=True)
-        sys.stdin.readline()
-        tour.wait_for(f"Not serving clients: {old}.")
-        assert tour.leader() != old
+        if whitelist == "all-words":
+            visit_views(tour)
+            edit(tour)
+            follow_leader(tour)
+        else:
+            visit_with_default_words(tour)
         tour.check_log()
     except BaseException:
         print(tour.text(), tour.browser.get_log("browser"), file=sys.stderr)

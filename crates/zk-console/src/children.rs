@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use zk_client::{ErrorKind, Result};
 
 use crate::browser_sessions::UserHandle;
+use crate::count::ItemCount;
 
 /// The memory for the names of one list.
 pub(crate) const LIST_BYTES_MAX: usize = 4 << 20;
@@ -22,12 +23,22 @@ pub(crate) struct ChildList {
     /// The number of all children, and of all znodes below the parent.
     pub(crate) total: usize,
     pub(crate) below: usize,
+    /// Whether the list is empty only because the user may not read it.
+    pub(crate) is_hidden: bool,
 }
 
 impl ChildList {
     /// The number of matching names.
     pub(crate) const fn len(&self) -> usize {
         self.names.len() + self.omitted
+    }
+
+    /// The same number for the page.
+    pub(crate) const fn count(&self) -> ItemCount {
+        ItemCount {
+            seen: self.len(),
+            is_complete: !self.is_hidden,
+        }
     }
 }
 
@@ -83,7 +94,11 @@ impl UserHandle {
 /// Returns an empty list if the znode does not exist or the user may not read it.
 pub(crate) fn or_empty(list: Result<ChildList>) -> Result<ChildList> {
     list.or_else(|error| match error.kind() {
-        ErrorKind::NoNode | ErrorKind::NoAuth => Ok(ChildList::default()),
+        ErrorKind::NoNode => Ok(ChildList::default()),
+        ErrorKind::NoAuth => Ok(ChildList {
+            is_hidden: true,
+            ..ChildList::default()
+        }),
         _ => Err(error),
     })
 }

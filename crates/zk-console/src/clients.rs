@@ -2,13 +2,13 @@
 //!
 //! The lists come from four-letter words. Other members answer these words only if their whitelists
 //! allow it. Another word returns the length of each list. So the console never requests a list
-//! that is too long.
+//! that is too long. A count that depends on a missing list is unknown, and never zero.
 //!
 //! Four-letter words ignore ACLs, so this module checks each path before it shows it. It also hides
 //! a session whose ephemeral znodes are all hidden, because its id is enough to end it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use zk_proto::path::split;
 
 use crate::ConsoleState;
 use crate::browser_sessions::UserHandle;
+use crate::count::ItemCount;
 use crate::members::{EnsembleMonitor, MemberEndpoint};
 
 /// The number of sessions in one answer, and the number of paths that are shown for one session.
@@ -99,9 +100,19 @@ fn parse_number_after(text: &str, label: &str) -> Option<u64> {
     rest.lines().next()?.trim().parse().ok()
 }
 
+/// The sessions that the members show.
+#[derive(Debug, Default)]
+struct SessionList {
+    by_id: BTreeMap<String, SessionDetails>,
+    /// Whether all members list their connections.
+    is_complete: bool,
+    /// A sentence for each missing list.
+    notes: Vec<String>,
+}
+
 #[derive(Debug, Default)]
 struct SessionDetails {
-    /// `None` if the connected member does not list its connections.
+    /// `None` unless a member lists the session in `cons` or `load`.
     connection: Option<ConnectionDetails>,
     /// `None` unless the member lists the session among its busiest ones.
     load: Option<SessionLoad>,
@@ -110,6 +121,12 @@ struct SessionDetails {
     /// before its own.
     awaited: PathList,
     watches: PathList,
+}
+
+impl SessionDetails {
+    fn watch_count(&self) -> ItemCount {
+        self.awaited.count + self.watches.count
+    }
 }
 
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -121,13 +138,13 @@ struct SessionLoad {
 /// The number of paths, and the first ones.
 #[derive(Debug, Default, Serialize)]
 struct PathList {
-    count: usize,
+    count: ItemCount,
     paths: Vec<String>,
 }
 
 impl PathList {
     fn push(&mut self, path: &str, paths_max: usize) {
-        self.count += 1;
+        self.count.seen += 1;
         if self.paths.len() < paths_max {
             self.paths.push(path.to_owned());
         }
@@ -152,7 +169,7 @@ impl<'a> PathFilter<'a> {
 
     /// Removes what the user may not see of a session. Returns false if all of it is hidden.
     async fn filter_session(&mut self, session: &mut SessionDetails) -> bool {
-        let has_ephemerals = session.ephemerals.count > 0;
+        let has_ephemerals = session.ephemerals.count.seen > 0;
         for list in [
             &mut session.ephemerals,
             &mut session.awaited,
@@ -162,7 +179,7 @@ impl<'a> PathFilter<'a> {
                 if self.is_visible(&path).await {
                     list.paths.push(path);
                 } else {
-                    list.count -= 1;
+                    list.count.hide_item();
                 }
             }
         }
@@ -188,28 +205,31 @@ impl<'a> PathFilter<'a> {
     }
 }
 
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, Default, PartialEq, Serialize)]
 struct ConnectionDetails {
     server: String,
     address: String,
-    since_ms: i64,
-    timeout_ms: i64,
-    latency_ms: f64,
+    /// Only `cons` has the following values.
+    since_ms: Option<i64>,
+    timeout_ms: Option<i64>,
+    latency_ms: Option<f64>,
 }
 
-/// Returns the sessions by id, and a sentence for each missing list. Only the session `detailed`
-/// has all paths that can be shown.
+/// Only the session `detailed` has all paths that can be shown.
 async fn collect_sessions(
     members: &EnsembleMonitor,
     zk: &UserHandle,
     detailed: &str,
-) -> (BTreeMap<String, SessionDetails>, Vec<String>) {
+) -> SessionList {
     if let Err(error) = zk.exists("/").await {
         let note = format!(
             "Only users who can read / see the sessions: {}",
             error.kind()
         );
-        return (BTreeMap::new(), vec![note]);
+        return SessionList {
+            notes: vec![note],
+            ..SessionList::default()
+        };
     }
     let paths_max = |id: &str, others| {
         if id == detailed {
@@ -222,9 +242,9 @@ async fn collect_sessions(
     let answers = join_all(all.iter().map(async |member| {
         // Every member has all ephemeral znodes, so one list is enough.
         let ephemerals = if member.is_own {
-            EPHEMERALS_COMMAND.fetch(members, member, zk.browser).await
+            Some(EPHEMERALS_COMMAND.fetch(members, member, zk.browser).await)
         } else {
-            Ok(String::new())
+            None
         };
         let connections = CONNECTIONS_COMMAND.fetch(members, member, zk.browser).await;
         (
@@ -238,7 +258,14 @@ async fn collect_sessions(
     }));
     let mut sessions = BTreeMap::<String, SessionDetails>::new();
     let mut notes = Vec::new();
+    let (mut has_all_connections, mut has_ephemerals) = (true, false);
+    let mut servers_without_watches = BTreeSet::new();
     for (server, connections, watches, ephemerals, loads) in answers.await {
+        has_all_connections &= connections.is_ok();
+        has_ephemerals |= matches!(ephemerals, Some(Ok(_)));
+        if watches.is_err() {
+            servers_without_watches.insert(server.clone());
+        }
         let mut or_note = |answer: Result<String, String>| {
             answer.unwrap_or_else(|note| {
                 notes.push(note);
@@ -250,8 +277,14 @@ async fn collect_sessions(
                 sessions.entry(id).or_default().connection = Some(connection);
             }
         }
-        for (id, load) in loads.lines().filter_map(parse_load) {
-            sessions.entry(id.to_owned()).or_default().load = Some(load);
+        for (address, id, load) in loads.lines().filter_map(parse_load) {
+            let session = sessions.entry(id.to_owned()).or_default();
+            session.load = Some(load);
+            session.connection.get_or_insert_with(|| ConnectionDetails {
+                server: server.clone(),
+                address: address.to_owned(),
+                ..ConnectionDetails::default()
+            });
         }
         for (id, path) in paths_by_session(&or_note(watches)) {
             let session = sessions.entry(id.to_owned()).or_default();
@@ -261,12 +294,26 @@ async fn collect_sessions(
             };
             list.push(path, paths_max(id, 0));
         }
-        for (id, path) in paths_by_session(&or_note(ephemerals)) {
+        for (id, path) in paths_by_session(&ephemerals.map(or_note).unwrap_or_default()) {
             let session = sessions.entry(id.to_owned()).or_default();
             (session.ephemerals).push(path, paths_max(id, PATHS_CHECKED_PER_SESSION));
         }
     }
-    (sessions, notes)
+    for session in sessions.values_mut() {
+        // Only the member to which a session is connected has its watches.
+        let has_watches = match &session.connection {
+            Some(connection) => !servers_without_watches.contains(&connection.server),
+            None => servers_without_watches.is_empty(),
+        };
+        session.watches.count.is_complete = has_watches;
+        session.awaited.count.is_complete = has_watches;
+        session.ephemerals.count.is_complete = has_ephemerals;
+    }
+    SessionList {
+        by_id: sessions,
+        is_complete: has_all_connections,
+        notes,
+    }
 }
 
 /// Parses a line of `cons`. Returns `None` for a connection without a session, because it has no
@@ -286,22 +333,22 @@ fn parse_connection(line: &str, server: &str) -> Option<(String, ConnectionDetai
     let connection = ConnectionDetails {
         server: server.to_owned(),
         address: address.to_owned(),
-        since_ms: number("est")?,
-        timeout_ms: number("to")?,
-        latency_ms: fields.get("avglat")?.parse().ok()?,
+        since_ms: Some(number("est")?),
+        timeout_ms: Some(number("to")?),
+        latency_ms: Some(fields.get("avglat")?.parse().ok()?),
     };
     Some(((*fields.get("sid")?).to_owned(), connection))
 }
 
 /// Parses a line of `load`, which has the address, the session, the work and the memory.
-fn parse_load(line: &str) -> Option<(&str, SessionLoad)> {
+fn parse_load(line: &str) -> Option<(&str, &str, SessionLoad)> {
     let mut fields = line.split('\t');
-    let id = fields.nth(1)?;
+    let (address, id) = (fields.next()?, fields.next()?);
     let load = SessionLoad {
         work_us_per_second: fields.next()?.parse().ok()?,
         memory_bytes: fields.next()?.parse().ok()?,
     };
-    Some((id, load))
+    Some((address, id, load))
 }
 
 /// Parses `wchc`, or the ephemeral znodes in `dump`. Both have a line with a session, followed by a
@@ -332,8 +379,10 @@ pub(crate) async fn list_sessions(
     zk: UserHandle,
     Query(SessionFilter { text }): Query<SessionFilter>,
 ) -> Json<Value> {
-    let (sessions, notes) = collect_sessions(&console.members, &zk, "").await;
-    let mut total = sessions.len();
+    let list = collect_sessions(&console.members, &zk, "").await;
+    let is_complete = list.is_complete;
+    let count = |seen| ItemCount { seen, is_complete };
+    let mut total = count(list.by_id.len());
     let is_found = |(id, session): &(String, SessionDetails)| {
         let address = session
             .connection
@@ -341,18 +390,24 @@ pub(crate) async fn list_sessions(
             .map(|connection| &connection.address);
         id.contains(&text) || address.is_some_and(|address| address.contains(&text))
     };
-    let mut found: Vec<_> = sessions.into_iter().filter(is_found).collect();
-    let watch_count = |session: &SessionDetails| session.awaited.count + session.watches.count;
+    let mut found: Vec<_> = list.by_id.into_iter().filter(is_found).collect();
     found.sort_by_key(|(_, session)| {
         let work_ms = session
             .load
             .map_or(0, |load| load.work_us_per_second / 1000);
-        Reverse((work_ms, session.ephemerals.count, watch_count(session)))
+        Reverse((
+            work_ms,
+            session.ephemerals.count.seen,
+            session.watch_count().seen,
+        ))
     });
-    let (mut matching, mut shown, mut filter) = (found.len(), Vec::new(), PathFilter::new(&zk));
+    let is_cut = found.len() > ENTRIES_SHOWN_MAX;
+    let mut matching = count(found.len());
+    let (mut shown, mut filter) = (Vec::new(), PathFilter::new(&zk));
     for (id, mut session) in found.into_iter().take(ENTRIES_SHOWN_MAX) {
         if !filter.filter_session(&mut session).await {
-            (matching, total) = (matching - 1, total - 1);
+            matching.hide_item();
+            total.hide_item();
             continue;
         }
         shown.push(json!({
@@ -360,10 +415,16 @@ pub(crate) async fn list_sessions(
             "connection": session.connection,
             "load": session.load,
             "holds": session.ephemerals.count,
-            "watches": watch_count(&session),
+            "watches": session.watch_count(),
         }));
     }
-    Json(json!({ "sessions": shown, "matching": matching, "total": total, "notes": notes }))
+    Json(json!({
+        "sessions": shown,
+        "matching": matching,
+        "total": total,
+        "is_cut": is_cut,
+        "notes": list.notes,
+    }))
 }
 
 #[derive(Deserialize)]
@@ -378,8 +439,8 @@ pub(crate) async fn get_session(
     zk: UserHandle,
     Query(SessionQuery { id }): Query<SessionQuery>,
 ) -> Json<Value> {
-    let (mut sessions, _) = collect_sessions(&console.members, &zk, &id).await;
-    let mut session = sessions.remove(&id).unwrap_or_default();
+    let mut list = collect_sessions(&console.members, &zk, &id).await;
+    let mut session = list.by_id.remove(&id).unwrap_or_default();
     if !PathFilter::new(&zk).filter_session(&mut session).await {
         session = SessionDetails::default();
     }
@@ -389,6 +450,7 @@ pub(crate) async fn get_session(
         "holds": session.ephemerals,
         "awaits": session.awaited,
         "watches": session.watches,
+        "notes": list.notes,
     }))
 }
 
@@ -404,9 +466,9 @@ mod tests {
         let expected = ConnectionDetails {
             server: "server 1".into(),
             address: "127.0.0.1:54086".into(),
-            since_ms: 17,
-            timeout_ms: 20_000,
-            latency_ms: 0.5,
+            since_ms: Some(17),
+            timeout_ms: Some(20_000),
+            latency_ms: Some(0.5),
         };
         assert_eq!((&*id, connection), ("0x1a", expected));
         let asking = " /127.0.0.1:54088[0](queued=0,recved=1,sent=0)";

@@ -17,6 +17,7 @@ mod acl;
 mod browser_sessions;
 mod children;
 mod clients;
+mod count;
 mod error;
 mod members;
 mod page;

@@ -15,6 +15,7 @@ use zk_proto::quota::{
 };
 
 use crate::browser_sessions::UserHandle;
+use crate::count::ItemCount;
 use crate::error::{ApiError, Result};
 use crate::tree::PathQuery;
 use crate::walk::{ChunkedWalk, NODES_PER_CHUNK_MAX};
@@ -52,10 +53,17 @@ pub(crate) async fn list(zk: UserHandle) -> Result<Json<Value>> {
             }));
         }
     }
+    let has_hidden = walk.has_hidden;
     let is_cut = walk.cursor().is_some();
-    Ok(Json(
-        json!({ "quotas": quotas, "visited_max": is_cut.then_some(NODES_PER_CHUNK_MAX) }),
-    ))
+    let total = ItemCount {
+        seen: quotas.len(),
+        is_complete: !has_hidden && !is_cut,
+    };
+    Ok(Json(json!({
+        "quotas": quotas,
+        "total": total,
+        "visited_max": is_cut.then_some(NODES_PER_CHUNK_MAX),
+    })))
 }
 
 /// The limits that a user sets for a subtree. `None` means no limit.

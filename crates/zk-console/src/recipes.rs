@@ -15,6 +15,7 @@ use zk_proto::path::{join, split};
 
 use crate::browser_sessions::UserHandle;
 use crate::children::{ChildList, or_empty};
+use crate::count::ItemCount;
 use crate::error;
 use crate::tree::PathQuery;
 use crate::walk::ChunkedWalk;
@@ -64,11 +65,11 @@ enum RecipeState {
     Queue {
         length: usize,
         /// The number of items on which consumers work.
-        claimed: usize,
+        claimed: ItemCount,
         /// The next items. An item on which a consumer works has the session of this consumer.
         next: Vec<RecipeNode>,
         /// The number of dead items.
-        dead: usize,
+        dead: ItemCount,
         /// The first dead items, and the path of their directory.
         dead_items: Vec<RecipeNode>,
         dead_path: String,
@@ -347,12 +348,12 @@ async fn read_semaphore(zk: &UserHandle, path: &str) -> Result<RecipeState> {
         child_names(zk, &locks).await?,
     );
     let queue = ContenderQueue::new(waiting.names.iter().map(String::as_str));
-    let waiting = queue.contenders().iter().map(|contender| contender.name());
+    let names = queue.contenders().iter().map(|contender| contender.name());
     Ok(RecipeState::Semaphore(HoldersAndWaiters {
         holding: holding.len(),
         holders: read_recipe_nodes(zk, &leases, holding.names.iter().map(String::as_str)).await,
-        waiting: queue.contenders().len(),
-        waiters: read_recipe_nodes(zk, &locks, waiting).await,
+        waiting: queue.contenders().len() + waiting.omitted,
+        waiters: read_recipe_nodes(zk, &locks, names).await,
     }))
 }
 
@@ -380,7 +381,7 @@ async fn read_queue(
     let claimed = child_names_if_readable(zk, &claims).await?;
     let mut dead_path = join(path, INNER_DEAD);
     let mut dead = child_names_if_readable(zk, &dead_path).await?;
-    if dead.total == 0 {
+    if dead.total == 0 && !dead.is_hidden {
         dead_path = format!("{path}{DEAD_LETTER_SUFFIX}");
         dead = child_names_if_readable(zk, &dead_path).await?;
     }
@@ -394,9 +395,9 @@ async fn read_queue(
     }
     Ok(RecipeState::Queue {
         length: keyed.len() + children.omitted,
-        claimed: claimed.len(),
+        claimed: claimed.count(),
         next,
-        dead: dead.len(),
+        dead: dead.count(),
         dead_items: read_recipe_nodes(zk, &dead_path, dead.names.iter().map(String::as_str)).await,
         dead_path,
         items_path: items.to_owned(),

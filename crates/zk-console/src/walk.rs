@@ -30,6 +30,8 @@ pub(crate) struct ChunkedWalk<'a> {
     levels: Vec<ChildList>,
     visited_count: usize,
     is_over: bool,
+    /// Whether this chunk has skipped a subtree that the user may not read.
+    pub(crate) has_hidden: bool,
 }
 
 impl<'a> ChunkedWalk<'a> {
@@ -43,6 +45,7 @@ impl<'a> ChunkedWalk<'a> {
             levels: Vec::new(),
             visited_count: 0,
             is_over: false,
+            has_hidden: false,
         }
     }
 
@@ -62,6 +65,7 @@ impl<'a> ChunkedWalk<'a> {
             self.visited_count += 1;
             bytes.fetch_add(path.len(), Relaxed);
             let children = or_empty(self.zk.list(&path, names_max, &matches).await)?;
+            self.has_hidden |= children.is_hidden;
             self.has_subtrees = children.below > children.total;
             self.cursor = Some(path.clone());
             if children.total > 0 {

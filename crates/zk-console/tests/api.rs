@@ -147,8 +147,12 @@ async fn start_console() -> (Client, Browser) {
 }
 
 async fn start_server() -> TestServer {
+    start_server_with_whitelist("*").await
+}
+
+async fn start_server_with_whitelist(words: &str) -> TestServer {
     let server = TestServer::start_with(|config| {
-        config.client_port.four_letter_words = FourLetterWords::parse("*");
+        config.client_port.four_letter_words = FourLetterWords::parse(words);
     });
     server.await.unwrap()
 }
@@ -437,20 +441,78 @@ async fn the_sessions_view_shows_nothing_that_acls_hide() {
     let id = zk.session().id().to_string();
     let details = format!("client?id={id}");
     assert!(!browser.get("clients").await.to_string().contains(&id));
-    assert_eq!(browser.get(&details).await["connection"], Value::Null);
+    let hidden = browser.get(&details).await;
+    assert_eq!(hidden["connection"], Value::Null);
+    assert_eq!(hidden["holds"], json!({ "count": null, "paths": [] }));
 
     zk.create("/public", "").ephemeral().await.unwrap();
-    assert_eq!(browser.get("clients").await["sessions"][0]["holds"], 1);
+    let one_or_more = json!({ "at_least": 1 });
+    assert_eq!(
+        browser.get("clients").await["sessions"][0]["holds"],
+        one_or_more
+    );
     let seen = browser.get(&details).await;
-    assert_eq!(seen["holds"], json!({ "count": 1, "paths": ["/public"] }));
-    assert_eq!(seen["watches"], json!({ "count": 0, "paths": [] }));
+    assert_eq!(
+        seen["holds"],
+        json!({ "count": one_or_more, "paths": ["/public"] })
+    );
+    assert_eq!(seen["watches"], json!({ "count": null, "paths": [] }));
 
     zk.set_acl("/", hers).await.unwrap();
-    assert_eq!(browser.get("clients").await["total"], 0);
+    assert_eq!(browser.get("clients").await["total"], Value::Null);
     browser.log_in_as_alice().await;
     let seen = browser.get(&details).await;
     assert_eq!(seen["holds"]["count"], 2);
     assert_eq!(seen["watches"]["paths"], json!(["/hers/b"]));
+}
+
+/// The host of these tests has no exemption from the whitelist, so it behaves like another member.
+#[tokio::test]
+async fn a_count_is_unknown_if_the_whitelist_withholds_its_list() {
+    let mut lines = include_str!("../../../deploy/zoo.cfg").lines();
+    let shipped = lines.find_map(|line| line.strip_prefix("4lw.commands.whitelist="));
+    let shipped = shipped.unwrap();
+    for (words, total, holds, watches) in [
+        ("*", json!(2), json!(0), json!(1)),
+        (shipped, json!({ "at_least": 2 }), Value::Null, Value::Null),
+        ("srvr,cons,mntr,dump", json!(2), json!(0), Value::Null),
+    ] {
+        let server = start_server_with_whitelist(words).await;
+        let address = server.address();
+        let (zk, mut browser) = open_console(server, address).await;
+        let _watch = zk.exists("/missing").watched().await.unwrap();
+        let id = zk.session().id().to_string();
+        let list = browser.get(&format!("clients?text={id}")).await;
+        let row = &list["sessions"][0];
+        assert_eq!(list["total"], total, "{list}");
+        assert_eq!(
+            (&row["holds"], &row["watches"]),
+            (&holds, &watches),
+            "{list}"
+        );
+        let address = row["connection"]["address"].as_str().unwrap();
+        assert!(address.starts_with("127.0.0.1:"), "{list}");
+        assert_eq!(row["connection"]["timeout_ms"].is_null(), words == shipped);
+        let details = browser.get(&format!("client?id={id}")).await;
+        assert_eq!(details["watches"]["count"], watches, "{details}");
+        assert_eq!(details["notes"] == json!([]), words == "*", "{details}");
+    }
+}
+
+#[tokio::test]
+async fn quotas_that_the_user_may_not_read_are_unknown() {
+    let (zk, mut browser) = start_console().await;
+    assert_eq!(browser.get("quotas").await["total"], 0);
+    let alice = act_as_alice(&zk).await;
+    alice.create("/zookeeper/quota/hers", "").await.unwrap();
+    let limits = "/zookeeper/quota/hers/zookeeper_limits";
+    alice.create(limits, "count=1,bytes=-1").await.unwrap();
+    assert_eq!(browser.get("quotas").await["total"], Value::Null);
+    browser.log_in_as_alice().await;
+    let list = browser.get("quotas").await;
+    assert_eq!(list["total"], 1);
+    // The server counts the usage only in a znode `zookeeper_stats`.
+    assert_eq!(list["quotas"][0]["used"]["count"], Value::Null, "{list}");
 }
 
 #[tokio::test]
@@ -519,6 +581,10 @@ async fn directories_that_only_look_like_recipes_are_skipped() {
     let paths: Vec<_> = found.as_array().unwrap().iter().collect();
     let paths: Vec<_> = paths.iter().map(|recipe| &recipe["path"]).collect();
     assert_eq!(paths, ["/app/mails"], "{found}");
+    assert_eq!(
+        (&found[0]["claimed"], &found[0]["dead"]),
+        (&json!(0), &Value::Null)
+    );
     browser.assert_forbidden("recipe?path=/app/jobs").await;
 }
 

@@ -17,20 +17,23 @@ const HEADER: &str = "age_ms\treceived\tanswers\tlatency_sum_ms\tconnections\tme
 
 /// The time of each sample, and its values in the order of [`HEADER`]. The newest comes last.
 #[derive(Debug, Default)]
-pub(crate) struct RecentMetrics(Mutex<VecDeque<(Duration, [u64; 5])>>);
+pub(crate) struct RecentMetrics(Mutex<VecDeque<(Duration, [Option<u64>; 5])>>);
 
 impl RecentMetrics {
-    /// A line of column names, and then a line for each sample. Tabs separate the fields.
+    /// A line of column names, and then a line for each sample. Tabs separate the fields. The
+    /// field of an unknown value is empty.
     pub(crate) fn render(&self, now: Duration) -> String {
         let mut text = HEADER.to_owned();
         for (time, values) in lock(&self.0).iter() {
-            let values = values.map(|value| value.to_string()).join("\t");
+            let values =
+                values.map(|value| value.map(|known| known.to_string()).unwrap_or_default());
+            let values = values.join("\t");
             _ = writeln!(text, "{}\t{values}", now.saturating_sub(*time).as_millis());
         }
         text
     }
 
-    fn add(&self, now: Duration, values: [u64; 5]) {
+    fn add(&self, now: Duration, values: [Option<u64>; 5]) {
         let mut samples = lock(&self.0);
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
@@ -44,11 +47,11 @@ pub(crate) async fn sample_forever(server: Arc<ServerContext>) {
     loop {
         let latency = server.stats.latency();
         let values = [
-            server.stats.packets_received.load(Relaxed),
-            latency.count,
-            latency.sum,
-            server.registry.len() as u64,
-            resident_bytes().unwrap_or(0),
+            Some(server.stats.packets_received.load(Relaxed)),
+            Some(latency.count),
+            Some(latency.sum),
+            Some(server.registry.len() as u64),
+            resident_bytes(),
         ];
         server.recent_metrics.add(server.clock.elapsed(), values);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
@@ -63,7 +66,7 @@ mod tests {
     fn only_the_last_minutes_are_kept() {
         let recent = RecentMetrics::default();
         for second in 0..100 {
-            recent.add(Duration::from_secs(second), [second; 5]);
+            recent.add(Duration::from_secs(second), [Some(second); 5]);
         }
         let text = recent.render(Duration::from_secs(100));
         assert_eq!(text.lines().count(), 1 + SAMPLES_MAX);

@@ -53,27 +53,42 @@ const SHORT = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 });
 const DATE = new Intl.DateTimeFormat('en', { dateStyle: 'medium', timeStyle: 'medium' });
 const AGO = new Intl.RelativeTimeFormat('en');
 
-export const number = (value) => NUMBER.format(value);
-export const short = (value) => SHORT.format(value);
-export const plural = (count, one, many = `${one}s`) => `${number(count)} ${count === 1 ? one : many}`;
+export const UNKNOWN = 'unknown';
 
-export function bytes(value) {
-  const units = ['bytes', 'KiB', 'MiB', 'GiB', 'TiB'];
-  let unit = 0;
-  for (; value >= 1024 && unit < units.length - 1; unit += 1) value /= 1024;
-  return unit === 0 ? plural(value, 'byte') : `${short(value)} ${units[unit]}`;
+/**
+ * Every number of the page passes this function, so a missing value never appears as 0. A value is a
+ * number, or `{ at_least }` for an incomplete count. Anything else is unknown. Do not compute with a value
+ * before you format it: JavaScript takes null for 0.
+ */
+function known(value, format, otherwise = UNKNOWN) {
+  if (Number.isFinite(value?.at_least)) return `at least ${format(value.at_least)}`;
+  return Number.isFinite(value) ? format(value) : otherwise;
 }
 
+export const number = (value) => known(value, NUMBER.format);
+export const short = (value) => known(value, SHORT.format);
+/** Formats a value in a unit that is `size` times as large as its own. */
+export const inUnit = (value, unit, size = 1) => known(value, (amount) => `${short(amount / size)} ${unit}`);
+export const plural = (value, one, many = `${one}s`) =>
+  known(value, (count) => `${number(count)} ${count === 1 ? one : many}`, `${many} ${UNKNOWN}`);
+
+export const bytes = (value) => known(value, (size) => {
+  const units = ['bytes', 'KiB', 'MiB', 'GiB', 'TiB'];
+  let unit = 0;
+  for (; size >= 1024 && unit < units.length - 1; unit += 1) size /= 1024;
+  return unit === 0 ? plural(size, 'byte') : `${short(size)} ${units[unit]}`;
+});
+
 /** Formats the time that has passed since a moment, such as "3 minutes ago". */
-export function ago(ms) {
+export const ago = (value) => known(value, (ms) => {
   const seconds = (Date.now() - ms) / 1000;
   if (seconds < 5) return 'just now';
   const units = [['day', 86_400], ['hour', 3600], ['minute', 60], ['second', 1]];
   const [unit, length] = units.find(([, length]) => seconds >= length);
   return AGO.format(-Math.floor(seconds / length), unit);
-}
+}, `at an ${UNKNOWN} time`);
 
-export const date = (ms) => DATE.format(ms);
+export const date = (value) => known(value, DATE.format);
 
 /** Returns the address of the view that shows a znode. */
 export const linkTo = (path) => `#/tree${path.split('/').map(encodeURIComponent).join('/')}`;

@@ -1,6 +1,6 @@
 // The members of the ensemble and their state.
 
-import { bytes, get, number, plural, short } from './api.js';
+import { UNKNOWN, bytes, get, inUnit, number, plural, short } from './api.js';
 import { WINDOW_MS, chart } from './chart.js';
 import { h, update } from './dom.js';
 
@@ -21,7 +21,8 @@ export async function refresh() {
     failure = null;
     members.forEach(({ id, figures }) => remember(id, Date.now(), toSample(figures)));
   } catch (error) {
-    failure = error;
+    // The last figures may no longer be true.
+    [members, failure] = [[], error];
   }
   redraw();
 }
@@ -53,14 +54,15 @@ function remember(id, time, sample) {
   samples.set(id, all.filter((one) => time - one.time < WINDOW_MS));
 }
 
-// Computes rates from the counters of two samples. Counters restart when a server restarts.
+// Computes rates from the counters of two samples. A rate is NaN if a counter is missing or has restarted.
 function rates(last, sample, time) {
-  const grown = (name) => Math.max(0, sample[name] - last[name]);
+  const grown = (name) => (sample[name] >= last[name] ? sample[name] - last[name] : NaN);
   const answers = grown('answers');
   return {
     throughput: (1000 * grown('received')) / (time - last.time),
+    isIdle: answers === 0,
     // Without `mntr`, only the average since the start of the server is known.
-    latency: Number.isNaN(answers) ? sample.latency : answers && grown('latency_sum_ms') / answers,
+    latency: Number.isNaN(sample.answers) ? sample.latency : grown('latency_sum_ms') / answers,
   };
 }
 
@@ -69,7 +71,8 @@ export function state() {
   if (failure) return { level: 'bad', text: failure.message };
   if (members.length === 0) return { level: '', text: 'Asking the servers…' };
   const silent = members.filter(({ role }) => !role);
-  const lead = members.find(({ role }) => role === 'leader' || role === 'standalone');
+  const lead = findLeader();
+  if (!lead && members.some(({ role }) => role === 'follower')) return { level: 'warn', text: 'The leader does not answer this server.' };
   if (!lead) return { level: 'bad', text: 'There is no leader. Clients cannot write until the servers elect one.' };
   if (lead.role === 'standalone') return { level: 'good', text: 'The server runs alone and serves clients.' };
   if (silent.length > 0) {
@@ -79,31 +82,28 @@ export function state() {
   return { level: 'good', text: `${name(lead)} leads. All ${members.length} servers serve clients.` };
 }
 
+const findLeader = () => members.find(({ role }) => role === 'leader' || role === 'standalone');
 const name = ({ id }) => (id === null ? 'The server' : `Server ${id}`);
 
 const CHARTS = [
   ['Requests per second', 'throughput', short],
-  ['Latency', 'latency', (value) => `${short(value)} ms`],
+  ['Latency', 'latency', (value, sample) => (sample?.isIdle ? 'no requests' : inUnit(value, 'ms'))],
   ['Connections', 'connections', number],
   ['Memory', 'memory_bytes', bytes],
 ];
 
-function pointsOf(id, figure) {
-  const points = (samples.get(id) ?? []).map((sample) => [sample.time, sample[figure]]);
-  // A server that does not answer has no counters, so its rates are not numbers.
-  return points.filter(([, value]) => Number.isFinite(value));
-}
+const pointsOf = (id, figure) => (samples.get(id) ?? []).map((sample) => [sample.time, sample[figure]]);
 
 function charts({ id }) {
+  const last = samples.get(id)?.at(-1);
   return CHARTS.map(([label, figure, write]) => {
-    const all = members.flatMap((member) => pointsOf(member.id, figure));
-    const points = pointsOf(id, figure);
-    const last = points.at(-1);
-    return chart(label, last ? write(last[1]) : '–', points, Math.max(...all.map(([, value]) => value)));
+    const values = members.flatMap((member) => pointsOf(member.id, figure)).map(([, value]) => value);
+    return chart(label, write(last?.[figure], last), pointsOf(id, figure), Math.max(...values.filter(Number.isFinite)));
   });
 }
 
-function lag({ behind }) {
+function lag({ behind, zxid_text: zxid }) {
+  if (!zxid || !findLeader()) return UNKNOWN;
   if (behind === null) return 'an epoch';
   return behind === 0 ? 'none' : plural(behind, 'transaction');
 }
@@ -112,9 +112,9 @@ function card(member) {
   const { address, figures, id, is_own, role, votes } = member;
   const facts = role && [
     ['Lag', lag(member)],
-    ['Epoch', member.epoch],
-    ['Last transaction', member.zxid_text],
-    ['Sessions', figures.zk_global_sessions ?? '–'],
+    ['Epoch', number(member.epoch)],
+    ['Last transaction', member.zxid_text ?? UNKNOWN],
+    ['Sessions', number(figures.zk_global_sessions)],
   ];
   return h('article', { class: `card member ${role ?? 'silent'}`, 'data-key': id, 'aria-label': name(member) },
     h('header', {},
@@ -129,11 +129,12 @@ function card(member) {
 }
 
 function summary() {
-  const lead = members.find(({ role }) => role === 'leader' || role === 'standalone');
+  const lead = findLeader();
   if (!lead) return null;
-  const { znodes, zk_global_sessions: sessions, zk_approximate_data_size: size } = lead.figures;
-  const facts = [plural(znodes, 'znode'), size && `${bytes(size)} of data`, sessions >= 0 && plural(sessions, 'session')];
-  return h('p', { class: 'lead' }, facts.filter(Boolean).join(' · '));
+  // All members have these figures, and this page's server shows them with any whitelist.
+  const figures = { ...members.find((member) => member.is_own)?.figures, ...lead.figures };
+  const { znodes, zk_global_sessions: sessions, zk_approximate_data_size: size } = figures;
+  return h('p', { class: 'lead' }, `${plural(znodes, 'znode')} · data: ${bytes(size)} · ${plural(sessions, 'session')}`);
 }
 
 export function show(main, _parts, signal) {
@@ -145,7 +146,7 @@ export function show(main, _parts, signal) {
       summary(),
       h('div', { class: 'members' }, members.map(card)),
       isSparse && h('p', { class: 'hint' },
-        'Some servers show only the figures of the four-letter word srvr. ',
+        'Some servers show only the figures of the four-letter word srvr, with the average latency since their start. ',
         'Add mntr to their 4lw.commands.whitelist to see the others.'));
   };
   signal.addEventListener('abort', () => (redraw = () => {}));

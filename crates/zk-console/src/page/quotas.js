@@ -18,20 +18,22 @@ export async function show(main, parts, signal) {
   await load();
 }
 
+const znodes = (count) => plural(count, 'znode');
+
 // A soft limit only causes a warning in the server's log.
 const LIMITS = [
-  ['count', 'count', number, 'znodes', 'warns above', 'Warn above this number of znodes'],
-  ['countHardLimit', 'count', number, 'znodes', 'refuses more than', 'Refuse more znodes than'],
-  ['bytes', 'bytes', bytes, '', 'warns above', 'Warn above this number of bytes'],
-  ['byteHardLimit', 'bytes', bytes, '', 'refuses more than', 'Refuse more bytes than'],
+  ['count', 'count', znodes, 'warns above', 'Warn above this number of znodes'],
+  ['countHardLimit', 'count', znodes, 'refuses more than', 'Refuse more znodes than'],
+  ['bytes', 'bytes', bytes, 'warns above', 'Warn above this number of bytes'],
+  ['byteHardLimit', 'bytes', bytes, 'refuses more than', 'Refuse more bytes than'],
 ];
 
-function quotas({ quotas: all, visited_max: cutAt }, load) {
+function quotas({ quotas: all, total, visited_max: cutAt }, load) {
   return h('section', {},
     h('div', { class: 'toolbar' },
-      h('p', { class: 'lead' }, all.length > 0
-        ? 'A quota limits the znodes and the data of a subtree.'
-        : 'No quota limits a part of the tree.'),
+      h('p', { class: 'lead' }, total === 0
+        ? 'No quota limits a part of the tree.'
+        : `A quota limits the znodes and the data of a subtree · ${plural(total, 'quota')}`),
       h('button', { type: 'button', class: 'writes', onclick: () => edit({ limits: {} }, load) }, 'Set a quota')),
     all.length > 0 && h('ul', { class: 'card quotas' }, all.map((quota) => row(quota, load))),
     cutAt && h('p', { class: 'hint' }, `These are the quotas in the first ${number(cutAt)} znodes of /zookeeper/quota.`));
@@ -44,12 +46,13 @@ function row(quota, load) {
     h('div', { class: 'toolbar' },
       h('a', { class: 'name', href: linkTo(path) }, path),
       h('button', { type: 'button', class: 'writes', 'aria-label': `Change the quota of ${path}`, onclick: () => edit(quota, load) }, 'Change')),
-    set.map(([name, unit, write, things, act]) => {
-      const [limit, now] = [limits[name], used[unit] ?? 0];
+    set.map(([name, unit, write, act]) => {
+      // A damaged text of the usage gives −1.
+      const [limit, now] = [limits[name], used[unit] >= 0 ? used[unit] : null];
       const level = now > limit ? 'bad' : now > 0.8 * limit ? 'warn' : 'good';
       return h('div', { 'data-key': name },
-        h('span', { class: 'size' }, `${write(now)} ${things}, ${act} ${write(limit)}`),
-        bar(now / (limit || 1), level));
+        h('span', { class: 'size' }, `${write(now)}, ${act} ${write(limit)}`),
+        Number.isFinite(now) && bar(now / (limit || 1), level));
     }));
 }
 
@@ -57,7 +60,7 @@ function edit({ path, limits, version }, load) {
   const fields = [
     h('label', {}, 'Path', h('input', { name: 'path', value: path ?? '/', readonly: Boolean(path), required: true, pattern: '/.+',
       title: 'The path of a znode below the root', autofocus: !path, spellcheck: 'false' })),
-    LIMITS.map(([name, , , , , label], index) => h('label', {}, label, h('input', { name, type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER,
+    LIMITS.map(([name, , , , label], index) => h('label', {}, label, h('input', { name, type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER,
       placeholder: 'no limit', value: limits[name] >= 0 && limits[name], autofocus: Boolean(path) && index === 0 }))),
     h('p', { class: 'hint' }, 'Servers refuse writes only if ', h('code', {}, 'enforceQuota'), ' is set in their configuration. ',
       path && 'Remove all limits to delete the quota.'),
@@ -71,19 +74,19 @@ function edit({ path, limits, version }, load) {
   });
 }
 
-function subtrees({ path, znodes, children, is_cut: isCut, largest }) {
+function subtrees({ path, znodes: total, children, is_cut: isCut, largest }) {
   const above = path.slice(0, path.lastIndexOf('/'));
   const linkHere = (to) => linkTo(to).replace('#/tree', '#/quotas');
   return h('section', {},
     h('h2', {}, 'Largest subtrees'),
-    h('p', { class: 'lead' }, h('a', { href: linkTo(path) }, path), ` has ${plural(znodes, 'znode')} below it. `,
+    h('p', { class: 'lead' }, h('a', { href: linkTo(path) }, path), ` has ${znodes(total)} below it. `,
       path !== '/' && h('a', { href: linkHere(above || '/') }, 'Go up')),
     largest.length > 0 && h('ul', { class: 'card rows bars' }, largest.map(({ name, znodes: size }) => {
       const below = join(path, name);
       return h('li', { 'data-key': below }, h('a', { href: size > 1 ? linkHere(below) : linkTo(below) },
-        h('span', { class: 'name' }, name), h('span', { class: 'size' }, plural(size, 'znode')), bar(size / znodes, '')));
+        h('span', { class: 'name' }, name), h('span', { class: 'size' }, znodes(size)), bar(size / total, '')));
     })),
-    largest.length === 0 && h('p', { class: 'empty' }, 'None of them has children.'),
+    largest.length === 0 && !isCut && h('p', { class: 'empty' }, 'None of them has children.'),
     isCut && h('p', { class: 'hint' }, `Some of the ${plural(children, 'child', 'children')} were not counted.`));
 }
 

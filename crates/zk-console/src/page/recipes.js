@@ -18,6 +18,7 @@ const PAUSE_MS_MAX = 60_000;
 /** The data of a holder that was asked to release. */
 const REVOKED = '__REVOKE__';
 const EMPTY = { level: '', text: 'Empty or deleted' };
+const STALE = { level: '', text: 'The state is unknown at the moment' };
 const LOCKS_HINT = "Curator's LeaderSelector and kazoo's Election use the znodes of a lock, so they appear here. The holder leads.";
 
 const KINDS = {
@@ -42,7 +43,7 @@ export async function show(main, _parts, signal) {
     const sections = Object.entries(KINDS).map(([kind, [heading, view, hint]]) => {
       const all = [...recipes.values()].filter((recipe) => recipe.kind === kind);
       return all.length > 0 && h('section', { 'data-key': kind }, h('h2', {}, heading, ' ', h('span', { class: 'count' }, number(all.length))),
-        h('div', { class: 'card list' }, all.map((recipe) => entry(recipe, recipe.isEmpty ? EMPTY : view(recipe)))),
+        h('div', { class: 'card list' }, all.map((recipe) => entry(recipe, recipe.placeholder ?? view(recipe)))),
         hint && h('p', { class: 'hint' }, hint));
     });
     update(main, h('h1', {}, 'Recipes'), h('p', { class: 'lead', role: 'status' }, state),
@@ -62,7 +63,7 @@ export async function show(main, _parts, signal) {
       isSlow = !hurry.signal.aborted;
       draw();
     }
-    if (recipes.size === 0) state = 'There are no locks, elections, queues, groups or configurations in the tree.';
+    if (recipes.size === 0) state = 'The znodes that you may read contain no locks, elections, queues, groups or configurations.';
   } catch (error) {
     [state, failure] = ['The search has stopped. Load the page again to repeat it.', error];
   }
@@ -88,8 +89,9 @@ async function* chunks(signal, hurry) {
 function keepFresh(main, recipes, signal, draw) {
   const refresh = async (path) => {
     // An empty recipe stays in the list, because clients may use it again.
-    const empty = { path, kind: recipes.get(path).kind, isEmpty: true };
-    recipes.set(path, (await get('recipe', { path }, signal)) ?? empty);
+    const without = (placeholder) => ({ path, kind: recipes.get(path).kind, placeholder });
+    // After a failure, the next refresh tries again.
+    recipes.set(path, (await get('recipe', { path }, signal).catch(() => without(STALE))) ?? without(EMPTY));
   };
   let turn = 0;
   repeat(signal, 3000, async () => {
@@ -97,8 +99,7 @@ function keepFresh(main, recipes, signal, draw) {
     const paths = [...recipes.keys()];
     const chosen = new Set(open.slice(0, REFRESHED - 1));
     while (chosen.size < Math.min(REFRESHED, paths.length)) chosen.add(paths[turn++ % paths.length]);
-    // The next refresh tries again.
-    await Promise.allSettled([...chosen].map(refresh));
+    await Promise.all([...chosen].map(refresh));
     if (!signal.aborted) draw();
   });
 }
@@ -117,19 +118,19 @@ function contest({ kind, holders, holding, waiters, waiting }, holds, waits, nob
   const holderRow = (one) => (one.text === REVOKED
     ? [{ ...one, text: '' }, `${holds}, was asked to release`]
     : [one, holds, kind !== 'election' && askToRelease(one, nameOf(one))]);
-  const lead = holders[0] ? `${nameOf(holders[0])} ${holds}` : nobody;
+  const lead = holding > 0 ? `${holders[0] ? nameOf(holders[0]) : 'An unknown client'} ${holds}` : nobody;
   const others = holding > 1 ? ` with ${number(holding - 1)} more` : '';
   return {
-    level: holders.length > 0 ? 'good' : 'warn',
+    level: holding > 0 ? 'good' : 'warn',
     text: `${lead}${others}${waiting > 0 ? ` · ${number(waiting)} ${waits === 'waits' ? 'waiting' : 'standing by'}` : ''}`,
     tables: table([...holders.map(holderRow), ...waiters.map((one) => [one, waits])], holding + waiting),
   };
 }
 
 function queue({ length, claimed, next, dead, dead_items: deadItems, dead_path: deadPath, items_path: itemsPath }) {
-  const parts = [plural(length, 'item'), claimed > 0 && `${number(claimed)} in work`, dead > 0 && plural(dead, 'dead letter')];
+  const parts = [plural(length, 'item'), claimed !== 0 && `${number(claimed)} in work`, dead !== 0 && plural(dead, 'dead letter')];
   return {
-    level: dead > 0 ? 'warn' : 'good',
+    level: dead === 0 ? 'good' : 'warn',
     text: parts.filter(Boolean).join(' · '),
     tables: [
       table(next.map((item) => [item, item.session ? 'in work' : 'waits']), length),
@@ -149,7 +150,7 @@ function configuration({ path, kept, revisions, is_staged: isStaged }) {
   const [current] = revisions;
   return {
     level: isStaged ? 'warn' : 'good',
-    text: `Published ${ago(current.since_ms)} · ${plural(kept, 'revision')}${isStaged ? ' · a new value is being tried' : ''}`,
+    text: `Published ${ago(current?.since_ms)} · ${plural(kept, 'revision')}${isStaged ? ' · a new value is being tried' : ''}`,
     tables: table(revisions.map((one) => [one, `revision ${numberOf(one)}${one === current ? ', current' : ''}`, revisionButtons(path, one, revisions)]),
       kept, 'History'),
   };
