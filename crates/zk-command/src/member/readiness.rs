@@ -41,7 +41,8 @@ pub(super) async fn wait_until_caught_up(
     let Ok(server) = timeout(wait_max, wait_until_serving(options, id, address)).await else {
         return Err(anyhow!(
             "server {id} at {address} has not caught up within {}, so the membership is \
-             unchanged; read the server's log, or raise --wait",
+             unchanged; read the server's log, or raise --wait. With TLS or Kerberos between the \
+             servers, first list it as an observer with zk reconfig -add",
             humantime::format_duration(wait_max)
         )
         .into());

@@ -9,6 +9,7 @@ use serde_json::json;
 use zk_proto::Zxid;
 use zk_startup::Config;
 use zk_startup::backup::{Backup, BackupError, RestoreTicket, clock_epoch, generate_history_id};
+use zk_startup::config::JVM_VARIABLES;
 use zk_storage::{RealFileSystem, RestoreTarget, SetAsideStore, StorageConfig};
 
 use super::RestoreArgs;
@@ -68,7 +69,7 @@ fn open_target(args: &RestoreArgs) -> anyhow::Result<RestoreTarget> {
         )
     } else {
         let path = args.config.as_ref().expect("the command line has a target");
-        let config = Config::load(path, &[], &[])?.config;
+        let config = load_config(path)?;
         (config.data_dir, config.data_log_dir)
     };
     check_owner(&data_dir)?;
@@ -80,21 +81,35 @@ fn open_target(args: &RestoreArgs) -> anyhow::Result<RestoreTarget> {
     ensure!(
         args.config.is_some()
             || args.data_log_dir.is_some()
-            || !SetAsideStore::new(fs.clone(), &data_dir, &data_log_dir).lacks_log_dir()?,
+            || !SetAsideStore::new(fs, &data_dir, &data_log_dir).lacks_log_dir()?,
         "the server of {name} has a dataLogDir: add --data-log-dir"
     );
-    let target = RestoreTarget::open(
-        fs,
-        StorageConfig {
-            data_log_dir,
-            ..StorageConfig::new(&data_dir)
-        },
-    )?;
+    let target = lock_directories(&data_dir, &data_log_dir)?;
     ensure!(
         args.overwrite || !target.has_data()?,
         "the server of {name} has data: add --overwrite to set that data aside"
     );
     Ok(target)
+}
+
+/// Reads a `zoo.cfg` as the server does. The variables may name its stores and its JAAS file.
+pub(super) fn load_config(path: &Path) -> anyhow::Result<Config> {
+    let values = JVM_VARIABLES.map(|name| std::env::var_os(name).unwrap_or_default());
+    let values = values.each_ref().map(|value| value.to_string_lossy());
+    let texts = values.iter().map(|value| &**value);
+    let jvm_flags: Vec<_> = JVM_VARIABLES.into_iter().zip(texts).collect();
+    // The text of the error already contains its cause.
+    let loaded = Config::load(path, &jvm_flags, &[]).map_err(|error| anyhow!("{error}"))?;
+    Ok(loaded.config)
+}
+
+pub(super) fn lock_directories(data_dir: &Path, log_dir: &Path) -> anyhow::Result<RestoreTarget> {
+    let config = StorageConfig {
+        data_log_dir: log_dir.to_owned(),
+        ..StorageConfig::new(data_dir)
+    };
+    // The text of the error already contains its cause.
+    RestoreTarget::open(Arc::new(RealFileSystem), config).map_err(|error| anyhow!("{error}"))
 }
 
 /// Only their owner can read the restored files. A missing directory has no owner to compare.
