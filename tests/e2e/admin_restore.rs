@@ -12,6 +12,7 @@ use zk_tests::ServerKind::Ours;
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, create, read_synced_tree};
 
 use super::reconfig::{incremental_reconfig, read_membership, send_reconfig, voters};
+use super::securing::prepare_curl;
 use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_value};
 
 const SUPER_USER: &str = "-HAuthorization: digest super:golden";
@@ -19,11 +20,21 @@ const RATE_LIMIT_KEY: &str = "admin.rateLimiterIntervalInMS";
 
 /// Calls an admin command, and returns the status and the body.
 fn curl(ensemble: &Ensemble, sid: u8, command: &str, args: &[&str]) -> (u16, String) {
-    let url = format!(
-        "http://{}:8080/commands/{command}",
-        ensemble.address(sid).ip()
-    );
     let mut curl = Command::new("curl");
+    let mut scheme = "http";
+    if ensemble.folder().join("admin.crt").exists() {
+        scheme = "https";
+        curl.args([
+            "--cacert",
+            "ca.pem",
+            "--cert",
+            "admin.crt",
+            "--key",
+            "admin.key",
+        ]);
+    }
+    let host = ensemble.address(sid).ip();
+    let url = format!("{scheme}://{host}:8080/commands/{command}");
     curl.args(["--noproxy", "*", "-sSw", " %{http_code}", &url])
         .args(args);
     let (printed, _) = run_program(curl.current_dir(ensemble.folder()), "");
@@ -61,13 +72,20 @@ fn restore_member(ensemble: &Ensemble, sid: u8, ticket: &str) -> String {
     answer.get("ticket").unwrap().as_str().unwrap().to_owned()
 }
 
-/// Starts the servers. `backup.zk` has `/before` and `/ephemeral`, and lacks `/after`.
+/// Starts secured servers. `backup.zk` has `/before` and `/ephemeral`, and lacks `/after`.
 fn start_with_backup(settings: EnsembleSettings) -> Ensemble {
+    start_and_back_up(Ensemble::start_secured, settings)
+}
+
+fn start_and_back_up(
+    start: fn(&EnsembleSettings) -> Ensemble,
+    settings: EnsembleSettings,
+) -> Ensemble {
     // No session expires during a test, so the servers write only when the test does.
     let settings = settings
         .set("minSessionTimeout", "600000")
         .set("maxSessionTimeout", "600000");
-    let ensemble = Ensemble::start(&settings.set("tickTime", "2000").with_admin_server());
+    let ensemble = start(&settings.set("tickTime", "2000").with_admin_server());
     let mut client = connect(ensemble.address(1));
     create_persistent(&mut client, "/before", None);
     client
@@ -100,6 +118,7 @@ fn members_are_restored_one_after_the_other_and_keep_their_old_files() {
     let settings = EnsembleSettings::new(&[Ours; 3]).set(RATE_LIMIT_KEY, "0");
     let installed_at = zk_server::backup::clock_epoch();
     let mut ensemble = start_with_backup(settings);
+    prepare_curl(&mut ensemble);
     let mut page = GuidePage::read("docs/operators/restoring-over-http.md");
     page.follow("Restore an ensemble", &mut ensemble);
     let epoch = assert_restored(&mut ensemble, &[1, 2, 3], 1);
@@ -244,7 +263,9 @@ fn a_restore_is_rate_limited_and_survives_a_crash() {
 fn open_acls_admit_only_the_super_user() {
     for is_trusted in ["true", "false"] {
         let settings = EnsembleSettings::standalone(Ours).set(RATE_LIMIT_KEY, "0");
-        let ensemble = start_with_backup(settings.set("admin.trustRootAcl", is_trusted));
+        // A secured server would refuse the caller before it looks at the ACLs.
+        let settings = settings.set("admin.trustRootAcl", is_trusted);
+        let ensemble = start_and_back_up(Ensemble::start, settings);
         let anybody = ["-HAuthorization: digest a:b", "--data-binary", "@backup.zk"];
         assert_eq!(curl(&ensemble, 1, "restore", &anybody).0, 403);
         restore(&ensemble, &[1]);

@@ -9,32 +9,19 @@ use std::process::{Command, Stdio};
 use zk_tests::ServerKind::{self, Ours};
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, PeerType, program_path, read_synced_tree};
 
+use super::backup::shorten_restore_wait;
 use super::reconfig::{ReconfigWriters, read_membership, voters};
+use super::securing::give_files_to;
 use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_value};
-
-const MEMBER_SETTINGS: &str =
-    "initLimit=50\nsyncLimit=10\nstandaloneEnabled=false\nreconfigEnabled=true\n";
 
 fn read_page() -> GuidePage {
     GuidePage::read("docs/operators/changing-servers.md")
 }
 
-/// Starts three members of this kind. The fourth server is stopped and is no member.
-fn start_three_of_four(kind: ServerKind) -> Ensemble {
+/// Three members of this kind. The fourth server is no member.
+fn three_of_four(kind: ServerKind) -> EnsembleSettings {
     let settings = EnsembleSettings::new(&[kind; 3]).with_reconfig_enabled();
-    Ensemble::start(&settings.set("tickTime", "2000").with_joining_member(kind))
-}
-
-/// Prepares the folder of a server as an installation does: with a `zoo.cfg`, and without an id.
-fn install_server(ensemble: &Ensemble, sid: u8, settings: &str) {
-    let folder = ensemble.data_dir(sid);
-    fs::remove_dir_all(folder).unwrap();
-    fs::create_dir(folder).unwrap();
-    let config = format!(
-        "dataDir={}\ntickTime=2000\nadmin.enableServer=false\n4lw.commands.whitelist=*\n{settings}",
-        folder.display()
-    );
-    fs::write(folder.join("zoo.cfg"), config).unwrap();
+    settings.set("tickTime", "2000").with_joining_member(kind)
 }
 
 #[track_caller]
@@ -64,29 +51,46 @@ fn assert_refused(ensemble: &Ensemble, args: &[&str], reason: &str) {
 
 #[test]
 fn a_server_is_added_removed_and_replaced() {
-    add_remove_and_replace(Ours);
+    let ensemble = Ensemble::start_secured(&three_of_four(Ours));
+    add_remove_and_replace(ensemble, read_page(), give_files_to);
 }
 
-pub(crate) fn add_remove_and_replace(kind: ServerKind) {
-    let (mut page, mut ensemble) = (read_page(), start_three_of_four(kind));
+/// Apache's server before 3.10 has no secure ports in its membership.
+pub(crate) fn change_servers_of_apache() {
+    let mut ensemble = Ensemble::start(&three_of_four(ServerKind::Apache));
+    ensemble.spawn(4);
+    assert_typos_are_refused(&mut ensemble, ServerKind::Apache);
+    ensemble.kill(4);
+    let mut page = read_page().replace(";;zk4:2281", ";zk4:2181");
+    page.run(
+        "export ZK_SERVER=zk1,zk2,zk3 ZK_AUTH_FILE=super.auth",
+        &mut ensemble,
+    );
+    add_remove_and_replace(ensemble, page, |_, _| {});
+}
+
+fn add_remove_and_replace(
+    mut ensemble: Ensemble,
+    mut page: GuidePage,
+    give_files: fn(&mut Ensemble, u8),
+) {
     create_persistent(&mut connect(ensemble.address(1)), "/kept", None);
     page.follow("Before you begin", &mut ensemble);
-    install_server(&ensemble, 4, MEMBER_SETTINGS);
-    let commands = page.commands("Add a server");
-    let (add, preparation) = commands.split_last().unwrap();
-    for command in preparation {
-        page.run(command, &mut ensemble);
-    }
-    assert_typos_are_refused(&mut ensemble, kind);
-    let printed = page.run(add, &mut ensemble);
+    ensemble.install_package(4);
+    give_files(&mut ensemble, 4);
+    let printed = page.follow("Add a server", &mut ensemble);
     assert!(printed.contains("  server 4: follower\n"), "{printed}");
     assert!(printed.ends_with("loss of the quorum: 1\n"), "{printed}");
     assert_voters(&ensemble, &[1, 2, 3, 4]);
     page.follow("Remove a server", &mut ensemble);
     assert_voters(&ensemble, &[1, 2, 3]);
 
-    install_server(&ensemble, 4, MEMBER_SETTINGS);
-    for command in preparation {
+    ensemble.kill(3);
+    ensemble.wait_until_serving(&[1, 2], WAIT_MAX);
+    ensemble.install_package(4);
+    give_files(&mut ensemble, 4);
+    let commands = page.commands("Add a server");
+    for command in commands.split_last().unwrap().1 {
         page.run(command, &mut ensemble);
     }
     page.follow("Replace a server", &mut ensemble);
@@ -108,7 +112,7 @@ fn assert_typos_are_refused(ensemble: &mut Ensemble, kind: ServerKind) {
 
 #[test]
 fn a_disk_is_replaced_while_clients_write() {
-    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[Ours; 3]));
+    let mut ensemble = Ensemble::start_secured(&EnsembleSettings::new(&[Ours; 3]));
     let writers = ReconfigWriters::start(&ensemble);
     writers.wait_for_writes();
     let mut page = read_page();
@@ -124,16 +128,10 @@ fn a_disk_is_replaced_while_clients_write() {
 
 #[test]
 fn a_standalone_server_grows_to_three_and_its_successors_keep_the_data() {
-    let mut ensemble = Ensemble::new(&EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled());
-    let first = ensemble.address(1);
-    install_server(
-        &ensemble,
-        1,
-        &format!("clientPort=2181\nclientPortAddress={}\n", first.ip()),
-    );
-    ensemble.spawn(1);
-    wait_for_value("serving", &true, || ensemble.status(1).is_some());
-    let mut client = connect(first);
+    let settings = EnsembleSettings::standalone(Ours);
+    let mut ensemble =
+        Ensemble::start_secured(&settings.with_joining_member(Ours).with_joining_member(Ours));
+    let mut client = connect(ensemble.address(1));
     create_persistent(&mut client, "/kept", None);
     assert_refused(&ensemble, &["remove", "1"], "is standalone");
 
@@ -141,14 +139,14 @@ fn a_standalone_server_grows_to_three_and_its_successors_keep_the_data() {
     page.follow("Grow from one server to three", &mut ensemble);
     _ = ensemble.move_session(&client, 1);
     for sid in [2, 3] {
-        install_server(&ensemble, sid, MEMBER_SETTINGS);
+        give_files_to(&mut ensemble, sid);
         for command in page.commands("Add a server") {
             page.run(&command.replace('4', &sid.to_string()), &mut ensemble);
         }
     }
     assert_voters(&ensemble, &[1, 2, 3]);
     // Server 1 leads, and zk is connected to it.
-    run_program(&mut member_command(&ensemble, &["remove", "1"]), "");
+    page.run("zk member remove 1", &mut ensemble);
     ensemble.kill(1);
     assert_voters(&ensemble, &[2, 3]);
     assert!(read_synced_tree(ensemble.address(3)).contains_key("/kept"));
@@ -156,9 +154,9 @@ fn a_standalone_server_grows_to_three_and_its_successors_keep_the_data() {
 
 #[test]
 fn the_first_zoo_cfg_undoes_a_reconfig_only_together_with_a_restore() {
-    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled());
+    let mut ensemble = Ensemble::start_secured(&EnsembleSettings::new(&[Ours; 3]));
     create_persistent(&mut connect(ensemble.address(1)), "/kept", None);
-    run_program(&mut member_command(&ensemble, &["remove", "3"]), "");
+    read_page().run("zk member remove 3", &mut ensemble);
     let write_first_files = |ensemble: &mut Ensemble| {
         for sid in ensemble.running_sids() {
             ensemble.stop(sid);
@@ -175,11 +173,8 @@ fn the_first_zoo_cfg_undoes_a_reconfig_only_together_with_a_restore() {
     assert!(ensemble.output(1).contains(warning));
 
     write_first_files(&mut ensemble);
+    shorten_restore_wait(&ensemble);
     read_page().follow("Force other members", &mut ensemble);
-    let mut restore = GuidePage::read("docs/operators/backup-and-restore.md");
-    let export = format!("export ZK_SERVER={}", ensemble.address(1));
-    restore.run(&export, &mut ensemble);
-    restore.follow("Restore", &mut ensemble);
     assert_voters(&ensemble, &[1, 2, 3]);
     assert!(read_synced_tree(ensemble.address(3)).contains_key("/kept"));
 }
@@ -200,7 +195,7 @@ fn a_copy_of_the_data_does_not_start_with_the_members_of_the_original() {
 
 #[test]
 fn unsafe_changes_are_refused() {
-    let mut ensemble = start_three_of_four(Ours);
+    let mut ensemble = Ensemble::start(&three_of_four(Ours));
     let line = ensemble.reconfig_line(4, PeerType::Participant);
     assert_refused(
         &ensemble,
@@ -223,7 +218,9 @@ fn unsafe_changes_are_refused() {
         let line = line.replace(&format!("server.{sid}"), "server.4");
         assert_refused(&ensemble, &["add", &line], reason);
     }
-    ensemble.kill(3);
+    ensemble.spawn(4);
+    assert_typos_are_refused(&mut ensemble, Ours);
+    ensemble.kill_each(&[3, 4]);
     ensemble.wait_until_serving(&[1, 2], WAIT_MAX);
     assert_refused(&ensemble, &["remove", "2"], "would lose the quorum: 1 of 2");
     assert_eq!(voters(&read_membership(&ensemble, 1).unwrap()), [1, 2, 3]);
@@ -234,7 +231,7 @@ fn unsafe_changes_are_refused() {
 
 #[test]
 fn a_change_is_refused_if_the_membership_changed_during_the_wait() {
-    let mut ensemble = start_three_of_four(Ours);
+    let mut ensemble = Ensemble::start(&three_of_four(Ours));
     let line = ensemble.reconfig_line(4, PeerType::Participant);
     let mut add = member_command(&ensemble, &["add", &line]);
     let mut add = add.stderr(Stdio::piped()).spawn().unwrap();

@@ -2,19 +2,20 @@
 //! member that has it stops and keeps it.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
+use std::fs;
 use std::time::{Duration, Instant};
 
 use zk_testkit::raw::exists;
-use zk_tests::{Ensemble, EnsembleSettings, ServerKind, ServerProcess, ServerSettings};
+use zk_tests::{Ensemble, EnsembleSettings, ServerKind};
 
-use crate::common::{WAIT_MAX, connect, create_persistent};
+use crate::common::{WAIT_MAX, connect, create_persistent, wait_for_value};
 
 /// The exit code of a server that cannot use its data.
 const EXIT_UNUSABLE_DATA: i32 = 3;
 
 #[test]
 fn a_member_with_the_volume_of_another_ensemble_stops_and_keeps_it() {
-    let [mut ensemble, mut other] = [(); 2].map(|()| Ensemble::new(&three_members()));
+    let [mut ensemble, mut other] = [(); 2].map(|()| Ensemble::new_secured(&three_members()));
     write_and_kill(&mut ensemble, &[1, 2, 3], "/ours");
     // Each election adds one to the epoch, so the wrong volume has the highest vote.
     for path in ["/a", "/b", "/theirs"] {
@@ -45,9 +46,9 @@ fn a_member_with_the_volume_of_another_ensemble_stops_and_keeps_it() {
 #[test]
 fn a_lost_disk_and_a_member_that_is_behind_lose_no_write() {
     for autocreate in ["true", "false"] {
-        let mut ensemble = Ensemble::new(&three_members().set("db.autocreate", autocreate));
+        let mut ensemble = Ensemble::new_secured(&three_members().set("db.autocreate", autocreate));
         for sid in ensemble.sids() {
-            std::fs::write(ensemble.data_dir(sid).join("initialize"), "").unwrap();
+            fs::write(ensemble.data_dir(sid).join("initialize"), "").unwrap();
         }
         write_and_kill(&mut ensemble, &[1, 2], "/old");
         write_and_kill(&mut ensemble, &[1, 2, 3], "/all");
@@ -62,16 +63,25 @@ fn a_lost_disk_and_a_member_that_is_behind_lose_no_write() {
 
 #[test]
 fn one_server_becomes_three_although_the_empty_ones_start_first() {
-    let mut ensemble = Ensemble::new(&three_members());
-    let settings = ServerSettings::new(ensemble.data_dir(1));
-    let standalone = ServerProcess::start_at(ServerKind::Ours, &settings, ensemble.address(1));
+    let mut ensemble = Ensemble::new_secured(&three_members());
+    let config_file = ensemble.data_dir(1).join("zoo.cfg");
+    let member_config = fs::read_to_string(&config_file).unwrap();
+    let standalone_config = format!(
+        "{}secureClientPort=2281\nsecureClientPortAddress={}\n",
+        member_config.replace("\nserver.", "\n#server."),
+        ensemble.address(1).ip()
+    );
+    fs::write(&config_file, standalone_config).unwrap();
+    ensemble.spawn(1);
+    wait_for_value("serving", &true, || ensemble.status(1).is_some());
     create_persistent(&mut connect(ensemble.address(1)), "/only-copy", None);
     ensemble.spawn_each(&[2, 3]);
     for sid in [2, 3] {
         wait_for_output(&ensemble, sid, "server 1 runs standalone and has data");
         wait_for_output(&ensemble, sid, "ignoring a vote");
     }
-    standalone.kill();
+    ensemble.kill(1);
+    fs::write(&config_file, member_config).unwrap();
     ensemble.spawn(1);
     assert_all_serve(&mut ensemble, "/only-copy");
 }

@@ -7,27 +7,45 @@ use std::process::Command;
 
 use zk_testkit::raw::get_data;
 use zk_tests::ServerKind::Ours;
-use zk_tests::{
-    Ensemble, EnsembleSettings, GuidePage, program_path, read_synced_tree, reserve_address,
-};
+use zk_tests::{Ensemble, EnsembleSettings, GuidePage, program_path, reserve_address, wait_until};
 
 use crate::common::{
     WAIT_MAX, connect, create_persistent, run_program, spawn_piped, wait_for_value,
 };
 
 fn read_page() -> GuidePage {
-    GuidePage::read("docs/operators/tls-and-sasl.md").replace("DNS:", "IP:")
+    GuidePage::read("docs/operators/tls-and-sasl.md")
 }
 
-/// Starts three members without TLS, and gives them their files.
+/// Writes the file with which `curl` uses the admin port of a secured ensemble.
+pub(super) fn prepare_curl(ensemble: &mut Ensemble) {
+    let printed = read_page().follow("Use the admin port", ensemble);
+    assert!(printed.contains("server_stats"), "{printed}");
+}
+
+/// Gives a server that joins a secured ensemble its files.
+pub(super) fn give_files_to(ensemble: &mut Ensemble, sid: u8) {
+    let mut page = read_page().replace("$HOSTS", &format!("zk{sid}"));
+    page.follow("Give each server its files", ensemble);
+}
+
+fn create_and_give_files(page: &mut GuidePage, ensemble: &mut Ensemble) {
+    for heading in [
+        "Before you begin",
+        "Create the super user",
+        "Create a CA",
+        "Give each server its files",
+    ] {
+        page.follow(heading, ensemble);
+    }
+}
+
+/// Starts three members without TLS, and gives them their files. They have a super user already.
 fn prepare() -> (GuidePage, Ensemble) {
-    let mut page = read_page();
+    let mut page = read_page().replace("openssl rand -hex 24 > super", "echo golden > super");
     let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
     let mut ensemble = Ensemble::start(&settings.with_joining_member(Ours));
-    page.follow("Create a CA", &mut ensemble);
-    for sid in [1, 2, 3] {
-        follow_at(sid, "Give each server its files", &mut page, &mut ensemble);
-    }
+    create_and_give_files(&mut page, &mut ensemble);
     (page, ensemble)
 }
 
@@ -42,26 +60,45 @@ fn follow_at(sid: u8, heading: &str, page: &mut GuidePage, ensemble: &mut Ensemb
 
 fn assert_secured(page: &mut GuidePage, ensemble: &mut Ensemble) {
     let printed = page.follow("Connect", ensemble);
-    assert!(printed.contains("x509: CN=admin"), "{printed}");
-    assert_eq!(printed.matches(" follower ").count(), 2, "{printed}");
+    for identity in ["x509: CN=admin", "sasl: admin", "super: "] {
+        assert!(printed.contains(identity), "{printed}");
+    }
+    let has_followers = || {
+        let output = page.try_run("zk ensemble", ensemble);
+        String::from_utf8_lossy(&output.stdout)
+            .matches(" follower ")
+            .count()
+            == 2
+    };
+    wait_until("two members follow", WAIT_MAX, has_followers);
 }
 
 #[test]
 fn a_new_ensemble_is_secured_and_its_certificates_are_renewed() {
-    let (mut page, mut ensemble) = prepare();
-    for sid in [1, 2, 3] {
-        ensemble.stop(sid);
+    let mut page = read_page();
+    let mut ensemble = Ensemble::new(&EnsembleSettings::new(&[Ours; 3]).with_admin_server());
+    for sid in ensemble.sids() {
+        ensemble.install_package(sid);
     }
-    for sid in [1, 2, 3] {
-        ensemble.wipe_data(sid);
-        let checked = follow_at(sid, "Secure a new ensemble", &mut page, &mut ensemble);
-        assert!(checked.contains("keyStore: CN="), "{checked}");
-        assert!(!checked.contains("refuse this"), "{checked}");
-    }
-    ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
+    create_and_give_files(&mut page, &mut ensemble);
+    let checked = page.follow("Secure a new ensemble", &mut ensemble);
+    assert!(checked.contains("keyStore: CN="), "{checked}");
+    assert!(!checked.contains("refuse this"), "{checked}");
     assert_secured(&mut page, &mut ensemble);
+    prepare_curl(&mut ensemble);
+    let shed = r#"curl --fail -K admin.curl -d '{"percentage": 0}' https://zk1:8080/commands/shed"#;
+    page.run(shed, &mut ensemble);
+    assert!(TcpStream::connect(ensemble.address(1)).is_err());
+    for stranger in [
+        "unset ZK_SASL_USER; zk ls /",
+        "unset ZK_TLS_CERT ZK_TLS_KEY; zk ls /",
+        "curl --cacert ca.pem https://zk1:8080/commands/ruok",
+    ] {
+        let output = page.try_run(stranger, &mut ensemble);
+        assert!(!output.status.success(), "{stranger}");
+    }
 
-    follow_at(1, "Renew a certificate", &mut page, &mut ensemble);
+    page.follow("Renew a certificate", &mut ensemble);
     let count_reloads = || {
         ensemble
             .output(1)
@@ -87,13 +124,10 @@ fn a_running_ensemble_is_secured_without_losing_a_session_and_then_grows() {
     }
     assert_secured(&mut page, &mut ensemble);
 
-    // The first start writes the `zoo.cfg`.
-    ensemble.spawn(4);
-    ensemble.kill(4);
-    for heading in ["Give each server its files", "Secure a new ensemble"] {
-        follow_at(4, heading, &mut page, &mut ensemble);
-    }
-    let printed = page.follow("Add a server", &mut ensemble);
+    ensemble.install_package(4);
+    give_files_to(&mut ensemble, 4);
+    let mut changing_servers = GuidePage::read("docs/operators/changing-servers.md");
+    let printed = changing_servers.follow("Add a server", &mut ensemble);
     assert!(
         printed.contains("without loss of the quorum: 1"),
         "{printed}"
@@ -117,8 +151,12 @@ fn a_reconfig_closes_the_plain_port_and_its_connections() {
         assert!(TcpStream::connect(ensemble.address(sid)).is_err());
     }
     page.run("zk create /after", &mut ensemble);
-    ensemble.stop(1);
-    ensemble.spawn(1);
+    let last_round = r#"ssh zk1 "cat >> /etc/zk-server/zoo.cfg && systemctl restart zk-server" <<EOF
+sessionRequireClientSASLAuth=true
+admin.forceHttps=true
+admin.needClientAuth=true
+EOF"#;
+    page.run(last_round, &mut ensemble);
     page.run(
         "zk --server zk1:2281 --waitforconnection get /after",
         &mut ensemble,
@@ -175,51 +213,6 @@ fn a_narrower_address_closes_only_the_connections_to_other_addresses() {
     listen_on("zk1", 2);
     assert!(stranger.call(get_data("/")).is_err());
     assert!(client.call(get_data("/")).is_ok());
-}
-
-#[test]
-fn the_super_user_of_the_page_can_use_zk_and_curl() {
-    // Without reconfigs, the harness writes each `zoo.cfg` again at every start.
-    let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
-    let mut ensemble = Ensemble::start(&settings.with_admin_server());
-    let mut page = read_page();
-    page.follow("Create the super user", &mut ensemble);
-    ensemble.wait_until_all_serve(WAIT_MAX);
-    let printed = page.run(
-        "zk --server zk1 --auth-file super.auth whoami",
-        &mut ensemble,
-    );
-    assert!(printed.contains("super: "), "{printed}");
-    let shed = r#"curl --fail -H @super.header -d '{"percentage": 0}' zk1:8080/commands/shed"#;
-    page.run(shed, &mut ensemble);
-}
-
-#[test]
-fn a_secured_ensemble_of_one_grows() {
-    let mut page = read_page();
-    let settings = EnsembleSettings::new(&[Ours]).with_reconfig_enabled();
-    let mut ensemble = Ensemble::start(&settings.with_joining_member(Ours));
-    create_persistent(&mut connect(ensemble.address(1)), "/kept", None);
-    page.follow("Create a CA", &mut ensemble);
-    // The first start writes the `zoo.cfg`.
-    ensemble.spawn(2);
-    for sid in [2, 1] {
-        ensemble.kill(sid);
-    }
-    for sid in [1, 2] {
-        for heading in ["Give each server its files", "Secure a new ensemble"] {
-            follow_at(sid, heading, &mut page, &mut ensemble);
-        }
-    }
-    ensemble.wait_until_serving(&[1], WAIT_MAX);
-    page.run("export ZK_SERVER=zk1:2181", &mut ensemble);
-    let mut printed = String::new();
-    for command in page.commands("Add a server") {
-        printed = page.run(&command.replace('4', "2"), &mut ensemble);
-    }
-    assert!(printed.contains(": leader\n"), "{printed}");
-    assert!(printed.contains(": follower\n"), "{printed}");
-    assert!(read_synced_tree(ensemble.address(2)).contains_key("/kept"));
 }
 
 #[test]

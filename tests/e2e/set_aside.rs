@@ -12,7 +12,7 @@ use crate::common::{WAIT_MAX, connect, create_persistent, wait_for_value};
 
 #[test]
 fn a_follower_with_damaged_files_copies_the_data_and_votes_again() {
-    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
+    let mut ensemble = Ensemble::start_secured(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
     let leader = ensemble.wait_until_all_serve(WAIT_MAX);
     let sid = leader % 3 + 1;
     create_persistent(&mut connect(ensemble.address(sid)), "/app", None);
@@ -36,7 +36,8 @@ fn a_follower_with_damaged_files_copies_the_data_and_votes_again() {
 
 #[test]
 fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
-    let mut ensemble = ensemble_with_lost_write();
+    let mut ensemble = Ensemble::start_secured(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
+    lose_write_of_member_3(&mut ensemble);
     assert!(
         ensemble
             .output(3)
@@ -51,7 +52,6 @@ fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
         .find_map(|path| path.to_str()?.strip_suffix(".committed"));
     let (_, number) = copy.unwrap().rsplit_once('.').unwrap();
     let mut page = GuidePage::read("docs/operators/set-aside-copies.md")
-        .replace("zk3:2181", &ensemble.address(3).to_string())
         .replace("zk-server 1", &format!("zk-server {number}"))
         .replace("set-aside.1.", &format!("set-aside.{number}."));
     let printed = page.follow("Look at the copies", &mut ensemble);
@@ -69,8 +69,7 @@ fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
 
 /// Members 1 and 2 start from copies of their disks without `/app`, and reach a higher zxid. Then
 /// member 3 returns and stops. Without its history id, as with Apache's data, it follows them.
-pub(crate) fn ensemble_with_lost_write() -> Ensemble {
-    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
+pub(crate) fn lose_write_of_member_3(ensemble: &mut Ensemble) {
     let old_disks = [1, 2].map(|sid| (sid, ensemble.folder().join(format!("old-{sid}"))));
     for (sid, old) in &old_disks {
         create_persistent(
@@ -91,8 +90,8 @@ pub(crate) fn ensemble_with_lost_write() -> Ensemble {
     }
     ensemble.spawn_each(&[1, 2]);
     ensemble.wait_until_serving(&[1, 2], WAIT_MAX);
-    while epoch(&ensemble, 1, "currentEpoch") <= epoch(&ensemble, 3, "acceptedEpoch") {
-        restart(&mut ensemble, &[1, 2]);
+    while epoch(ensemble, 1, "currentEpoch") <= epoch(ensemble, 3, "acceptedEpoch") {
+        restart(ensemble, &[1, 2]);
     }
     create_persistent(&mut connect(ensemble.address(1)), "/later", None);
     ensemble.spawn(3);
@@ -101,13 +100,12 @@ pub(crate) fn ensemble_with_lost_write() -> Ensemble {
     fs::remove_file(ensemble.data_dir(3).join("version-2/historyId")).unwrap();
     ensemble.spawn(3);
     ensemble.wait_until_all_serve(WAIT_MAX);
-    wait_for_copies(&ensemble, 3, "committed", 1);
-    ensemble
+    wait_for_copies(ensemble, 3, "committed", 1);
 }
 
 #[test]
 fn a_standalone_server_whose_files_are_cut_stops_and_loses_nothing() {
-    let mut server = Ensemble::start(&EnsembleSettings::standalone(ServerKind::Ours));
+    let mut server = Ensemble::start_secured(&EnsembleSettings::standalone(ServerKind::Ours));
     cut_log_and_write(&mut server, 1);
     server.spawn(1);
     server.wait_until_all_serve(WAIT_MAX);
@@ -125,7 +123,7 @@ fn a_standalone_server_whose_files_are_cut_stops_and_loses_nothing() {
 #[test]
 fn a_member_whose_log_is_cut_saves_its_memory_and_is_repaired() {
     let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]);
-    let mut ensemble = Ensemble::start(&settings);
+    let mut ensemble = Ensemble::start_secured(&settings);
     // Without member 1, each write needs the disk of member 3.
     ensemble.stop(1);
     ensemble.wait_until_serving(&[2, 3], WAIT_MAX);
@@ -138,15 +136,15 @@ fn a_member_whose_log_is_cut_saves_its_memory_and_is_repaired() {
     let commands = page.commands("Get lost writes back");
     let printed: String = commands
         .iter()
-        .take(2)
-        .map(|it| page.run(it, &mut ensemble))
+        .take(3)
+        .map(|command| page.run(command, &mut ensemble))
         .collect();
     assert!(printed.contains("/app"), "{printed}");
 }
 
 #[test]
 fn a_damaged_standalone_server_stops_with_advice_and_moves_nothing() {
-    let mut server = Ensemble::start(&EnsembleSettings::standalone(ServerKind::Ours));
+    let mut server = Ensemble::start_secured(&EnsembleSettings::standalone(ServerKind::Ours));
     create_persistent(&mut connect(server.address(1)), "/app", None);
     server.stop(1);
     damage_files(&server, 1, "log.", flip_bit);

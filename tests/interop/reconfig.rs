@@ -8,7 +8,7 @@ use zk_tests::ServerKind::{self, Apache, Ours};
 use zk_tests::{Ensemble, EnsembleSettings, PeerType, check_members, program_path};
 
 use crate::common::{WAIT_MAX, python_command, run_program};
-use crate::e2e::changing_servers::add_remove_and_replace;
+use crate::e2e::changing_servers::change_servers_of_apache;
 use crate::e2e::reconfig::{
     ReconfigWriters, incremental_reconfig, read_membership, send_reconfig, voters,
     wait_for_membership, wait_for_stored_membership,
@@ -61,7 +61,7 @@ fn kazoo_zk_and_zkcli_change_the_membership_through_any_member() {
 
 #[test]
 fn zk_member_changes_an_ensemble_of_apache() {
-    add_remove_and_replace(Apache);
+    change_servers_of_apache();
 }
 
 #[test]

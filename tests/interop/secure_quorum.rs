@@ -18,7 +18,7 @@ const DIGEST_JAAS: &str = r#"
 
 /// Gives each member a self-signed certificate of `keytool`, as Apache's guide does. Connections
 /// within this machine come from 127.0.0.1, which Apache's server expects among the names.
-pub(super) fn require_tls(ensemble: &mut Ensemble) {
+fn require_tls(ensemble: &mut Ensemble) {
     let trust_store = ensemble.folder().join("trust.pem");
     let mut certificates = String::new();
     for sid in ensemble.sids() {
@@ -61,7 +61,7 @@ fn require_sasl(ensemble: &mut Ensemble, sid: u8, jaas: &str) {
     });
 }
 
-pub(super) fn require_digest_md5(ensemble: &mut Ensemble) {
+fn require_digest_md5(ensemble: &mut Ensemble) {
     for sid in ensemble.sids() {
         require_sasl(ensemble, sid, DIGEST_JAAS);
     }

@@ -1,13 +1,14 @@
 //! The way back to Apache's server stays open after this server has set data aside.
 
-use zk_tests::ServerKind;
+use zk_tests::{Ensemble, EnsembleSettings, ServerKind};
 
 use crate::common::WAIT_MAX;
-use crate::e2e::set_aside::{ensemble_with_lost_write, has_znode};
+use crate::e2e::set_aside::{has_znode, lose_write_of_member_3};
 
 #[test]
 fn apaches_server_starts_on_a_directory_with_a_set_aside_copy() {
-    let mut ensemble = ensemble_with_lost_write();
+    let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
+    lose_write_of_member_3(&mut ensemble);
     ensemble.stop(3);
     ensemble.set_server_kind(3, ServerKind::Apache);
     ensemble.spawn(3);

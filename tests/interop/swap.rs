@@ -14,7 +14,6 @@ use zk_tests::{
     Ensemble, EnsembleSettings, FaultyDisk, ServerKind, SyncFault, check_members, read_synced_tree,
 };
 
-use super::secure_quorum::{require_digest_md5, require_tls};
 use crate::common::{
     WAIT_MAX, connect, create_persistent, python_command, send_input, spawn_piped,
     stop_and_check_files, wait_for_value,
@@ -25,15 +24,12 @@ const TIME_BETWEEN_SWAPS: Duration = Duration::from_millis(1500);
 
 #[test]
 fn an_ensemble_of_apache_becomes_ours_and_apaches_again_under_clients() {
-    swap_under_clients(apache_ensemble());
+    swap_under_clients(Ensemble::new(&three_of_apache()));
 }
 
 #[test]
-fn the_same_works_with_tls_and_sasl_between_the_servers() {
-    let mut ensemble = apache_ensemble();
-    require_tls(&mut ensemble);
-    require_digest_md5(&mut ensemble);
-    swap_under_clients(ensemble);
+fn the_same_works_with_tls_and_sasl_for_servers_and_clients() {
+    swap_under_clients(Ensemble::new_secured(&three_of_apache()));
 }
 
 /// The log thread of Apache's 3.8.0 dies if the leader disappears during a sync (ZOOKEEPER-4409).
@@ -71,8 +67,8 @@ fn our_server_repairs_the_log_of_an_apache_follower_that_lacks_the_end_of_an_epo
     assert!(read_synced_tree(ensemble.address(follower)).contains_key("/19"));
 }
 
-fn apache_ensemble() -> Ensemble {
-    Ensemble::new(&EnsembleSettings::new(&[ServerKind::Apache; 3]))
+fn three_of_apache() -> EnsembleSettings {
+    EnsembleSettings::new(&[ServerKind::Apache; 3])
 }
 
 fn swap_under_clients(mut ensemble: Ensemble) {

@@ -1,37 +1,34 @@
 //! Runs the commands of a page in the operators' guide against an [`Ensemble`].
 //!
 //! ```text
-//! in the page                                  in the test
-//! zkN                                          the IP address of member N
-//! ssh zkN systemctl start|stop zk-server       starts or stops member N
-//! ssh zkN COMMAND                              COMMAND, with the folder of member N in place of
-//!                                              /var/lib/zk-server and /etc/zk-server
-//! export NAME=VALUE                            applies to all later commands
+//! in the page                     in the test
+//! zkN                             the IP address of member N, also in a certificate
+//! ssh zkN COMMAND                 COMMAND, with the folder of member N in place of
+//!                                 /var/lib/zk-server and /etc/zk-server
+//! systemctl, on a member          starts or stops that member
+//! export NAME=VALUE, umask MASK   applies to all later commands for this ensemble
 //! ```
+//!
+//! `scripts/hosts` has the programs that stand in for `ssh` and the others.
 
+use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
-use std::process::Command;
-use std::{env, fs};
+use std::process::{Command, Output, Stdio};
+use std::{env, fs, thread};
 
-use crate::{Ensemble, program_path};
+use crate::wait::POLL_INTERVAL;
+use crate::{Ensemble, program_path, script_path};
 
-/// As `ssh` does, this function passes its arguments through a second shell. The test has only one
-/// user.
-const LOCAL_SSH: &str = r#"ssh() { shift; bash -euc "$*"; }
-runuser() { shift 3; "$@"; }; chown() { ls "$2" >/dev/null; }; export -f runuser chown
-"#;
-/// Creates the files of the ensemble's super user, unless the page has done so.
-const SUPER_USER_FILES: &str = "[[ -e super.auth ]] || echo digest:super:golden > super.auth
-[[ -e super.header ]] || echo 'Authorization: digest super:golden' > super.header
-";
-const MEMBER_FOLDERS: [&str; 2] = ["/var/lib/zk-server", "/etc/zk-server"];
+/// The file in the folder of an ensemble with the shell code that runs before each command.
+const PROFILE_FILE: &str = "profile";
+/// Creates the file of the ensemble's super user, unless a page has done so.
+const SUPER_USER_FILE: &str = "[[ -e super.auth ]] || echo digest:super:golden > super.auth";
 
 /// A Markdown page with commands in blocks of the language `sh`.
 #[derive(Debug)]
 pub struct GuidePage {
     text: String,
-    /// The shell code that runs before each command.
-    prelude: String,
 }
 
 impl GuidePage {
@@ -44,7 +41,6 @@ impl GuidePage {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         Self {
             text: fs::read_to_string(root.join(path)).expect("the page exists"),
-            prelude: [LOCAL_SSH, SUPER_USER_FILES].concat(),
         }
     }
 
@@ -65,11 +61,12 @@ impl GuidePage {
     /// If a command fails.
     pub fn follow(&mut self, heading: &str, ensemble: &mut Ensemble) -> String {
         let commands = self.commands(heading);
-        commands.iter().map(|it| self.run(it, ensemble)).collect()
+        let run = |command: &String| self.run(command, ensemble);
+        commands.iter().map(run).collect()
     }
 
     /// The commands between a heading and the next heading. A command continues after a backslash,
-    /// and from `<<EOF` to `EOF`.
+    /// from `<<EOF` to `EOF`, and from `do` to `done`.
     ///
     /// # Panics
     /// If there are none.
@@ -84,7 +81,12 @@ impl GuidePage {
                 section = line.trim_start_matches(['#', ' ']);
             } else if language == Some("sh") && section == heading {
                 command.extend([line, "\n"]);
-                if !line.ends_with('\\') && (line == "EOF" || !command.contains("<<EOF")) {
+                let is_complete = if command.contains("; do\n") {
+                    line == "done"
+                } else {
+                    line == "EOF" || !(line.ends_with('\\') || command.contains("<<EOF"))
+                };
+                if is_complete {
                     commands.push(std::mem::take(&mut command));
                 }
             }
@@ -98,56 +100,76 @@ impl GuidePage {
     /// # Panics
     /// If the command fails.
     pub fn run(&mut self, command: &str, ensemble: &mut Ensemble) -> String {
-        let mut script = command.to_owned();
-        for sid in ensemble.sids() {
-            script = script.replace(&format!("zk{sid}"), &ensemble.address(sid).ip().to_string());
-        }
-        match *command.split_whitespace().collect::<Vec<_>>() {
-            ["export", ..] => self.prelude.extend([&script, "\n"]),
-            ["ssh", host, "systemctl", "start", "zk-server", ..] => ensemble.spawn(sid_of(host)),
-            ["ssh", host, "systemctl", "stop", "zk-server", ..] => {
-                if ensemble.running_sids().contains(&sid_of(host)) {
-                    ensemble.stop(sid_of(host));
-                }
-            }
-            ["ssh", host, ..] => {
-                let folder = ensemble.data_dir(sid_of(host)).to_string_lossy();
-                for example in MEMBER_FOLDERS {
-                    script = script.replace(example, &folder);
-                }
-                return self.run_script(&script, ensemble);
-            }
-            _ => return self.run_script(&script, ensemble),
-        }
-        String::new()
-    }
-
-    fn run_script(&self, script: &str, ensemble: &Ensemble) -> String {
-        let path = env::var("PATH").expect("PATH is set");
-        let output = Command::new("bash")
-            .args([
-                "-euo",
-                "pipefail",
-                "-c",
-                &format!("{}{script}", self.prelude),
-            ])
-            .env("PATH", format!("{}:{path}", program_path("").display()))
-            .current_dir(ensemble.folder())
-            .output()
-            .expect("bash is installed");
+        let output = self.try_run(command, ensemble);
         let printed = String::from_utf8_lossy(&output.stdout);
         assert!(
             output.status.success(),
-            "{script}{}: {printed}{}{}",
+            "{command}{}: {printed}{}{}",
             output.status,
             String::from_utf8_lossy(&output.stderr),
             ensemble.log_tails(&ensemble.sids())
         );
         printed.into_owned()
     }
+
+    /// Runs one command that may fail.
+    ///
+    /// # Panics
+    /// If Bash is missing.
+    pub fn try_run(&mut self, command: &str, ensemble: &mut Ensemble) -> Output {
+        let mut script = command.replace("DNS:", "IP:");
+        for sid in ensemble.sids() {
+            script = script.replace(&format!("zk{sid}"), &ensemble.address(sid).ip().to_string());
+        }
+        let profile = ensemble.folder().join(PROFILE_FILE);
+        let profile = File::options().create(true).append(true).open(profile);
+        let mut profile = profile.expect("the folder is ours");
+        if script.starts_with("export ") || script.starts_with("umask ") {
+            writeln!(profile, "{script}").expect("the folder is ours");
+        }
+        let script = format!("{SUPER_USER_FILE}\nsource ./{PROFILE_FILE}\n{script}");
+        run_script(&script, ensemble)
+    }
 }
 
-fn sid_of(host: &str) -> u8 {
-    let sid = host.rsplit_once("zk").and_then(|(_, sid)| sid.parse().ok());
-    sid.unwrap_or_else(|| panic!("{host} is not zk1, zk2 or the like"))
+fn run_script(script: &str, ensemble: &mut Ensemble) -> Output {
+    let folder = ensemble.folder().to_owned();
+    let requests = folder.join("requests");
+    fs::create_dir_all(&requests).expect("the folder is ours");
+    let path = format!(
+        "{}:{}:{}",
+        script_path("hosts").display(),
+        program_path("").display(),
+        env::var("PATH").expect("PATH is set")
+    );
+    let mut bash = Command::new("bash");
+    bash.args(["-euo", "pipefail", "-c", script])
+        .env("PATH", path)
+        .env("ENSEMBLE_FOLDER", &folder)
+        .current_dir(folder)
+        .stdin(Stdio::null());
+    let shell = thread::spawn(move || bash.output());
+    while !shell.is_finished() {
+        serve_systemctl(&requests, ensemble);
+        thread::sleep(POLL_INTERVAL);
+    }
+    let output = shell.join().expect("the thread only waits");
+    output.expect("bash is installed")
+}
+
+/// Performs the requests of `scripts/hosts/systemctl`. Each is a file such as `start.1`.
+fn serve_systemctl(requests: &Path, ensemble: &mut Ensemble) {
+    for entry in fs::read_dir(requests).expect("the folder is ours") {
+        let entry = entry.expect("the folder is ours");
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let (action, sid) = name.split_once('.').expect("a request names a member");
+        let sid = sid.parse().expect("a member has a number");
+        if action != "start" && ensemble.running_sids().contains(&sid) {
+            ensemble.stop(sid);
+        }
+        if action != "stop" && !ensemble.running_sids().contains(&sid) {
+            ensemble.spawn(sid);
+        }
+        fs::remove_file(entry.path()).expect("the folder is ours");
+    }
 }

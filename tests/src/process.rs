@@ -47,6 +47,8 @@ pub struct ServerSettings {
     pub program: Option<PathBuf>,
     /// The options of the Java virtual machine that runs Apache's server.
     pub java_options: Vec<String>,
+    /// Whether a start uses the `zoo.cfg` that exists, instead of `lines`.
+    pub keeps_config_file: bool,
 }
 
 impl ServerSettings {
@@ -68,6 +70,7 @@ impl ServerSettings {
             launcher: Vec::new(),
             program: None,
             java_options: QUICK_START_OPTIONS.map(line).into(),
+            keeps_config_file: false,
         }
     }
 
@@ -366,7 +369,7 @@ fn write_config(settings: &ServerSettings, address: SocketAddr) -> PathBuf {
         .lines
         .iter()
         .any(|line| line == RECONFIG_ENABLED_LINE);
-    if is_the_servers && path.exists() {
+    if (is_the_servers || settings.keeps_config_file) && path.exists() {
         return path;
     }
     fs::write(&path, text).expect("the data directory is writable");

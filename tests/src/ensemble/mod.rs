@@ -5,8 +5,10 @@
 //! four-letter words show their state ([`state`]). The module [`load`](crate::load) contains
 //! clients that write during faults, and [`check`](crate::check) the checks afterwards.
 
+mod gateway;
 mod links;
 mod names;
+mod secured;
 mod state;
 mod subnet;
 
@@ -18,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use gateway::SecureGateways;
 pub use links::FaultyLinks;
 use names::HostsFile;
 pub use state::{MntrStats, ServerMode, SrvrStatus};
@@ -193,6 +196,12 @@ impl EnsembleSettings {
         self.addressing = PeerAddressing::HostsFile;
         self
     }
+
+    /// The numbers of all members except joiners.
+    fn initial_sids(&self) -> Vec<u8> {
+        let is_known = |sid: &u8| self.first_joiner_sid.is_none_or(|first| *sid < first);
+        (1..).take(self.members.len()).filter(is_known).collect()
+    }
 }
 
 /// One member, running or not.
@@ -211,6 +220,7 @@ pub struct Ensemble {
     members: BTreeMap<u8, MemberProcess>,
     links: Option<FaultyLinks>,
     names: Option<HostsFile>,
+    gateways: Option<SecureGateways>,
     subnet: Subnet,
     folder: TempDir,
     is_standalone: bool,
@@ -262,6 +272,7 @@ impl Ensemble {
             members: members.collect(),
             links,
             names,
+            gateways: None,
             subnet,
             folder,
             is_standalone: settings.is_standalone,
@@ -275,8 +286,7 @@ impl Ensemble {
     #[must_use]
     pub fn start(settings: &EnsembleSettings) -> Self {
         let mut ensemble = Self::new(settings);
-        let is_known = |sid: &u8| settings.first_joiner_sid.is_none_or(|first| *sid < first);
-        let known: Vec<_> = ensemble.sids().into_iter().filter(is_known).collect();
+        let known = settings.initial_sids();
         ensemble.spawn_each(&known);
         ensemble.wait_until_serving(&known, Duration::from_secs(60));
         ensemble
@@ -311,10 +321,13 @@ impl Ensemble {
         self.member(sid).kind
     }
 
-    /// The address of a member for clients.
+    /// The address of a member for clients without TLS.
     #[must_use]
     pub fn address(&self, sid: u8) -> SocketAddr {
-        self.subnet.client_address(sid)
+        match self.gateways {
+            Some(_) => self.subnet.gateway_address(sid),
+            None => self.subnet.client_address(sid),
+        }
     }
 
     /// The addresses of all members for clients, in the order of their numbers.

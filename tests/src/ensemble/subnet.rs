@@ -6,6 +6,7 @@ use rand::RngExt;
 
 /// The client port of every member.
 const CLIENT_PORT: u16 = 2181;
+const GATEWAY_PORT: u16 = 2182;
 const QUORUM_PORT: u16 = 2888;
 const ELECTION_PORT: u16 = 3888;
 /// The highest number of a member.
@@ -53,6 +54,10 @@ impl Subnet {
 
     pub(super) fn client_address(&self, sid: u8) -> SocketAddr {
         SocketAddr::new(self.member_ip(sid), CLIENT_PORT)
+    }
+
+    pub(super) fn gateway_address(&self, sid: u8) -> SocketAddr {
+        SocketAddr::new(self.member_ip(sid), GATEWAY_PORT)
     }
 
     pub(super) fn peer_address(&self, sid: u8, port: PeerPort) -> SocketAddr {

@@ -1,0 +1,136 @@
+//! Ensembles that are installed and secured with the commands of `tls-and-sasl.md`.
+//!
+//! All ports have TLS, the plain port is closed, and servers and clients must log in with SASL.
+//! Commands of a [`GuidePage`] have the variables of the section "Connect". Other clients use
+//! [`Ensemble::address`], which is then a [gateway](super::gateway).
+
+use std::fs;
+use std::time::Duration;
+
+use super::gateway::SecureGateways;
+use super::{Ensemble, EnsembleSettings};
+use crate::{GuidePage, ServerKind};
+
+const SHIPPED_CONFIG: &str = include_str!("../../../deploy/zoo.cfg");
+const MEMBER_LINES: &str = "server.1=zk1:2888:3888;;zk1:2281
+server.2=zk2:2888:3888;;zk2:2281
+server.3=zk3:2888:3888;;zk3:2281
+reconfigEnabled=true
+";
+const SECURE_PORT_LINES: &str = "secureClientPort=2281\nsecureClientPortAddress=$host\n";
+
+impl Ensemble {
+    /// Installs all members, and secures those that do not join later. Starts no member.
+    ///
+    /// # Panics
+    /// If a command of the page fails.
+    #[must_use]
+    pub fn new_secured(settings: &EnsembleSettings) -> Self {
+        let mut ensemble = Self::new(settings);
+        let has_apache = (settings.members.iter()).any(|(kind, _)| *kind == ServerKind::Apache);
+        for sid in ensemble.sids() {
+            if has_apache {
+                ensemble.add_settings_for_apache(sid);
+            }
+            ensemble.install_package(sid);
+        }
+        let sids = settings.initial_sids();
+        let mut page = GuidePage::read("docs/operators/tls-and-sasl.md")
+            .replace("openssl rand -hex 24 > super", "echo golden > super")
+            .replace(MEMBER_LINES, &member_lines(settings, has_apache))
+            .replace("systemctl enable --now", "systemctl enable");
+        if has_apache {
+            // Apache's server expects the address from which a member connects.
+            page = page.replace("DNS:$host", "DNS:$host,IP:127.0.0.1");
+        }
+        let hosts: Vec<_> = sids.iter().map(|sid| format!("zk{sid}")).collect();
+        let mut page = page.replace("zk1 zk2 zk3", &hosts.join(" "));
+        for heading in [
+            "Before you begin",
+            "Create the super user",
+            "Create a CA",
+            "Give each server its files",
+            "Secure a new ensemble",
+        ] {
+            page.follow(heading, &mut ensemble);
+        }
+        let commands = page.commands("Connect");
+        let variables = commands.first().expect("a section has commands");
+        page.run(variables, &mut ensemble);
+        let servers: Vec<_> = hosts.iter().map(|host| format!("{host}:2281")).collect();
+        let export = format!("export ZK_SERVER={}", servers.join(","));
+        page.run(&export, &mut ensemble);
+
+        let addresses = ensemble.sids().into_iter();
+        let addresses = addresses.map(|sid| ensemble.subnet.gateway_address(sid));
+        let addresses: Vec<_> = addresses.collect();
+        ensemble.gateways = Some(SecureGateways::start(&addresses, ensemble.folder()));
+        ensemble
+    }
+
+    /// Starts a [secured](Self::new_secured) ensemble, and waits until it serves.
+    ///
+    /// # Panics
+    /// If it does not serve within a minute.
+    #[must_use]
+    pub fn start_secured(settings: &EnsembleSettings) -> Self {
+        let mut ensemble = Self::new_secured(settings);
+        let sids = settings.initial_sids();
+        ensemble.spawn_each(&sids);
+        ensemble.wait_until_serving(&sids, Duration::from_secs(60));
+        ensemble
+    }
+
+    /// Leaves the folder of a stopped member as the installation of the package does: with the
+    /// shipped `zoo.cfg`, and without an id. The file also has the settings of the test, except for
+    /// the members and the whitelist. The harness no longer writes it.
+    ///
+    /// # Panics
+    /// If the member runs.
+    pub fn install_package(&mut self, sid: u8) {
+        let member = self.member_mut(sid);
+        assert!(member.process.is_none(), "member {sid} runs");
+        let settings = &mut member.settings;
+        settings.keeps_config_file = true;
+        let folder = &settings.data_dir;
+        let mut config = SHIPPED_CONFIG.replace("/var/lib/zk-server", &folder.to_string_lossy());
+        for line in &settings.lines {
+            if !line.starts_with("server.") && !line.starts_with("4lw.") {
+                config.extend([line, "\n"]);
+            }
+        }
+        fs::remove_dir_all(folder).expect("the folder is ours");
+        fs::create_dir(folder).expect("the folder is ours");
+        fs::write(folder.join("zoo.cfg"), config).expect("the folder is ours");
+    }
+
+    /// Apache's server has TLS only with Netty, and reads the JAAS file only from a flag.
+    fn add_settings_for_apache(&mut self, sid: u8) {
+        let jaas = self.data_dir(sid).join("jaas.conf");
+        let netty = "org.apache.zookeeper.server.NettyServerCnxnFactory";
+        self.configure(sid, |settings| {
+            (settings.set("serverCnxnFactory", netty))
+                .with_system_property("java.security.auth.login.config", &jaas.to_string_lossy())
+        });
+    }
+}
+
+/// Apache's server before 3.10 accepts no secure port in a `server.N` line.
+fn member_lines(settings: &EnsembleSettings, has_apache: bool) -> String {
+    if settings.is_standalone {
+        return SECURE_PORT_LINES.to_owned();
+    }
+    let mut lines = String::new();
+    for sid in settings.initial_sids() {
+        lines += &format!("server.{sid}=zk{sid}:2888:3888");
+        if !has_apache {
+            lines += &format!(";;zk{sid}:2281");
+        }
+        lines += "\n";
+    }
+    if has_apache {
+        lines + SECURE_PORT_LINES
+    } else {
+        lines + "reconfigEnabled=true\n"
+    }
+}
