@@ -1,12 +1,84 @@
 #!/usr/bin/env bash
 # Prepares a server from the variables that the image "zookeeper" documents, and runs the command.
 set -euo pipefail -o noglob
+shopt -s extglob
 
-# As root, this script only hands the volumes to the user zookeeper.
+servers_example='ZOO_SERVERS="server.1=HOST:2888:3888;2181 server.2=..."'
+
+# Prints what replaces the variable $1 of Bitnami's or Confluent's image. Prints nothing for other variables.
+print_replacement() {
+    case $1 in
+        ZOO_CFG_EXTRA) ;;
+        ZOO_SERVER_ID | ZOOKEEPER_SERVER_ID) echo "use ZOO_MY_ID" ;;
+        ZOOKEEPER_SERVERS | ZOO_PEER_TYPE) echo "use $servers_example" ;;
+        ZOO_PORT_NUMBER | ZOOKEEPER_CLIENT_PORT) echo "the client port is 2181, or follows the semicolon in ZOO_SERVERS" ;;
+        ZOOKEEPER_@(TICK_TIME|INIT_LIMIT|SYNC_LIMIT|MAX_CLIENT_CNXNS|4LW_COMMANDS_WHITELIST)) echo "use ZOO_${1#*_}" ;;
+        ZOO_AUTOPURGE_INTERVAL | ZOOKEEPER_AUTOPURGE_PURGE_INTERVAL) echo "use ZOO_AUTOPURGE_PURGEINTERVAL" ;;
+        ZOO_AUTOPURGE_RETAIN_COUNT | ZOOKEEPER_AUTOPURGE_SNAP_RETAIN_COUNT) echo "use ZOO_AUTOPURGE_SNAPRETAINCOUNT" ;;
+        ZOO_ENABLE_ADMIN_SERVER | ZOOKEEPER_ADMIN_ENABLE_SERVER) echo "use ZOO_ADMINSERVER_ENABLED" ;;
+        ZOO_LOG_LEVEL | ZOOKEEPER_LOG4J_@(ROOT_LOGLEVEL|LOGGERS)) echo "use RUST_LOG" ;;
+        KAFKA_OPTS) echo "use SERVER_JVMFLAGS" ;;
+        ALLOW_ANONYMOUS_LOGIN | ALLOW_EMPTY_PASSWORD) echo "remove it: clients need no login by default" ;;
+        ZOO_@(HEAP_SIZE|HC_TIMEOUT|FIPS_MODE)) echo "remove it" ;;
+        ZOO_ENABLE_?(QUORUM_)AUTH | ZOO_@(CLIENT|SERVER|QUORUM_LEARNER|QUORUM_SERVER)_@(USER|PASSWORD)?(S) | ZOOKEEPER_AUTH_PROVIDER_*)
+            echo "name a JAAS file in SERVER_JVMFLAGS, and put the lines for SASL into ZOO_CFG_EXTRA (tls-and-sasl.md)"
+            ;;
+        ZOO_TLS_* | ZOOKEEPER_@(SSL_*|X509_*|SECURE_CLIENT_PORT|CLIENT_PORT_UNIFICATION))
+            echo "put the lines for TLS into ZOO_CFG_EXTRA (tls-and-sasl.md)"
+            ;;
+        ZOO_@(CFG_*|ADMIN_SERVER_*|MAX_CNXNS|MAX_SESSION_TIMEOUT|PRE_ALLOC_SIZE|SNAPCOUNT) | \
+            ZOO_@(RECONFIG_ENABLED|LISTEN_ALLIPS_ENABLED|ENABLE_PROMETHEUS_METRICS|PROMETHEUS_METRICS_PORT_NUMBER) | \
+            ZOOKEEPER_@(ADMIN_SERVER_*|ADMIN_IDLE_TIMEOUT|ADMIN_COMMAND_URL|CLIENT_PORT_ADDRESS|*_CNXN_*|GROUPS|WEIGHTS) | \
+            ZOOKEEPER_@(GLOBAL_OUTSTANDING_LIMIT|PRE_ALLOC_SIZE|SNAP_COUNT|TRACE_FILE|M??_SESSION_TIMEOUT|CNX_TIMEOUT) | \
+            ZOOKEEPER_@(FSYNC_WARNING_THRESHOLDMS|SYNC_ENABLED|ELECTION_ALG|LEADER_SERVES|FORCE_SYNC|SKIP_ACL) | \
+            ZOOKEEPER_@(JUTE_MAX_BUFFER|QUORUM_LISTEN_ON_ALL_IPS))
+            echo "put its line of zoo.cfg into ZOO_CFG_EXTRA (configuration.md)"
+            ;;
+        # Bitnami's image reads each variable also from a file.
+        @(JVMFLAGS|ZOO_@(SERVERS|DATA_LOG_DIR|TICK_TIME|*_LIMIT|MAX_CLIENT_CNXNS|4LW_*))_FILE) echo "use ${1%_FILE}" ;;
+        ZOO_*_FILE | ALLOW_*_FILE) print_replacement "${1%_FILE}" ;;
+    esac
+}
+
+# Kubernetes sets variables for each Service. A Service zookeeper-client gives ZOOKEEPER_CLIENT_PORT=tcp://...
+is_set_by_kubernetes() {
+    [[ $1 == *_@(SERVICE_HOST|SERVICE_PORT?(_*)|PORT_+([0-9])_@(TCP|UDP|SCTP)?(_*)) || ${!1} == @(tcp|udp|sctp)://* ]]
+}
+
+# Prints one line for each variable of another image. The lines have no values, which may be passwords.
+print_foreign_variables() {
+    local name replacement server
+    for name in "${!ZOO@}" "${!ALLOW_@}" "${!KAFKA_@}" "${!JVMFLAGS_@}"; do
+        replacement=$(print_replacement "$name")
+        if [[ $replacement && ${!name} ]] && ! is_set_by_kubernetes "$name"; then
+            echo "  $name: $replacement"
+        fi
+    done
+    for server in ${ZOO_SERVERS:-}; do
+        if [[ $server != *=* ]]; then
+            echo "  ZOO_SERVERS has Bitnami's format: use $servers_example"
+            return
+        fi
+    done
+}
+
+# A server that ignored these variables would run alone and without logins. The check comes before
+# the first write, because a wrong myid would stay in the volume. A client needs none of them.
+if [[ ${1:-} != @(zk|zkCli.sh) ]]; then
+    foreign_variables=$(print_foreign_variables)
+    if [[ $foreign_variables ]]; then
+        echo "this image does not read the variables of Bitnami's and Confluent's images:"
+        echo "$foreign_variables"
+        echo "Also mount the data at $ZOO_DATA_DIR, and the transaction log at $ZOO_DATA_LOG_DIR. See docs/operators/containers.md."
+        exit 2
+    fi >&2
+fi
+
+# As root, this script only hands the volumes to the user zookeeper. Other users may rely on their group.
 if [[ ${1:-} == zkServer.sh && $(id -u) == 0 ]]; then
     for folder in "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR"; do
         if [[ -w $folder ]]; then
-            find "$folder" ! -user zookeeper -exec chown -h zookeeper:zookeeper {} +
+            find "$folder" ! -user zookeeper -exec chown -h zookeeper {} +
         fi
     done
     exec gosu zookeeper "$0" "$@"
@@ -62,7 +134,7 @@ write_myid() {
 # root must not follow them.
 write_in() {
     if ((EUID == 0)) && gosu zookeeper test -w "$1" 2>/dev/null; then
-        gosu zookeeper bash -euf -o pipefail -c "$(declare -f); $2"
+        gosu zookeeper bash -euf -o pipefail -O extglob -c "$(declare -f); $2"
     else
         "$2"
     fi

@@ -1,5 +1,6 @@
 //! The promises of the image, to users of the official image `zookeeper` and to others.
 
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use zk_client::Client;
@@ -259,6 +260,71 @@ async fn root_follows_no_link_and_runs_no_file_of_the_servers_user() {
         zkCleanup.sh >/dev/null; ln -sf /etc/planted /data/myid; /docker-entrypoint.sh
         sort -u /tmp/users; stat -c %U /docker-entrypoint.sh; test ! -e /etc/planted";
     assert_eq!(exec_script(&server, script).await, "1000\nroot");
+}
+
+#[tokio::test]
+async fn the_volumes_get_a_new_owner_and_keep_their_group() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("file");
+    std::fs::write(&file, "").unwrap();
+    let group = file.metadata().unwrap().gid();
+    let mount = Mount::bind_mount(folder.path().to_str().unwrap(), "/data");
+    let request = server_container_request().with_mount(mount);
+    let server = request.start().await.unwrap();
+    let owners = exec_script(&server, "stat -c %u:%g /data /data/file").await;
+    assert_eq!(owners, format!("1000:{group}\n1000:{group}"));
+}
+
+#[tokio::test]
+async fn the_variables_of_other_images_are_refused_before_a_file_is_written() {
+    let request = app_container_request(&["sleep", "1000"]);
+    let shell = request.start().await.unwrap();
+    exec_script(&shell, "rm /conf/zoo.cfg /data/myid").await;
+    for (variable, replacement) in [
+        ("ZOO_ENABLE_AUTH=yes", "JAAS file in SERVER_JVMFLAGS"),
+        ("ZOO_SERVER_PASSWORDS=hidden", "JAAS file"),
+        ("ZOO_CLIENT_PASSWORD_FILE=/hidden", "JAAS file"),
+        ("ZOO_TLS_CLIENT_ENABLE=true", "TLS into ZOO_CFG_EXTRA"),
+        ("ZOO_SERVER_ID=2", "use ZOO_MY_ID"),
+        ("ZOO_SERVERS=a:2888:3888,b:2888:3888", "server.1=HOST"),
+        ("ZOO_CFG_snapCount=5", "zoo.cfg into ZOO_CFG_EXTRA"),
+        ("ALLOW_ANONYMOUS_LOGIN=yes", "remove it"),
+        ("ZOOKEEPER_CLIENT_PORT=2181", "the client port is 2181"),
+        ("ZOOKEEPER_SERVERS=a:2888:3888", "server.1=HOST"),
+        ("ZOOKEEPER_TICK_TIME=2000", "use ZOO_TICK_TIME"),
+        ("ZOOKEEPER_SSL_QUORUM=true", "TLS into ZOO_CFG_EXTRA"),
+        ("KAFKA_OPTS=-Da=hidden", "use SERVER_JVMFLAGS"),
+    ] {
+        let script = format!("{variable} /docker-entrypoint.sh true 2>&1; echo $?");
+        let output = exec_script(&shell, &script).await;
+        let (name, _) = variable.split_once('=').unwrap();
+        assert!(output.contains(&format!("\n  {name}")), "{output}");
+        assert!(output.contains(replacement), "{output}");
+        assert!(!output.contains("hidden"), "{output}");
+        assert!(output.ends_with("\n2"), "{output}");
+    }
+    exec_script(&shell, "test ! -e /conf/zoo.cfg -a ! -e /data/myid").await;
+    let client = "ZOOKEEPER_SERVERS=a:2181 /docker-entrypoint.sh zk --version";
+    exec_script(&shell, client).await;
+}
+
+#[tokio::test]
+async fn a_server_starts_with_the_variables_that_kubernetes_sets_for_services() {
+    let mut request = server_container_request();
+    for service in ["ZOO", "ZOO_TLS", "ZOOKEEPER", "ZOOKEEPER_CLIENT"] {
+        for (suffix, value) in [
+            ("SERVICE_HOST", "192.0.2.1"),
+            ("SERVICE_PORT", "2181"),
+            ("SERVICE_PORT_CLIENT", "2181"),
+            ("PORT", "tcp://192.0.2.1:2181"),
+            ("PORT_2181_TCP", "tcp://192.0.2.1:2181"),
+            ("PORT_2181_TCP_ADDR", "192.0.2.1"),
+        ] {
+            request = request.with_env_var(format!("{service}_{suffix}"), value);
+        }
+    }
+    let server = request.start().await.unwrap();
+    exec_script(&server, "zkServer.sh status").await;
 }
 
 #[tokio::test]
