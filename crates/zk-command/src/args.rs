@@ -110,6 +110,9 @@ pub(crate) struct GlobalOptions {
     /// Wait for a server for up to --timeout even if none is running. `lock` and `elect` always do
     #[arg(long, global = true)]
     pub(crate) waitforconnection: bool,
+    /// Send only the requests of Apache ZooKeeper. ClickHouse Keeper needs this option
+    #[arg(long, global = true)]
+    pub(crate) no_extensions: bool,
     /// From [`LockArgs`].
     #[arg(skip)]
     pub(crate) disconnect_timeout: Option<Duration>,
@@ -126,6 +129,7 @@ impl GlobalOptions {
         config.connect_timeout = self.timeout;
         config.request_timeout = Some(self.timeout);
         config.read_only = self.read_only;
+        config.extensions = !self.no_extensions;
         let properties = ClientProperties::read(self.client_configuration.as_deref())?;
         self.security.apply(properties, &mut config)?;
         if config.sasl.is_some() {

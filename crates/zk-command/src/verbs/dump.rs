@@ -148,13 +148,21 @@ pub(super) async fn dump(session: &CliSession, top: &str) -> Result {
             },
             ttl_ms: None,
             data: JsonData::new(&node.data),
-            acl: acl.iter().map(AclEntry::from).collect(),
+            acl: to_entries(&acl),
             path: visited.path,
         };
         // The format is always JSON, because `load` reads it.
         Printer::new(true).print(&line)?;
     }
     Ok(())
+}
+
+/// ClickHouse Keeper reports an open ACL as an empty list, which other servers refuse in a create.
+fn to_entries(acl: &[Acl]) -> Vec<AclEntry> {
+    if acl.is_empty() {
+        return open_acl();
+    }
+    acl.iter().map(AclEntry::from).collect()
 }
 
 /// Servers replace the hash of a digest identity by `x` if the client may not change the ACL.
@@ -483,6 +491,11 @@ mod tests {
         assert_eq!(line.kind, NodeKind::Persistent);
         assert_eq!(line.data.bytes().unwrap(), b"");
         assert_eq!(to_acl(&line.acl).unwrap(), [Acl::open()]);
+    }
+
+    #[test]
+    fn an_empty_acl_is_dumped_as_an_open_acl() {
+        assert_eq!(to_acl(&to_entries(&[])).unwrap(), [Acl::open()]);
     }
 
     #[test]

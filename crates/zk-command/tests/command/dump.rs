@@ -1,6 +1,9 @@
 //! Tests of `dump` and `load`.
 
-use tokio::io::AsyncWriteExt;
+use std::net::SocketAddr;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use zk_client::Client;
 use zk_proto::{Acl, Id, Perms};
 use zk_testkit::TestServer;
@@ -47,6 +50,50 @@ async fn a_loaded_dump_produces_the_same_dump() {
         .filter(|line| !line.contains("\"/gone\""))
         .collect();
     assert_eq!(again.text().lines().collect::<Vec<_>>(), kept);
+}
+
+#[tokio::test]
+async fn a_dump_without_extensions_sends_a_handshake_that_clickhouse_keeper_accepts() {
+    let server = TestServer::start().await.unwrap();
+    for args in ["create /a", "create /a/b x"] {
+        run_zk(&server, args).await.text();
+    }
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let line = format!("--server {address} --no-extensions dump /a");
+    let forwarding = with_hang_timeout(forward_connection(listener, server.address()));
+    let (dumped, handshake_bytes) = tokio::join!(run_zk(&server, &line), forwarding);
+    // Keeper takes any length other than 44 and 45 for a four-letter word.
+    assert_eq!(handshake_bytes, 45);
+    expect_output(&server, "dump /a", dumped.text()).await;
+}
+
+/// Forwards one connection until it ends. Returns the length of its first frame.
+async fn forward_connection(listener: TcpListener, server: SocketAddr) -> u32 {
+    let (mut client, _) = listener.accept().await.unwrap();
+    let mut server = TcpStream::connect(server).await.unwrap();
+    let length = client.read_u32().await.unwrap();
+    server.write_u32(length).await.unwrap();
+    // Either side may end the connection with a reset.
+    _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+    length
+}
+
+#[tokio::test]
+async fn versions_and_sequence_numbers_begin_again_after_a_load() {
+    let from = TestServer::start().await.unwrap();
+    for args in ["create /a", "set /a x", "create -s /a/log-"] {
+        run_zk(&from, args).await.text();
+    }
+    run_zk(&from, "delete /a/log-0000000000").await.text();
+    let dumped = run_zk(&from, "dump /a").await;
+
+    let to = TestServer::start().await.unwrap();
+    run_zk_with_input(&to, &["load"], &dumped.out).await.text();
+    let client = to.client().await.unwrap();
+    assert_eq!(client.get("/a").await.unwrap().stat.version, 0);
+    let created = client.create("/a/log-", "").sequential().await.unwrap();
+    assert_eq!(created.path(), "/a/log-0000000000");
 }
 
 #[tokio::test]
