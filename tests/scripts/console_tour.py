@@ -201,7 +201,7 @@ def visit_views(tour):
     act_on_recipes(tour)
 
     tour.click("Sessions")
-    tour.wait_for("Connected to", "127.0.0.1")
+    tour.wait_for("Timeout", "127.0.0.1")
     tour.keep("sessions")
     tour.browser.find_element(By.CSS_SELECTOR, "tbody a").click()
     tour.wait_for("Holds", "Waits for", "/app/")
@@ -319,6 +319,10 @@ def visit_with_default_words(tour):
     tour.wait_for("All 3 servers serve clients.", "Add mntr", " sessions")
     memory = "return [...document.querySelectorAll('.chart:last-child .value')].map((value) => value.textContent)"
     assert tour.browser.execute_script(memory).count("unknown") == 2
+    tour.wait_for_refreshes("api/ensemble")
+    # The third server has had no request, so it has no latency.
+    third = tour.browser.find_element(By.CSS_SELECTOR, "[aria-label='Server 3']")
+    assert " ms" not in third.text, third.text
     tour.keep("default-ensemble")
 
     tour.click("Sessions")

@@ -28,7 +28,7 @@ export function show(main, [id], signal) {
 }
 
 function list({ sessions, matching, total, is_cut: isCut, notes }, search) {
-  const columns = ['Session', 'Client', 'Connected to', 'Ephemerals', 'Watches', 'Work', 'Memory', 'Latency', 'Timeout'];
+  const columns = ['Session', 'Client', 'Server', 'Holds', 'Watches', 'Work', 'Memory', 'Latency', 'Timeout'];
   return [
     h('h1', {}, title),
     h('p', { class: 'lead' }, `The busiest first · ${plural(total, 'session')}`),

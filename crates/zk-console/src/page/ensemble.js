@@ -40,6 +40,8 @@ async function loadHistory() {
 /** Gives the current figures the names that the history uses. */
 const toSample = (figures) => ({
   ...figures,
+  // A server without requests reports an average of 0.
+  latency: figures.latency || NaN,
   answers: figures.zk_cnt_readlatency + figures.zk_cnt_updatelatency,
   latency_sum_ms: figures.zk_sum_readlatency + figures.zk_sum_updatelatency,
   memory_bytes: figures.zk_process_resident_memory_bytes,
