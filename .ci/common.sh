@@ -11,7 +11,7 @@ dist=$PWD/target/dist
 # containers would share little with the other builds.
 background_dir=$PWD/target/ci/background
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-published_crates=(zk-proto zk-tls zk-sasl zk-client zk-recipes zk-server-core zk-storage zk-startup zk-console
+published_crates=(zk-proto zk-tls zk-sasl zk-survey zk-client zk-recipes zk-server-core zk-storage zk-startup zk-console
     zk-server zk-command zk-testkit-macros zk-testkit)
 # Both make a build slower, and nobody edits or debugs here.
 export CARGO_INCREMENTAL=0
