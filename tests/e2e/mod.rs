@@ -6,6 +6,7 @@ pub(crate) mod changing_servers;
 pub(crate) mod client;
 pub(crate) mod crash;
 mod dashboard;
+pub(crate) mod doctor;
 mod documents;
 mod encodings;
 pub(crate) mod faults;

@@ -182,6 +182,9 @@ const MASKED_KEYS: [&str; 24] = [
 const CONS_TIME_KEYS: [&str; 6] = ["est=", "lresp=", "llat=", "minlat=", "avglat=", "maxlat="];
 
 fn mask_line(line: &str) -> String {
+    if line.starts_with(zk_survey::EXTRA_SETTING_PREFIX) {
+        return String::new();
+    }
     if let Some(key) = MASKED_KEYS.iter().find(|key| line.starts_with(*key)) {
         return format!("{key}…\n");
     }

@@ -8,6 +8,7 @@ mod conformance;
 mod console;
 mod curator;
 mod differential;
+mod doctor;
 mod extensions;
 mod failover;
 mod four_letter;

@@ -289,7 +289,7 @@ impl ServerProcess {
         let started = Instant::now();
         while !self
             .send_word_within("srvr", timeout)
-            .is_ok_and(|answer| answer.contains("Mode: "))
+            .is_ok_and(|answer| crate::SrvrStatus::parse(&answer).is_some())
         {
             let ended = self.exit_status();
             if ended.is_some() || started.elapsed() > START_TIMEOUT {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use zk_proto::{ErrorCode, MultiOp, Request};
 use zk_server::FULL_VERSION;
 use zk_server::config::FourLetterWords;
+use zk_survey::EXTRA_SETTING_PREFIX;
 use zk_testkit::raw::get_data;
 
 use crate::common::{
@@ -73,7 +74,10 @@ async fn answers_with_numbers_have_the_format_of_apache() {
 
     for word in ["conf", "dirs"] {
         let keys = |text: &str| {
-            let keys = text.lines().map(|line| line.split(['=', ':']).next());
+            let lines = text
+                .lines()
+                .filter(|line| !line.starts_with(EXTRA_SETTING_PREFIX));
+            let keys = lines.map(|line| line.split(['=', ':']).next());
             keys.map(|key| key.unwrap().to_owned()).collect::<Vec<_>>()
         };
         let expected = keys(&golden_answer(word));

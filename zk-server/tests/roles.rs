@@ -81,11 +81,13 @@ async fn the_answers_of_a_leader_and_its_followers_contain_their_role() {
         assert_eq!(mntr_value(&mntr, "max_proposal_size").is_some(), is_leader);
 
         let conf = send_four_letter_word(address, "conf").await;
-        let is_not_member = |key: &&str| !key.starts_with("server.");
+        let is_shared = |key: &&str| {
+            !key.starts_with("server.") && !key.starts_with(zk_survey::EXTRA_SETTING_PREFIX)
+        };
         let of_server = |text| {
             line_keys(text)
                 .into_iter()
-                .filter(is_not_member)
+                .filter(is_shared)
                 .collect::<Vec<_>>()
         };
         let apaches = golden_answer("leader", "conf");

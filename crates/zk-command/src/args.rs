@@ -213,10 +213,17 @@ pub(crate) enum CliCommand {
     /// Add, remove or replace a server of the ensemble
     #[command(subcommand)]
     Member(MemberVerb),
-    /// Show the role of each server in --server, and how far it is behind
+    /// Show the role of each member, and how far it is behind
+    #[command(
+        after_help = "The exit code is 1 if the servers are not one ensemble or accept no \
+                            writes, and 3 if no server serves clients."
+    )]
     Ensemble,
     /// Check a running ensemble, and print what to do about each finding
-    #[command(after_help = "The exit code is 1 if there is a problem. Warnings do not change it.")]
+    #[command(
+        after_help = "The exit code is 1 if there is a problem, and 3 if no server was \
+                            reached. Warnings and skipped checks do not change it."
+    )]
     Doctor,
     /// Show the clients that cause the most load on the servers in --server
     Top,

@@ -4,16 +4,11 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use zk_client::HostPort;
 
 use crate::error::CliError;
 use crate::security::Connector;
-
-/// The first bytes with which a TLS server refuses a client.
-pub(crate) const TLS_ALERT_START: &str = "\x15\x03";
-pub(crate) const TLS_EXPECTED: &str = "the server expects TLS on this port (see --tls-ca)";
 
 /// The time limit for a server to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,17 +77,10 @@ pub(crate) async fn probe_servers(connector: &Connector, hosts: &[HostPort]) -> 
 }
 
 /// Sends a four-letter word, because a server refuses a client only after its first bytes.
-async fn find_tls_refusal(mut stream: zk_tls::MaybeTlsStream) -> Option<String> {
-    let mut start = [0; 2];
-    stream.write_all(b"srvr\n").await.ok()?;
-    stream.flush().await.ok()?;
-    match stream.read_exact(&mut start).await {
-        Ok(_) => (start == TLS_ALERT_START.as_bytes()).then(|| TLS_EXPECTED.to_owned()),
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            Some(zk_tls::explain(error).to_string())
-        }
-        Err(_) => None,
-    }
+async fn find_tls_refusal(stream: zk_tls::MaybeTlsStream) -> Option<String> {
+    // The header of a TLS record has five bytes, and an alert shows in the first two.
+    let error = zk_survey::read_answer(stream, "srvr\n", 2).await.err()?;
+    (error.kind() == ErrorKind::InvalidData).then(|| error.to_string())
 }
 
 fn describe_connect_error(error: &io::Error) -> (String, Option<ProbeFailure>) {

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use serde::Serialize;
 
 use crate::args::GlobalOptions;
-use crate::ensemble::{QUERY_TIMEOUT_MAX, query_word};
+use crate::ensemble::EnsembleAccess;
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printable, Printer};
 
@@ -27,13 +27,13 @@ struct ClientRow {
 
 /// Queries every server of `--server`, and prints the busiest clients first.
 pub(crate) async fn print_top(options: &GlobalOptions) -> Result {
-    let servers = options.servers()?;
-    let wait_max = options.timeout.min(QUERY_TIMEOUT_MAX);
-    let connector = options.connector()?;
-    let asked = servers.hosts().iter().map(async |host| {
-        let address = (host.host.clone(), host.port);
-        let answer = query_word(&connector, &address, b"load", wait_max).await;
-        (host.to_string(), answer.unwrap_or_else(|reason| reason))
+    let access = EnsembleAccess::new(options)?;
+    let asked = access.named_addresses().iter().map(async |address| {
+        let answer = access.send_word_to(address, "load").await;
+        (
+            address.to_string(),
+            answer.unwrap_or_else(|reason| reason.to_string()),
+        )
     });
     let (mut clients, mut has_answer) = (Vec::new(), false);
     for (server, answer) in join_all(asked).await {

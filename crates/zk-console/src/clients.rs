@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zk_client::layout::Contender;
 use zk_proto::path::split;
+use zk_survey::{ReportedValues, ServerStatus, UnknownReason, parse_watch_count};
 
 use crate::ConsoleState;
 use crate::browser_sessions::UserHandle;
@@ -40,27 +41,31 @@ struct ListCommand {
     item_label: &'static str,
     word: &'static str,
     count_word: &'static str,
-    /// The text before the number in the answer to `count_word`.
-    count_label: &'static str,
+    /// Finds the length in the answer to `count_word`.
+    parse_count: fn(&str) -> Option<u64>,
 }
 
 const CONNECTIONS_COMMAND: ListCommand = ListCommand {
     item_label: "connections",
     word: "cons",
     count_word: "srvr",
-    count_label: "Connections: ",
+    parse_count: |answer| ServerStatus::parse(answer).ok()?.connections,
 };
 const WATCHES_COMMAND: ListCommand = ListCommand {
     item_label: "watches",
     word: "wchc",
     count_word: "wchs",
-    count_label: "Total watches:",
+    parse_count: parse_watch_count,
 };
 const EPHEMERALS_COMMAND: ListCommand = ListCommand {
     item_label: "ephemeral znodes",
     word: "dump",
     count_word: "mntr",
-    count_label: "zk_ephemerals_count\t",
+    parse_count: |answer| {
+        ReportedValues::parse_mntr(answer)
+            .value("ephemerals_count")
+            .ok()
+    },
 };
 
 impl ListCommand {
@@ -73,7 +78,7 @@ impl ListCommand {
     ) -> Result<String, String> {
         let name = member.name();
         let ask = async |word| match members.query_member(member, word, browser).await {
-            Err(problem) if problem.contains("is not in the whitelist") => Err(format!(
+            Err(UnknownReason::NotInWhitelist(_)) => Err(format!(
                 "{name} does not show its {}. Allow {} and {} in its 4lw.commands.whitelist.",
                 self.item_label, self.count_word, self.word
             )),
@@ -84,7 +89,7 @@ impl ListCommand {
             )),
         };
         let counted = ask(self.count_word).await?;
-        match parse_number_after(&counted, self.count_label) {
+        match (self.parse_count)(&counted) {
             Some(..=LIST_LINES_MAX) => ask(self.word).await,
             Some(count) => Err(format!(
                 "{name} has {count} {}, too many to list.",
@@ -93,11 +98,6 @@ impl ListCommand {
             None => Err(format!("{name} does not serve clients at the moment.")),
         }
     }
-}
-
-fn parse_number_after(text: &str, label: &str) -> Option<u64> {
-    let (_, rest) = text.split_once(label)?;
-    rest.lines().next()?.trim().parse().ok()
 }
 
 /// The sessions that the members show.
@@ -481,20 +481,5 @@ mod tests {
             (1):\n0x1a:\n\t/a\n\t/b c\nConnections dump:\n\tip: /127.0.0.1 sessionId: 0x1a\n";
         let paths: Vec<_> = paths_by_session(dump).collect();
         assert_eq!(paths, [("0x1a", "/a"), ("0x1a", "/b c")]);
-    }
-
-    #[test]
-    fn the_length_of_a_list_is_parsed() {
-        assert_eq!(
-            parse_number_after(
-                "1 connections\nTotal watches:17\n",
-                WATCHES_COMMAND.count_label
-            ),
-            Some(17)
-        );
-        assert_eq!(
-            parse_number_after("This ZooKeeper instance", WATCHES_COMMAND.count_label),
-            None
-        );
     }
 }

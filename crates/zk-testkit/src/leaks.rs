@@ -33,7 +33,7 @@ impl TestServer {
     /// # Errors
     /// [`Error::Io`].
     pub async fn watch_count(&self) -> Result<usize, Error> {
-        self.read_metric("zk_watch_count").await
+        self.read_metric("watch_count").await
     }
 
     /// The number of open sessions.
@@ -41,16 +41,14 @@ impl TestServer {
     /// # Errors
     /// [`Error::Io`].
     pub async fn session_count(&self) -> Result<usize, Error> {
-        self.read_metric("zk_global_sessions").await
+        self.read_metric("global_sessions").await
     }
 
     /// A number in the answer to the four-letter word `mntr`.
     async fn read_metric(&self, metric: &str) -> Result<usize, Error> {
         let answer = self.send_four_letter_word("mntr").await?;
-        let mut lines = answer.lines().filter_map(|line| line.split_once('\t'));
-        let count = lines.find_map(|(name, count)| (name == metric).then_some(count));
-        let count = count.and_then(|count| count.trim().parse().ok());
-        count.ok_or_else(|| std::io::Error::other(format!("mntr returned {answer:?}")).into())
+        let count = zk_survey::ReportedValues::parse_mntr(&answer).value(metric);
+        count.map_err(|_| std::io::Error::other(format!("mntr returned {answer:?}")).into())
     }
 
     /// Waits up to 10 s until all clients have closed their sessions.

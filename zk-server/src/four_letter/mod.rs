@@ -4,6 +4,7 @@
 
 pub(crate) mod dump;
 pub(crate) mod environment;
+mod extra_settings;
 pub(crate) mod lists;
 pub(crate) mod load;
 pub(crate) mod monitor;

@@ -13,7 +13,7 @@ use super::values::{
     ConnectionReport, DirSizes, ServerStatsSnapshot, SessionReport, SettingsReport,
     SizeStatsSnapshot,
 };
-use super::{AnswerError, ListWriter, query_if_serving};
+use super::{AnswerError, ListWriter, extra_settings, query_if_serving};
 use crate::clients::ConnectionHandle;
 use crate::config::Config;
 use crate::context::ServerContext;
@@ -199,8 +199,11 @@ impl Display for JavaAddress {
 /// The answer to `conf` (`ZooKeeperServer.dumpConf`). A value of −1 means that the setting is not
 /// configured.
 pub(super) async fn render_configuration(server: &ServerContext) -> Result<String, AnswerError> {
-    let ensemble = query_if_serving(server, |core| core.ensemble_config().cloned()).await?;
+    let query = |core: &Core| (core.ensemble_config().cloned(), core.history_status());
+    let (ensemble, history) = query_if_serving(server, query).await?;
     let mut text = server_configuration(server).await;
+    // Tools expect the membership at the end.
+    text.push_str(&extra_settings::render(server, history).await);
     if let (Some(membership), Some(ensemble)) = (&server.config.membership, ensemble) {
         text.push_str(&ensemble_configuration(
             &server.config,

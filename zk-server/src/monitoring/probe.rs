@@ -4,18 +4,15 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
-use zk_tls::{MaybeTlsStream, TlsContext, explain};
+use zk_survey::{ServerStatus, SurveyResult, send_word};
+use zk_tls::{MaybeTlsStream, TlsContext};
 
 use crate::Config;
 use crate::config::ListenAddress;
 
 /// A working server answers at once, and health checks usually allow a few seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// An answer to `srvr` has a few hundred bytes.
-const ANSWER_BYTES_MAX: u64 = 4_096;
 
 /// Returns the role of the running server with this configuration, such as `leader`. If the server
 /// has only a secure port, this shows the server's own certificate.
@@ -36,27 +33,18 @@ pub async fn query_role(config: &Config) -> io::Result<String> {
         ListenAddress::Host(host) => host,
         _ => "localhost",
     };
-    let answer = send_srvr(host, port, tls.as_ref()).await;
-    let answer = answer.map_err(|it| io::Error::new(it.kind(), format!("{host}:{port}: {it}")))?;
-    let role = answer.lines().find_map(|line| line.strip_prefix("Mode: "));
-    role.map(str::to_owned)
-        .ok_or_else(|| io::Error::other(answer.trim_end().to_owned()))
+    match query_status(host, port, tls.as_ref()).await {
+        Ok(status) => Ok(status.mode.to_string()),
+        Err(reason) => Err(io::Error::other(format!("{host}:{port}: {reason}"))),
+    }
 }
 
-pub(crate) async fn send_srvr(
+pub(crate) async fn query_status(
     host: &str,
     port: u16,
     tls: Option<&TlsContext>,
-) -> io::Result<String> {
-    let ask = async {
-        let (mut stream, mut answer) = (connect(host, port, tls).await?, String::new());
-        stream.write_all(b"srvr").await?;
-        stream.flush().await?;
-        let mut stream = stream.take(ANSWER_BYTES_MAX);
-        stream.read_to_string(&mut answer).await.map_err(explain)?;
-        Ok(answer)
-    };
-    timeout(ANSWER_TIMEOUT, ask).await?
+) -> SurveyResult<ServerStatus> {
+    ServerStatus::parse(&send_word(connect(host, port, tls), "srvr", ANSWER_TIMEOUT).await?)
 }
 
 /// Connects to the client port of this server or of another member.

@@ -8,12 +8,13 @@ use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tracing::warn;
-use zk_proto::ServerId;
+use zk_proto::{ServerId, Zxid};
+use zk_survey::ServerMode;
 use zk_tls::TlsContext;
 
 use super::socket;
 use crate::config::{ClientPortConfig, Config, ListenAddress, Membership};
-use crate::monitoring::probe::send_srvr;
+use crate::monitoring::probe::query_status;
 
 /// The time limit for looking up the own host.
 const BIND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,9 +56,8 @@ pub(crate) async fn find_standalone_voter(
             Some(address) => (address.host, address.port),
             None => (server.addresses().first()?.host.clone(), default_port),
         };
-        let answer = send_srvr(host.as_str(), port, tls.as_ref()).await.ok()?;
-        let has_line = |text| answer.lines().any(|line| line == text);
-        (has_line("Mode: standalone") && !has_line("Zxid: 0x0")).then_some(id)
+        let status = query_status(host.as_str(), port, tls.as_ref()).await.ok()?;
+        (status.mode == ServerMode::Standalone && status.zxid != Zxid::ZERO).then_some(id)
     });
     let found = join_all(probes).await.into_iter().flatten().next();
     if let Some(id) = found {

@@ -1,67 +1,112 @@
 //! `zk doctor`: checks a running ensemble, and prints what to do about each finding.
 //!
 //! ```text
-//! survey (four-letter words, one session) ──> checks (no I/O) ──> findings
+//! examination (surveys, one session) ──> checks (no I/O) ──> findings
 //! ```
 //!
 //! The command changes no znode, and also works with Apache's servers.
 
 mod checks;
-mod survey;
+mod examination;
+mod finding;
 
 use std::io::{self, Write};
 
 use serde::Serialize;
+use zk_survey::{ServerSurvey, UnknownReason};
 
 use crate::args::GlobalOptions;
-use crate::error::Result;
+use crate::ensemble::EnsembleAccess;
+use crate::error::{CliError, Result};
 use crate::output::{Printable, Printer, start_spinner};
-use checks::{CheckFinding, FindingSeverity};
+use finding::{CheckFinding, FindingSeverity};
 
 #[derive(Debug, Serialize)]
 struct DoctorReport {
     servers: Vec<String>,
+    /// The worst first.
     findings: Vec<CheckFinding>,
+    /// The checks that have run completely and found nothing.
+    passed: Vec<&'static str>,
 }
 
 /// Prints the findings, the worst first. Returns the exit code.
 pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
-    // A wrong option is no finding about the ensemble.
-    options.logins()?;
+    let access = EnsembleAccess::new(options)?;
     let spinner = start_spinner("checking the ensemble".to_owned());
-    let survey = survey::survey_ensemble(options).await?;
+    let examination = examination::examine_ensemble(&access).await;
     spinner.finish_and_clear();
+    let servers = &examination.survey.servers;
+    let findings = checks::run_checks(&examination);
+    let has_passed = |name: &&str| findings.iter().all(|finding| finding.check != *name);
+    let names = checks::CHECKS.iter().map(|check| check.name);
     let report = DoctorReport {
-        findings: checks::run_checks(&survey),
-        servers: survey.servers.into_iter().map(|it| it.address).collect(),
+        servers: servers.iter().map(ServerSurvey::name).collect(),
+        passed: names.filter(has_passed).collect(),
+        findings,
     };
     Printer::new(options.json).print(&report)?;
-    Ok(u8::from(report.count(FindingSeverity::Problem) > 0))
+    let is_reached =
+        |server: &ServerSurvey| matches!(server.status, Ok(_) | Err(UnknownReason::NotServing));
+    if !servers.iter().any(is_reached) {
+        return Err(CliError::NoServingServer);
+    }
+    Ok(u8::from(
+        report
+            .with_severity(FindingSeverity::Problem)
+            .next()
+            .is_some(),
+    ))
 }
 
 impl DoctorReport {
-    fn count(&self, severity: FindingSeverity) -> usize {
-        let findings = self.findings.iter();
-        findings.filter(|it| it.severity == severity).count()
+    fn with_severity(&self, severity: FindingSeverity) -> impl Iterator<Item = &CheckFinding> {
+        (self.findings.iter()).filter(move |finding| finding.severity == severity)
+    }
+
+    /// Writes one entry for all checks that were skipped for the same reason.
+    fn write_skipped(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut groups: Vec<(&CheckFinding, Vec<&str>)> = Vec::new();
+        for finding in self.with_severity(FindingSeverity::Skipped) {
+            let text = finding.to_string();
+            match groups
+                .iter_mut()
+                .find(|(first, _)| first.to_string() == text)
+            {
+                Some((_, checks)) => checks.push(finding.check),
+                None => groups.push((finding, vec![finding.check])),
+            }
+        }
+        for (finding, checks) in groups {
+            writeln!(out, "skipped ({}): {finding}\n", checks.join(", "))?;
+        }
+        Ok(())
     }
 }
 
 impl Printable for DoctorReport {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
-        for finding in &self.findings {
-            let label = match finding.severity {
-                FindingSeverity::Problem => "problem",
-                FindingSeverity::Warning => "warning",
-                FindingSeverity::Skipped => "skipped",
-            };
-            writeln!(out, "{label}: {}\n  {}\n", finding.found, finding.advice)?;
+        for finding in self.with_severity(FindingSeverity::Problem) {
+            writeln!(out, "problem ({}): {finding}\n", finding.check)?;
         }
-        let [problems, warnings] =
-            [FindingSeverity::Problem, FindingSeverity::Warning].map(|it| self.count(it));
-        let servers = self.servers.join(", ");
+        for finding in self.with_severity(FindingSeverity::Warning) {
+            writeln!(out, "warning ({}): {finding}\n", finding.check)?;
+        }
+        self.write_skipped(out)?;
+        if !self.passed.is_empty() {
+            writeln!(out, "passed: {}\n", self.passed.join(", "))?;
+        }
+        let mut skipped: Vec<_> = (self.with_severity(FindingSeverity::Skipped))
+            .map(|finding| finding.check)
+            .collect();
+        skipped.dedup();
         writeln!(
             out,
-            "Checked {servers}. Problems: {problems}. Warnings: {warnings}."
+            "Checked {}. Problems: {}. Warnings: {}. Skipped checks: {}.",
+            self.servers.join(", "),
+            self.with_severity(FindingSeverity::Problem).count(),
+            self.with_severity(FindingSeverity::Warning).count(),
+            skipped.len(),
         )
     }
 }

@@ -16,9 +16,11 @@ async fn ensemble_prints_working_and_unreachable_servers() {
     drop(nobody);
     let list = format!("{},{absent}", server.address());
     let run = run_zk_with_args(&server, &["--server", &list, "--json", "ensemble"]).await;
-    let shown = &run.json()[0]["members"];
+    // A standalone server forms no ensemble with another one.
+    assert_eq!(run.code, Some(1));
+    let shown = &serde_json::from_str::<serde_json::Value>(&run.out).unwrap()["members"];
     assert_eq!(shown[0]["role"], "standalone");
-    assert_eq!(shown[0]["behind"], 0);
+    assert!(shown[0]["zxid"].is_string(), "{shown}");
     assert_eq!(shown[1]["server"], absent.to_string());
     assert!(shown[1]["zxid"].is_null(), "{shown}");
     assert!(
@@ -55,11 +57,11 @@ async fn ensemble_waits_only_seconds_for_a_server_that_hangs() {
     let list = format!("{},{}", server.address(), silent.local_addr().unwrap());
     let run = run_zk_with_args(&server, &["--server", &list, "ensemble"]).await;
     assert!(run.out.contains("no answer within 5s"), "{}", run.out);
-    assert_eq!(run.code, Some(0));
+    run.assert_exit(1, "not one ensemble: a standalone server");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ensemble_suggests_listing_all_servers_for_a_single_member() {
+async fn ensemble_suggests_listing_all_servers_if_the_membership_is_unknown() {
     let server = TestServer::start().await.unwrap();
     let follower = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = follower.local_addr().unwrap().to_string();
@@ -71,7 +73,11 @@ async fn ensemble_suggests_listing_all_servers_for_a_single_member() {
                 .unwrap();
         }
     });
-    let run = run_zk_with_args(&server, &["--server", &address, "ensemble"]).await;
+    let run = run_zk_with_args(
+        &server,
+        &["--server", &address, "--timeout", "2s", "ensemble"],
+    )
+    .await;
     run.assert_exit(0, "ZK_SERVER");
 }
 

@@ -7,6 +7,8 @@ import { h, update } from './dom.js';
 export const title = 'Ensemble';
 
 let members = [];
+/** The evidence that the servers are not one ensemble. */
+let splits = [];
 let failure = null;
 /** The last samples of each member by its id. The newest sample comes last. */
 const samples = new Map();
@@ -17,7 +19,7 @@ let redraw = () => {};
 export async function refresh() {
   try {
     if (!hasHistory) await loadHistory();
-    ({ members } = await get('ensemble'));
+    ({ members, splits } = await get('ensemble'));
     failure = null;
     members.forEach(({ id, figures }) => remember(id, Date.now(), toSample(figures)));
   } catch (error) {
@@ -72,6 +74,7 @@ function rates(last, sample, time) {
 export function state() {
   if (failure) return { level: 'bad', text: failure.message };
   if (members.length === 0) return { level: '', text: 'Asking the servers…' };
+  if (splits.length > 0) return { level: 'bad', text: `The servers are not one ensemble: ${splits.join('; ')}.` };
   const silent = members.filter(({ role }) => !role);
   const lead = findLeader();
   if (!lead && members.some(({ role }) => role === 'follower')) return { level: 'warn', text: 'The leader does not answer this server.' };
@@ -105,7 +108,7 @@ function charts({ id }) {
 }
 
 function lag({ behind, zxid_text: zxid }) {
-  if (!zxid || !findLeader()) return UNKNOWN;
+  if (!zxid || !findLeader() || splits.length > 0) return UNKNOWN;
   if (behind === null) return 'an epoch';
   return behind === 0 ? 'none' : plural(behind, 'transaction');
 }
@@ -132,7 +135,7 @@ function card(member) {
 
 function summary() {
   const lead = findLeader();
-  if (!lead) return null;
+  if (!lead || splits.length > 0) return null;
   // All members have these figures, and this page's server shows them with any whitelist.
   const figures = { ...members.find((member) => member.is_own)?.figures, ...lead.figures };
   const { znodes, zk_global_sessions: sessions, zk_approximate_data_size: size } = figures;

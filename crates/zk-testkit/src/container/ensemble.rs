@@ -107,9 +107,8 @@ impl Ensemble {
             send_four_letter_word_async(self.address(id), "srvr"),
         )
         .await;
-        let answer = answer.ok()?.ok()?;
-        let role = answer.lines().find_map(|line| line.strip_prefix("Mode: "));
-        role.map(str::to_owned)
+        let status = zk_survey::ServerStatus::parse(&answer.ok()?.ok()?).ok()?;
+        Some(status.mode.to_string())
     }
 
     /// Waits until these servers serve clients.

@@ -1,0 +1,230 @@
+//! Collects everything that the checks need.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "it probes ports and reads the time"
+)]
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use jiff::Timestamp;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use zk_client::{Client, ErrorKind};
+use zk_proto::quorum::EnsembleServer;
+use zk_proto::{Acl, Stat};
+use zk_survey::{
+    EnsembleSurvey, ReportedValues, ServerMode, ServerSurvey, SurveyResult, UnknownReason,
+};
+
+use crate::ensemble::{EnsembleAccess, describe_session_error};
+use crate::member::CONFIG_PATH;
+
+/// With names of usual length, a list of this many children approaches the limit of Java's client.
+pub(super) const HUGE_CHILDREN: i32 = 10_000;
+/// The search ends after this many znodes, to limit the load on the server.
+pub(super) const SEARCHED_NODES_MAX: usize = 200_000;
+/// The search keeps this many of the largest znodes, and of the huge directories.
+const KEPT_NODES_MAX: usize = 10;
+/// An election or a moment of lag ends within this many further surveys.
+const FURTHER_SURVEYS_MAX: usize = 3;
+const PORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct EnsembleExamination {
+    pub(super) survey: EnsembleSurvey,
+    /// A survey that ended at least a second before the other one began.
+    pub(super) earlier_survey: EnsembleSurvey,
+    pub(super) tree: SurveyResult<TreeSearch>,
+    /// The election ports that accept connections from this machine.
+    pub(super) open_ports: Vec<String>,
+    /// When the certificate of a server's client port expires, by the name of the server.
+    pub(super) certificate_ends_s: BTreeMap<String, i64>,
+    /// How far the clock of a server is at least ahead of this machine's, by the name of the server.
+    pub(super) clock_offsets_ms: BTreeMap<String, SurveyResult<i64>>,
+    /// Seconds since the Unix epoch.
+    pub(super) now_s: i64,
+}
+
+/// The result of a walk through the tree.
+#[derive(Debug, Default)]
+pub(super) struct TreeSearch {
+    /// `None` if the user may not read it.
+    pub(super) root_acl: Option<Vec<Acl>>,
+    /// `None` if the user may not read it.
+    pub(super) config_acl: Option<Vec<Acl>>,
+    /// By their bytes of data.
+    pub(super) largest_nodes: NodeRanking,
+    /// By their numbers of children. The walk does not enter them.
+    pub(super) huge_directories: NodeRanking,
+    /// The number of znodes that the user may not read.
+    pub(super) hidden_count: usize,
+    /// Whether the walk has reached [`SEARCHED_NODES_MAX`].
+    pub(super) is_cut: bool,
+}
+
+/// Paths with their sizes, the largest first.
+#[derive(Debug, Default)]
+pub(super) struct NodeRanking(pub(super) Vec<(String, i32)>);
+
+impl NodeRanking {
+    pub(super) fn insert(&mut self, path: &str, size: i32) {
+        self.0.push((path.to_owned(), size));
+        self.0.sort_by_key(|&(_, size)| Reverse(size));
+        self.0.truncate(KEPT_NODES_MAX);
+    }
+}
+
+pub(super) async fn examine_ensemble(access: &EnsembleAccess) -> EnsembleExamination {
+    let plan = access.plan_survey();
+    let mut earlier_survey = plan.survey().await;
+    let mut survey = plan.survey_again(&earlier_survey).await;
+    for _ in 0..FURTHER_SURVEYS_MAX {
+        if !may_be_changing(&earlier_survey, &survey) {
+            break;
+        }
+        earlier_survey = survey;
+        survey = plan.survey_again(&earlier_survey).await;
+    }
+    let (tree, open_ports, certificate_ends_s, clock_offsets_ms) = futures::join!(
+        search_tree(access, &survey),
+        find_open_ports(&survey),
+        read_certificate_ends(access, &survey),
+        read_clock_offsets(access, &survey),
+    );
+    EnsembleExamination {
+        survey,
+        earlier_survey,
+        tree,
+        open_ports,
+        certificate_ends_s,
+        clock_offsets_ms,
+        now_s: Timestamp::now().as_second(),
+    }
+}
+
+/// Whether the survey shows something that an election or a moment of load also causes.
+fn may_be_changing(earlier: &EnsembleSurvey, survey: &EnsembleSurvey) -> bool {
+    let is_changing = |server: &ServerSurvey| match &server.status {
+        Ok(status) => status.zxid < earlier.newest_zxid(),
+        Err(reason) => *reason == UnknownReason::NotServing,
+    };
+    survey.find_splits().is_empty() && survey.servers.iter().any(is_changing)
+}
+
+async fn find_open_ports(survey: &EnsembleSurvey) -> Vec<String> {
+    // The servers would log each probe as a failed login.
+    let needs_login =
+        |server: &ServerSurvey| server.metric("quorum_authentication_required") == Ok(1);
+    if survey.servers.iter().all(needs_login) {
+        return Vec::new();
+    }
+    let members = survey.membership().into_iter();
+    let members = members.flat_map(|membership| membership.servers().values());
+    let probes = members
+        .flat_map(EnsembleServer::addresses)
+        .map(async |address| {
+            let connecting = TcpStream::connect((address.host.as_str(), address.election_port));
+            timeout(PORT_TIMEOUT, connecting).await.ok()?.ok()?;
+            Some(address.election_address().to_string())
+        });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+async fn read_certificate_ends(
+    access: &EnsembleAccess,
+    survey: &EnsembleSurvey,
+) -> BTreeMap<String, i64> {
+    let servers = survey
+        .writable_servers()
+        .filter(|_| access.connector.has_tls());
+    let handshakes = servers.map(async |server| {
+        let address = &server.target.address;
+        let connecting = access
+            .connector
+            .connect(address.host.as_str(), address.port);
+        let stream = timeout(access.wait_max, connecting).await.ok()?.ok()?;
+        Some((server.name(), stream.peer_certificate()?.not_after_s))
+    });
+    join_all(handshakes).await.into_iter().flatten().collect()
+}
+
+async fn read_clock_offsets(
+    access: &EnsembleAccess,
+    survey: &EnsembleSurvey,
+) -> BTreeMap<String, SurveyResult<i64>> {
+    let readings = (survey.servers.iter())
+        .map(async |server| (server.name(), read_clock_offset(access, server).await));
+    join_all(readings).await.into_iter().collect()
+}
+
+/// A time between the request and the answer gives 0, so a slow answer causes no offset.
+async fn read_clock_offset(access: &EnsembleAccess, server: &ServerSurvey) -> SurveyResult<i64> {
+    // The survey shows whether the server reports its time.
+    server.setting::<i64>("timeMs")?;
+    let before_ms = Timestamp::now().as_millisecond();
+    let conf = access.send_word_to(&server.target.address, "conf").await?;
+    let after_ms = Timestamp::now().as_millisecond();
+    let time_ms: i64 = ReportedValues::parse_conf(&conf).value("timeMs")?;
+    Ok(time_ms.saturating_sub(time_ms.max(before_ms).min(after_ms)))
+}
+
+async fn search_tree(access: &EnsembleAccess, survey: &EnsembleSurvey) -> SurveyResult<TreeSearch> {
+    // The walk causes load, which a follower bears better than the leader.
+    let mut servers = (survey.servers_in(ServerMode::Follower)).chain(survey.writable_servers());
+    let server = servers.next().ok_or(UnknownReason::NotServing)?;
+    let zk = access.open_session(&server.target.address).await?;
+    let search = walk_tree(&zk).await;
+    // A session that stays open expires on its own.
+    _ = zk.close(access.wait_max).await;
+    search.map_err(describe_session_error)
+}
+
+async fn walk_tree(zk: &Client) -> zk_client::Result<TreeSearch> {
+    let mut search = TreeSearch {
+        root_acl: unless_hidden(zk.get_acl("/").await)?.map(|(acl, _)| acl),
+        config_acl: unless_hidden(zk.get_acl(CONFIG_PATH).await)?.map(|(acl, _)| acl),
+        ..TreeSearch::default()
+    };
+    let mut walk = zk.walk_with("/", |zk, path| {
+        let (stat, children) = (zk.exists(path).submit(), zk.children(path));
+        async move {
+            let read = async {
+                // A znode that was deleted during the walk counts as empty.
+                let stat: Stat = stat.await?.unwrap_or_default();
+                if (1..HUGE_CHILDREN).contains(&stat.num_children) {
+                    return Ok::<_, zk_client::Error>((Some(stat), children.await?.names));
+                }
+                Ok((Some(stat), Vec::new()))
+            };
+            Ok(unless_hidden(read.await)?.unwrap_or_default())
+        }
+    });
+    for _ in 0..SEARCHED_NODES_MAX {
+        let Some(visited) = walk.try_next().await? else {
+            return Ok(search);
+        };
+        let Some(stat) = visited.content else {
+            search.hidden_count += 1;
+            continue;
+        };
+        search.largest_nodes.insert(&visited.path, stat.data_length);
+        if stat.num_children >= HUGE_CHILDREN {
+            search
+                .huge_directories
+                .insert(&visited.path, stat.num_children);
+        }
+    }
+    search.is_cut = true;
+    Ok(search)
+}
+
+/// Returns `None` if an ACL forbids the request.
+fn unless_hidden<T>(result: zk_client::Result<T>) -> zk_client::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NoAuth => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,138 @@
+//! The lines of `conf` that Apache's server lacks. `zk doctor` checks and compares them.
+//!
+//! A caller without a login can read them. So each line is listed here, and a secret shows only
+//! whether it is set.
+
+use std::fmt::{Display, Write as _};
+use std::path::Path;
+use std::sync::LazyLock;
+
+use tokio::task::spawn_blocking;
+use zk_proto::quorum::{HistoryStatus, HistoryTag};
+use zk_server_core::SessionPasswords;
+use zk_survey::EXTRA_SETTING_PREFIX;
+
+use crate::clock::wall_ms;
+use crate::config::Config;
+use crate::context::ServerContext;
+use crate::metrics::container_and_machine_bytes;
+
+/// The types of file systems in `statfs(2)` that do not outlast the machine or the container.
+const TMPFS_MAGIC: i128 = 0x0102_1994;
+const RAMFS_MAGIC: i128 = 0x8584_58f6;
+const OVERLAYFS_MAGIC: i128 = 0x794c_7630;
+
+/// The server reads the limit only once, because that also counts all its open files.
+static MEMORY_BYTES_MAX: LazyLock<Option<u64>> =
+    LazyLock::new(|| container_and_machine_bytes().map(|(limit_bytes, _)| limit_bytes));
+
+#[derive(Default)]
+struct SettingLines(String);
+
+impl SettingLines {
+    fn add(&mut self, name: &str, value: impl Display) {
+        _ = writeln!(self.0, "{EXTRA_SETTING_PREFIX}{name}={value}");
+    }
+
+    /// Some tools reject a line without a value.
+    fn add_or_none(&mut self, name: &str, value: Option<impl Display>) {
+        match value {
+            Some(value) => self.add(name, value),
+            None => self.add(name, "none"),
+        }
+    }
+}
+
+pub(super) async fn render(server: &ServerContext, history: Option<HistoryStatus>) -> String {
+    let mut lines = SettingLines::default();
+    let tag = history.and_then(|history| history.tag);
+    if let Some(tag) = tag.filter(HistoryTag::is_final) {
+        lines.add("historyId", tag.id);
+    }
+    let config = &server.config;
+    let directories = [
+        ("dataDirFileSystem", config.data_dir.clone()),
+        ("dataLogDirFileSystem", config.data_log_dir.clone()),
+    ];
+    for (name, directory) in directories {
+        // Without the line, `zk doctor` reports that it could not make the check.
+        let reading = spawn_blocking(move || classify_file_system(&directory));
+        if let Ok(Ok(kind)) = reading.await {
+            lines.add(name, kind);
+        }
+    }
+    if let Ok(Some(limit_bytes)) = spawn_blocking(|| *MEMORY_BYTES_MAX).await {
+        lines.add("memoryBytesMax", limit_bytes);
+    }
+    lines.add("timeMs", wall_ms());
+    let addresses = server.client_ports.local_addrs();
+    let [ordinary, secure] = addresses.map(|address| Some(address?.ip()));
+    lines.add_or_none("clientPortAddress", ordinary);
+    lines.add_or_none("secureClientPortAddress", secure);
+    add_behavior(config, &mut lines);
+    add_protections(config, &mut lines);
+    lines.0
+}
+
+fn add_behavior(config: &Config, lines: &mut SettingLines) {
+    let (core, quorum, storage) = (&config.core, &config.quorum, &config.storage);
+    lines.add("forceSync", if storage.force_sync { "yes" } else { "no" });
+    lines.add("snapshot.trust.empty", storage.trusts_empty_snapshot);
+    lines.add("txnLog.acceptHoles", storage.accepts_log_holes);
+    lines.add("digest.enabled", core.digest);
+    lines.add("jute.maxbuffer", config.limits.frame_bytes_max);
+    lines.add("extendedTypesEnabled", core.extended_types);
+    lines.add("enforceQuota", core.enforce_quota);
+    lines.add("keeper.featureFlags", core.announces_keeper_features);
+    lines.add("reconfigEnabled", core.reconfig_enabled);
+    lines.add("localSessionsEnabled", quorum.has_local_sessions);
+    lines.add(
+        "localSessionsUpgradingEnabled",
+        quorum.upgrades_local_sessions,
+    );
+    lines.add("readonlymode.enabled", config.read_only_mode_enabled);
+    lines.add("failover.timeoutMs", quorum.failover_timeout.as_millis());
+    lines.add("audit.enable", core.is_audited);
+    lines.add("exportsMetrics", config.metrics.is_enabled);
+}
+
+fn add_protections(config: &Config, lines: &mut SettingLines) {
+    let (auth, admin, client_port) = (&config.core.auth, &config.admin, &config.client_port);
+    lines.add("skipACL", if config.core.skip_acl { "yes" } else { "no" });
+    let schemes = Some(auth.enforced_schemes.join(","));
+    lines.add_or_none(
+        "enforce.auth.schemes",
+        schemes.filter(|schemes| !schemes.is_empty()),
+    );
+    let algorithm = format!("{:?}", auth.digest_algorithm).to_uppercase();
+    lines.add("DigestAuthenticationProvider.digestAlg", algorithm);
+    lines.add(
+        "hasSuperUser",
+        auth.super_digest.is_some() || !auth.super_users.is_empty(),
+    );
+    lines.add("acceptsSasl", config.sasl.clients.is_some());
+    let without_secret = [
+        SessionPasswords::APACHE,
+        SessionPasswords::APACHE_FOR_ALL,
+        SessionPasswords::RANDOM,
+    ];
+    let has_secret = !without_secret.contains(&config.core.session_passwords);
+    lines.add("hasSessionSecret", has_secret);
+    let client_auth = format!("{:?}", client_port.tls.client_auth).to_lowercase();
+    lines.add("ssl.clientAuth", client_auth);
+    lines.add("sslQuorum", config.quorum.dials_tls);
+    let is_admin_exposed = admin.is_enabled && !admin.is_private();
+    lines.add(
+        "exposesAdminWithoutTls",
+        is_admin_exposed && !admin.forces_https,
+    );
+    lines.add("4lw.commands.whitelist", &client_port.four_letter_words);
+}
+
+fn classify_file_system(directory: &Path) -> rustix::io::Result<&'static str> {
+    Ok(match i128::from(rustix::fs::statfs(directory)?.f_type) {
+        TMPFS_MAGIC | RAMFS_MAGIC => "memory",
+        OVERLAYFS_MAGIC => "overlay",
+        _ => "disk",
+    })
+}
