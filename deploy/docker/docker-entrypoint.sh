@@ -95,10 +95,17 @@ print_config() {
     print_if_set autopurge.snapRetainCount "${ZOO_AUTOPURGE_SNAPRETAINCOUNT:-}"
     print_if_set autopurge.purgeInterval "${ZOO_AUTOPURGE_PURGEINTERVAL:-}"
     print_if_set admin.enableServer "${ZOO_ADMINSERVER_ENABLED:-}"
-    print_if_set 4lw.commands.whitelist "${ZOO_4LW_COMMANDS_WHITELIST:-}"
+    print_if_set 4lw.commands.whitelist "${ZOO_4LW_COMMANDS_WHITELIST:-$(print_default_whitelist)}"
     # Blanks separate the lines in both variables.
     # shellcheck disable=SC2086
     printf '%s\n' ${ZOO_SERVERS:-server.1=localhost:2888:3888;2181} ${ZOO_CFG_EXTRA:-}
+}
+
+# zk doctor and the web console use these words. A line in zoo.cfg would replace the user's flag.
+print_default_whitelist() {
+    local flags
+    flags=$(env && cat "$ZOO_CONF_DIR"/{zookeeper-env.sh,java.env} 2>/dev/null) || true
+    [[ $flags == *4lw.commands.whitelist* ]] || echo srvr,ruok,mntr,conf
 }
 
 print_if_set() {

@@ -115,6 +115,17 @@ async fn a_read_only_container_keeps_the_membership_and_follows_its_variables() 
 }
 
 #[tokio::test]
+async fn the_default_whitelist_serves_zk_doctor_and_yields_to_a_flag() {
+    let flag = "-Dzookeeper.4lw.commands.whitelist=cons";
+    for (flags, expected) in [("", "conf, mntr, ruok, srvr"), (flag, "cons, srvr")] {
+        let request = server_container_request().with_env_var("JVMFLAGS", flags);
+        let server = request.start().await.unwrap();
+        let effective = exec_script(&server, "zk-server check /conf/zoo.cfg").await;
+        assert!(effective.contains(expected), "{effective}");
+    }
+}
+
+#[tokio::test]
 async fn the_usual_health_checks_succeed() {
     let request =
         server_container_request().with_env_var("ZOO_4LW_COMMANDS_WHITELIST", "srvr,ruok");
