@@ -1,30 +1,34 @@
-//! The documents name files and functions that exist.
+//! The documents name files and functions that exist, and are easy to read. `.ci/check-links`
+//! checks their links.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// One sentence. A longer text belongs in a list or a paragraph.
+const CELL_WORDS_MAX: usize = 20;
 
 fn repository_root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
+/// The lines that `git` prints.
+fn run_git(arguments: &[&str]) -> Vec<String> {
+    let output = Command::new("git")
+        .args(arguments)
+        .current_dir(repository_root())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.lines().map(str::to_owned).collect()
+}
+
 fn document_paths() -> Vec<PathBuf> {
-    let folders = [
-        "",
-        "examples",
-        "docs",
-        "docs/adr",
-        "docs/applications",
-        "docs/contributors",
-        "docs/operators",
-    ];
-    let files = folders
-        .iter()
-        .flat_map(|folder| fs::read_dir(repository_root().join(folder)).unwrap());
-    let files = files.map(|file| file.unwrap().path());
-    files
-        .filter(|path| path.extension().is_some_and(|ending| ending == "md"))
-        .collect()
+    let names = run_git(&["ls-files", "*.md"]);
+    let paths = names.iter().map(|name| repository_root().join(name));
+    paths.collect()
 }
 
 /// The labels and targets of all links, `[label](target)`.
@@ -38,33 +42,62 @@ fn markdown_links(text: &str) -> impl Iterator<Item = (&str, &str)> {
 }
 
 #[test]
-fn each_link_leads_to_a_file_that_has_the_name() {
+fn a_link_to_an_item_leads_to_the_file_that_defines_it() {
     let mut count = 0;
     for document in document_paths() {
         let text = fs::read_to_string(&document).unwrap();
         for (label, target) in markdown_links(&text) {
-            let file = target.split('#').next().unwrap();
-            if file.is_empty() || file.contains("://") {
+            let is_item = label.starts_with('`') && label.ends_with('`') && !label.contains('.');
+            if !is_item || !target.ends_with(".rs") {
                 continue;
             }
             count += 1;
-            let path = document.parent().unwrap().join(file);
-            assert!(path.exists(), "{}: no file {target}", document.display());
-            if let Some(name) = label.strip_prefix('`').and_then(|it| it.strip_suffix('`'))
-                && file.ends_with(".rs")
-                && !name.contains('.')
-            {
-                let name = name.rsplit("::").next().unwrap();
-                let code = fs::read_to_string(path).unwrap();
-                let words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
-                let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
-                let is_there = (words.windows(2))
-                    .any(|pair| ["fn", "struct", "enum"].contains(&pair[0]) && pair[1] == name);
-                assert!(is_there, "{}: no {name} in {target}", document.display());
-            }
+            let name = label.trim_matches('`').rsplit("::").next().unwrap();
+            let code = fs::read_to_string(document.parent().unwrap().join(target)).unwrap();
+            let words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+            let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+            let is_there = (words.windows(2))
+                .any(|pair| ["fn", "struct", "enum"].contains(&pair[0]) && pair[1] == name);
+            assert!(is_there, "{}: no {name} in {target}", document.display());
         }
     }
     assert!(count > 30, "found only {count} links");
+}
+
+#[test]
+fn the_compatibility_page_names_tests_that_exist() {
+    let path = repository_root().join("docs/operators/compatibility.md");
+    let page = fs::read_to_string(path).unwrap();
+    let (behaviours, _) = page.split_once("### Names of metrics").unwrap();
+    // A macro defines some tests, so not every name follows `fn`.
+    let identifiers = run_git(&["grep", "-hoE", r"\w+(_\w+){3}", "--", "*.rs"]);
+    let names = behaviours.split('`').skip(1).step_by(2);
+    let sentences = names.filter(|name| name.matches('_').count() >= 3 && !name.contains('.'));
+    let (found, missing): (Vec<_>, Vec<_>) =
+        sentences.partition(|name| identifiers.iter().any(|known| known == name));
+    assert!(missing.is_empty(), "these are no tests: {missing:?}");
+    assert!(found.len() > 80, "found only {} tests", found.len());
+}
+
+#[test]
+fn each_table_cell_is_short() {
+    let (mut count, mut long_cells) = (0, Vec::new());
+    for document in document_paths() {
+        let text = fs::read_to_string(&document).unwrap().replace("\\|", "");
+        let rows = text.lines().filter(|line| line.trim().starts_with('|'));
+        for cell in rows.flat_map(|row| row.split('|')) {
+            count += 1;
+            if cell.split_whitespace().count() > CELL_WORDS_MAX {
+                long_cells.push(format!("{}:{cell}", document.display()));
+            }
+        }
+    }
+    assert!(count > 1000, "found only {count} cells");
+    assert!(
+        long_cells.is_empty(),
+        "these cells have more than {CELL_WORDS_MAX} words:\n{}",
+        long_cells.join("\n")
+    );
 }
 
 #[test]
