@@ -31,7 +31,8 @@ fn the_ensemble_of_the_page_passes_each_check_that_the_page_names() {
     let doctor = page.commands("5. Check the ensemble").concat();
     let output = page.try_run(&format!("{} --json", doctor.trim()), &mut ensemble);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-    let is_of_machine = |finding: &Value| MACHINE_CHECKS.iter().any(|name| finding["check"] == *name);
+    let is_of_machine =
+        |finding: &Value| MACHINE_CHECKS.iter().any(|name| finding["check"] == *name);
     let findings = report["findings"].as_array().unwrap();
     assert!(findings.iter().all(is_of_machine), "{report:#}");
 

@@ -2,6 +2,7 @@
 
 mod admin_restore;
 mod backup;
+mod before_production;
 pub(crate) mod changing_servers;
 pub(crate) mod client;
 pub(crate) mod crash;
