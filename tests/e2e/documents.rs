@@ -47,7 +47,8 @@ fn a_link_to_an_item_leads_to_the_file_that_defines_it() {
     for document in document_paths() {
         let text = fs::read_to_string(&document).unwrap();
         for (label, target) in markdown_links(&text) {
-            let is_item = label.starts_with('`') && label.ends_with('`') && !label.contains('.');
+            let is_item =
+                label.starts_with('`') && label.ends_with('`') && !label.contains(['.', ' ']);
             if !is_item || !target.ends_with(".rs") {
                 continue;
             }
