@@ -22,7 +22,9 @@ fn promised_checks() -> Vec<&'static str> {
 #[test]
 fn the_ensemble_of_the_page_passes_each_check_that_the_page_names() {
     let mut page = GuidePage::read("docs/operators/before-production.md");
-    let mut ensemble = Ensemble::new_secured(&EnsembleSettings::new(&[Ours; 3]));
+    // Unlike the shipped configuration, the settings of tests keep all files.
+    let settings = EnsembleSettings::new(&[Ours; 3]).set("autopurge.purgeInterval", "1");
+    let mut ensemble = Ensemble::new_secured(&settings);
     page.follow("2. Switch on the metrics", &mut ensemble);
     ensemble.spawn_each(&[1, 2, 3]);
     ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
