@@ -89,6 +89,14 @@ fn check_new_installation(system: &DebianSystem) {
         systemctl kill --signal KILL zk-server",
     );
     assert_eq!(system.run("zk --waitforconnection get /a"), "hello\n");
+    // This `ssh` runs its command on the same machine.
+    system.run(
+        r#"printf '#!/bin/sh\nexec sh -c "$3"\n' >/usr/local/bin/ssh; chmod +x /usr/local/bin/ssh
+        cd /root; zk backup backup.zk; zk set /a later
+        echo maxSessionTimeout=5000 >>/etc/zk-server/zoo.cfg
+        zk restore backup.zk --hosts localhost --overwrite"#,
+    );
+    assert_eq!(system.run("zk get /a"), "hello\n");
     // A member starts without a quorum.
     system.run(
         "printf 'server.%s=127.0.0.%s:2888:3888\\n' 1 1 2 2 3 3 >>/etc/zk-server/zoo.cfg

@@ -69,7 +69,7 @@ impl GuidePage {
     /// from `<<EOF` to `EOF`, and from `do` to `done`.
     ///
     /// # Panics
-    /// If there are none.
+    /// If there are none, or the last one does not end.
     #[must_use]
     pub fn commands(&self, heading: &str) -> Vec<String> {
         let (mut commands, mut command) = (Vec::new(), String::new());
@@ -82,7 +82,7 @@ impl GuidePage {
             } else if language == Some("sh") && section == heading {
                 command.extend([line, "\n"]);
                 let is_complete = if command.contains("; do\n") {
-                    line == "done"
+                    line.starts_with("done")
                 } else {
                     line == "EOF" || !(line.ends_with('\\') || command.contains("<<EOF"))
                 };
@@ -91,6 +91,7 @@ impl GuidePage {
                 }
             }
         }
+        assert!(command.is_empty(), "a command does not end: {command}");
         assert!(!commands.is_empty(), "no commands under {heading:?}");
         commands
     }

@@ -38,7 +38,7 @@ impl Ensemble {
         let mut page = GuidePage::read("docs/operators/tls-and-sasl.md")
             .replace("openssl rand -hex 24 > super", "echo golden > super")
             .replace(MEMBER_LINES, &member_lines(settings, has_apache))
-            .replace("systemctl enable --now", "systemctl enable");
+            .replace("enable zk-server && systemctl restart", "enable");
         if has_apache {
             // Apache's server expects the address from which a member connects.
             page = page.replace("DNS:$host", "DNS:$host,IP:127.0.0.1");
