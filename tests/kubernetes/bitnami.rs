@@ -12,8 +12,11 @@ use super::cluster::{CHART, PARENT_CHART, TestNamespace};
 use crate::common::run_program;
 
 const EARLIER_CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/bitnami-layout");
-/// The release is `shop`, so that the objects have another name.
+/// The name in the guide.
 const ENSEMBLE: &str = "shop-zookeeper";
+const CLIENT_JAAS: &str = r#"Client {
+    org.apache.zookeeper.server.auth.DigestLoginModule required username="app" password="secret";
+};"#;
 
 #[test]
 fn an_ensemble_with_users_log_volumes_and_other_ids_moves_here_and_back() {
@@ -24,6 +27,8 @@ fn an_ensemble_with_users_log_volumes_and_other_ids_moves_here_and_back() {
         format_image_value()
     );
     run_program(namespace.command("helm", &install).arg(EARLIER_CHART), "");
+    let secret = "create secret generic sasl --from-file jaas.conf=/dev/stdin";
+    run_program(&mut namespace.command("kubectl", secret), CLIENT_JAAS);
     let client = WritingClient::start(namespace, ClientKind::LongSaslSession);
     let pod = &namespace.first_pod();
     namespace.zk(pod, "setAcl /written world:anyone:r,sasl:app:cdrwa");
@@ -38,7 +43,7 @@ fn an_ensemble_with_users_log_volumes_and_other_ids_moves_here_and_back() {
     for heading in ["Switch a release", "Go back", "Switch a release"] {
         let pause = client.write_during(|| guide.follow(heading));
         println!("| {heading} | {:.1} s |", pause.as_secs_f64());
-        let stranger = "exec client -- env -u ZK_SASL_USER zk create /written/stranger";
+        let stranger = "exec client -- env -u CLIENT_JVMFLAGS zk create /written/stranger";
         let refusal = namespace.command("kubectl", stranger).output().unwrap();
         let refusal = String::from_utf8(refusal.stderr).unwrap();
         assert!(refusal.contains("Insufficient permission"), "{refusal}");

@@ -22,7 +22,7 @@ pub(super) enum ClientKind {
     Secure,
     /// Its sessions outlast a restart of all servers.
     LongSession,
-    /// The same, as the SASL user `app`.
+    /// The same, with the secret `sasl`.
     LongSaslSession,
 }
 
@@ -41,18 +41,15 @@ impl<'a> WritingClient<'a> {
         let (service, name) = (namespace.ensemble, &namespace.name);
         let server = format!("{service}.{name}.svc.cluster.local:{port}");
         let mut variables = vec![("ZK_SERVER", &*server), ("TIMEOUT", timeout)];
-        if matches!(kind, ClientKind::LongSaslSession) {
-            variables.extend([("ZK_SASL_USER", "app"), ("ZK_SASL_PASSWORD", "secret")]);
+        if matches!(kind, ClientKind::Secure | ClientKind::LongSaslSession) {
+            let flags = "-Djava.security.auth.login.config=/secrets/jaas.conf";
+            variables.push(("CLIENT_JVMFLAGS", flags));
         }
         if matches!(kind, ClientKind::Secure) {
             variables.extend([
                 ("ZK_TLS_CA", "/secrets/ca.crt"),
                 ("ZK_TLS_CERT", "/secrets/tls.crt"),
                 ("ZK_TLS_KEY", "/secrets/tls.key"),
-                (
-                    "CLIENT_JVMFLAGS",
-                    "-Djava.security.auth.login.config=/secrets/jaas.conf",
-                ),
             ]);
         }
         let env = variables

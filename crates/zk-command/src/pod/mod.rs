@@ -25,7 +25,7 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
-use zk_client::{Client, ClientBuilder, ClientConfig};
+use zk_client::{Client, ClientBuilder, ClientConfig, ErrorCode};
 use zk_startup::config::DigestAlgorithm;
 
 use crate::args::GlobalOptions;
@@ -50,6 +50,7 @@ const LEAVE_TIME_MAX: Duration = Duration::from_secs(45);
 const RESTORE_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The time for old sessions to end, if the chart has no `maxSessionTimeout`.
 const DEFAULT_SESSION_TIMEOUT_MS: u64 = 60_000;
+const RACE_CODES: [ErrorCode; 2] = [ErrorCode::BAD_VERSION, ErrorCode::RECONFIG_IN_PROGRESS];
 
 /// The chart sets the variables of these options.
 #[derive(Debug, Args)]
@@ -251,11 +252,12 @@ impl ChartPod {
         let follow_replicas = async {
             let mut log = ReasonLog::new(&self.options, "cannot update the members");
             loop {
-                let pause = self.compare_members().await.unwrap_or_else(|error| {
-                    log.print(&error);
-                    RETRY_INTERVAL
-                });
-                sleep(pause).await;
+                let result = self.compare_members().await;
+                match &result {
+                    Ok(_) => log.last_reason.clear(),
+                    Err(error) => log.print(error),
+                }
+                sleep(result.unwrap_or(RETRY_INTERVAL)).await;
             }
         };
         tokio::select! {
@@ -300,8 +302,12 @@ impl ChartPod {
         if let Some(next) = decisions::plan_members(&members, &wanted, &reports) {
             let reconfig = client.reconfig().from_config(config.version().0);
             let lines = self.names.server_lines(&next);
-            reconfig.members(lines.join(",")).await?;
-            self.print_members("changed the ensemble", &next);
+            match reconfig.members(lines.join(",")).await {
+                Ok(_) => self.print_members("changed the ensemble", &next),
+                // Another pod was faster.
+                Err(error) if RACE_CODES.contains(&error.kind().code()) => {}
+                Err(error) => return Err(error.into()),
+            }
         }
         Ok(())
     }
