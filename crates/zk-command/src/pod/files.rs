@@ -92,7 +92,7 @@ impl PodFiles {
         }
     }
 
-    /// Gives the pod its first members. Only with `begins_history` may the server vote without data.
+    /// Writes the first members. Only with `begins_history` may the server vote without data.
     pub(super) fn write_members(&self, lines: &[String], begins_history: bool) -> Result<()> {
         fs::create_dir_all(self.config_dir())?;
         let initialize = self.data_dir.join(INITIALIZE_NAME);

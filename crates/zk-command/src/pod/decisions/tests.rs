@@ -1,6 +1,6 @@
-//! In the tables, one letter stands for the report of each pod, beginning with server 1: `s` serves,
-//! `e` is empty, `d` has data, `u` serves and finds another address, `-` does not answer. `*` is the
-//! pod that decides.
+//! In the tables, one letter stands for the report of each pod, beginning with server 1:
+//! `s` serves, `e` is empty, `d` has data, `u` serves and finds another address, `-` does not
+//! answer. `*` is the pod that decides.
 
 use super::StartStep::{Begin, Join, ReadClaims, Run, TakeOver, Wait};
 use super::VolumeContent::{EarlierServer, Empty, Member, OnlySnapshots, Restoring, Unknown};

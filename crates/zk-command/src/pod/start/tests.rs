@@ -2,10 +2,10 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use super::files::tests::create_files;
-use super::names::tests::{ids, names};
 use super::*;
 use crate::args::Cli;
+use crate::pod::files::tests::create_files;
+use crate::pod::names::tests::{ids, names};
 
 #[test]
 fn only_the_first_line_of_the_secret_counts() {
