@@ -169,28 +169,16 @@ pub(crate) fn describe_session_error(error: zk_client::Error) -> UnknownReason {
     UnknownReason::NoSession(CliError::from(error).to_string())
 }
 
-/// The answer to `srvr` of a server that accepts writes.
-#[derive(Debug, Clone)]
-pub(crate) struct ServingServer {
-    /// `leader`, `follower`, `observer` or `standalone`.
-    pub(crate) role: String,
-    /// Whether it is `zk-server`, and not Apache's server.
-    pub(crate) is_ours: bool,
-}
-
 /// Queries a server. The error is the reason why it accepts no writes.
 pub(crate) async fn query_serving_server(
     options: &GlobalOptions,
     address: &Address,
-) -> std::result::Result<ServingServer, String> {
+) -> std::result::Result<ServerStatus, String> {
     let access = EnsembleAccess::new(options).map_err(|error| error.to_string())?;
     let answer = access.send_word_to(address, "srvr").await;
     match answer.and_then(|answer| ServerStatus::parse(&answer)) {
         Ok(status) if status.mode == ServerMode::ReadOnly => Err(status.mode.to_string()),
-        Ok(status) => Ok(ServingServer {
-            role: status.mode.to_string(),
-            is_ours: status.is_zk_server(),
-        }),
+        Ok(status) => Ok(status),
         Err(reason) => Err(reason.to_string()),
     }
 }

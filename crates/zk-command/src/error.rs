@@ -25,7 +25,7 @@ pub(crate) enum CliError {
     /// The path in `--server` does not exist.
     #[error("Node does not exist: {0}, the path of --server")]
     ChrootMissing(String),
-    /// `zk ensemble` found no server with a role.
+    /// No server has a role.
     #[error("none of the servers serves clients")]
     NoServingServer,
     /// No server accepts connections. The text contains the result of each attempt.

@@ -107,6 +107,7 @@ impl EnsembleSurvey {
 }
 
 /// Lists each value with its servers. Returns `None` if the servers agree.
+#[must_use]
 pub fn describe_differences<'a>(
     values: impl IntoIterator<Item = (&'a ServerSurvey, String)>,
 ) -> Option<String> {

@@ -23,6 +23,7 @@ use tokio::sync::mpsc;
 use zk_client::{Client, ErrorCode, Outcome, RetryPolicy};
 use zk_proto::ServerId;
 use zk_proto::quorum::EnsembleConfig;
+use zk_survey::ServerMode;
 
 use crate::args::{GlobalOptions, parse_duration};
 use crate::error::{CliError, Result};
@@ -110,8 +111,9 @@ async fn change_membership(options: &GlobalOptions, zk: &Client, verb: &MemberVe
 /// Whether the leader and the joining server are both known to be ours.
 fn can_leader_compare_line(current: &VoterStates, next: &VoterStates, joining: ServerId) -> bool {
     let mut serving = current.values().flatten();
-    let is_leader_ours = serving.any(|server| server.role == "leader" && server.is_ours);
-    is_leader_ours && matches!(next.get(&joining), Some(Ok(server)) if server.is_ours)
+    let is_leader_ours =
+        serving.any(|server| server.mode == ServerMode::Leader && server.is_zk_server());
+    is_leader_ours && matches!(next.get(&joining), Some(Ok(server)) if server.is_zk_server())
 }
 
 /// Checks that the `expected` voters serve under the committed membership, and prints the answers.
@@ -205,7 +207,7 @@ fn print_result(
     let mut voters = Vec::new();
     for (id, state) in states {
         let state = match state {
-            Ok(server) => server.role.clone(),
+            Ok(server) => server.mode.to_string(),
             Err(reason) => format!("does not serve ({reason})"),
         };
         lines.push(format!("  server {id}: {state}"));

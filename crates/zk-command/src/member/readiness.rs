@@ -12,11 +12,12 @@ use tokio::time::{Instant, sleep, timeout};
 use zk_client::HostPort;
 use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer};
+use zk_survey::{ServerMode, ServerStatus};
 
 use super::change::JoiningServer;
 use super::read_membership;
 use crate::args::GlobalOptions;
-use crate::ensemble::{QUERY_TIMEOUT_MAX, ServingServer, query_serving_server};
+use crate::ensemble::{QUERY_TIMEOUT_MAX, query_serving_server};
 use crate::error::{Result, print_notice};
 use crate::output::start_spinner;
 use crate::session::CliSession;
@@ -26,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The answer of each voter, or the reason why it does not serve.
-pub(super) type VoterStates = BTreeMap<ServerId, std::result::Result<ServingServer, String>>;
+pub(super) type VoterStates = BTreeMap<ServerId, std::result::Result<ServerStatus, String>>;
 
 /// Waits until a joining server has all committed transactions of its leader. Returns the
 /// membership that the server has received.
@@ -47,8 +48,8 @@ pub(super) async fn wait_until_caught_up(
         )
         .into());
     };
-    let role = server.role;
-    if !matches!(role.as_str(), "follower" | "observer") {
+    let role = server.mode;
+    if !role.is_learner() {
         return Err(anyhow!(
             "the server at {address} is {role}, expected follower or observer; check the \
              address, and the server.N lines in its zoo.cfg"
@@ -81,7 +82,7 @@ async fn wait_until_serving(
     options: &GlobalOptions,
     id: ServerId,
     address: &Address,
-) -> ServingServer {
+) -> ServerStatus {
     let what = format!("waiting for server {id} at {address} to catch up");
     let spinner = start_spinner(what.clone());
     let mut last_reason = None;
@@ -142,9 +143,9 @@ pub(super) fn find_outages(
 ) -> BTreeMap<ServerId, String> {
     let mut outages = BTreeMap::new();
     for (&id, state) in states {
-        let reason = match state.as_ref().map(|server| server.role.as_str()) {
-            Ok("leader" | "follower") => continue,
-            Ok("observer") if joining == Some(id) => continue,
+        let reason = match state.as_ref().map(|server| server.mode) {
+            Ok(ServerMode::Leader | ServerMode::Follower) => continue,
+            Ok(ServerMode::Observer) if joining == Some(id) => continue,
             Ok(role) => format!("its mode is {role}"),
             Err(reason) => reason.clone(),
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use indicatif::HumanBytes;
 use zk_server_core::Limits;
 use zk_server_core::quorum::Membership;
-use zk_survey::{ServerMode, ServerStatus, ServerSurvey, UnknownReason};
+use zk_survey::{EnsembleSurvey, ServerMode, ServerStatus, ServerSurvey, UnknownReason};
 
 use super::require_tree;
 use crate::doctor::examination::{EnsembleExamination, SEARCHED_NODES_MAX, TreeSearch};
@@ -74,6 +74,9 @@ pub(super) fn check_members(examination: &EnsembleExamination, outcome: &mut Che
 
 pub(super) fn check_voters(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     let survey = &examination.survey;
+    if !require_one_ensemble(survey, outcome) {
+        return;
+    }
     let add_voters = "Use three or five voters. zk member adds and removes them.";
     let Some(config) = survey.membership() else {
         if outcome.require_all_members(survey) {
@@ -131,9 +134,8 @@ pub(super) fn check_voters(examination: &EnsembleExamination, outcome: &mut Chec
 /// A member lags if it lacks a transaction that another member had a second before.
 pub(super) fn check_lag(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     let survey = &examination.survey;
-    if !survey.find_splits().is_empty() {
-        let found = "the servers are not one ensemble, so their zxids are unrelated";
-        return outcome.add(Skipped, found, "Run zk doctor again when they are one.");
+    if !require_one_ensemble(survey, outcome) {
+        return;
     }
     outcome.require_all_members(survey);
     let newest = examination.earlier_survey.newest_zxid();
@@ -145,6 +147,16 @@ pub(super) fn check_lag(examination: &EnsembleExamination, outcome: &mut CheckOu
             outcome.add_at(server, Problem, &found, advice);
         }
     }
+}
+
+/// The ids and zxids of different ensembles are unrelated.
+fn require_one_ensemble(survey: &EnsembleSurvey, outcome: &mut CheckOutcome) -> bool {
+    let is_one = survey.find_splits().is_empty();
+    if !is_one {
+        let advice = "Run zk doctor again when they are one.";
+        outcome.add(Skipped, "the servers are not one ensemble", advice);
+    }
+    is_one
 }
 
 pub(super) fn check_zxid(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {

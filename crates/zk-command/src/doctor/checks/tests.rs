@@ -147,6 +147,7 @@ const SYMPTOMS: &str = "\
 srvr | Mode: leader | Problem leader: not one ensemble: there are several leaders: zk1:1, zk3:1
 srvr | Mode: standalone | Problem leader: not one ensemble: a standalone server
 srvr | Mode: standalone | Skipped lag: the servers are not one ensemble
+srvr | Mode: leader | Skipped voters: the servers are not one ensemble
 conf | historyId=b | Problem history: not one ensemble
 members | server.4=zk4:2888:3888 | Problem membership: not one ensemble
 hash | 100000100: 8 | Problem digests: not one ensemble: the digests of zk1:1 and zk3:1 differ
