@@ -5,6 +5,7 @@ use std::io::{self, Write};
 
 use futures::future::join_all;
 use serde::Serialize;
+use zk_survey::ClientLoad;
 
 use crate::args::GlobalOptions;
 use crate::ensemble::EnsembleAccess;
@@ -30,22 +31,20 @@ pub(crate) async fn print_top(options: &GlobalOptions) -> Result {
     let access = EnsembleAccess::new(options)?;
     let asked = access.named_addresses().iter().map(async |address| {
         let answer = access.send_word_to(address, "load").await;
-        (
-            address.to_string(),
-            answer.unwrap_or_else(|reason| reason.to_string()),
-        )
+        let loads = answer.and_then(|answer| ClientLoad::parse_list(&answer));
+        (address.to_string(), loads)
     });
     let (mut clients, mut has_answer) = (Vec::new(), false);
-    for (server, answer) in join_all(asked).await {
-        if answer.starts_with("client\t") {
-            has_answer = true;
-            clients.extend(answer.lines().filter_map(|line| parse_row(&server, line)));
-        } else {
-            let hint = "only zk-server has the word load, if 4lw.commands.whitelist allows it";
-            print_notice(
-                options.json,
-                format_args!("{server}: {:?}; {hint}", answer.trim()),
-            );
+    for (server, loads) in join_all(asked).await {
+        match loads {
+            Ok(loads) => {
+                has_answer = true;
+                clients.extend(loads.into_iter().map(|load| ClientRow::new(&server, load)));
+            }
+            Err(reason) => {
+                let hint = "only zk-server has the word load, if 4lw.commands.whitelist allows it";
+                print_notice(options.json, format_args!("{server}: {reason}; {hint}"));
+            }
         }
     }
     if !has_answer {
@@ -55,15 +54,16 @@ pub(crate) async fn print_top(options: &GlobalOptions) -> Result {
     Ok(Printer::new(options.json).print(&LoadReport { clients })?)
 }
 
-fn parse_row(server: &str, line: &str) -> Option<ClientRow> {
-    let mut fields = line.split('\t');
-    Some(ClientRow {
-        server: server.to_owned(),
-        client: fields.next()?.to_owned(),
-        session: fields.next()?.to_owned(),
-        work_us_per_second: fields.next()?.parse().ok()?,
-        memory_bytes: fields.next()?.parse().ok()?,
-    })
+impl ClientRow {
+    fn new(server: &str, load: ClientLoad) -> Self {
+        Self {
+            server: server.to_owned(),
+            client: load.address,
+            session: load.session,
+            work_us_per_second: load.work_us_per_second,
+            memory_bytes: load.memory_bytes,
+        }
+    }
 }
 
 impl Printable for LoadReport {

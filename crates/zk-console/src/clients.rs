@@ -5,7 +5,8 @@
 //! that is too long. A count that depends on a missing list is unknown, and never zero.
 //!
 //! Four-letter words ignore ACLs, so this module checks each path before it shows it. It also hides
-//! a session whose ephemeral znodes are all hidden, because its id is enough to end it.
+//! a session whose ephemeral znodes are all hidden, because its id is enough to end it. So it shows
+//! no sessions at all without the list of ephemeral znodes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zk_client::layout::Contender;
 use zk_proto::path::split;
-use zk_survey::{ReportedValues, ServerStatus, UnknownReason, parse_watch_count};
+use zk_survey::{
+    ClientConnection, ClientLoad, ReportedValues, ServerStatus, SessionPath, UnknownReason,
+    parse_watch_count,
+};
 
 use crate::ConsoleState;
 use crate::browser_sessions::UserHandle;
@@ -205,7 +209,7 @@ impl<'a> PathFilter<'a> {
     }
 }
 
-#[derive(Debug, Default, PartialEq, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct ConnectionDetails {
     server: String,
     address: String,
@@ -221,16 +225,16 @@ async fn collect_sessions(
     zk: &UserHandle,
     detailed: &str,
 ) -> SessionList {
-    if let Err(error) = zk.exists("/").await {
-        let note = format!(
-            "Only users who can read / see the sessions: {}",
-            error.kind()
-        );
-        return SessionList {
-            notes: vec![note],
-            ..SessionList::default()
-        };
-    }
+    let all = members.list_members().await;
+    let ephemerals = match fetch_ephemerals(members, &all, zk).await {
+        Ok(ephemerals) => ephemerals,
+        Err(note) => {
+            return SessionList {
+                notes: vec![note],
+                ..SessionList::default()
+            };
+        }
+    };
     let paths_max = |id: &str, others| {
         if id == detailed {
             ENTRIES_SHOWN_MAX
@@ -238,31 +242,21 @@ async fn collect_sessions(
             others
         }
     };
-    let all = members.list_members().await;
     let answers = join_all(all.iter().map(async |member| {
-        // Every member has all ephemeral znodes, so one list is enough.
-        let ephemerals = if member.is_own {
-            Some(EPHEMERALS_COMMAND.fetch(members, member, zk.browser).await)
-        } else {
-            None
-        };
         let connections = CONNECTIONS_COMMAND.fetch(members, member, zk.browser).await;
         (
             member.name(),
             connections,
             WATCHES_COMMAND.fetch(members, member, zk.browser).await,
-            ephemerals,
-            // Apache's servers do not have this word.
-            (members.query_member(member, "load", zk.browser).await).unwrap_or_default(),
+            members.query_member(member, "load", zk.browser).await,
         )
     }));
     let mut sessions = BTreeMap::<String, SessionDetails>::new();
     let mut notes = Vec::new();
-    let (mut has_all_connections, mut has_ephemerals) = (true, false);
+    let mut has_all_connections = true;
     let mut servers_without_watches = BTreeSet::new();
-    for (server, connections, watches, ephemerals, loads) in answers.await {
+    for (server, connections, watches, loads) in answers.await {
         has_all_connections &= connections.is_ok();
-        has_ephemerals |= matches!(ephemerals, Some(Ok(_)));
         if watches.is_err() {
             servers_without_watches.insert(server.clone());
         }
@@ -272,21 +266,31 @@ async fn collect_sessions(
                 String::new()
             })
         };
-        for line in or_note(connections).lines() {
-            if let Some((id, connection)) = parse_connection(line, &server) {
-                sessions.entry(id).or_default().connection = Some(connection);
-            }
+        for line in ClientConnection::parse_list(&or_note(connections)) {
+            let session = sessions.entry(line.session.to_owned()).or_default();
+            session.connection = Some(ConnectionDetails {
+                server: server.clone(),
+                address: line.address.to_owned(),
+                since_ms: Some(line.since_ms),
+                timeout_ms: Some(line.timeout_ms),
+                latency_ms: Some(line.latency_ms),
+            });
         }
-        for (address, id, load) in loads.lines().filter_map(parse_load) {
-            let session = sessions.entry(id.to_owned()).or_default();
-            session.load = Some(load);
+        // Apache's servers do not have this word.
+        let loads = loads.and_then(|answer| ClientLoad::parse_list(&answer));
+        for load in loads.unwrap_or_default() {
+            let session = sessions.entry(load.session).or_default();
+            session.load = Some(SessionLoad {
+                work_us_per_second: load.work_us_per_second,
+                memory_bytes: load.memory_bytes,
+            });
             session.connection.get_or_insert_with(|| ConnectionDetails {
                 server: server.clone(),
-                address: address.to_owned(),
+                address: load.address,
                 ..ConnectionDetails::default()
             });
         }
-        for (id, path) in paths_by_session(&or_note(watches)) {
+        for SessionPath { session: id, path } in SessionPath::parse_list(&or_note(watches)) {
             let session = sessions.entry(id.to_owned()).or_default();
             let list = match split(path).and_then(|(_, name)| Contender::parse(name)) {
                 Some(_) => &mut session.awaited,
@@ -294,10 +298,10 @@ async fn collect_sessions(
             };
             list.push(path, paths_max(id, 0));
         }
-        for (id, path) in paths_by_session(&ephemerals.map(or_note).unwrap_or_default()) {
-            let session = sessions.entry(id.to_owned()).or_default();
-            (session.ephemerals).push(path, paths_max(id, PATHS_CHECKED_PER_SESSION));
-        }
+    }
+    for SessionPath { session: id, path } in SessionPath::parse_list(&ephemerals) {
+        let session = sessions.entry(id.to_owned()).or_default();
+        (session.ephemerals).push(path, paths_max(id, PATHS_CHECKED_PER_SESSION));
     }
     for session in sessions.values_mut() {
         // Only the member to which a session is connected has its watches.
@@ -307,7 +311,7 @@ async fn collect_sessions(
         };
         session.watches.count.is_complete = has_watches;
         session.awaited.count.is_complete = has_watches;
-        session.ephemerals.count.is_complete = has_ephemerals;
+        session.ephemerals.count.is_complete = true;
     }
     SessionList {
         by_id: sessions,
@@ -316,52 +320,25 @@ async fn collect_sessions(
     }
 }
 
-/// Parses a line of `cons`. Returns `None` for a connection without a session, because it has no
-/// `sid`.
-///
-/// ```text
-///  /10.0.0.7:40312[1](queued=0,recved=9,…,sid=0x1,…,est=1665578260810,…)
-/// ```
-fn parse_connection(line: &str, server: &str) -> Option<(String, ConnectionDetails)> {
-    let (address, rest) = line.trim().strip_prefix('/')?.rsplit_once('[')?;
-    let (_, fields) = rest.trim_end_matches(')').split_once('(')?;
-    let fields: BTreeMap<_, _> = fields
-        .split(',')
-        .filter_map(|pair| pair.split_once('='))
-        .collect();
-    let number = |name| fields.get(name)?.parse().ok();
-    let connection = ConnectionDetails {
-        server: server.to_owned(),
-        address: address.to_owned(),
-        since_ms: Some(number("est")?),
-        timeout_ms: Some(number("to")?),
-        latency_ms: Some(fields.get("avglat")?.parse().ok()?),
+/// Returns the answer to `dump`. The error tells the user why the console shows no sessions.
+async fn fetch_ephemerals(
+    members: &EnsembleMonitor,
+    all: &[MemberEndpoint],
+    zk: &UserHandle,
+) -> Result<String, String> {
+    if let Err(error) = zk.exists("/").await {
+        let kind = error.kind();
+        return Err(format!(
+            "Only users who can read / see the sessions: {kind}"
+        ));
+    }
+    // Every member has all ephemeral znodes, so one list is enough.
+    let answer = match all.iter().find(|member| member.is_own) {
+        Some(own) => EPHEMERALS_COMMAND.fetch(members, own, zk.browser).await,
+        None => Err("This server is not a member.".to_owned()),
     };
-    Some(((*fields.get("sid")?).to_owned(), connection))
-}
-
-/// Parses a line of `load`, which has the address, the session, the work and the memory.
-fn parse_load(line: &str) -> Option<(&str, &str, SessionLoad)> {
-    let mut fields = line.split('\t');
-    let (address, id) = (fields.next()?, fields.next()?);
-    let load = SessionLoad {
-        work_us_per_second: fields.next()?.parse().ok()?,
-        memory_bytes: fields.next()?.parse().ok()?,
-    };
-    Some((address, id, load))
-}
-
-/// Parses `wchc`, or the ephemeral znodes in `dump`. Both have a line with a session, followed by a
-/// line for each path.
-fn paths_by_session(text: &str) -> impl Iterator<Item = (&str, &str)> {
-    let mut session = "";
-    text.lines().filter_map(move |line| {
-        match line.strip_prefix('\t') {
-            Some(path) if session.starts_with("0x") => return Some((session, path)),
-            Some(_) => {}
-            None => session = line.trim_end_matches(':'),
-        }
-        None
+    answer.map_err(|note| {
+        format!("The console cannot find out which sessions you may see. Use zk top. {note}")
     })
 }
 
@@ -382,7 +359,7 @@ pub(crate) async fn list_sessions(
     let list = collect_sessions(&console.members, &zk, "").await;
     let is_complete = list.is_complete;
     let count = |seen| ItemCount { seen, is_complete };
-    let mut total = count(list.by_id.len());
+    let total = count(list.by_id.len());
     let is_found = |(id, session): &(String, SessionDetails)| {
         let address = session
             .connection
@@ -406,8 +383,9 @@ pub(crate) async fn list_sessions(
     let (mut shown, mut filter) = (Vec::new(), PathFilter::new(&zk));
     for (id, mut session) in found.into_iter().take(ENTRIES_SHOWN_MAX) {
         if !filter.filter_session(&mut session).await {
-            matching.hide_item();
-            total.hide_item();
+            // The answer must not show that a hidden session matches. Otherwise, searches would
+            // reveal its id digit by digit.
+            matching.seen -= 1;
             continue;
         }
         shown.push(json!({
@@ -452,34 +430,4 @@ pub(crate) async fn get_session(
         "watches": session.watches,
         "notes": list.notes,
     }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_connection_is_parsed_from_its_line() {
-        let line = " /127.0.0.1:54086[1](queued=0,recved=10,sent=9,sid=0x1a,lop=PING,est=17,\
-            to=20000,lcxid=0x1,lzxid=0x5,lresp=3,llat=0,minlat=0,avglat=0.5,maxlat=4)";
-        let (id, connection) = parse_connection(line, "server 1").unwrap();
-        let expected = ConnectionDetails {
-            server: "server 1".into(),
-            address: "127.0.0.1:54086".into(),
-            since_ms: Some(17),
-            timeout_ms: Some(20_000),
-            latency_ms: Some(0.5),
-        };
-        assert_eq!((&*id, connection), ("0x1a", expected));
-        let asking = " /127.0.0.1:54088[0](queued=0,recved=1,sent=0)";
-        assert_eq!(parse_connection(asking, "server 1"), None);
-    }
-
-    #[test]
-    fn paths_belong_to_the_session_above_them() {
-        let dump = "SessionTracker dump:\n\t0x9\nephemeral nodes dump:\nSessions with Ephemerals \
-            (1):\n0x1a:\n\t/a\n\t/b c\nConnections dump:\n\tip: /127.0.0.1 sessionId: 0x1a\n";
-        let paths: Vec<_> = paths_by_session(dump).collect();
-        assert_eq!(paths, [("0x1a", "/a"), ("0x1a", "/b c")]);
-    }
 }

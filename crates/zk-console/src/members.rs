@@ -18,7 +18,7 @@ use zk_proto::quorum::{Address, ServerRole};
 use zk_proto::{ServerId, Zxid};
 use zk_survey::{
     EnsembleSurvey, MemberIdentity, ServerAccess, ServerSurvey, SurveyDepth, SurveyPlan,
-    SurveyResult, SurveyTarget, UnknownReason, check_answer, send_word,
+    SurveyResult, SurveyTarget, UnknownReason, check_answer, parse_samples, send_word,
 };
 
 use crate::browser_sessions::BrowserKey;
@@ -279,19 +279,9 @@ pub(crate) async fn get_history(
     let members = monitor.list_members().await;
     let histories = members.iter().map(async |member| {
         let answer = monitor.query_member(member, "hist", key.browser).await;
-        let samples = parse_samples(&answer.unwrap_or_default());
+        let answer = answer.unwrap_or_default();
+        let samples = parse_samples(&answer);
         json!({ "id": member.id.map(|id| id.0), "samples": samples })
     });
     Json(json!({ "members": join_all(histories).await }))
-}
-
-/// Reads a table whose first line has the names of the columns.
-fn parse_samples(table: &str) -> Vec<Value> {
-    let mut lines = table.lines().map(|line| line.split('\t'));
-    let names: Vec<_> = lines.next().into_iter().flatten().collect();
-    let samples = lines.map(|fields| {
-        let numbers = fields.map(|field| field.parse::<u64>().ok());
-        names.iter().copied().zip(numbers).collect()
-    });
-    samples.collect()
 }

@@ -443,6 +443,13 @@ async fn the_sessions_view_shows_nothing_that_acls_hide() {
     assert!(!browser.get("clients").await.to_string().contains(&id));
     let hidden = browser.get(&details).await;
     assert_eq!(hidden["connection"], Value::Null);
+    // A search does not confirm a guessed id.
+    assert_eq!(
+        browser.get(&format!("clients?text={id}")).await["matching"],
+        browser.get("clients?text=0xnone").await["matching"],
+    );
+    let searched = browser.get(&format!("clients?text={id}")).await;
+    assert!(searched["total"].is_u64(), "{searched}");
     assert_eq!(hidden["holds"], json!({ "count": null, "paths": [] }));
 
     zk.create("/public", "").ephemeral().await.unwrap();
@@ -466,15 +473,33 @@ async fn the_sessions_view_shows_nothing_that_acls_hide() {
     assert_eq!(seen["watches"]["paths"], json!(["/hers/b"]));
 }
 
+/// Too many ephemeral znodes, or a slow answer, withhold `dump` like the whitelist.
+#[tokio::test]
+async fn no_session_is_shown_without_the_list_of_ephemeral_znodes() {
+    let server = start_server_with_whitelist("cons,load,mntr,wchs,wchc").await;
+    let address = server.address();
+    let (zk, mut browser) = open_console(server, address).await;
+    let id = zk.session().id().to_string();
+    let list = browser.get("clients").await;
+    assert_eq!(list["sessions"], json!([]), "{list}");
+    assert_eq!(list["total"], Value::Null);
+    let note = list["notes"][0].as_str().unwrap();
+    assert!(note.contains("which sessions you may see"), "{note}");
+    let details = browser.get(&format!("client?id={id}")).await;
+    assert_eq!(details["connection"], Value::Null);
+}
+
 /// The host of these tests has no exemption from the whitelist, so it behaves like another member.
+/// Only the console's own server receives `dump`.
 #[tokio::test]
 async fn a_count_is_unknown_if_the_whitelist_withholds_its_list() {
     let mut lines = include_str!("../../../deploy/zoo.cfg").lines();
     let shipped = lines.find_map(|line| line.strip_prefix("4lw.commands.whitelist="));
-    let shipped = shipped.unwrap();
+    let shipped = format!("{},dump", shipped.unwrap());
+    let shipped = shipped.as_str();
     for (words, total, holds, watches) in [
         ("*", json!(2), json!(0), json!(1)),
-        (shipped, json!({ "at_least": 2 }), Value::Null, Value::Null),
+        (shipped, json!({ "at_least": 2 }), json!(0), Value::Null),
         ("srvr,cons,mntr,dump", json!(2), json!(0), Value::Null),
     ] {
         let server = start_server_with_whitelist(words).await;

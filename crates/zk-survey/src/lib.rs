@@ -17,6 +17,7 @@
 //! ```
 
 mod answer;
+mod lists;
 mod split;
 mod survey;
 mod target;
@@ -28,6 +29,7 @@ pub use answer::{
     EXTRA_SETTING_PREFIX, MemberIdentity, ReportedValues, ServerMode, ServerStatus, TreeDigests,
     parse_watch_count,
 };
+pub use lists::{ClientConnection, ClientLoad, SessionPath, parse_samples};
 pub use split::{EnsembleSplit, describe_differences};
 pub use survey::{EnsembleSurvey, ServerAccess, ServerSurvey, SurveyDepth, SurveyPlan};
 pub use target::SurveyTarget;
