@@ -36,6 +36,8 @@ const INITIAL_TRACE_MASK: i64 = 306;
 #[derive(Debug)]
 pub(crate) struct ServerContext {
     pub(crate) config: Config,
+    /// A random number, by which `zk doctor` recognizes this server under another name.
+    pub(crate) instance_id: u64,
     pub(crate) clock: ServerClock,
     pub(crate) stats: Arc<ServerStats>,
     /// The core's counters at the last `srst`. Reports show the difference.
@@ -101,6 +103,7 @@ impl ServerContext {
             recent_metrics: RecentMetrics::default(),
             disk_monitor,
             quota_refusals: QuotaRefusals::default(),
+            instance_id: rand::random(),
             clock,
             registry,
             blocking_worker: BlockingWorker::new(),

@@ -7,12 +7,13 @@ use anyhow::anyhow;
 use futures::future::{BoxFuture, FutureExt as _};
 use serde::Serialize;
 use tokio::time::timeout;
-use zk_client::{Client, ClientBuilder, ClientConfig};
-use zk_proto::quorum::{Address, EnsembleConfig, Host};
+use zk_client::{Client, ClientBuilder, ClientConfig, ErrorKind};
+use zk_proto::quorum::{Address, Host};
 use zk_proto::{ServerId, Zxid};
 use zk_survey::{
     EnsembleSurvey, MemberIdentity, ServerAccess, ServerMode, ServerStatus, ServerSurvey,
-    SurveyDepth, SurveyPlan, SurveyResult, SurveyTarget, UnknownReason, send_word,
+    SurveyDepth, SurveyPlan, SurveyResult, SurveyTarget, UnknownReason, parse_membership,
+    send_word,
 };
 
 use crate::args::GlobalOptions;
@@ -132,13 +133,12 @@ impl EnsembleAccess {
         // A session that stays open expires on its own.
         _ = zk.close(self.wait_max).await;
         let node = node.map_err(|_| UnknownReason::Timeout(self.wait_max))?;
-        let data = node.map_err(describe_session_error)?.data;
-        let membership = String::from_utf8_lossy(&data)
-            .parse::<EnsembleConfig>()
-            .ok();
-        let membership = membership.filter(|membership| !membership.servers().is_empty());
-        let missing = || UnknownReason::NotReported("its membership".to_owned());
-        let membership = membership.ok_or_else(missing)?;
+        let node = match node {
+            // ZooKeeper 3.4 lacks this znode.
+            Err(error) if error.kind() == ErrorKind::NoNode => Err(UnknownReason::NoMembership),
+            node => node.map_err(describe_session_error),
+        };
+        let membership = parse_membership(&String::from_utf8_lossy(&node?.data))?;
         // The highest byte of a session id is the lowest byte of the id of its server.
         let [low_byte, ..] = session_id.0.to_be_bytes();
         let mut ids = membership.servers().keys().copied();

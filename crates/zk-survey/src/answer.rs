@@ -11,6 +11,8 @@ use crate::word::{SurveyResult, UnknownReason};
 
 /// The beginning of each line of `conf` that Apache's server lacks.
 pub const EXTRA_SETTING_PREFIX: &str = "extra.";
+/// Enough for 255 members with groups and weights. A survey compares all pairs of members.
+const MEMBERSHIP_LINES_MAX: usize = 1024;
 
 /// The role of a server that serves clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -173,14 +175,26 @@ impl MemberIdentity {
     /// # Errors
     /// If it has no valid membership, like the answer of a standalone server.
     pub fn parse_conf(answer: &str) -> SurveyResult<Self> {
-        let missing = || UnknownReason::NotReported("its membership".to_owned());
-        let (settings, lines) = answer.split_once("membership: \n").ok_or_else(missing)?;
-        let membership = lines.parse();
+        let parts = answer.split_once("membership: \n");
+        let (settings, lines) = parts.ok_or(UnknownReason::NoMembership)?;
         Ok(Self {
             id: ServerId(ReportedValues::parse_conf(settings).value("serverId")?),
-            membership: membership.map_err(|_| UnknownReason::unexpected(lines))?,
+            membership: parse_membership(lines)?,
         })
     }
+}
+
+/// Parses the end of the answer to `conf`, or the data of `/zookeeper/config`.
+///
+/// # Errors
+/// If the text has no members, is invalid, or has more than 1024 lines.
+pub fn parse_membership(text: &str) -> SurveyResult<EnsembleConfig> {
+    if text.lines().count() > MEMBERSHIP_LINES_MAX {
+        return Err(UnknownReason::TooLong);
+    } else if !text.contains("server.") {
+        return Err(UnknownReason::NoMembership);
+    }
+    text.parse().map_err(|_| UnknownReason::unexpected(text))
 }
 
 /// The answer to `hash`: the digest of the tree after every 128th transaction since the start.
@@ -267,6 +281,14 @@ mod tests {
         assert!(metrics.value::<u64>("server_state").is_err());
         let missing = UnknownReason::NotReported("uptime".to_owned());
         assert_eq!(metrics.value::<u64>("uptime"), Err(missing));
+    }
+
+    #[test]
+    fn an_empty_or_endless_membership_is_unknown() {
+        assert_eq!(parse_membership(""), Err(UnknownReason::NoMembership));
+        let lines = (1..=2000).map(|id| format!("server.{id}=zk{id}:1:2\n"));
+        let text: String = lines.collect();
+        assert_eq!(parse_membership(&text), Err(UnknownReason::TooLong));
     }
 
     #[test]

@@ -27,7 +27,7 @@ mod word;
 
 pub use answer::{
     EXTRA_SETTING_PREFIX, MemberIdentity, ReportedValues, ServerMode, ServerStatus, TreeDigests,
-    parse_watch_count,
+    parse_membership, parse_watch_count,
 };
 pub use lists::{ClientConnection, ClientLoad, SessionPath, parse_samples};
 pub use split::{EnsembleSplit, describe_differences};

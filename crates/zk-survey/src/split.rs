@@ -78,10 +78,8 @@ impl EnsembleSurvey {
             return Some(EnsembleSplit::Leaders(names.join(", ")));
         }
         let leader = leaders.first()?;
-        let voting: usize = leader.metric("synced_followers").ok()?;
-        // Versions without this metric count all followers in the other one.
-        let others = leader.metric("synced_non_voting_followers").unwrap_or(0);
-        let synced = voting.saturating_add(others);
+        // The metric includes the followers that do not vote yet.
+        let synced: usize = leader.metric("synced_followers").ok()?;
         let following = self.servers_in(ServerMode::Follower).count();
         (following > synced).then(|| EnsembleSplit::Followers {
             leader: leader.name(),

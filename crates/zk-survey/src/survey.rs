@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use tokio::time::sleep;
-use zk_proto::quorum::{Address, EnsembleConfig};
+use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer};
 use zk_proto::{ServerId, Zxid};
 
 use crate::answer::{MemberIdentity, ReportedValues, ServerMode, ServerStatus, TreeDigests};
@@ -115,10 +115,12 @@ impl SurveyPlan<'_> {
     async fn run_round(&self, earlier: &EnsembleSurvey) -> EnsembleSurvey {
         let mut servers = self.query_servers(&self.targets, earlier).await;
         if let SurveyDepth::Complete { uses_tls } = self.depth {
+            servers = remove_second_names(servers);
             let others = list_other_members(&servers, uses_tls);
             for member in self.query_servers(&others, earlier).await {
                 add_member(&mut servers, member);
             }
+            add_unreached_members(&mut servers);
         }
         EnsembleSurvey { servers }
     }
@@ -173,6 +175,21 @@ impl SurveyPlan<'_> {
     }
 }
 
+/// Keeps one entry for a server that has several names, which would look like a second leader or a
+/// further follower. The name in the membership wins, because the other can be a load balancer.
+fn remove_second_names(named: Vec<ServerSurvey>) -> Vec<ServerSurvey> {
+    let mut servers: Vec<ServerSurvey> = Vec::new();
+    for server in named {
+        let is_same = |other: &ServerSurvey| other.is_same_process(&server) == Some(true);
+        match servers.iter_mut().find(|other| is_same(other)) {
+            Some(other) if server.has_host_of_its_line() => *other = server,
+            Some(_) => {}
+            None => servers.push(server),
+        }
+    }
+    servers
+}
+
 /// The members to query after the named servers.
 ///
 /// The names in a membership may be unknown on this machine. So the list is empty if the named
@@ -221,11 +238,40 @@ fn list_other_members(named: &[ServerSurvey], uses_tls: bool) -> Vec<SurveyTarge
 /// Adds a discovered member. It replaces a named server that is the same member, because that name
 /// can be a load balancer, which sends each word to another member.
 fn add_member(servers: &mut Vec<ServerSurvey>, member: ServerSurvey) {
-    let namesake = servers.iter_mut().find(|server| server.id() == member.id());
-    match namesake {
-        Some(_) if member.identity.is_err() => {}
-        Some(server) if server.identity == member.identity => *server = member,
-        _ => servers.push(member),
+    let is_same = |server: &ServerSurvey| {
+        (server.is_same_process(&member)).unwrap_or_else(|| server.identity == member.identity)
+    };
+    if member.identity.is_err() {
+        if servers.iter().all(|server| server.id() != member.id()) {
+            servers.push(member);
+        }
+    } else if let Some(server) = servers.iter_mut().find(|server| is_same(server)) {
+        *server = member;
+    } else {
+        servers.push(member);
+    }
+}
+
+/// Adds the members at whose addresses another member has answered. The survey would look complete
+/// without them.
+fn add_unreached_members(servers: &mut Vec<ServerSurvey>) {
+    // A server without an id can be any member.
+    if servers.iter().any(|server| server.id().is_none()) {
+        return;
+    }
+    let members = servers.iter().find_map(|server| {
+        let membership = &server.identity.as_ref().ok()?.membership;
+        let port = server.target.address.port;
+        Some(SurveyTarget::list_members(membership, port, false))
+    });
+    for mut target in members.unwrap_or_default() {
+        if servers.iter().all(|server| server.id() != target.id) {
+            target.is_ambiguous = true;
+            servers.push(ServerSurvey::without_answers(
+                target,
+                UnknownReason::NoAddress,
+            ));
+        }
     }
 }
 
@@ -333,5 +379,18 @@ impl ServerSurvey {
     /// If the value is unknown.
     pub fn setting<T: FromStr>(&self, name: &str) -> SurveyResult<T> {
         self.settings.as_ref().map_err(Clone::clone)?.value(name)
+    }
+
+    /// `None` unless both servers report an instance id, which Apache's server lacks.
+    fn is_same_process(&self, other: &Self) -> Option<bool> {
+        let read_id = |server: &Self| server.setting::<u64>("instanceId").ok();
+        Some(read_id(self)? == read_id(other)?)
+    }
+
+    fn has_host_of_its_line(&self) -> bool {
+        let identity = self.identity.as_ref().ok();
+        let line = identity.and_then(|own| own.membership.servers().get(&own.id));
+        let mut addresses = line.into_iter().flat_map(EnsembleServer::addresses);
+        addresses.any(|address| address.host == self.target.address.host)
     }
 }

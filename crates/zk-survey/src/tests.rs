@@ -31,6 +31,13 @@ impl FakeServers {
         self.set(host, "hash", &["100000080: 7\n100000100: -8\n"]);
     }
 
+    /// Like `add`, for a `zk-server`, which reports an instance id.
+    fn add_instance(&self, host: &str, id: u8, mode: &str, instance: u8) {
+        self.add(host, id, mode);
+        let conf = format!("extra.instanceId={instance}\n{}", conf(id, "a", MEMBERS));
+        self.set(host, "conf", &[&conf]);
+    }
+
     fn set(&self, host: &str, word: &str, answers: &[&str]) {
         let answers = answers
             .iter()
@@ -120,6 +127,44 @@ async fn each_member_appears_once_whichever_servers_are_named() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn two_names_of_one_server_are_no_split() {
+    let servers = FakeServers::healthy();
+    servers.add_instance("zk1", 1, "leader", 1);
+    servers.add_instance("alias", 1, "leader", 1);
+    servers.add_instance("zk2", 2, "follower", 2);
+    servers.add_instance("balancer", 2, "leader", 2);
+    for (named, expected) in [
+        ("zk1,alias,zk2,zk3", "zk1,zk2,zk3"),
+        ("alias,zk1", "zk1,zk2,zk3"),
+        ("balancer,zk1,zk2,zk3", "zk2,zk1,zk3"),
+    ] {
+        let survey = servers.survey(named).await;
+        assert_eq!(list_hosts(&survey), expected, "{named}");
+        assert_eq!(survey.find_splits(), [], "{named}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_member_is_not_mistaken_for_that_member() {
+    let servers = FakeServers::healthy();
+    servers.add_instance("zk1", 1, "leader", 1);
+    servers.add_instance("copy", 1, "leader", 9);
+    let survey = servers.survey("copy").await;
+    let leaders = "copy:2181, zk1:2181".to_owned();
+    assert_eq!(survey.find_splits(), [EnsembleSplit::Leaders(leaders)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_is_unknown_if_another_member_answers_at_its_address() {
+    let servers = FakeServers::healthy();
+    servers.add("zk3", 2, "follower");
+    let survey = servers.survey("zk1").await;
+    let third = survey.servers.last().unwrap();
+    assert_eq!(third.name(), "server.3");
+    assert_eq!(third.status, Err(UnknownReason::NoAddress));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_named_server_stays_if_its_name_in_the_membership_is_unreachable() {
     let servers = FakeServers(Mutex::default());
     servers.add("tunnel", 1, "leader");
@@ -142,7 +187,7 @@ async fn each_kind_of_split_is_found() {
         (
             "zk1",
             "mntr",
-            "zk_synced_followers\t1".to_owned(),
+            "zk_synced_followers\t1\nzk_synced_non_voting_followers\t1".to_owned(),
             "has only 1",
         ),
         (

@@ -25,6 +25,9 @@ pub enum UnknownReason {
     /// The answer lacks the value with this name.
     #[error("the server does not report {0}")]
     NotReported(String),
+    /// The server has no list of members, like ZooKeeper 3.4 or a standalone server.
+    #[error("the server does not report its membership")]
+    NoMembership,
     /// The server runs, but has no leader.
     #[error("{NOT_SERVING_ANSWER}")]
     NotServing,

@@ -45,6 +45,7 @@ impl SettingLines {
 
 pub(super) async fn render(server: &ServerContext, history: Option<HistoryStatus>) -> String {
     let mut lines = SettingLines::default();
+    lines.add("instanceId", server.instance_id);
     let tag = history.and_then(|history| history.tag);
     if let Some(tag) = tag.filter(HistoryTag::is_final) {
         lines.add("historyId", tag.id);

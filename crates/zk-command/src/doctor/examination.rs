@@ -183,9 +183,14 @@ async fn search_tree(access: &EnsembleAccess, survey: &EnsembleSurvey) -> Survey
 }
 
 async fn walk_tree(zk: &Client) -> zk_client::Result<TreeSearch> {
+    let config_acl = match zk.get_acl(CONFIG_PATH).await {
+        // ZooKeeper 3.4 lacks this znode, so nobody can change it.
+        Err(error) if error.kind() == ErrorKind::NoNode => Some(Vec::new()),
+        result => unless_hidden(result)?.map(|(acl, _)| acl),
+    };
     let mut search = TreeSearch {
         root_acl: unless_hidden(zk.get_acl("/").await)?.map(|(acl, _)| acl),
-        config_acl: unless_hidden(zk.get_acl(CONFIG_PATH).await)?.map(|(acl, _)| acl),
+        config_acl,
         ..TreeSearch::default()
     };
     let mut walk = zk.walk_with("/", |zk, path| {

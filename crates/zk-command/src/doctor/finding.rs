@@ -112,6 +112,7 @@ impl CheckOutcome {
                 &format!("Add {word} to 4lw.commands.whitelist.")
             }
             UnknownReason::NotReported(_) => self.manual_advice,
+            UnknownReason::NoMembership => "Check that --server lists all servers.",
             UnknownReason::NoAddress => "List all servers in --server.",
             UnknownReason::NoSession(_) | UnknownReason::Refused(_) => {
                 "Pass the options for TLS and the login with which other commands of zk work."

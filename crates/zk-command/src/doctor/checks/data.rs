@@ -1,5 +1,7 @@
 //! What loses data?
 
+use std::num::NonZeroU64;
+
 use indicatif::HumanBytes;
 use zk_survey::{ServerSurvey, SurveyResult};
 
@@ -49,7 +51,7 @@ pub(super) fn check_durability(examination: &EnsembleExamination, outcome: &mut 
 
 struct DiskSpace {
     free_bytes: u64,
-    total_bytes: u64,
+    total_bytes: NonZeroU64,
 }
 
 impl DiskSpace {
@@ -60,10 +62,9 @@ impl DiskSpace {
         })
     }
 
-    /// `None` if the file system reports no size.
-    fn used_percent(&self) -> Option<u64> {
-        let used_bytes = self.total_bytes.saturating_sub(self.free_bytes);
-        used_bytes.saturating_mul(100).checked_div(self.total_bytes)
+    fn used_percent(&self) -> u64 {
+        let used_bytes = self.total_bytes.get().saturating_sub(self.free_bytes);
+        used_bytes.saturating_mul(100) / self.total_bytes
     }
 }
 
@@ -82,7 +83,7 @@ pub(super) fn check_disk_space(examination: &EnsembleExamination, outcome: &mut 
         } else {
             ("dataDir", data)
         };
-        let percent = disk.used_percent().unwrap_or(0);
+        let percent = disk.used_percent();
         let severity = match percent {
             DISK_PROBLEM_PERCENT.. => Problem,
             DISK_WARNING_PERCENT.. => Warning,

@@ -288,11 +288,12 @@ pub(super) fn check_certificates(examination: &EnsembleExamination, outcome: &mu
         }
         let shown_s = examination.certificate_ends_s.get(&server.name()).copied();
         let end_s = reported_s.into_iter().chain(shown_s).min();
-        let when = match end_s.map(|end_s| (end_s - examination.now_s).div_euclid(86_400)) {
-            Some(..0) => "has expired".to_owned(),
-            Some(days @ ..CERTIFICATE_DAYS_MIN) => format!("expires within {} days", days + 1),
-            _ => continue,
-        };
+        let when =
+            match end_s.map(|end_s| end_s.saturating_sub(examination.now_s).div_euclid(86_400)) {
+                Some(..0) => "has expired".to_owned(),
+                Some(days @ ..CERTIFICATE_DAYS_MIN) => format!("expires within {} days", days + 1),
+                _ => continue,
+            };
         let found = format!("a certificate or revocation list {when}");
         outcome.add_at(server, Problem, &found, advice);
     }

@@ -161,6 +161,7 @@ conf | snapshot.trust.empty=true | Warning durability: zk3:1: snapshot.trust.emp
 conf | txnLog.acceptHoles=true | Warning durability: zk3:1: txnLog.acceptHoles=true
 mntr | data_dir_free_bytes=3 | Problem disk_space: zk3:1: the disk of dataDir is 97 % full:
 mntr | log_dir_free_bytes=15 | Warning disk_space: zk3:1: the disk of dataLogDir is 85 % full:
+mntr | log_dir_total_bytes=0 | Skipped disk_space: zk3:1
 mntr | disk_space_low=1 | Warning disk_space: zk3:1: the disk of dataDir is 84 % full:
 conf | dataLogDirFileSystem=memory | Problem file_system: zk3:1
 conf | dataDirFileSystem=overlay | Warning file_system: zk3:1
@@ -179,6 +180,7 @@ mntr | open_file_descriptor_count=71 | Warning open_files: zk3:1: it uses 71 of 
 mntr | tls_certificate_expiry_seconds=1200000 | Problem certificates: zk3:1: a certificate
 mntr | tls_certificate_expiry_seconds=1200000 | expires within 3 days
 mntr | tls_certificate_expiry_seconds=999999 | has expired
+mntr | tls_certificate_expiry_seconds=-9223372036854775808 | has expired
 mntr | tls_reload_failed=1 | Warning certificates: zk3:1
 mntr | process_resident_memory_bytes=81 | Warning memory: zk3:1: it uses 81 B of 100 B
 conf | hasSuperUser=false | Warning super_user: zk3:1
@@ -364,6 +366,14 @@ fn no_check_passes_without_answers() {
         stop_server(&mut examination, index, UnknownReason::NotServing);
     }
     examination.tree = Err(UnknownReason::NotServing);
+    assert_eq!(list_passed(&examination), "");
+}
+
+#[test]
+fn no_check_passes_for_one_member_whose_peers_are_unknown() {
+    let mut examination = examine(3, |_| {});
+    examination.survey.servers.truncate(1);
+    examination.survey.servers[0].identity = Err(UnknownReason::NoMembership);
     assert_eq!(list_passed(&examination), "");
 }
 
