@@ -8,7 +8,7 @@ use zk_tests::GuidePage;
 
 use super::THREE;
 use super::client::{ClientKind, WritingClient};
-use super::cluster::{CHART, PARENT_CHART, TestNamespace};
+use super::cluster::{PARENT_CHART, TestNamespace, chart_path};
 use crate::common::run_program;
 
 const EARLIER_CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/bitnami-layout");
@@ -98,7 +98,7 @@ impl<'a> GuideShell<'a> {
                 ),
             )
             .replace("maxSessionTimeout: 40000", "maxSessionTimeout: 300000")
-            .replace(" deploy/helm", &format!(" '{CHART}'"))
+            .replace(" deploy/helm", &format!(" '{}'", chart_path()))
             .replace("PARENT_CHART", &format!("'{PARENT_CHART}'"))
             .replace("BITNAMI_CHART", &format!("'{EARLIER_CHART}'"));
         Self {

@@ -7,8 +7,13 @@ use crate::common::run_program;
 
 pub(super) const PARENT_CHART: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/parent-chart");
-pub(super) const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
+const CHART_FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
 const ACTION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The chart that the tests install. `ZK_TESTS_CHART` names a packaged one.
+pub(super) fn chart_path() -> String {
+    std::env::var("ZK_TESTS_CHART").unwrap_or_else(|_| CHART_FOLDER.to_owned())
+}
 
 /// Polls once a second, because each call of kubectl costs the cluster some work.
 pub(super) fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
@@ -71,7 +76,7 @@ impl TestNamespace {
 
     pub(super) fn install(&self, values: &str) {
         let mut install = self.command("helm", "install zookeeper");
-        install.args([CHART, "--set", values, "--set-string"]);
+        install.args([&chart_path(), "--set", values, "--set-string"]);
         run_program(install.arg(self.format_small_values("")), "");
     }
 
@@ -102,7 +107,7 @@ impl TestNamespace {
 
     pub(super) fn upgrade_command(&self, values: &str) -> Command {
         let mut upgrade = self.command("helm", "upgrade zookeeper");
-        upgrade.args([CHART, "--reuse-values", "--set", values]);
+        upgrade.args([&chart_path(), "--reuse-values", "--set", values]);
         upgrade
     }
 
