@@ -75,5 +75,5 @@ describe_crates() {
             # Crates keep the sources of C libraries in subfolders.
             find "$(dirname "$manifest")" -type f -regextype egrep \
                 -iregex '.*/((UN)?LICEN[SC]E|COPYING|NOTICE)[^/]*' -print0 | sort -z | xargs -0r cat
-        done >"$1/THIRD-PARTY-LICENSES"
+        done | gzip --best >"$1/THIRD-PARTY-LICENSES.gz"
 }

@@ -84,7 +84,7 @@ fn check_new_installation(system: &DebianSystem) {
         "apt-get install --yes /dist/*_amd64.deb; dpkg --verify zk-server | diff /dev/null -
         systemctl enable --now zk-server; zk create /a hello
         cd /usr/share; ls man/man1/zk{,-server,-backup}.1* bash-completion/completions/zk*
-        grep -A 9 '^======== tokio v' doc/zk-server/THIRD-PARTY-LICENSES | grep -q Copyright
+        zgrep -A 9 '^======== tokio v' doc/zk-server/THIRD-PARTY-LICENSES.gz | grep -q Copyright
         systemd-analyze security --threshold 20 zk-server
         systemctl kill --signal KILL zk-server",
     );
