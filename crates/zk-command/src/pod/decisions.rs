@@ -43,7 +43,7 @@ pub(super) struct StartFacts {
 pub(super) enum StartStep {
     /// Run the server with the membership that it has.
     Run,
-    /// Copy the membership of one of these servers, and follow without a vote.
+    /// Copy the membership of one of these servers. Without data, follow without a vote.
     Join(PodIds),
     /// Begin a history, as its only member.
     Begin,
@@ -105,12 +105,14 @@ pub(super) fn decide_start(facts: &StartFacts) -> StartStep {
         VolumeContent::OnlySnapshots => WaitReason::MissingLogs,
         VolumeContent::Unknown(path) => WaitReason::UnknownFile(path.clone()),
         VolumeContent::EarlierServer if !earlier.contains(&facts.own_id) => WaitReason::NoTakeOver,
-        VolumeContent::EarlierServer if !serving.is_empty() => return StartStep::TakeOver(earlier),
+        // The ensemble may have grown, so the earlier members could be a second quorum.
+        VolumeContent::EarlierServer | VolumeContent::Empty if !serving.is_empty() => {
+            return StartStep::Join(serving);
+        }
         // With too few members, a quorum could lack acknowledged writes.
         VolumeContent::EarlierServer => {
             return facts.require_no_other_data(&earlier, StartStep::TakeOver(earlier.clone()));
         }
-        VolumeContent::Empty if !serving.is_empty() => return StartStep::Join(serving),
         VolumeContent::Empty if facts.awaits_restore => WaitReason::Restore,
         VolumeContent::Empty if !earlier.is_empty() => WaitReason::EarlierEnsemble,
         VolumeContent::Empty if facts.own_id != PodId::FIRST => WaitReason::FirstPod,
@@ -204,13 +206,13 @@ impl WaitReason {
                 names.pod(*id)
             ),
             Self::UnusedClaim(id) => format!(
-                "the claim {} may have data; return to the former number of servers, or delete \
-                 the claim",
+                "the claim {} may have data; return to the number of servers that ran last, or \
+                 delete the claim if its server was removed earlier",
                 names.claim(*id)
             ),
             Self::NoTakeOver => "the volume has the data of another chart, and takeOverServers \
-                does not include this pod; set it to the former number of servers, or delete the \
-                claims of this pod"
+                does not include this pod; set it to the number of servers that ran last, or \
+                delete the claims of this pod if its server was removed earlier"
                 .to_owned(),
             Self::MissingLogs => "the volumes have snapshots and no transaction log; mount the \
                 former dataLogDir, or delete the claims of this pod if the other servers serve"

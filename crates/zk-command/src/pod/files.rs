@@ -1,11 +1,11 @@
 //! The files of a pod: its volumes, and those of the chart's ConfigMap.
 #![expect(clippy::disallowed_methods, reason = "it reads and writes files")]
 
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use zk_storage::{RealFileSystem, atomic};
 
 use super::decisions::VolumeContent;
@@ -13,6 +13,8 @@ use super::names::{PodId, PodIds, list_members};
 
 /// While this file exists, the data is incomplete.
 const BACKUP_NAME: &str = "restore.zk";
+/// The name is hidden, so the volume still counts as empty.
+const RESTORE_LOCK_NAME: &str = ".restore.lock";
 /// With this file, the server accepts an empty `dataDir` although `db.autocreate` is false.
 const INITIALIZE_NAME: &str = "initialize";
 /// The entries that a volume without data can have, besides hidden ones.
@@ -39,6 +41,21 @@ impl PodFiles {
 
     pub(super) fn backup_path(&self) -> PathBuf {
         self.data_dir.join(BACKUP_NAME)
+    }
+
+    /// Excludes other restores until the file is dropped. A restore outlives its `kubectl exec`,
+    /// and would start the server in the middle of the next one.
+    pub(super) fn lock_restore(&self) -> Result<File> {
+        let path = self.data_dir.join(RESTORE_LOCK_NAME);
+        let describe_failure = || format!("cannot lock {}", path.display());
+        let file = File::create(&path).with_context(describe_failure)?;
+        match file.try_lock() {
+            Ok(()) => Ok(file),
+            Err(TryLockError::WouldBlock) => {
+                bail!("an earlier restore still runs: wait for it, or delete this pod to end it")
+            }
+            Err(TryLockError::Error(error)) => Err(error).with_context(describe_failure),
+        }
     }
 
     pub(super) fn inspect_volumes(&self) -> Result<VolumeContent> {
@@ -224,6 +241,17 @@ pub(super) mod tests {
             };
             assert_eq!(files.inspect_volumes().unwrap(), expected, "{paths}");
         }
+    }
+
+    #[test]
+    fn a_second_restore_is_refused_until_the_first_has_ended() {
+        let (_root, files) = create_files("");
+        let first = files.lock_restore().unwrap();
+        let refusal = files.lock_restore().unwrap_err().to_string();
+        assert!(refusal.contains("still runs"), "{refusal}");
+        assert_eq!(files.inspect_volumes().unwrap(), VolumeContent::Empty);
+        first.unlock().unwrap();
+        files.lock_restore().unwrap();
     }
 
     #[test]

@@ -109,6 +109,7 @@ impl ChartPod {
     }
 
     pub(super) async fn restore(&self) -> Result<()> {
+        let _lock = self.files.lock_restore()?;
         let deadline = Instant::now() + RESTORE_WAIT_MAX;
         let mut log = ReasonLog::new(&self.options, "the restore does not begin yet");
         while let StartStep::Wait(reason) = self.decide(decisions::decide_restore).await? {
@@ -125,10 +126,14 @@ impl ChartPod {
         restore.arg("restore").arg(&backup).arg("--overwrite");
         restore.arg("--data-dir").arg(&self.files.data_dir);
         restore.arg("--data-log-dir").arg(&self.files.log_dir);
-        // Its advice about the other members does not apply, because they copy the data.
         let output = restore.output()?;
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{}", errors.trim());
+        // The last line is advice about a ticket. The other members copy the data, and need none.
+        if let Some((warnings, _advice)) = errors.trim().rsplit_once('\n') {
+            let warnings = warnings.trim_start_matches("zk: ");
+            print_notice(self.options.json, format_args!("{warnings}"));
+        }
 
         let timeout_ms = self.files.read_chart_setting("maxSessionTimeout")?;
         let timeout_ms = timeout_ms.and_then(|text| text.parse().ok());

@@ -72,7 +72,9 @@ fn a_take_over_keeps_all_servers_that_may_have_data() {
     for (earlier_servers, volumes, pods, claims, step) in [
         (3, EarlierServer, "*--", &[][..], three()),
         (3, EarlierServer, "d*dee", &[], three()),
-        (3, EarlierServer, "ss*ss", &[], three()),
+        (3, EarlierServer, "ss*ss", &[], Join(ids(&[1, 2, 4, 5]))),
+        // The volume has returned from a snapshot, after the ensemble has grown.
+        (1, EarlierServer, "*ss", &[], Join(ids(&[2, 3]))),
         (3, EarlierServer, "*", &[2, 3], three()),
         (1, EarlierServer, "*ee", &[], TakeOver(ids(&[1]))),
         (1, EarlierServer, "*dd", &[], Wait(PodWithData(id(2)))),
