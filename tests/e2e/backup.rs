@@ -69,7 +69,7 @@ fn assert_restored(ensemble: &Ensemble, expected: &TreeDump) {
     for sid in ensemble.sids() {
         let changed = ["/locks", "/zookeeper/config"];
         assert_same_tree("restored", &tree_of(ensemble, sid), expected, &changed);
-        assert!(!ensemble.data_dir(sid).join("restore.zk").exists());
+        assert!(!ensemble.data_dir(sid).join("restore-step.tmp").exists());
     }
 }
 
@@ -85,7 +85,7 @@ fn assert_fails(command: &str, ensemble: &mut Ensemble, texts: [&str; 2], runnin
 #[test]
 fn a_failed_restore_names_the_state_of_the_ensemble_and_can_be_repeated() {
     const RESTORE: &str = "zk restore backup.zk --hosts zk1,zk2,zk3 --overwrite";
-    const UNTOUCHED: &str = "no member was stopped";
+    const UNTOUCHED: &str = "this run has stopped no member";
     let (mut ensemble, mut page) = start_with_data(&ensemble_settings());
     let expected = tree_of(&ensemble, 1);
     page.follow("Back up", &mut ensemble);
@@ -101,6 +101,11 @@ fn a_failed_restore_names_the_state_of_the_ensemble_and_can_be_repeated() {
     ] {
         assert_fails(&command, &mut ensemble, texts, &[1, 2, 3]);
     }
+    let other_config = ensemble.data_dir(2).join("other.cfg");
+    fs::write(&other_config, "").unwrap();
+    let texts = ["no unit zk-server starts with", UNTOUCHED];
+    assert_fails(RESTORE, &mut ensemble, texts, &[1, 2, 3]);
+    fs::remove_file(other_config).unwrap();
     let fail_at = |ensemble: &mut Ensemble, sid: u8, step: &str, state: &str, running: &[u8]| {
         let (file, host) = (
             ensemble.data_dir(sid).join("failing-command"),
@@ -116,7 +121,7 @@ fn a_failed_restore_names_the_state_of_the_ensemble_and_can_be_repeated() {
         &mut ensemble,
         3,
         "systemctl stop",
-        "data is unchanged",
+        "only if no earlier run",
         &[3],
     );
     fail_at(&mut ensemble, 2, "--overwrite", "start no member", &[]);

@@ -36,7 +36,7 @@ use steps::MemberReport;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The state in which a failure leaves the ensemble.
+/// The state in which a failure leaves the ensemble. A run knows nothing about earlier runs.
 #[derive(Debug, Clone, Copy)]
 enum RestorePhase {
     Checking,
@@ -48,10 +48,10 @@ enum RestorePhase {
 impl RestorePhase {
     const fn describe_state(self) -> &'static str {
         match self {
-            Self::Checking => "no member was stopped, and all data is unchanged",
+            Self::Checking => "this run has stopped no member, and has changed no data",
             Self::Stopping => {
-                "members may be stopped, and all data is unchanged: run this command again, or \
-                 start the members"
+                "members may be stopped, and this run has changed no data: run this command again. \
+                 Start the members instead only if no earlier run has begun to restore them"
             }
             Self::Writing => {
                 "all members are stopped, and some may have the restored data: start no member, \

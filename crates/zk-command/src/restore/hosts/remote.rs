@@ -32,12 +32,14 @@ impl RemoteHost {
         Self { name, uses_sudo }
     }
 
-    /// Also checks that the host has the unit.
+    /// Also checks the unit. With another `zoo.cfg`, the server would start on its old data.
     pub(super) async fn send_backup(&self, backup: &Path) -> Result<MemberReport> {
         let file = File::open(backup);
         let file = file.with_context(|| format!("cannot read {}", backup.display()))?;
         let script = format!(
-            "systemctl cat zk-server >/dev/null; \
+            "systemctl show --property ExecStart zk-server | grep -qF \" {CONFIG_FILE} \" || \
+             {{ echo \"no unit zk-server starts with {CONFIG_FILE}: use --config\" >&2; \
+             exit 1; }}; \
              {AS_SERVER_USER} zk restore-step receive {CONFIG_FILE}"
         );
         let answer = self.run("copy the backup to", &script, file.into()).await?;

@@ -13,8 +13,9 @@ use zk_storage::RealFileSystem;
 use crate::backup::PendingFile;
 use crate::restore::directories::{load_config, lock_directories};
 
-/// The name of a member's copy of the backup, in its `dataDir`.
-const BACKUP_FILE_NAME: &str = "restore.zk";
+/// The name of a member's copy of the backup, in its `dataDir`. The restore overwrites and
+/// removes this file, so the name must differ from those that operators give their backups.
+const BACKUP_FILE_NAME: &str = "restore-step.tmp";
 
 /// The subcommands of `restore-step`.
 #[derive(Debug, Subcommand)]
