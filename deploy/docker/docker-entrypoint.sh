@@ -74,6 +74,19 @@ if [[ ${1:-} != @(zk|zkCli.sh) ]]; then
     fi >&2
 fi
 
+# A server would begin an empty tree beside the data of Bitnami's or Confluent's image.
+# With another command or a zoo.cfg, the user has chosen the folders.
+if [[ $* == "zkServer.sh start-foreground" && ! -e $ZOO_DATA_DIR/version-2 &&
+    ! -e $ZOO_CONF_DIR/zoo.cfg && ! -e ${ZOOCFGDIR:-/conf}/zoo.cfg ]]; then
+    for folder in "$ZOO_DATA_DIR/data" /bitnami/zookeeper/data /var/lib/zookeeper/data; do
+        if [[ -e $folder/version-2 ]]; then
+            echo "$folder has data, and $ZOO_DATA_DIR has none: set ZOO_DATA_DIR=$folder," \
+                "and ZOO_DATA_LOG_DIR to the folder whose version-2 has the files log.*" >&2
+            exit 2
+        fi
+    done
+fi
+
 # As root, this script only hands the volumes to the user zookeeper. Other users may rely on their group.
 if [[ ${1:-} == zkServer.sh && $(id -u) == 0 ]]; then
     for folder in "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR"; do

@@ -320,6 +320,17 @@ async fn the_variables_of_other_images_are_refused_before_a_file_is_written() {
 }
 
 #[tokio::test]
+async fn no_empty_tree_begins_beside_the_data_of_another_image() {
+    let request = app_container_request(&["sleep", "1000"]);
+    let shell = request.start().await.unwrap();
+    let script = "rm /conf/zoo.cfg; mkdir -p /data/data/version-2
+        timeout 60 /docker-entrypoint.sh zkServer.sh start-foreground 2>&1; echo $?";
+    let output = exec_script(&shell, script).await;
+    assert!(output.contains("set ZOO_DATA_DIR=/data/data,"), "{output}");
+    assert!(output.ends_with("\n2"), "{output}");
+}
+
+#[tokio::test]
 async fn a_server_starts_with_the_variables_that_kubernetes_sets_for_services() {
     let mut request = server_container_request();
     for service in ["ZOO", "ZOO_TLS", "ZOOKEEPER", "ZOOKEEPER_CLIENT"] {
