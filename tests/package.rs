@@ -91,7 +91,7 @@ fn check_new_installation(system: &DebianSystem) {
     assert_eq!(system.run("zk --waitforconnection get /a"), "hello\n");
     // This `ssh` runs its command on the same machine.
     system.run(
-        r#"printf '#!/bin/sh\nexec sh -c "$3"\n' >/usr/local/bin/ssh; chmod +x /usr/local/bin/ssh
+        r#"printf '#!/bin/sh\nexec sh -c "$5"\n' >/usr/local/bin/ssh; chmod +x /usr/local/bin/ssh
         cd /root; zk backup backup.zk; zk set /a later
         echo maxSessionTimeout=5000 >>/etc/zk-server/zoo.cfg
         zk restore backup.zk --hosts localhost --overwrite"#,

@@ -14,6 +14,8 @@ use zk_startup::backup::RestoreTicket;
 use super::steps::MemberReport;
 
 const CONFIG_FILE: &str = "/etc/zk-server/zoo.cfg";
+/// A machine that dies silently fails its step within a minute. A slow step does not.
+const SSH_TIME_LIMITS: [&str; 2] = ["-oConnectTimeout=30", "-oServerAliveInterval=15"];
 const AS_SERVER_USER: &str = "runuser -u zk-server --";
 /// Gives a command the directory and the variables that the unit gives the server.
 const SCRIPT_START: &str =
@@ -92,6 +94,7 @@ impl RemoteHost {
         let sudo = if self.uses_sudo { "sudo -n " } else { "" };
         let script = quote_for_shell(&format!("{SCRIPT_START}; {script}"));
         let mut ssh = Command::new("ssh");
+        ssh.args(SSH_TIME_LIMITS);
         ssh.args(["--", &self.name, &format!("{sudo}sh -ec {script}")]);
         let output = ssh.stdin(input).kill_on_drop(true).output().await;
         let output = output.context("cannot run ssh")?;
