@@ -18,8 +18,8 @@ use zk_testkit::raw::{AsyncRawClient, get_data};
 use crate::common::gated_disk::GatedDisk;
 use crate::common::{
     WAIT_MAX, assert_contains, create_ephemeral, create_request, create_request_with_mode,
-    exists_watch_request, open_connection, open_session, outstanding_requests, reply_code,
-    send_four_letter_word, start_temp_server, start_with_session, wait_until,
+    exists_watch_request, mntr_value, open_connection, open_session, outstanding_requests,
+    reply_code, send_four_letter_word, start_temp_server, start_with_session, wait_until,
 };
 
 fn zeroed_frame(bytes: usize) -> BytesMut {
@@ -284,11 +284,19 @@ async fn a_slow_disk_delays_only_the_clients_that_write() {
         () = disk.wait_for_blocked_open() => {}
         () = writes => {}
     }
+    let count_logged = async || {
+        let count = mntr_value(server.local_addr(), "sync_processor_request_queued");
+        count.await.unwrap()
+    };
+    let expected_logged = count_logged().await + others.len() as u64;
     for writer in others {
         writer.send(&[write(&[7; 1_000_000])]).await.unwrap();
     }
     let all_wait = async || outstanding_requests(server.local_addr()).await >= WRITERS;
     wait_until("all writes are outstanding", all_wait).await;
+    // A write is outstanding from the moment it is read, but only the log's queue counts its bytes.
+    let all_are_logged = async || count_logged().await >= expected_logged;
+    wait_until("all writes wait for the disk", all_are_logged).await;
     reader.call_ok(Request::Ping).await.unwrap();
     reader.call_ok(get_data("/")).await.unwrap();
     // The server reads no further requests from a client whose write is waiting.
