@@ -89,13 +89,13 @@ impl ServerInstance {
         let stats = Arc::new(ServerStats::default());
         let start_stats = Arc::clone(&stats);
         let (config, disk_monitor, opened) = tokio::task::spawn_blocking(move || {
-            let disk_monitor = DiskMonitor::open(&config, Arc::clone(&file_system));
-            let opened = recovery::recover_server(&config, file_system, clock, &start_stats);
-            (config, disk_monitor, opened)
+            let opened =
+                recovery::recover_server(&config, Arc::clone(&file_system), clock, &start_stats)?;
+            let disk_monitor = DiskMonitor::open(&config, file_system);
+            Ok::<_, ServerError>((config, disk_monitor, opened))
         })
         .await
-        .map_err(|_| ServerError::UnexpectedExit("the start"))?;
-        let opened = opened?;
+        .map_err(|_| ServerError::UnexpectedExit("the start"))??;
         let client_ports = ClientPorts::new(&config.client_port);
         let listeners = client_ports.bind().await?;
         let local_addrs = client_ports.local_addrs();
