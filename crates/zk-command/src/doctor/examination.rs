@@ -42,7 +42,7 @@ pub(super) struct EnsembleExamination {
     pub(super) open_ports: Vec<String>,
     /// When the certificate of a server's client port expires, by the name of the server.
     pub(super) certificate_ends_s: BTreeMap<String, i64>,
-    /// How far the clock of a server is at least ahead of this machine's, by the name of the server.
+    /// How far the clock of each named server is at least ahead of this machine's.
     pub(super) clock_offsets_ms: BTreeMap<String, SurveyResult<i64>>,
     /// Seconds since the Unix epoch.
     pub(super) now_s: i64,
