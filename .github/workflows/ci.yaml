@@ -35,7 +35,8 @@ jobs:
           --volume /usr/bin/docker:/usr/local/bin/docker:ro
           --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
           --volume "$PWD:$PWD" --workdir "$PWD" rust:1.95-bookworm
-          bash -c 'git config --global safe.directory "*" && rustup component add clippy rustfmt && .ci/${{ matrix.script }}'
+          bash -c 'git config --global safe.directory "*" && rustup component add clippy rustfmt
+          && rustup target add aarch64-unknown-linux-gnu && .ci/${{ matrix.script }}'
       - if: matrix.script == 'release'
         uses: actions/upload-artifact@v4
         with: {name: dist, path: target/dist, if-no-files-found: error}
