@@ -655,6 +655,21 @@ fn status_prints_the_role_while_the_server_serves() {
 }
 
 #[test]
+fn alive_fails_if_the_client_port_accepts_and_does_not_answer() {
+    let dir = tempdir().unwrap();
+    let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = frozen.local_addr().unwrap().port();
+    let config = dir.path().join("zoo.cfg");
+    let lines = format!("dataDir=data\nclientPort={port}\nclientPortAddress=127.0.0.1\n");
+    std::fs::write(&config, lines).unwrap();
+
+    let output = run_to_exit(&["alive", config.to_str().unwrap()]);
+
+    assert_eq!(output.status.code(), Some(1));
+    assert_contains(&to_text(&output.stderr), "the server does not answer");
+}
+
+#[test]
 fn log_format_json_writes_json_lines() {
     let dir = tempdir().unwrap();
     let no_directory = dir.path().join("zoo.cfg/data");

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
-use zk_survey::{ServerStatus, SurveyResult, send_word};
+use zk_survey::{ServerStatus, SurveyResult, UnknownReason, send_word};
 use zk_tls::{MaybeTlsStream, TlsContext};
 
 use crate::Config;
@@ -18,7 +18,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// has only a secure port, this shows the server's own certificate.
 ///
 /// # Errors
-/// If the server does not run, does not answer, or does not serve clients.
+/// If the server does not run, does not answer, or does not serve clients. The kind is `TimedOut`
+/// if it does not answer within two seconds.
 pub async fn query_role(config: &Config) -> io::Result<String> {
     let client = &config.client_port;
     let (address, port, tls) = match (&client.address, &client.secure) {
@@ -33,10 +34,15 @@ pub async fn query_role(config: &Config) -> io::Result<String> {
         ListenAddress::Host(host) => host,
         _ => "localhost",
     };
-    match query_status(host, port, tls.as_ref()).await {
-        Ok(status) => Ok(status.mode.to_string()),
-        Err(reason) => Err(io::Error::other(format!("{host}:{port}: {reason}"))),
-    }
+    let reason = match query_status(host, port, tls.as_ref()).await {
+        Ok(status) => return Ok(status.mode.to_string()),
+        Err(reason) => reason,
+    };
+    let kind = match reason {
+        UnknownReason::Timeout(_) => io::ErrorKind::TimedOut,
+        _ => io::ErrorKind::Other,
+    };
+    Err(io::Error::new(kind, format!("{host}:{port}: {reason}")))
 }
 
 pub(crate) async fn query_status(
