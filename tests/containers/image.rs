@@ -7,7 +7,9 @@ use zk_client::Client;
 use zk_testkit::container::ZooKeeper;
 use zk_testkit::container::testcontainers::core::{AccessMode, Mount, WaitFor};
 use zk_testkit::container::testcontainers::runners::AsyncRunner;
-use zk_testkit::container::testcontainers::{ContainerRequest, Healthcheck, ImageExt};
+use zk_testkit::container::testcontainers::{
+    ContainerAsync, ContainerRequest, GenericImage, Healthcheck, ImageExt,
+};
 
 use crate::common::{
     IMAGE_TAG, app_container_request, exec_script, image_name, run_program, wait_until,
@@ -26,6 +28,13 @@ fn server_container_request() -> ContainerRequest<ZooKeeper> {
         .with_label("zk-testkit", "image")
         .with_health_check(ready_check())
         .with_ready_conditions(vec![WaitFor::healthcheck()])
+}
+
+/// A container without a server. Its entry point has written all its files.
+async fn start_idle_container() -> ContainerAsync<GenericImage> {
+    let request = app_container_request(&["sh", "-c", "echo idle; exec sleep 1000"]);
+    let request = request.with_ready_conditions(vec![WaitFor::message_on_stdout("idle")]);
+    request.start().await.unwrap()
 }
 
 fn docker_inspect(object: &str, format: &str) -> String {
@@ -153,9 +162,9 @@ async fn the_usual_health_checks_succeed() {
     }
 
     let address = server.get_bridge_ip_address().await.unwrap();
-    let other_machine = app_container_request(&["sleep", "1000"]).start().await;
+    let other_machine = start_idle_container().await;
     let probe = format!("wget -qO- http://{address}:8080/readyz");
-    assert_eq!(exec_script(&other_machine.unwrap(), &probe).await, "ok");
+    assert_eq!(exec_script(&other_machine, &probe).await, "ok");
 }
 
 /// Docker Swarm publishes only the names of healthy servers, and without names there is no quorum.
@@ -177,10 +186,7 @@ async fn a_server_without_a_quorum_is_healthy_and_not_ready() {
 
 #[tokio::test]
 async fn a_server_that_hangs_or_has_ended_is_not_alive() {
-    let shell = app_container_request(&["sleep", "1000"])
-        .start()
-        .await
-        .unwrap();
+    let shell = start_idle_container().await;
     let script = "set -e
         cp /conf/zoo_sample.cfg /tmp/other.cfg; zkServer.sh start /tmp/other.cfg
         zk --waitforconnection ls /; zkServer.sh alive
@@ -191,10 +197,7 @@ async fn a_server_that_hangs_or_has_ended_is_not_alive() {
 
 #[tokio::test]
 async fn a_script_starts_restarts_and_stops_the_server() {
-    let shell = app_container_request(&["sleep", "1000"])
-        .start()
-        .await
-        .unwrap();
+    let shell = start_idle_container().await;
     let script = "set -e
         zkServer.sh start; zk --waitforconnection create /a hello; zkServer.sh start || echo $?
         zkServer.sh restart; zk --waitforconnection get /a; zkCleanup.sh -n 3 >/dev/null
@@ -288,8 +291,7 @@ async fn the_volumes_get_a_new_owner_and_keep_their_group() {
 
 #[tokio::test]
 async fn the_variables_of_other_images_are_refused_before_a_file_is_written() {
-    let request = app_container_request(&["sleep", "1000"]);
-    let shell = request.start().await.unwrap();
+    let shell = start_idle_container().await;
     exec_script(&shell, "rm /conf/zoo.cfg /data/myid").await;
     for (variable, replacement) in [
         ("ZOO_ENABLE_AUTH=yes", "JAAS file in SERVER_JVMFLAGS"),
@@ -321,8 +323,7 @@ async fn the_variables_of_other_images_are_refused_before_a_file_is_written() {
 
 #[tokio::test]
 async fn no_empty_tree_begins_beside_the_data_of_another_image() {
-    let request = app_container_request(&["sleep", "1000"]);
-    let shell = request.start().await.unwrap();
+    let shell = start_idle_container().await;
     let script = "rm /conf/zoo.cfg; mkdir -p /data/data/version-2
         timeout 60 /docker-entrypoint.sh zkServer.sh start-foreground 2>&1; echo $?";
     let output = exec_script(&shell, script).await;
