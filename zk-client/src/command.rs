@@ -47,9 +47,9 @@ pub(crate) enum EventSender {
 }
 
 /// A command from a handle to the client's task.
-#[expect(
+#[allow(
     clippy::large_enum_variant,
-    reason = "a box would cost each request an allocation"
+    reason = "it is large only with some features; a box would cost each request an allocation"
 )]
 pub(crate) enum DriverCommand {
     /// Send a request. `event_sender` receives the events of its watch.
