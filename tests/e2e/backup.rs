@@ -26,7 +26,8 @@ fn read_page() -> GuidePage {
 }
 
 fn start_with_data(settings: &EnsembleSettings) -> (Ensemble, GuidePage) {
-    let (mut ensemble, mut page) = (Ensemble::start_secured(settings), read_page());
+    let mut ensemble = Ensemble::start_secured(settings);
+    let mut page = read_page();
     page.run(
         "zk create /app 1; zk create /locks; zk create /app/key 2 digest:a:b:r",
         &mut ensemble,
@@ -38,7 +39,8 @@ fn start_with_data(settings: &EnsembleSettings) -> (Ensemble, GuidePage) {
 pub(super) fn shorten_restore_wait(ensemble: &Ensemble) {
     for sid in ensemble.sids() {
         let path = ensemble.data_dir(sid).join("zoo.cfg");
-        let (config, wait_ms) = (fs::read_to_string(&path).unwrap(), RESTORE_WAIT.as_millis());
+        let config = fs::read_to_string(&path).unwrap();
+        let wait_ms = RESTORE_WAIT.as_millis();
         fs::write(path, format!("{config}maxSessionTimeout={wait_ms}\n")).unwrap();
     }
 }

@@ -82,7 +82,8 @@ fn the_compatibility_page_names_tests_that_exist() {
 
 #[test]
 fn each_table_cell_is_short() {
-    let (mut count, mut long_cells) = (0, Vec::new());
+    let mut count = 0;
+    let mut long_cells = Vec::new();
     for document in document_paths() {
         let text = fs::read_to_string(&document).unwrap().replace("\\|", "");
         let rows = text.lines().filter(|line| line.trim().starts_with('|'));

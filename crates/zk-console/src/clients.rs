@@ -380,7 +380,8 @@ pub(crate) async fn list_sessions(
     });
     let is_cut = found.len() > ENTRIES_SHOWN_MAX;
     let mut matching = count(found.len());
-    let (mut shown, mut filter) = (Vec::new(), PathFilter::new(&zk));
+    let mut shown = Vec::new();
+    let mut filter = PathFilter::new(&zk);
     for (id, mut session) in found.into_iter().take(ENTRIES_SHOWN_MAX) {
         if !filter.filter_session(&mut session).await {
             // The answer must not show that a hidden session matches. Otherwise, searches would

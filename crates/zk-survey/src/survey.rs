@@ -305,7 +305,8 @@ impl EnsembleSurvey {
     /// or is a learner without another server to compare with, or if the ensemble is split.
     #[must_use]
     pub fn count_missing_txns(&self, server: &ServerSurvey) -> Option<i64> {
-        let (status, newest) = (server.status.as_ref().ok()?, self.newest_zxid());
+        let status = server.status.as_ref().ok()?;
+        let newest = self.newest_zxid();
         let is_alone = self.servers.iter().filter_map(ServerSurvey::zxid).count() == 1;
         if (is_alone && status.mode.is_learner()) || !self.find_splits().is_empty() {
             None

@@ -221,7 +221,8 @@ async fn each_kind_of_split_is_found() {
 
 #[tokio::test(start_paused = true)]
 async fn elections_load_repairs_and_other_names_are_no_split() {
-    let (leading, following) = (srvr("leader", 1), srvr("follower", 1));
+    let leading = srvr("leader", 1);
+    let following = srvr("follower", 1);
     let own_wildcard = conf(3, "a", &MEMBERS.replace("zk3", "0.0.0.0"));
     for (word, answers) in [
         ("srvr", &[leading.as_str(), &leading, &following][..]),
@@ -243,7 +244,8 @@ async fn elections_load_repairs_and_other_names_are_no_split() {
 
 #[tokio::test(start_paused = true)]
 async fn lag_counts_the_transactions_of_the_newest_epoch() {
-    let (begun, last) = (0x4_0000_0000, 0x3_0000_0009);
+    let begun = 0x4_0000_0000;
+    let last = 0x3_0000_0009;
     for (zxids, expected) in [
         ([begun, last, last - 2], [Some(0), Some(0), Some(2)]),
         ([begun + 3, begun + 1, last], [Some(0), Some(2), None]),

@@ -105,7 +105,8 @@ async fn log_in(
     let (mut exchange, first_token) = begun.map_err(io::Error::other)?;
     let mut next_token = Some(first_token);
     while let Some(token) = next_token {
-        let (mut output, token) = (BytesMut::new(), Some(token.into()));
+        let mut output = BytesMut::new();
+        let token = Some(token.into());
         write_request(&mut output, Xid(0), &Request::Sasl { token });
         server.write_all(&output).await?;
         server.flush().await?;

@@ -76,7 +76,9 @@ pub(super) async fn render(server: &ServerContext, history: Option<HistoryStatus
 }
 
 fn add_behavior(config: &Config, lines: &mut SettingLines) {
-    let (core, quorum, storage) = (&config.core, &config.quorum, &config.storage);
+    let core = &config.core;
+    let quorum = &config.quorum;
+    let storage = &config.storage;
     lines.add("forceSync", if storage.force_sync { "yes" } else { "no" });
     lines.add("snapshot.trust.empty", storage.trusts_empty_snapshot);
     lines.add("txnLog.acceptHoles", storage.accepts_log_holes);
@@ -98,7 +100,9 @@ fn add_behavior(config: &Config, lines: &mut SettingLines) {
 }
 
 fn add_protections(config: &Config, lines: &mut SettingLines) {
-    let (auth, admin, client_port) = (&config.core.auth, &config.admin, &config.client_port);
+    let auth = &config.core.auth;
+    let admin = &config.admin;
+    let client_port = &config.client_port;
     lines.add("skipACL", if config.core.skip_acl { "yes" } else { "no" });
     let schemes = Some(auth.enforced_schemes.join(","));
     lines.add_or_none(

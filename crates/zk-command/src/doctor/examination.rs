@@ -194,7 +194,8 @@ async fn walk_tree(zk: &Client) -> zk_client::Result<TreeSearch> {
         ..TreeSearch::default()
     };
     let mut walk = zk.walk_with("/", |zk, path| {
-        let (stat, children) = (zk.exists(path).submit(), zk.children(path));
+        let stat = zk.exists(path).submit();
+        let children = zk.children(path);
         async move {
             let read = async {
                 // A znode that was deleted during the walk counts as empty.

@@ -71,7 +71,8 @@ impl ChartPod {
     /// before the replicas: an outdated change fails.
     async fn send_reconfig(&self, client: &Client) -> Result<()> {
         let config = read_membership(client).await?;
-        let (members, wanted) = (list_members(&config), self.read_wanted().await?);
+        let members = list_members(&config);
+        let wanted = self.read_wanted().await?;
         let joining = wanted.difference(&members).copied();
         let reports = self.request_reports(joining).await;
         if let Some(next) = decisions::plan_members(&members, &wanted, &reports) {

@@ -40,7 +40,8 @@ async fn a_problem_comes_first_and_changes_the_exit_code() {
 #[tokio::test]
 async fn two_names_of_one_server_are_no_split() {
     let server = TestServer::start().await.unwrap();
-    let (address, port) = (server.address(), server.address().port());
+    let address = server.address();
+    let port = server.address().port();
     let names = format!("{address},localhost:{port}");
     let run = run_zk_with_args(&server, &["--server", &names, "ensemble"]).await;
     assert_eq!(run.text().matches("standalone").count(), 1, "{}", run.out);

@@ -58,7 +58,8 @@ function remember(id, time, sample) {
   samples.set(id, all.filter((one) => time - one.time < WINDOW_MS));
 }
 
-// Computes rates from the counters of two samples. A rate is NaN if a counter is missing or has restarted.
+// Computes rates from the counters of two samples. A rate is NaN if a counter is missing or has
+// restarted.
 function rates(last, sample, time) {
   const grown = (name) => (sample[name] >= last[name] ? sample[name] - last[name] : NaN);
   const answers = grown('answers');

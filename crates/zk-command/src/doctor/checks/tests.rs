@@ -60,7 +60,8 @@ impl ServerAnswers {
     }
 
     fn parse(&self) -> ServerSurvey {
-        let (id, conf) = (self.id, self.conf.replace(' ', "\n"));
+        let id = self.id;
+        let conf = self.conf.replace(' ', "\n");
         let conf = format!("serverId={id}\n{conf}\nmembership: \n{}", self.members);
         let mntr = self.mntr.replace(' ', "\n").replace('=', "\t");
         ServerSurvey {

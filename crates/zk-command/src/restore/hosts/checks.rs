@@ -66,7 +66,8 @@ pub(super) fn check_one_ensemble(hosts: &[CheckedHost]) -> Result<()> {
 }
 
 fn has_same_members(left: &EnsembleConfig, right: &EnsembleConfig) -> bool {
-    let (left, right) = (left.servers(), right.servers());
+    let left = left.servers();
+    let right = right.servers();
     let mut pairs = left.values().zip(right.values());
     left.keys().eq(right.keys()) && pairs.all(|(left, right)| is_same_server(left, right))
 }
@@ -113,7 +114,8 @@ mod tests {
 
     #[test]
     fn other_sets_of_hosts_are_refused_with_their_reason() {
-        let (first, second) = ((1, TWO_VOTERS), (2, TWO_VOTERS));
+        let first = (1, TWO_VOTERS);
+        let second = (2, TWO_VOTERS);
         let observed = format!("{TWO_VOTERS}\nserver.3=c:1:2:observer");
         let foreign = "server.1=x:1:2\nserver.2=y:1:2";
         for (hosts, reason) in [
