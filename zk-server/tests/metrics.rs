@@ -15,7 +15,8 @@ use zk_testkit::raw::get_data;
 use crate::common::gated_disk::GatedDisk;
 use crate::common::{
     assert_contains, create_ephemeral, create_request_with_mode, mntr_value, open_connection,
-    open_session_at, start_members, start_server, start_temp_server, stop_ensemble, wait_until,
+    open_session_at, send_four_letter_word, start_members, start_server, start_temp_server,
+    stop_ensemble, wait_until,
 };
 
 /// Metrics in Apache's and Bitnami's alert rules and in the Grafana dashboard 10465.
@@ -306,6 +307,24 @@ async fn the_space_of_a_volume_is_absent_while_it_is_unknown() {
     assert_eq!(value("data_dir_free_bytes").await, None, "the disk hangs");
     disk.open_gate();
     let is_known = async || value("data_dir_free_bytes").await.is_some();
+    wait_until("the disk answers again", is_known).await;
+    server.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_sizes_of_the_directories_are_unknown_while_the_disk_hangs() {
+    let disk = GatedDisk::new(MemoryFileSystem::new(), "version-2");
+    let mut config = Config::dev(Path::new("/data"), 0);
+    config.storage.pre_alloc_bytes = None;
+    let builder = Server::builder().config(config).file_system(disk.clone());
+    let server = builder.start().await.unwrap();
+    let answer = async |word| send_four_letter_word(server.local_addr(), word).await;
+
+    disk.close_gate();
+    assert_contains(&answer("conf").await, "dataDirSize=-1\n");
+    assert_eq!(answer("dirs").await, "datadir_size: -1\nlogdir_size: -1\n");
+    disk.open_gate();
+    let is_known = async || !answer("dirs").await.contains("-1");
     wait_until("the disk answers again", is_known).await;
     server.shutdown().await.unwrap();
 }

@@ -11,7 +11,6 @@ use axum::middleware::Next;
 use axum::response::{Html, IntoResponse as _, Response};
 use serde::Serialize;
 use serde_json::json;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tracing::debug;
 use zk_server_core::Core;
@@ -32,7 +31,7 @@ use crate::four_letter::AnswerError::{self, NotServing};
 use crate::four_letter::dump::SessionDump;
 use crate::four_letter::lists::ListWriter;
 use crate::four_letter::report::CoreStats;
-use crate::four_letter::values::{ConnectionReport, DirSizes, SettingsReport, version_dir};
+use crate::four_letter::values::{ConnectionReport, SettingsReport, version_dir};
 use crate::four_letter::{environment, monitor, query_if_serving};
 use crate::http;
 use crate::limits::fair_mutex::FairMutex;
@@ -229,7 +228,7 @@ async fn run_short_command(
     Ok(match name {
         "ruok" => success_response(name, &()),
         "configuration" => success_response(name, &SettingsReport::of(server)),
-        "dirs" => success_response(name, &DirSizes::read(server).await),
+        "dirs" => success_response(name, &server.disk_monitor.measure_dirs().await),
         "hash" => success_response(name, &query_if_serving(server, HashResponse::of).await?),
         "initial_configuration" => {
             let lines = server.config.explicit_settings.iter();
@@ -244,8 +243,11 @@ async fn run_short_command(
         }
         "last_snapshot" => {
             let dir = version_dir(&server.config.data_dir);
-            let newest = spawn_blocking(move || LastSnapshot::read(&dir)).await;
-            success_response(name, &newest.map_err(|_| NotServing)?)
+            let monitor = &server.disk_monitor;
+            match monitor.access_disk(move |_| LastSnapshot::read(&dir)).await {
+                Some(newest) => success_response(name, &newest),
+                None => error_response(name, "the disk of dataDir does not answer"),
+            }
         }
         "leader" => match query_if_serving(server, LeaderResponse::of).await? {
             Some(leader) => success_response(name, &leader),

@@ -15,7 +15,7 @@ use crate::context::ServerContext;
 use crate::four_letter::dump::SessionDump;
 use crate::four_letter::report::{CoreStats, ServerMode};
 use crate::four_letter::values::{
-    ConnectionReport, DirSizes, ServerStatsSnapshot, SessionReport, SizeStatsSnapshot,
+    ConnectionReport, ServerStatsSnapshot, SessionReport, SizeStatsSnapshot,
 };
 use crate::four_letter::{environment, lists};
 use crate::stats::to_millis;
@@ -37,8 +37,8 @@ pub(super) struct ServerStatsResponse {
 struct ExtendedServerStats {
     #[serde(flatten)]
     values: ServerStatsSnapshot,
-    data_dir_size: u64,
-    log_dir_size: u64,
+    data_dir_size: i64,
+    log_dir_size: i64,
     provider_null: bool,
     /// Connections without TLS are counted only by a server that has TLS.
     non_mtlsremote_conn_count: u64,
@@ -47,7 +47,7 @@ struct ExtendedServerStats {
 
 impl ServerStatsResponse {
     pub(super) async fn of(server: &ServerContext, state: &CoreStats) -> Self {
-        let sizes = DirSizes::read(server).await;
+        let sizes = server.disk_monitor.measure_dirs().await;
         let [remote, local] = &server.security.anonymous_connections;
         Self {
             version: FULL_VERSION,

@@ -4,7 +4,6 @@
 //! whether it is set.
 
 use std::fmt::{Display, Write as _};
-use std::path::Path;
 use std::sync::LazyLock;
 
 use tokio::task::spawn_blocking;
@@ -16,11 +15,6 @@ use crate::clock::wall_ms;
 use crate::config::Config;
 use crate::context::ServerContext;
 use crate::metrics::container_and_machine_bytes;
-
-/// The types of file systems in `statfs(2)` that do not outlast the machine or the container.
-const TMPFS_MAGIC: i128 = 0x0102_1994;
-const RAMFS_MAGIC: i128 = 0x8584_58f6;
-const OVERLAYFS_MAGIC: i128 = 0x794c_7630;
 
 /// The server reads the limit only once, because that also counts all its open files.
 static MEMORY_BYTES_MAX: LazyLock<Option<u64>> =
@@ -51,16 +45,10 @@ pub(super) async fn render(server: &ServerContext, history: Option<HistoryStatus
         lines.add("historyId", tag.id);
     }
     let config = &server.config;
-    let directories = [
-        ("dataDirFileSystem", config.data_dir.clone()),
-        ("dataLogDirFileSystem", config.data_log_dir.clone()),
-    ];
-    for (name, directory) in directories {
-        // Without the line, `zk doctor` reports that it could not make the check.
-        let reading = spawn_blocking(move || classify_file_system(&directory));
-        if let Ok(Ok(kind)) = reading.await {
-            lines.add(name, kind);
-        }
+    // Without these lines, `zk doctor` reports that it could not make the check.
+    if let Some([data, log]) = server.disk_monitor.file_system_kinds() {
+        lines.add("dataDirFileSystem", data);
+        lines.add("dataLogDirFileSystem", log);
     }
     if let Ok(Some(limit_bytes)) = spawn_blocking(|| *MEMORY_BYTES_MAX).await {
         lines.add("memoryBytesMax", limit_bytes);
@@ -132,12 +120,4 @@ fn add_protections(config: &Config, lines: &mut SettingLines) {
         is_admin_exposed && !admin.forces_https,
     );
     lines.add("4lw.commands.whitelist", &client_port.four_letter_words);
-}
-
-fn classify_file_system(directory: &Path) -> rustix::io::Result<&'static str> {
-    Ok(match i128::from(rustix::fs::statfs(directory)?.f_type) {
-        TMPFS_MAGIC | RAMFS_MAGIC => "memory",
-        OVERLAYFS_MAGIC => "overlay",
-        _ => "disk",
-    })
 }

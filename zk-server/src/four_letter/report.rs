@@ -10,13 +10,13 @@ use zk_proto::{ServerId, SessionId, Zxid};
 use zk_server_core::{Core, LearnerStatus};
 
 use super::values::{
-    ConnectionReport, DirSizes, ServerStatsSnapshot, SessionReport, SettingsReport,
-    SizeStatsSnapshot,
+    ConnectionReport, ServerStatsSnapshot, SessionReport, SettingsReport, SizeStatsSnapshot,
 };
 use super::{AnswerError, ListWriter, extra_settings, query_if_serving};
 use crate::clients::ConnectionHandle;
 use crate::config::Config;
 use crate::context::ServerContext;
+use crate::monitoring::disk::DirSizes;
 use crate::version::FULL_VERSION;
 
 /// The core's state for `srvr`, `stat` and `mntr`.
@@ -236,7 +236,7 @@ fn ensemble_configuration(config: &Config, id: ServerId, ensemble: &EnsembleConf
 }
 
 async fn server_configuration(server: &ServerContext) -> String {
-    let sizes = DirSizes::read(server).await;
+    let sizes = server.disk_monitor.measure_dirs().await;
     let settings = SettingsReport::of(server);
     format!(
         "clientPort={}\nsecureClientPort={}\ndataDir={}\ndataDirSize={}\ndataLogDir={}\n\
@@ -259,7 +259,7 @@ async fn server_configuration(server: &ServerContext) -> String {
 
 /// The answer to `dirs`.
 pub(super) async fn render_dir_sizes(server: &ServerContext) -> String {
-    let DirSizes { data, log } = DirSizes::read(server).await;
+    let DirSizes { data, log } = server.disk_monitor.measure_dirs().await;
     format!("datadir_size: {data}\nlogdir_size: {log}\n")
 }
 

@@ -177,38 +177,7 @@ impl SettingsReport {
     }
 }
 
-/// The size of the snapshot directory and of the log directory, in bytes.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct DirSizes {
-    #[serde(rename = "datadir_size")]
-    pub(crate) data: u64,
-    #[serde(rename = "logdir_size")]
-    pub(crate) log: u64,
-}
-
-impl DirSizes {
-    pub(crate) async fn read(server: &ServerContext) -> Self {
-        let config = &server.config;
-        let dirs = [&config.data_dir, &config.data_log_dir].map(|dir| version_dir(dir));
-        let sizes = tokio::task::spawn_blocking(move || dirs.map(|dir| dir_size(&dir)));
-        let [data, log] = sizes.await.unwrap_or_default();
-        Self { data, log }
-    }
-}
-
 pub(crate) fn version_dir(dir: &Path) -> PathBuf {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     dir.join("version-2")
-}
-
-/// The total size of the files in a directory. It is 0 if the directory cannot be read.
-fn dir_size(dir: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(dir) else {
-        return 0;
-    };
-    entries
-        .filter_map(|entry| entry.ok()?.metadata().ok())
-        .filter(std::fs::Metadata::is_file)
-        .map(|metadata| metadata.len())
-        .sum()
 }

@@ -1,4 +1,4 @@
-//! The space on the volumes of the data directories, and the time of the last backup.
+//! The access of reports to the disk: free space, sizes, and the time of the last backup.
 //!
 //! A disk can hang. So each access runs on another thread, and its caller waits for a limited time.
 //! No decision of the server depends on these values.
@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -26,8 +27,15 @@ const LAST_BACKUP_FILE: &str = "lastBackup";
 const LAST_BACKUP_BYTES_MAX: usize = 32;
 /// The time that a caller waits for the disk.
 const ACCESS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The threads that a hanging disk can block. Further accesses fail at once.
+/// The threads that a hanging disk can block. Further accesses wait for one of them.
 const THREADS_MAX: usize = 8;
+/// Apache's answers have no notation for an unknown size, and tools expect a number.
+const UNKNOWN_SIZE: i64 = -1;
+
+/// The types of file systems in `statfs(2)` that do not outlast the machine or the container.
+const TMPFS_MAGIC: i128 = 0x0102_1994;
+const RAMFS_MAGIC: i128 = 0x8584_58f6;
+const OVERLAYFS_MAGIC: i128 = 0x794c_7630;
 
 /// Measures the volumes of a server, and keeps the time of its last backup across restarts.
 #[derive(Debug)]
@@ -35,6 +43,7 @@ pub(crate) struct DiskMonitor {
     file_system: Arc<dyn FileSystem>,
     data_dir: PathBuf,
     log_dir: PathBuf,
+    file_system_kinds: Option<[&'static str; 2]>,
     threads: Arc<Semaphore>,
     last_backup_seconds: AtomicU64,
     /// Two threads must not write the same temporary file.
@@ -55,18 +64,30 @@ pub(crate) struct VolumeSpace {
     pub(crate) total_bytes: u64,
 }
 
+/// The size of the snapshot directory and of the log directory, in bytes or [`UNKNOWN_SIZE`].
+#[derive(Debug, Serialize)]
+pub(crate) struct DirSizes {
+    #[serde(rename = "datadir_size")]
+    pub(crate) data: i64,
+    #[serde(rename = "logdir_size")]
+    pub(crate) log: i64,
+}
+
 impl DiskMonitor {
-    /// Reads the time of the last backup. This function blocks.
+    /// Reads the time of the last backup, and the kinds of file systems. This function blocks.
     pub(crate) fn open(config: &Config, file_system: Arc<dyn FileSystem>) -> Arc<Self> {
         let path = config.data_dir.join(LAST_BACKUP_FILE);
         let seconds = read_seconds(&*file_system, &path).unwrap_or_else(|error| {
             warn!(path = %path.display(), %error, "cannot read the time of the last backup");
             0
         });
+        let data_kind = classify_file_system(&config.data_dir).ok();
+        let log_kind = classify_file_system(&config.data_log_dir).ok();
         Arc::new(Self {
             file_system,
             data_dir: config.data_dir.clone(),
             log_dir: config.data_log_dir.clone(),
+            file_system_kinds: data_kind.zip(log_kind).map(Into::into),
             threads: Arc::new(Semaphore::new(THREADS_MAX)),
             last_backup_seconds: AtomicU64::new(seconds),
             file_lock: Mutex::default(),
@@ -79,6 +100,22 @@ impl DiskMonitor {
             log: monitor.measure_volume(&monitor.log_dir),
         });
         measured.await.unwrap_or_default()
+    }
+
+    pub(crate) async fn measure_dirs(self: &Arc<Self>) -> DirSizes {
+        let measured = self.access_disk(|monitor| {
+            [&monitor.data_dir, &monitor.log_dir].map(|dir| monitor.measure_dir(dir))
+        });
+        let [data, log] = measured.await.unwrap_or_default();
+        DirSizes {
+            data: data.unwrap_or(UNKNOWN_SIZE),
+            log: log.unwrap_or(UNKNOWN_SIZE),
+        }
+    }
+
+    /// `disk`, `memory` or `overlay`, for `dataDir` and for `dataLogDir`.
+    pub(crate) const fn file_system_kinds(&self) -> Option<[&'static str; 2]> {
+        self.file_system_kinds
     }
 
     /// Seconds since 1970, or 0 if the server knows of no backup.
@@ -96,14 +133,30 @@ impl DiskMonitor {
     }
 
     /// Returns `None` if the disk does not answer in time.
-    async fn access_disk<T: Send + 'static>(self: &Arc<Self>, access: fn(&Self) -> T) -> Option<T> {
-        let permit = Arc::clone(&self.threads).try_acquire_owned().ok()?;
+    pub(crate) async fn access_disk<T: Send + 'static>(
+        self: &Arc<Self>,
+        access: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Option<T> {
         let monitor = Arc::clone(self);
-        let thread = spawn_blocking(move || {
-            let _permit = permit;
-            access(&monitor)
-        });
-        timeout(ACCESS_TIMEOUT, thread).await.ok()?.ok()
+        let result = async {
+            let permit = Arc::clone(&self.threads).acquire_owned().await.ok()?;
+            let thread = spawn_blocking(move || {
+                let _permit = permit;
+                access(&monitor)
+            });
+            thread.await.ok()
+        };
+        timeout(ACCESS_TIMEOUT, result).await.ok()?
+    }
+
+    fn measure_dir(&self, dir: &Path) -> Option<i64> {
+        match self.file_system.list(&dir.join("version-2")) {
+            Ok(files) => i64::try_from(files.iter().map(|file| file.bytes).sum::<u64>()).ok(),
+            Err(error) => {
+                warn_limited!(dir = %dir.display(), %error, "cannot measure the size of the data");
+                None
+            }
+        }
     }
 
     fn measure_volume(&self, dir: &Path) -> Option<VolumeSpace> {
@@ -144,4 +197,12 @@ fn read_seconds(
         Some(content) => Ok(str::from_utf8(&content)?.trim().parse()?),
         None => Ok(0),
     }
+}
+
+fn classify_file_system(directory: &Path) -> rustix::io::Result<&'static str> {
+    Ok(match i128::from(rustix::fs::statfs(directory)?.f_type) {
+        TMPFS_MAGIC | RAMFS_MAGIC => "memory",
+        OVERLAYFS_MAGIC => "overlay",
+        _ => "disk",
+    })
 }

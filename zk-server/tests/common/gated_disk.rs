@@ -11,7 +11,7 @@ use zk_storage::{DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode};
 
 use super::WAIT_MAX;
 
-/// A disk on which certain paths can be opened for writing, or measured, only while a gate is open.
+/// A disk on which certain paths can be written, listed or measured only while a gate is open.
 #[derive(Debug)]
 pub(crate) struct GatedDisk<D> {
     pub(crate) disk: D,
@@ -88,6 +88,7 @@ impl<D: FileSystem> FileSystem for GatedDisk<D> {
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
+        self.pass_gate(dir);
         self.disk.list(dir)
     }
 
