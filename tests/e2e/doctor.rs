@@ -314,7 +314,7 @@ fn an_ensemble_with_tls_and_sasl_is_checked_through_one_member() {
     diagnosis.assert_finds("skipped", "directories", "no session");
 
     let conf = ensemble.process(2).send_word("conf").unwrap();
-    assert!(conf.contains("extra.hasSessionSecret=true"), "{conf}");
+    assert!(conf.contains("extra.sessionPasswords=secret"), "{conf}");
     assert!(
         !conf.contains("pa55") && !conf.contains(SUPER_DIGEST),
         "{conf}"

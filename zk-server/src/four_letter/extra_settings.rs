@@ -104,13 +104,12 @@ fn add_protections(config: &Config, lines: &mut SettingLines) {
         auth.super_digest.is_some() || !auth.super_users.is_empty(),
     );
     lines.add("acceptsSasl", config.sasl.clients.is_some());
-    let without_secret = [
-        SessionPasswords::APACHE,
-        SessionPasswords::APACHE_FOR_ALL,
-        SessionPasswords::RANDOM,
-    ];
-    let has_secret = !without_secret.contains(&config.core.session_passwords);
-    lines.add("hasSessionSecret", has_secret);
+    let session_passwords = match config.effective_session_passwords() {
+        SessionPasswords::APACHE | SessionPasswords::APACHE_FOR_ALL => "apache",
+        SessionPasswords::RANDOM => "random",
+        _ => "secret",
+    };
+    lines.add("sessionPasswords", session_passwords);
     let client_auth = format!("{:?}", client_port.tls.client_auth).to_lowercase();
     lines.add("ssl.clientAuth", client_auth);
     lines.add("sslQuorum", config.quorum.dials_tls);

@@ -26,7 +26,8 @@ impl Config {
 
     /// The passwords of sessions: random ones if the members authenticate each other, or if a
     /// server that runs alone authenticates its clients (ADR 1).
-    pub(crate) fn effective_session_passwords(&self) -> SessionPasswords {
+    #[must_use]
+    pub fn effective_session_passwords(&self) -> SessionPasswords {
         let is_secured = if self.membership.is_some() {
             self.authenticates_members()
         } else {

@@ -65,6 +65,23 @@ pub(super) fn check_root_acl(examination: &EnsembleExamination, outcome: &mut Ch
     }
 }
 
+/// A required login does not help, because a client resumes its session before it logs in.
+pub(super) fn check_sessions(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
+    let read = |server: &ServerSurvey| {
+        Ok(server.setting::<String>("sessionPasswords")? == "apache" && admits_strangers(server)?)
+    };
+    for (server, is_open) in outcome.read_all(&examination.survey, read) {
+        if is_open {
+            let found = "a stranger can end a session, and so its locks, with the id from an \
+                         ephemeral znode, cons or load";
+            let advice = "Require TLS or SASL between the servers, without \
+                          sessionPasswords.apacheCompatible. Or set sessionPasswords.secret, \
+                          which ends all sessions once.";
+            outcome.add_at(server, Warning, found, advice);
+        }
+    }
+}
+
 pub(super) fn check_super_user(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     let read = |server: &ServerSurvey| server.setting::<bool>("hasSuperUser");
     for (server, has_super_user) in outcome.read_all(&examination.survey, read) {

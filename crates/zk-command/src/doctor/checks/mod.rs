@@ -84,6 +84,7 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     check("acls", access::check_acls, READ_SETTINGS),
     check("reconfig", access::check_reconfig, READ_SETTINGS),
     check("root_acl", access::check_root_acl, READ_SETTINGS),
+    check("sessions", access::check_sessions, READ_SETTINGS),
     check("super_user", access::check_super_user, READ_SETTINGS),
     check("quorum_ports", access::check_quorum_ports, READ_SETTINGS),
     check("encryption", access::check_encryption, READ_SETTINGS),

@@ -23,7 +23,7 @@ const EXTRA_CONF: &str = "historyId=a dataDirFileSystem=disk dataLogDirFileSyste
     reconfigEnabled=true localSessionsEnabled=false localSessionsUpgradingEnabled=false \
     readonlymode.enabled=false failover.timeoutMs=500 audit.enable=false exportsMetrics=true \
     skipACL=no enforce.auth.schemes=none DigestAuthenticationProvider.digestAlg=SHA1 \
-    hasSuperUser=true acceptsSasl=true hasSessionSecret=false ssl.clientAuth=need sslQuorum=true \
+    hasSuperUser=true acceptsSasl=true sessionPasswords=random ssl.clientAuth=need sslQuorum=true \
     exposesAdminWithoutTls=false memoryBytesMax=100 timeMs=1 4lw.commands.whitelist=*";
 const APACHE_MNTR: &str = "avg_fsynctime=1.5 approximate_data_size=9 digest_mismatches_count=0 \
     open_file_descriptor_count=70 max_file_descriptor_count=100 synced_followers=4";
@@ -193,6 +193,7 @@ conf | ssl.clientAuth=want | Warning root_acl
 mntr | quorum_authentication_required=0 | Warning quorum_ports: zk3:1
 conf | clientPort=2181 | Warning encryption: zk3:1: it accepts clients without TLS
 conf | exposesAdminWithoutTls=true | Warning encryption: zk3:1: its admin port
+conf | sessionPasswords=apache clientPort=2181 enforce.auth.schemes=sasl | Warning sessions: zk3:1
 conf | sslQuorum=false | Warning encryption: zk3:1: it sends data
 conf | clientPort=2181 | Warning whitelist: zk3:1: everybody can list paths";
 
@@ -227,6 +228,8 @@ fn a_protection_in_another_place_prevents_a_finding() {
             "whitelist",
         ),
         (" clientPort=2181 enforce.auth.schemes=sasl", "root_acl"),
+        (" clientPort=2181 sessionPasswords=secret", "sessions"),
+        (" sessionPasswords=apache", "sessions"),
         (" skipACL=yes reconfigEnabled=false", "reconfig"),
     ] {
         let passed = list_passed(&examine(3, |answers| answers.conf += settings));

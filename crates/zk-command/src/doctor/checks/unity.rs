@@ -42,7 +42,7 @@ const SHARED_SETTINGS: [(&str, &[&str]); 4] = [
             "DigestAuthenticationProvider.digestAlg",
             "hasSuperUser",
             "acceptsSasl",
-            "hasSessionSecret",
+            "sessionPasswords",
             "ssl.clientAuth",
         ],
     ),
