@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use jiff::Timestamp;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use zk_client::{Client, ErrorKind};
 use zk_proto::quorum::EnsembleServer;
 use zk_proto::{Acl, Stat};
@@ -25,7 +25,9 @@ use crate::member::CONFIG_PATH;
 /// With names of usual length, a list of this many children approaches the limit of Java's client.
 pub(super) const HUGE_CHILDREN: i32 = 10_000;
 /// The search ends after this many znodes, to limit the load on the server.
-pub(super) const SEARCHED_NODES_MAX: usize = 200_000;
+const SEARCHED_NODES_MAX: usize = 200_000;
+/// The search also ends after this time, so that a slow server does not hold back the report.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 /// The search keeps this many of the largest znodes, and of the huge directories.
 const KEPT_NODES_MAX: usize = 10;
 /// An election or a moment of lag ends within this many further surveys.
@@ -61,7 +63,7 @@ pub(super) struct TreeSearch {
     pub(super) huge_directories: NodeRanking,
     /// The number of znodes that the user may not read.
     pub(super) hidden_count: usize,
-    /// Whether the walk has reached [`SEARCHED_NODES_MAX`].
+    /// Whether the walk has reached [`SEARCHED_NODES_MAX`] or [`SEARCH_TIME_MAX`].
     pub(super) is_cut: bool,
 }
 
@@ -176,13 +178,13 @@ async fn search_tree(access: &EnsembleAccess, survey: &EnsembleSurvey) -> Survey
     let mut servers = (survey.servers_in(ServerMode::Follower)).chain(survey.writable_servers());
     let server = servers.next().ok_or(UnknownReason::NotServing)?;
     let zk = access.open_session(&server.target.address).await?;
-    let search = walk_tree(&zk).await;
+    let search = walk_tree(&zk, Instant::now() + SEARCH_TIME_MAX).await;
     // A session that stays open expires on its own.
     _ = zk.close(access.wait_max).await;
     search.map_err(describe_session_error)
 }
 
-async fn walk_tree(zk: &Client) -> zk_client::Result<TreeSearch> {
+async fn walk_tree(zk: &Client, deadline: Instant) -> zk_client::Result<TreeSearch> {
     let config_acl = match zk.get_acl(CONFIG_PATH).await {
         // ZooKeeper 3.4 lacks this znode, so nobody can change it.
         Err(error) if error.kind() == ErrorKind::NoNode => Some(Vec::new()),
@@ -209,7 +211,10 @@ async fn walk_tree(zk: &Client) -> zk_client::Result<TreeSearch> {
         }
     });
     for _ in 0..SEARCHED_NODES_MAX {
-        let Some(visited) = walk.try_next().await? else {
+        let Ok(next) = timeout_at(deadline, walk.try_next()).await else {
+            break;
+        };
+        let Some(visited) = next? else {
             return Ok(search);
         };
         let Some(stat) = visited.content else {
@@ -232,5 +237,21 @@ fn unless_hidden<T>(result: zk_client::Result<T>) -> zk_client::Result<Option<T>
     match result {
         Err(error) if error.kind() == ErrorKind::NoAuth => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use zk_testkit::TestServer;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_walk_that_reaches_its_deadline_is_cut_and_keeps_the_acls() {
+        let server = TestServer::start().await.unwrap();
+        let zk = server.client().await.unwrap();
+        let deadline = Instant::now() - Duration::from_secs(1);
+        let search = walk_tree(&zk, deadline).await.unwrap();
+        assert!(search.is_cut && search.root_acl.is_some(), "{search:?}");
     }
 }

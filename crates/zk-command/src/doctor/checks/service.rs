@@ -8,7 +8,7 @@ use zk_server_core::quorum::Membership;
 use zk_survey::{EnsembleSurvey, ServerMode, ServerStatus, ServerSurvey, UnknownReason};
 
 use super::require_tree;
-use crate::doctor::examination::{EnsembleExamination, SEARCHED_NODES_MAX, TreeSearch};
+use crate::doctor::examination::{EnsembleExamination, TreeSearch};
 use crate::doctor::finding::CheckOutcome;
 use crate::doctor::finding::FindingSeverity::{Problem, Skipped, Warning};
 
@@ -344,8 +344,8 @@ fn require_search<'a>(
 ) -> Option<&'a TreeSearch> {
     let tree = require_tree(examination, outcome)?;
     if tree.is_cut {
-        let found = format!("the znodes after the first {SEARCHED_NODES_MAX}");
-        outcome.add(Skipped, &found, SEARCH_BACKUP_ADVICE);
+        let found = "the tree is too large, or the server too slow, for a complete search";
+        outcome.add(Skipped, found, SEARCH_BACKUP_ADVICE);
     }
     if tree.hidden_count > 0 {
         let found = format!("subtrees that you may not read: {}", tree.hidden_count);

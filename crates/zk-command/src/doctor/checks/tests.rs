@@ -344,7 +344,7 @@ fn each_symptom_in_the_tree_is_found() {
         ),
         (
             |tree| tree.is_cut = true,
-            "Skipped directories: the znodes after",
+            "Skipped directories: the tree is too large",
         ),
         (
             |tree| tree.hidden_count = 2,
