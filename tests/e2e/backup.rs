@@ -99,7 +99,7 @@ fn a_failed_restore_names_the_state_of_the_ensemble_and_can_be_repeated() {
     for (command, texts) in [
         (RESTORE.replace("backup", "cut"), ["cut.zk", "as a backup"]),
         (RESTORE.replace(",zk3", ""), ["lacks server.3", UNTOUCHED]),
-        (lock.to_owned(), ["version-2", "is locked"]),
+        (lock.to_owned(), ["still listens", "stop it"]),
     ] {
         assert_fails(&command, &mut ensemble, texts, &[1, 2, 3]);
     }

@@ -1,5 +1,7 @@
 //! Restores into the data directories of one stopped server.
 
+use std::io::ErrorKind;
+use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use serde_json::json;
 use zk_proto::Zxid;
 use zk_startup::Config;
 use zk_startup::backup::{Backup, BackupError, RestoreTicket, clock_epoch, generate_history_id};
-use zk_startup::config::JVM_VARIABLES;
+use zk_startup::config::{JVM_VARIABLES, ListenAddress};
 use zk_storage::{RealFileSystem, RestoreTarget, SetAsideStore, StorageConfig};
 
 use super::RestoreArgs;
@@ -70,6 +72,7 @@ fn open_target(args: &RestoreArgs) -> anyhow::Result<RestoreTarget> {
     } else {
         let path = args.config.as_ref().expect("the command line has a target");
         let config = load_config(path)?;
+        check_server_is_stopped(&config)?;
         (config.data_dir, config.data_log_dir)
     };
     check_owner(&data_dir)?;
@@ -101,6 +104,25 @@ pub(super) fn load_config(path: &Path) -> anyhow::Result<Config> {
     // The text of the error already contains its cause.
     let loaded = Config::load(path, &jvm_flags, &[]).map_err(|error| anyhow!("{error}"))?;
     Ok(loaded.config)
+}
+
+/// Apache's server ignores the lock on the directories, so only its ports show that it runs.
+#[expect(clippy::disallowed_methods, reason = "it probes ports")]
+pub(super) fn check_server_is_stopped(config: &Config) -> anyhow::Result<()> {
+    for (address, port) in config.client_port.endpoints() {
+        let host = match &address {
+            ListenAddress::Nowhere => continue,
+            ListenAddress::Host(host) => host,
+            ListenAddress::Loopback => "127.0.0.1",
+            ListenAddress::Any | ListenAddress::AnyIpv4 => "0.0.0.0",
+        };
+        let listener = TcpListener::bind((host, port));
+        ensure!(
+            !listener.is_err_and(|error| error.kind() == ErrorKind::AddrInUse),
+            "a server still listens on the client port {port}: stop it before the restore"
+        );
+    }
+    Ok(())
 }
 
 pub(super) fn lock_directories(data_dir: &Path, log_dir: &Path) -> anyhow::Result<RestoreTarget> {

@@ -355,3 +355,20 @@ async fn a_subtree_returns_with_its_kinds_acls_and_sequence_numbers() {
     assert_eq!(tree.get("/q").unwrap().owner(), EphemeralOwner::Container);
     assert!(tree.get("/q/owner").is_none() && tree.get("/other").is_none());
 }
+
+/// Like Apache's server, the listener holds no lock on the directories.
+#[tokio::test]
+async fn a_restore_changes_nothing_while_another_server_has_the_client_port() {
+    let test = BackupFixture::start().await;
+    test.back_up("b").await.text();
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    for address in ["", "clientPortAddress=127.0.0.1"] {
+        let config = format!("dataDir=other\nclientPort={port}\n{address}");
+        fs::write(test.path("zoo.cfg"), config).unwrap();
+        for line in ["restore b --config zoo.cfg", "restore-step lock zoo.cfg"] {
+            test.zk(line).await.assert_exit(1, "still listens");
+            assert!(!test.path("other").exists());
+        }
+    }
+}

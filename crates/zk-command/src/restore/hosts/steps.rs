@@ -11,7 +11,7 @@ use zk_startup::backup::{BackupSummary, clock_epoch};
 use zk_storage::RealFileSystem;
 
 use crate::backup::PendingFile;
-use crate::restore::directories::{load_config, lock_directories};
+use crate::restore::directories::{check_server_is_stopped, load_config, lock_directories};
 
 /// The name of a member's copy of the backup, in its `dataDir`. The restore overwrites and
 /// removes this file, so the name must differ from those that operators give their backups.
@@ -49,6 +49,7 @@ pub(crate) fn run(step: &RestoreStep) -> Result<()> {
         RestoreStep::Receive { config } => serde_json::to_string(&receive_backup(config)?)?,
         RestoreStep::Lock { config } => {
             let config = load_config(config)?;
+            check_server_is_stopped(&config)?;
             let target = lock_directories(&config.data_dir, &config.data_log_dir)?;
             target.newest_zxid()?.0.to_string()
         }
