@@ -6,14 +6,15 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::Timestamp;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout, timeout_at};
 use zk_client::{Client, ErrorKind};
-use zk_proto::quorum::EnsembleServer;
+use zk_proto::quorum::{Address, EnsembleServer, ServerAddress};
 use zk_proto::{Acl, Stat};
 use zk_survey::{
     EnsembleSurvey, ReportedValues, ServerMode, ServerSurvey, SurveyResult, UnknownReason,
@@ -40,14 +41,22 @@ pub(super) struct EnsembleExamination {
     /// A survey that ended at least a second before the other one began.
     pub(super) earlier_survey: EnsembleSurvey,
     pub(super) tree: SurveyResult<TreeSearch>,
-    /// The election ports that accept connections from this machine.
-    pub(super) open_ports: Vec<String>,
+    pub(super) member_ports: PortProbes,
     /// When the certificate of a server's client port expires, by the name of the server.
     pub(super) certificate_ends_s: BTreeMap<String, i64>,
     /// How far the clock of each named server is at least ahead of this machine's.
     pub(super) clock_offsets_ms: BTreeMap<String, SurveyResult<i64>>,
     /// Seconds since the Unix epoch.
     pub(super) now_s: i64,
+}
+
+/// The result of connecting to the election ports and quorum ports.
+#[derive(Debug, Default)]
+pub(super) struct PortProbes {
+    /// For each address of a member, one port that accepts connections from this machine.
+    pub(super) open_ports: Vec<String>,
+    /// The ports of these hosts may be open too.
+    pub(super) unresolved_hosts: Vec<String>,
 }
 
 /// The result of a walk through the tree.
@@ -90,9 +99,9 @@ pub(super) async fn examine_ensemble(access: &EnsembleAccess) -> EnsembleExamina
         earlier_survey = survey;
         survey = plan.survey_again(&earlier_survey).await;
     }
-    let (tree, open_ports, certificate_ends_s, clock_offsets_ms) = futures::join!(
+    let (tree, member_ports, certificate_ends_s, clock_offsets_ms) = futures::join!(
         search_tree(access, &survey),
-        find_open_ports(&survey),
+        probe_member_ports(&survey),
         read_certificate_ends(access, &survey),
         read_clock_offsets(access, &survey),
     );
@@ -100,7 +109,7 @@ pub(super) async fn examine_ensemble(access: &EnsembleAccess) -> EnsembleExamina
         survey,
         earlier_survey,
         tree,
-        open_ports,
+        member_ports,
         certificate_ends_s,
         clock_offsets_ms,
         now_s: Timestamp::now().as_second(),
@@ -116,23 +125,39 @@ fn may_be_changing(earlier: &EnsembleSurvey, survey: &EnsembleSurvey) -> bool {
     survey.find_splits().is_empty() && survey.servers.iter().any(is_changing)
 }
 
-async fn find_open_ports(survey: &EnsembleSurvey) -> Vec<String> {
+async fn probe_member_ports(survey: &EnsembleSurvey) -> PortProbes {
     // The servers would log each probe as a failed login.
     let needs_login =
         |server: &ServerSurvey| server.metric("quorum_authentication_required") == Ok(1);
     if survey.servers.iter().all(needs_login) {
-        return Vec::new();
+        return PortProbes::default();
     }
     let members = survey.membership().into_iter();
     let members = members.flat_map(|membership| membership.servers().values());
-    let probes = members
-        .flat_map(EnsembleServer::addresses)
-        .map(async |address| {
-            let connecting = TcpStream::connect((address.host.as_str(), address.election_port));
-            timeout(PORT_TIMEOUT, connecting).await.ok()?.ok()?;
-            Some(address.election_address().to_string())
-        });
-    join_all(probes).await.into_iter().flatten().collect()
+    let addresses = members.flat_map(EnsembleServer::addresses);
+    let attempts = addresses.map(async |address| (address, find_open_port(address).await));
+    let mut probes = PortProbes::default();
+    for (address, result) in join_all(attempts).await {
+        match result {
+            Ok(port) => probes.open_ports.extend(port),
+            Err(_) => probes.unresolved_hosts.push(address.host.to_string()),
+        }
+    }
+    probes
+}
+
+/// Fails if this machine cannot resolve the host, which says nothing about a firewall.
+async fn find_open_port(address: &ServerAddress) -> io::Result<Option<String>> {
+    for port in [address.election_port, address.quorum_port] {
+        let resolving = lookup_host((address.host.as_str(), port));
+        for socket_address in timeout(PORT_TIMEOUT, resolving).await?? {
+            if let Ok(Ok(_)) = timeout(PORT_TIMEOUT, TcpStream::connect(socket_address)).await {
+                let host = address.host.clone();
+                return Ok(Some(Address { host, port }.to_string()));
+            }
+        }
+    }
+    Ok(None)
 }
 
 async fn read_certificate_ends(
@@ -245,6 +270,19 @@ mod tests {
     use zk_testkit::TestServer;
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_open_quorum_port_is_found_beside_a_closed_election_port() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let open = listener.local_addr().unwrap().to_string();
+        let Address { host, port } = Address::parse(&open).unwrap();
+        let address = ServerAddress {
+            host,
+            quorum_port: port,
+            election_port: 1,
+        };
+        assert_eq!(find_open_port(&address).await.unwrap(), Some(open));
+    }
 
     #[tokio::test]
     async fn a_walk_that_reaches_its_deadline_is_cut_and_keeps_the_acls() {

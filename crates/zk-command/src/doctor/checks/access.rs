@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use zk_proto::{Acl, Perms};
+use zk_proto::{Acl, Id, Perms};
 use zk_startup::config::FourLetterWords;
 use zk_survey::{ServerMode, ServerSurvey, SurveyResult};
 
@@ -59,7 +59,7 @@ pub(super) fn check_root_acl(examination: &EnsembleExamination, outcome: &mut Ch
         let servers = outcome.read_all(survey, serves_strangers);
         if servers.iter().any(|&(_, is_open)| is_open) {
             let found = "the ACL of / lets everybody who reaches a client port change it";
-            let advice = "Restrict it with zk setAcl, or require a certificate or a login.";
+            let advice = "Restrict it with zk setAcl, or require a certificate or SASL.";
             outcome.add(Warning, found, advice);
         }
     }
@@ -103,9 +103,15 @@ pub(super) fn check_quorum_ports(examination: &EnsembleExamination, outcome: &mu
         }
         if survey.membership().is_none() {
             outcome.require_all_members(survey);
-        } else if !examination.open_ports.is_empty() && outcome.known(server, is_required).is_some()
-        {
-            let ports = examination.open_ports.join(", ");
+        }
+        let probes = &examination.member_ports;
+        for host in &probes.unresolved_hosts {
+            let found = format!("this machine cannot resolve {host}");
+            let advice = "Run zk doctor on a machine that resolves the names of the members.";
+            outcome.add(Skipped, &found, advice);
+        }
+        if !probes.open_ports.is_empty() && outcome.known(server, is_required).is_some() {
+            let ports = probes.open_ports.join(", ");
             let found = format!("members need no authentication, and this machine reaches {ports}");
             let advice = "A stranger that reaches these ports can read and change all data. \
                           Require TLS or SASL between the servers, or admit only members.";
@@ -170,9 +176,10 @@ fn skips_acls(server: &ServerSurvey) -> SurveyResult<bool> {
     Ok(server.setting::<String>("skipACL")? == "yes")
 }
 
-/// Whether another machine gets a session without a certificate and without a login.
+/// Whether another machine gets a session without a certificate and without a known password.
 fn serves_strangers(server: &ServerSurvey) -> SurveyResult<bool> {
-    let needs_no_login = |scheme: &str| ["none", "ip"].contains(&scheme);
+    // The scheme `digest` accepts every name with every password.
+    let needs_no_login = |scheme: &str| ["none", "ip", "digest"].contains(&scheme);
     Ok(admits_strangers(server)?
         && (server.setting::<String>("enforce.auth.schemes")?.split(',')).any(needs_no_login))
 }
@@ -201,5 +208,9 @@ fn is_open_to_world(acl: Option<&[Acl]>, perms: Perms, outcome: &mut CheckOutcom
         );
         return false;
     };
-    (acl.iter()).any(|entry| entry.id.scheme == "world" && entry.perms.intersects(perms))
+    (acl.iter()).any(|entry| matches_everybody(&entry.id) && entry.perms.intersects(perms))
+}
+
+fn matches_everybody(id: &Id) -> bool {
+    id.scheme == "world" || (id.scheme == "ip" && id.id.ends_with("/0"))
 }

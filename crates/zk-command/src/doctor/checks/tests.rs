@@ -12,6 +12,7 @@ use zk_survey::{
 };
 
 use super::*;
+use crate::doctor::examination::PortProbes;
 
 const NOW_S: i64 = 1_000_000;
 const SRVR: &str = "Zookeeper version: 3.9.5-zk-server.1, built on 2026\nZxid: 0x100000109\n";
@@ -95,7 +96,10 @@ fn examine(count: u8, change: impl Fn(&mut ServerAnswers)) -> EnsembleExaminatio
             servers: healthy.map(|answers| answers.parse()).collect(),
         },
         tree: Ok(tree),
-        open_ports: vec!["zk1:3888".to_owned()],
+        member_ports: PortProbes {
+            open_ports: vec!["zk1:3888".to_owned()],
+            unresolved_hosts: Vec::new(),
+        },
         certificate_ends_s: BTreeMap::from([("zk1:1".to_owned(), NOW_S + 14 * 86_400)]),
         now_s: NOW_S,
     }
@@ -190,6 +194,7 @@ conf | exportsMetrics=false | Warning metrics: zk3:1
 conf | skipACL=yes | Problem acls: zk3:1: skipACL=yes
 conf | skipACL=yes | Problem reconfig: zk3:1
 conf | ssl.clientAuth=want | Warning root_acl
+conf | clientPort=2181 enforce.auth.schemes=sasl,digest | Warning root_acl
 mntr | quorum_authentication_required=0 | Warning quorum_ports: zk3:1
 conf | clientPort=2181 | Warning encryption: zk3:1: it accepts clients without TLS
 conf | exposesAdminWithoutTls=true | Warning encryption: zk3:1: its admin port
@@ -238,8 +243,20 @@ fn a_protection_in_another_place_prevents_a_finding() {
     let mut behind_firewall = examine(3, |answers| {
         answers.mntr += " quorum_authentication_required=0"
     });
-    behind_firewall.open_ports.clear();
+    behind_firewall.member_ports.open_ports.clear();
     assert_eq!(print_findings(&behind_firewall), "");
+}
+
+#[test]
+fn a_name_that_does_not_resolve_is_no_firewall() {
+    let mut examination = examine(3, |answers| {
+        answers.mntr += " quorum_authentication_required=0"
+    });
+    examination.member_ports = PortProbes {
+        open_ports: Vec::new(),
+        unresolved_hosts: vec!["zk1".to_owned()],
+    };
+    assert_finds(&examination, "Skipped quorum_ports: this machine cannot");
 }
 
 #[test]
@@ -329,7 +346,7 @@ fn the_voters_are_counted() {
 #[test]
 fn each_symptom_in_the_tree_is_found() {
     type TreeChange = fn(&mut TreeSearch);
-    let symptoms: [(TreeChange, &str); 7] = [
+    let symptoms: [(TreeChange, &str); 8] = [
         (
             |tree| tree.largest_nodes.insert("/a", 900),
             "Warning znode_size: /a has 900 bytes, 90 %",
@@ -352,6 +369,10 @@ fn each_symptom_in_the_tree_is_found() {
         ),
         (
             |tree| tree.config_acl = Some(allow_world(Perms::WRITE)),
+            "Problem reconfig",
+        ),
+        (
+            |tree| tree.config_acl = Some(vec![Acl::new(Perms::WRITE, Id::new("ip", "0.0.0.0/0"))]),
             "Problem reconfig",
         ),
         (|tree| tree.config_acl = None, "Skipped reconfig"),
