@@ -228,11 +228,23 @@ fn list_other_members(named: &[ServerSurvey], uses_tls: bool) -> Vec<SurveyTarge
     members.retain(|member| !named.iter().any(|server| has_address(member, server)));
     let is_named = |member: &SurveyTarget| named.iter().any(|server| server.id() == member.id);
     let missing = members.iter().filter(|member| !is_named(member)).count();
-    if missing <= strangers.len() || strangers.iter().any(|server| server.accepts_writes()) {
+    let may_be_complete = missing <= strangers.len() && !has_unrelated_memberships(named);
+    if may_be_complete || strangers.iter().any(|server| server.accepts_writes()) {
         return Vec::new();
     }
     members.truncate(DISCOVERED_MEMBERS_MAX);
     members
+}
+
+/// Whether two servers have no `server.N` line in common. They may belong to two ensembles with
+/// the same ids.
+fn has_unrelated_memberships(servers: &[ServerSurvey]) -> bool {
+    let identities = (servers.iter()).filter_map(|server| server.identity.as_ref().ok());
+    let mut memberships = identities.map(|identity| identity.membership.servers());
+    let Some(first) = memberships.next() else {
+        return false;
+    };
+    memberships.any(|other| first.iter().all(|(id, line)| other.get(id) != Some(line)))
 }
 
 /// Adds a discovered member. It replaces a named server that is the same member, because that name

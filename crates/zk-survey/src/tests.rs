@@ -155,6 +155,20 @@ async fn a_copy_of_a_member_is_not_mistaken_for_that_member() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_follower_of_another_ensemble_with_the_same_ids_is_a_split() {
+    let servers = FakeServers::healthy();
+    let other_members = MEMBERS.replace("zk", "other");
+    for (id, mode) in [(1, "leader"), (2, "follower"), (3, "follower")] {
+        let host = format!("other{id}");
+        servers.add(&host, id, mode);
+        servers.set(&host, "conf", &[&conf(id, "a", &other_members)]);
+    }
+    for named in ["zk1,zk2,other3", "other3,zk1,zk2"] {
+        assert_ne!(servers.survey(named).await.find_splits(), [], "{named}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_member_is_unknown_if_another_member_answers_at_its_address() {
     let servers = FakeServers::healthy();
     servers.add("zk3", 2, "follower");
