@@ -50,7 +50,7 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
     /// Returns the address to which clients on this machine connect, such as `127.0.0.1:2181`.
     fn address(&self) -> String;
 
-    /// Whether clients can connect only with TLS.
+    /// Whether clients on other machines can connect only with TLS.
     fn has_only_tls(&self) -> bool;
 
     /// Connects to the client port of another member, with TLS if this server has only that.

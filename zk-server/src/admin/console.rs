@@ -113,11 +113,16 @@ struct ConsoleHost {
 impl zk_console::HostServer for ConsoleHost {
     fn address(&self) -> String {
         let [ordinary, secure] = self.server.client_ports.numbers();
-        format!("127.0.0.1:{}", ordinary.or(secure).unwrap_or(0))
+        let port = if self.has_only_tls() {
+            secure
+        } else {
+            ordinary
+        };
+        format!("127.0.0.1:{}", port.unwrap_or(0))
     }
 
     fn has_only_tls(&self) -> bool {
-        matches!(self.server.client_ports.numbers(), [None, Some(_)])
+        exposes_only_tls(self.server.client_ports.local_addrs())
     }
 
     fn connect_member<'a>(
@@ -218,5 +223,34 @@ impl zk_console::HostServer for ConsoleHost {
             four_letter::answer_unchecked(word, 0, browser, &self.server).await
         }
         .boxed()
+    }
+}
+
+/// Whether other machines must use the secure client port. The Helm chart keeps the ordinary port
+/// open on loopback.
+const fn exposes_only_tls(ports: [Option<SocketAddr>; 2]) -> bool {
+    match ports {
+        [_, None] => false,
+        [None, Some(_)] => true,
+        [Some(ordinary), Some(secure)] => ordinary.ip().is_loopback() && !secure.ip().is_loopback(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_console_uses_tls_if_other_machines_reach_no_other_port() {
+        for (ports, expected) in [
+            (["127.0.0.1:2181", "closed"], false),
+            (["0.0.0.0:2181", "0.0.0.0:2281"], false),
+            (["127.0.0.1:2181", "127.0.0.1:2281"], false),
+            (["127.0.0.1:2181", "0.0.0.0:2281"], true),
+            (["closed", "127.0.0.1:2281"], true),
+        ] {
+            let addresses = ports.map(|port| port.parse().ok());
+            assert_eq!(exposes_only_tls(addresses), expected, "{ports:?}");
+        }
     }
 }
