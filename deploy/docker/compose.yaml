@@ -20,8 +20,8 @@ x-environment: &environment
     server.2=zoo2:2888:3888;2181
     server.3=zoo3:2888:3888;2181
     server.4=zoo4:2888:3888:observer;2181
-  # `zk doctor` uses mntr and conf. The web console also uses cons, wchs and wchc.
-  ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,conf,ruok,cons,wchs,wchc
+  # `zk doctor` uses mntr, conf and hash. The web console also uses cons, wchs and wchc.
+  ZOO_4LW_COMMANDS_WHITELIST: srvr,mntr,conf,hash,ruok,cons,wchs,wchc
 
 services:
   zoo1:

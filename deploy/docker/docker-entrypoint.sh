@@ -118,7 +118,7 @@ print_config() {
 print_default_whitelist() {
     local flags
     flags=$(env && cat "$ZOO_CONF_DIR"/{zookeeper-env.sh,java.env} 2>/dev/null) || true
-    [[ $flags == *4lw.commands.whitelist* ]] || echo srvr,ruok,mntr,conf
+    [[ $flags == *4lw.commands.whitelist* ]] || echo srvr,ruok,mntr,conf,hash
 }
 
 print_if_set() {

@@ -29,7 +29,7 @@ config:
   initLimit: 10
   syncLimit: 5
   maxSessionTimeout: 40000
-  4lw.commands.whitelist: srvr,ruok,mntr,conf,load
+  4lw.commands.whitelist: srvr,ruok,mntr,conf,hash,load
 # Options of the form -Dkey=value. The server ignores the options of Java itself.
 jvmFlags: ""
 # A level such as debug, or a list of target=level. Empty means info.

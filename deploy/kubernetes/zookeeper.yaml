@@ -61,7 +61,7 @@ data:
     reconfigEnabled=true
     db.autocreate=false
     quorumListenOnAllIPs=true
-    4lw.commands.whitelist=srvr,ruok,mntr,conf,load
+    4lw.commands.whitelist=srvr,ruok,mntr,conf,hash,load
     initLimit=10
     maxSessionTimeout=40000
     syncLimit=5
@@ -174,7 +174,7 @@ spec:
         role: voter
         zk-server/ensemble: zookeeper
       annotations:
-        checksum/config: c53093ebbd27ac687fe4bbd2df636dc4437a6c43acd13c79f744d8dc60b8fe01
+        checksum/config: e014a6b5f0c29fc11a786d6ddf444d80d659c541056b354febbee25d3496cff4
         kubectl.kubernetes.io/default-container: zookeeper
     spec:
       serviceAccountName: zookeeper

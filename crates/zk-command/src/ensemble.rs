@@ -39,6 +39,16 @@ pub(crate) async fn print_status(options: &GlobalOptions) -> Result {
             let what = "sessions and learners are unknown";
             print_notice(options.json, format_args!("{name}: {what}: {reason}"));
         }
+        if let Err(reason) = &server.digests
+            && survey.servers.len() > 1
+        {
+            let what = "its tree is not compared with the others";
+            print_notice(options.json, format_args!("{name}: {what}: {reason}"));
+        }
+        if let Ok(1..) = server.metric::<u64>("digest_mismatches_count") {
+            let what = "its tree has differed from the leader's: run zk doctor";
+            print_notice(options.json, format_args!("{name}: {what}"));
+        }
         if let Err(reason) = &server.identity
             && server.mode() != Some(ServerMode::Standalone)
         {

@@ -44,9 +44,9 @@ pub trait ServerAccess: Sync {
 /// How much a survey finds out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SurveyDepth {
-    /// Only the targets, and no digests.
+    /// Only the targets.
     Overview,
-    /// Also the members that the targets list, and the digests.
+    /// Also the members that the targets list.
     Complete {
         /// Whether connections have TLS. It selects the port in a server line.
         uses_tls: bool,
@@ -153,10 +153,7 @@ impl SurveyPlan<'_> {
         };
         let mntr = self.access.send_word(target, "mntr").await;
         let conf = self.access.send_word(target, "conf").await;
-        let hash = match self.depth {
-            SurveyDepth::Overview => Err(UnknownReason::NotReported("digests".to_owned())),
-            SurveyDepth::Complete { .. } => self.access.send_word(target, "hash").await,
-        };
+        let hash = self.access.send_word(target, "hash").await;
         let mut identity = (conf.clone()).and_then(|conf| MemberIdentity::parse_conf(&conf));
         if identity.is_err()
             && (status.mode == ServerMode::Leader || status.mode.is_learner())
