@@ -7,6 +7,7 @@ A StatefulSet or a CronJob fails with more than 52 characters, and the longest s
 {{- define "zk-server.fullname" -}}
 {{- $part := .Values.nameOverride | default (eq .Chart.Name "zk-server" | ternary "zookeeper" .Chart.Name) }}
 {{- $name := contains $part .Release.Name | ternary .Release.Name (print .Release.Name "-" $part) }}
+{{- $name = $name | lower | replace "." "-" | replace "_" "-" }}
 {{- if gt (len $name) 43 }}
 {{- $name = print (trunc 34 $name | trimSuffix "-") "-" (sha256sum $name | trunc 8) }}
 {{- end }}
