@@ -9,6 +9,7 @@ pub(crate) mod crash;
 mod dashboard;
 pub(crate) mod doctor;
 mod documents;
+mod emergencies;
 mod encodings;
 pub(crate) mod faults;
 mod file_systems;

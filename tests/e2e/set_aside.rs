@@ -190,7 +190,7 @@ fn files(ensemble: &Ensemble, sid: u8, prefix: &str) -> Vec<PathBuf> {
     paths
 }
 
-fn damage_files(ensemble: &Ensemble, sid: u8, prefix: &str, damage: fn(&mut Vec<u8>)) {
+pub(super) fn damage_files(ensemble: &Ensemble, sid: u8, prefix: &str, damage: fn(&mut Vec<u8>)) {
     for path in files(ensemble, sid, prefix) {
         let mut bytes = fs::read(&path).unwrap();
         damage(&mut bytes);
