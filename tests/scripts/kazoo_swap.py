@@ -16,6 +16,8 @@ from kazoo.retry import KazooRetry
 
 TIMEOUT = 15.0
 ROOT = "/swap"
+# The optional second argument is a login for SASL, in JSON.
+SASL_OPTIONS = json.loads(sys.argv[2]) if len(sys.argv) > 2 else None
 
 
 class Worker:
@@ -25,7 +27,7 @@ class Worker:
         self.name = name
         self.states = []
         retry = dict(max_tries=-1, delay=0.02, backoff=1.5, max_delay=0.5)
-        self.client = KazooClient(hosts=hosts, timeout=TIMEOUT, randomize_hosts=True,
+        self.client = KazooClient(hosts=hosts, timeout=TIMEOUT, randomize_hosts=True, sasl_options=SASL_OPTIONS,
                                   connection_retry=KazooRetry(**retry), command_retry=KazooRetry(**retry))
         self.client.add_listener(self.states.append)
         self.client.start(timeout=30)

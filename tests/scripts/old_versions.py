@@ -6,6 +6,7 @@ Each JAR is Apache Flink's copy of ZooKeeper, which has another package name. Th
 """
 
 import json
+import os
 import socket
 import subprocess
 import sys
@@ -16,28 +17,44 @@ from pathlib import Path
 
 from kazoo.client import KazooClient
 
-MAIN_CLASS = "org.apache.flink.shaded.zookeeper3.org.apache.zookeeper.server.quorum.QuorumPeerMain"
+PACKAGE = "org.apache.flink.shaded.zookeeper3.org.apache.zookeeper"
+MAIN_CLASS = f"{PACKAGE}.server.quorum.QuorumPeerMain"
 LIBRARIES = "/usr/share/java/slf4j-api.jar:/usr/share/java/slf4j-simple.jar"
 CLIENTS = Path(__file__).with_name("kazoo_swap.py")
 WAIT_SECONDS = 120
 GUIDE = Path(__file__).resolve().parents[2] / "docs/operators/migrating-from-apache.md"
 # The lines that the guide adds to zoo.cfg.
 GUIDE_LINES = GUIDE.read_text().split("## ZooKeeper 3.4 and 3.5")[1].split("```")[1].split()[1:]
+CLIENT_LOGIN = {"mechanism": "DIGEST-MD5", "username": "app", "password": "secret"}
+JAAS = """
+Server { MODULE user_app="secret"; };
+QuorumServer { MODULE user_member="member-secret"; };
+QuorumLearner { MODULE username="member" password="member-secret"; };
+""".replace("MODULE", f"{PACKAGE}.server.auth.DigestLoginModule required")
+SASL_LINES = [f"quorum.auth.{key}=true" for key in ("enableSasl", "learnerRequireSasl", "serverRequireSasl")]
+CERTIFICATES = Path(__file__).resolve().parents[1] / "golden/tls"
+TLS_LINES = [
+    "sslQuorum=true",
+    f"ssl.quorum.keyStore.location={CERTIFICATES}/server.pem",
+    f"ssl.quorum.trustStore.location={CERTIFICATES}/ca.pem",
+]
 
 
 class Member:
-    def __init__(self, folder, sid):
+    def __init__(self, folder, sid, security_lines):
         self.sid = sid
+        self.security_lines = security_lines
         self.folder = folder / str(sid)
         self.folder.mkdir()
         (self.folder / "myid").write_text(str(sid))
+        (self.folder / "jaas.conf").write_text(JAAS)
         self.client_port, self.quorum_port, self.election_port = (next(FREE_PORTS) for _ in range(3))
         self.process = None
 
     def configure(self, members):
         lines = ["tickTime=2000", "initLimit=30", "syncLimit=15", "maxClientCnxns=0", "preAllocSize=64"]
         lines += [f"dataDir={self.folder}", f"clientPort={self.client_port}", "clientPortAddress=127.0.0.1"]
-        lines += ["admin.enableServer=false"]
+        lines += ["admin.enableServer=false", *self.security_lines]
         lines += [f"server.{member.sid}=127.0.0.1:{member.quorum_port}:{member.election_port}" for member in members]
         (self.folder / "zoo.cfg").write_text("".join(line + "\n" for line in lines))
 
@@ -46,8 +63,9 @@ class Member:
             config.writelines(line + "\n" for line in lines)
 
     def start(self, command):
+        variables = os.environ | {"JAVA_TOOL_OPTIONS": f"-Djava.security.auth.login.config={self.folder}/jaas.conf"}
         with open(self.folder / "log", "a") as log:
-            self.process = subprocess.Popen([*command, self.folder / "zoo.cfg"], stdout=log, stderr=log)
+            self.process = subprocess.Popen([*command, self.folder / "zoo.cfg"], env=variables, stdout=log, stderr=log)
 
     def stop(self):
         if self.process:
@@ -122,7 +140,8 @@ def migrate(members, old_command, new_command, stack):
         member.start(old_command)
     leader = wait_for_leader(members)
     hosts = ",".join(f"127.0.0.1:{member.client_port}" for member in members)
-    clients = subprocess.Popen([sys.executable, CLIENTS, hosts], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+    command = [sys.executable, CLIENTS, hosts, json.dumps(CLIENT_LOGIN)]
+    clients = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
     stack.callback(clients.kill)
     assert clients.stdout.readline() == "ready\n"
     wait_for_writes(members)
@@ -158,7 +177,9 @@ def main():
     for jar in jars:
         with ExitStack() as stack:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            members = [Member(folder, sid) for sid in (1, 2, 3)]
+            # ZooKeeper 3.4 has no TLS.
+            security_lines = SASL_LINES if "-3.4." in Path(jar).name else SASL_LINES + TLS_LINES
+            members = [Member(folder, sid, security_lines) for sid in (1, 2, 3)]
             for member in members:
                 stack.callback(member.stop)
             java = ["java", "-XX:TieredStopAtLevel=1", "-Dzookeeper.jmx.log4j.disable=true", "-cp", f"{jar}:{LIBRARIES}", MAIN_CLASS]
