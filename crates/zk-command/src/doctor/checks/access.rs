@@ -67,16 +67,14 @@ pub(super) fn check_root_acl(examination: &EnsembleExamination, outcome: &mut Ch
 
 /// A required login does not help, because a client resumes its session before it logs in.
 pub(super) fn check_sessions(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
-    let read = |server: &ServerSurvey| {
-        Ok(server.setting::<String>("sessionPasswords")? == "apache" && admits_strangers(server)?)
-    };
+    let read =
+        |server: &ServerSurvey| Ok(has_computable_passwords(server)? && admits_strangers(server)?);
     for (server, is_open) in outcome.read_all(&examination.survey, read) {
         if is_open {
             let found = "a stranger can end a session, and so its locks, with the id from an \
                          ephemeral znode, cons or load";
-            let advice = "Require TLS or SASL between the servers, without \
-                          sessionPasswords.apacheCompatible. Or set sessionPasswords.secret, \
-                          which ends all sessions once.";
+            let advice = "Require client certificates, or follow \"Session passwords\" in the \
+                          guide \"TLS and SASL\".";
             outcome.add_at(server, Warning, found, advice);
         }
     }
@@ -170,6 +168,11 @@ pub(super) fn check_whitelist(examination: &EnsembleExamination, outcome: &mut C
             outcome.add_at(server, Warning, &found, advice);
         }
     }
+}
+
+fn has_computable_passwords(server: &ServerSurvey) -> SurveyResult<bool> {
+    let is_apache = (server.status.as_ref()).is_ok_and(|status| !status.is_zk_server());
+    Ok(is_apache || server.setting::<String>("sessionPasswords")? == "apache")
 }
 
 fn skips_acls(server: &ServerSurvey) -> SurveyResult<bool> {

@@ -436,6 +436,15 @@ fn the_values_that_apaches_server_lacks_pass_no_check() {
 }
 
 #[test]
+fn apaches_server_always_has_computable_session_passwords() {
+    let examination = examine(3, |answers| {
+        answers.srvr += "\nZookeeper version: 3.8.0";
+        answers.conf = format!("{APACHE_CONF} clientPort=2181");
+    });
+    assert_finds(&examination, "Warning sessions");
+}
+
+#[test]
 fn the_guide_lists_exactly_these_checks() {
     let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operators/doctor.md");
     let guide = std::fs::read_to_string(guide).unwrap();
