@@ -119,7 +119,8 @@ pub(super) fn check_server_is_stopped(config: &Config) -> anyhow::Result<()> {
         let listener = TcpListener::bind((host, port));
         ensure!(
             !listener.is_err_and(|error| error.kind() == ErrorKind::AddrInUse),
-            "a server still listens on the client port {port}: stop it before the restore"
+            "a server still listens on the client port {port}: stop it, or use --data-dir if \
+             that server has other directories"
         );
     }
     Ok(())

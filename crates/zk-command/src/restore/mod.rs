@@ -48,7 +48,7 @@ pub(crate) struct RestoreArgs {
     /// all are restored, and maxSessionTimeout has passed since the last one stopped
     #[arg(long, group = "target", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The same as --config, for this dataDir
+    /// The same as --config, for this dataDir. It cannot notice that Apache's server still runs
     #[arg(long, group = "target", value_name = "DIR")]
     data_dir: Option<PathBuf>,
     /// The dataLogDir that belongs to --data-dir, if the server has one
