@@ -13,6 +13,7 @@ db.autocreate=false
 quorumListenOnAllIPs=true
 {{- if .Values.metrics.enabled }}
 metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
+metricsProvider.httpPort=7000
 {{- end }}
 
 {{- if include "zk-server.hasTls" . }}
