@@ -1,5 +1,4 @@
 //! The steps of `docs/operators/emergencies.md` work with TLS, SASL and the shipped whitelist.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, ServerKind, read_synced_tree};
 
