@@ -6,30 +6,26 @@ use std::process::Command;
 use tempfile::TempDir;
 use zk_tests::GuidePage;
 
-use super::THREE;
 use super::client::{ClientKind, WritingClient};
 use super::cluster::{PARENT_CHART, TestNamespace, chart_path};
+use super::{THREE, create_secrets};
 use crate::common::run_program;
 
 const EARLIER_CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/bitnami-layout");
 /// The name in the guide.
 const ENSEMBLE: &str = "shop-zookeeper";
-const CLIENT_JAAS: &str = r#"Client {
-    org.apache.zookeeper.server.auth.DigestLoginModule required username="app" password="secret";
-};"#;
 
 #[test]
-fn an_ensemble_with_users_log_volumes_and_other_ids_moves_here_and_back() {
+fn an_ensemble_with_tls_users_log_volumes_and_other_ids_moves_here_and_back() {
     let namespace = &TestNamespace::create(ENSEMBLE);
-    let values = "replicaCount=3,minServerId=5,dataLogDir=/bitnami/log,auth=true";
+    create_secrets(namespace);
+    let values = "replicaCount=3,minServerId=5,dataLogDir=/bitnami/log,auth=true,tlsSecret=tls";
     let install = format!(
         "install shop --wait --set {},{values}",
         format_image_value()
     );
     run_program(namespace.command("helm", &install).arg(EARLIER_CHART), "");
-    let secret = "create secret generic sasl --from-file jaas.conf=/dev/stdin";
-    run_program(&mut namespace.command("kubectl", secret), CLIENT_JAAS);
-    let client = WritingClient::start(namespace, ClientKind::LongSaslSession);
+    let client = WritingClient::start(namespace, ClientKind::LongSecureSession);
     let pod = &namespace.first_pod();
     namespace.zk(pod, "setAcl /written world:anyone:r,sasl:app:cdrwa");
     namespace.zk(pod, "setAcl / sasl:app:cdrwa");
@@ -39,6 +35,7 @@ fn an_ensemble_with_users_log_volumes_and_other_ids_moves_here_and_back() {
     let guide = GuideShell::new(namespace);
     guide.follow("Write the values");
     guide.follow("Keep the users");
+    guide.follow("Keep the certificate");
     // The second move meets the files that the first one has left.
     for heading in ["Switch a release", "Go back", "Switch a release"] {
         let pause = client.write_during(|| guide.follow(heading));
@@ -99,6 +96,7 @@ impl<'a> GuideShell<'a> {
             )
             .replace("maxSessionTimeout: 40000", "maxSessionTimeout: 300000")
             .replace(" deploy/helm", &format!(" '{}'", chart_path()))
+            .replace("$NAME-client-crt", "tls")
             .replace("PARENT_CHART", &format!("'{PARENT_CHART}'"))
             .replace("BITNAMI_CHART", &format!("'{EARLIER_CHART}'"));
         Self {

@@ -22,8 +22,8 @@ pub(super) enum ClientKind {
     Secure,
     /// Its sessions outlast a restart of all servers.
     LongSession,
-    /// The same, with the secret `sasl`.
-    LongSaslSession,
+    /// The same, with the secrets `tls` and `sasl`, and the secure port of Bitnami's chart.
+    LongSecureSession,
 }
 
 pub(super) struct WritingClient<'a> {
@@ -36,17 +36,16 @@ impl<'a> WritingClient<'a> {
         let (pod, port, timeout) = match kind {
             ClientKind::Plain => ("client", 2181, "15s"),
             ClientKind::Secure => ("secure-client", 2281, "15s"),
-            ClientKind::LongSession | ClientKind::LongSaslSession => ("client", 2181, "5m"),
+            ClientKind::LongSession => ("client", 2181, "5m"),
+            ClientKind::LongSecureSession => ("client", 3181, "5m"),
         };
         let (service, name) = (namespace.ensemble, &namespace.name);
         let server = format!("{service}.{name}.svc.cluster.local:{port}");
         let mut variables = vec![("ZK_SERVER", &*server), ("TIMEOUT", timeout)];
-        if matches!(kind, ClientKind::Secure | ClientKind::LongSaslSession) {
+        if matches!(kind, ClientKind::Secure | ClientKind::LongSecureSession) {
             let flags = "-Djava.security.auth.login.config=/secrets/jaas.conf";
-            variables.push(("CLIENT_JVMFLAGS", flags));
-        }
-        if matches!(kind, ClientKind::Secure) {
             variables.extend([
+                ("CLIENT_JVMFLAGS", flags),
                 ("ZK_TLS_CA", "/secrets/ca.crt"),
                 ("ZK_TLS_CERT", "/secrets/tls.crt"),
                 ("ZK_TLS_KEY", "/secrets/tls.key"),

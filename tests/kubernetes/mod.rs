@@ -29,15 +29,15 @@ domain=$1.svc.cluster.local
 openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=ca -keyout ca.key -out ca.crt
 openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -days 90 -subj /CN=zookeeper \
   -addext basicConstraints=CA:FALSE -keyout tls.key -out tls.crt \
-  -addext "subjectAltName=DNS:*.zookeeper-headless.$domain,DNS:zookeeper.$domain"
+  -addext "subjectAltName=DNS:*.$2-headless.$domain,DNS:$2.$domain"
 openssl req -x509 -CA ca.crt -CAkey ca.key -newkey rsa:2048 -noenc -days 90 -subj /CN=client \
   -addext basicConstraints=CA:FALSE -keyout client.key -out client.crt
 module='org.apache.zookeeper.server.auth.DigestLoginModule required'
 cat >jaas.conf <<END
 QuorumServer { $module user_member="member-secret"; };
 QuorumLearner { $module username="member" password="member-secret"; };
-Server { $module user_zk="secret"; };
-Client { $module username="zk" password="secret"; };
+Server { $module user_app="secret"; };
+Client { $module username="app" password="secret"; };
 END
 grep ^Client jaas.conf >client.conf
 kubectl -n "$1" create secret generic tls --from-file tls.key --from-file tls.crt --from-file ca.crt
@@ -50,10 +50,7 @@ echo secret | kubectl -n "$1" create secret generic super --from-file password=/
 #[test]
 fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     let namespace = &TestNamespace::create("zookeeper");
-    let folder = tempfile::tempdir().unwrap();
-    let mut script = Command::new("bash");
-    script.args(["-ec", CREATE_SECRETS, "-", &namespace.name]);
-    run_program(script.current_dir(&folder), "");
+    create_secrets(namespace);
     namespace.install(&format!("replicas=1,{SECRETS}"));
     namespace.wait_for_members(&[1]);
     namespace.helm("test zookeeper");
@@ -67,12 +64,6 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     upgrade(&client, "replicas=5,observers=1", &[1, 2, 3, 4, 5, 101]);
     upgrade(&client, "replicas=3,observers=0", THREE);
     upgrade(&client, "metrics.enabled=true,backup.enabled=true", THREE);
-    check_action(&client, "drain the leader's node", || {
-        drain_leader(namespace)
-    });
-    check_action(&client, "replace the volume of pod 0", || {
-        replace_first_volume(namespace)
-    });
 
     check_action(&client, "remove a member by hand", || {
         let (pod, removed) = match &*namespace.leader_pod() {
@@ -102,6 +93,12 @@ fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     namespace.helm("test zookeeper");
     namespace.kubectl("exec zookeeper-0 -- zk doctor");
     assert_report_has_no_members(namespace);
+    check_action(&client, "drain the leader's node", || {
+        drain_leader(namespace)
+    });
+    check_action(&client, "replace the volume of pod 0", || {
+        replace_first_volume(namespace)
+    });
     upgrade(&client, "replicas=1", &[1]);
     // The pods return with their old volumes.
     upgrade(&client, "replicas=3", THREE);
@@ -139,6 +136,19 @@ fn a_dependency_without_helm_scales_and_begins_no_second_history() {
     namespace.apply_parent_chart(4);
     namespace.wait_for_members(&[1, 2, 3, 4]);
     assert_has_writes(namespace, "shop-zookeeper-0", &writes);
+}
+
+fn create_secrets(namespace: &TestNamespace) {
+    let folder = tempfile::tempdir().unwrap();
+    let mut script = Command::new("bash");
+    script.args([
+        "-ec",
+        CREATE_SECRETS,
+        "-",
+        &namespace.name,
+        namespace.ensemble,
+    ]);
+    run_program(script.current_dir(&folder), "");
 }
 
 fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {

@@ -5,3 +5,5 @@ minServerId: 1
 dataLogDir: ""
 # SASL for clients and between the servers.
 auth: false
+# A secret with ca.crt, tls.crt and tls.key, for TLS with clients and between the servers.
+tlsSecret: ""

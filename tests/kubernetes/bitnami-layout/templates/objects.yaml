@@ -17,6 +17,9 @@ spec:
   selector: {{ $labels }}
   ports:
     - {name: tcp-client, port: 2181, targetPort: client}
+    {{- if $.Values.tlsSecret }}
+    - {name: tcp-client-tls, port: 3181}
+    {{- end }}
     - {name: tcp-follower, port: 2888}
     - {name: tcp-election, port: 3888}
 {{- end }}
@@ -49,6 +52,19 @@ data:
     quorum.auth.learnerRequireSasl=true
     quorum.auth.serverRequireSasl=true
     {{- end }}
+    {{- if .Values.tlsSecret }}
+    serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory
+    secureClientPort=3181
+    sslQuorum=true
+    {{- range list "ssl" "ssl.quorum" }}
+    {{ . }}.clientAuth=none
+    {{ . }}.keyStore.location=/tmp/key-store.pem
+    {{ . }}.trustStore.location=/tls/ca.crt
+    {{ . }}.trustStore.type=PEM
+    {{- end }}
+    # Apache's server would compare the certificate with the result of a reverse lookup.
+    ssl.quorum.hostnameVerification=false
+    {{- end }}
   zoo_jaas.conf: |
     {{- $login := "username=\"app\"\n password=\"secret\"" }}
     {{- $users := "user_other=\"other\"\n user_app=\"secret\"" }}
@@ -79,6 +95,9 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       volumes:
         - {name: scripts, configMap: {name: {{ $name }}-scripts}}
+        {{- with .Values.tlsSecret }}
+        - {name: tls, secret: {secretName: {{ . }}}}
+        {{- end }}
       containers:
         - name: zookeeper
           image: {{ .Values.image }}
@@ -91,6 +110,7 @@ spec:
             - |
               mkdir -p /bitnami/zookeeper/data && cd /bitnami/zookeeper/data
               [[ -e myid ]] || echo $((${HOSTNAME##*-} + {{ .Values.minServerId }})) >myid
+              [[ ! -d /tls ]] || cat /tls/tls.{key,crt} >/tmp/key-store.pem
               exec zkServer.sh
           env:
             - {name: ZOO_DATA_LOG_DIR, value: {{ quote .Values.dataLogDir }}}
@@ -105,6 +125,9 @@ spec:
           volumeMounts:
             - {name: scripts, mountPath: /conf}
             - {name: scripts, mountPath: /opt/bitnami/zookeeper/conf}
+            {{- if .Values.tlsSecret }}
+            - {name: tls, mountPath: /tls}
+            {{- end }}
             - {name: data, mountPath: /bitnami/zookeeper}
             {{- with .Values.dataLogDir }}
             - {name: data-log, mountPath: {{ . }}}
