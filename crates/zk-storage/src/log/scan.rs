@@ -413,7 +413,7 @@ impl LogScanner {
 /// Finds the last byte that is not zero. Checks whole sectors first, because allocated space can be
 /// long.
 fn last_nonzero_byte(bytes: &[u8]) -> Option<usize> {
-    let is_written = |line: &[u8]| line.iter().fold(0, |any, byte| any | byte) != 0;
+    let is_written = |line: &[u8]| ![0; SECTOR_BYTES].starts_with(line);
     let line = bytes.chunks(SECTOR_BYTES).rposition(is_written)? * SECTOR_BYTES;
     let last = bytes
         .get(line..)?

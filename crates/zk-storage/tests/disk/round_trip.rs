@@ -117,7 +117,7 @@ prop_compose! {
     fn any_state()(
         sessions in prop::collection::vec((any::<i64>(), any::<i32>()), 0..40),
         nodes in prop::collection::vec(
-            ("(/[a-zé😀]{1,9}){1,3}", prop::collection::vec(any::<u8>(), 0..300_000), any::<i64>()),
+            ("(/[a-zé😀]{1,9}){1,3}", any_data(), any::<i64>()),
             0..12,
         ),
     ) -> TestState {
@@ -129,6 +129,16 @@ prop_compose! {
         state.nodes.extend(nodes);
         state
     }
+}
+
+/// A strategy for each byte would take most of the test's time, so this repeats a random pattern.
+fn any_data() -> impl Strategy<Value = Vec<u8>> {
+    let pattern = prop::collection::vec(any::<u8>(), 1..1_000);
+    (pattern, 0..300_000_usize).prop_map(|(pattern, bytes)| {
+        let mut data = pattern.repeat(bytes.div_ceil(pattern.len()));
+        data.truncate(bytes);
+        data
+    })
 }
 
 proptest! {

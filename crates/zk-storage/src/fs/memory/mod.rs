@@ -841,7 +841,7 @@ impl File for MemoryFile {
         let mut disk = self.file_system.lock_state();
         disk.begin_call_or_fail(CallKind::Read)?;
         let inode = disk.inode(self.crash_count_at_open, self.inode)?;
-        let from = inode
+        let mut from = inode
             .visible_content
             .get(offset_to_index(offset)..)
             .unwrap_or_default();
@@ -851,10 +851,7 @@ impl File for MemoryFile {
         if read > 0 && inode.lost_sectors.range(sectors).next().is_some() {
             return Err(DiskFault::DeviceError.to_io_error());
         }
-        for (to, from) in buffer.iter_mut().zip(from) {
-            *to = *from;
-        }
-        Ok(read)
+        io::Read::read(&mut from, buffer)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
