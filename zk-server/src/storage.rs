@@ -877,7 +877,10 @@ fn send_space_job(to_space: &SyncSender<SpaceJob>, job: SpaceJob) {
 
 /// Lowers the priority of this thread.
 fn lower_thread_priority() {
-    // On Linux this call changes only the calling thread, although its name mentions the process.
+    // Only Linux applies the call to one thread. Other systems would slow down the whole process.
+    if !cfg!(target_os = "linux") {
+        return;
+    }
     if let Err(error) = setpriority_process(None, BACKGROUND_NICE) {
         debug!(%error, "cannot lower the priority of a background thread");
     }

@@ -1,6 +1,8 @@
 //! `envi` (`Environment`, 3.9.5). The answer contains the Java entries, because some tools expect
 //! them. Their value is `<NA>`, as in Java for a missing value.
 
+use sysinfo::{MemoryRefreshKind, System};
+
 use crate::version::FULL_VERSION;
 
 const NOT_AVAILABLE: &str = "<NA>";
@@ -22,14 +24,7 @@ pub(crate) fn entries() -> [(&'static str, String); 18] {
         |_| NOT_AVAILABLE.to_owned(),
         |dir| dir.display().to_string(),
     );
-    let memory = rustix::system::sysinfo();
-    let unit = u64::from(memory.mem_unit).max(1);
-    #[expect(
-        clippy::useless_conversion,
-        reason = "the width differs between machines"
-    )]
-    let [free, total] =
-        [memory.freeram, memory.totalram].map(|units| u64::from(units) * unit / MIB);
+    let [free, total] = free_and_total_memory();
     let arch = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         arch => arch,
@@ -50,10 +45,19 @@ pub(crate) fn entries() -> [(&'static str, String); 18] {
         ("user.name", name),
         ("user.home", home),
         ("user.dir", folder),
-        ("os.memory.free", format!("{free}MB")),
-        ("os.memory.max", format!("{total}MB")),
-        ("os.memory.total", format!("{total}MB")),
+        ("os.memory.free", free),
+        ("os.memory.max", total.clone()),
+        ("os.memory.total", total),
     ]
+}
+
+/// The memory of the machine, such as `512MB`.
+fn free_and_total_memory() -> [String; 2] {
+    let Ok(mut system) = System::new() else {
+        return [NOT_AVAILABLE; 2].map(String::from);
+    };
+    system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
+    [system.free_memory(), system.total_memory()].map(|bytes| format!("{}MB", bytes / MIB))
 }
 
 /// The name of the user that runs this process.

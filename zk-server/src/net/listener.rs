@@ -101,9 +101,10 @@ pub(crate) fn listen(
 ) -> io::Result<TcpListener> {
     let socket = Socket::new(
         Domain::for_address(address),
-        Type::STREAM.nonblocking().cloexec(),
+        Type::STREAM,
         Some(Protocol::TCP),
     )?;
+    socket.set_nonblocking(true)?;
     if address.is_ipv6() {
         socket.set_only_v6(!both_families)?;
     }

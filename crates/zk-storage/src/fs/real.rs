@@ -12,7 +12,6 @@ use std::path::Path;
 use std::sync::Once;
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 
 use super::{DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode};
@@ -284,11 +283,14 @@ impl File for RealFile {
     }
 
     fn allocate(&self, end: u64) -> io::Result<()> {
-        match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, end) {
-            // Without `fallocate`, the file stays sparse, like the padding of Apache's server.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.0.set_len(end),
-            result => Ok(result?),
+        // On macOS, each call would allocate `end` more bytes after the end of the file.
+        #[cfg(target_os = "linux")]
+        match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, end) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
+            result => return Ok(result?),
         }
+        // Without `fallocate`, the file stays sparse, like the padding of Apache's server.
+        self.0.set_len(end)
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
@@ -296,6 +298,7 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        // On macOS, the standard library uses `F_FULLFSYNC`, which also flushes the drive's cache.
         self.0.sync_data()
     }
 }
