@@ -36,6 +36,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Interval at which the program returns free memory to the system.
 const MEMORY_RETURN_INTERVAL: Duration = Duration::from_secs(2);
+/// More threads are a typing error, which could exhaust the threads of the machine.
+const THREADS_MAX: i64 = 1024;
 /// Default and maximum number of servers in an ensemble for development.
 const DEV_SERVERS_DEFAULT: u16 = 3;
 const DEV_SERVERS_MAX: u16 = 9;
@@ -61,6 +63,11 @@ struct ServerArgs {
     /// commas [default: info, and warn for dev].
     #[arg(long, value_name = "FILTER", env = "RUST_LOG", global = true)]
     log: Option<String>,
+    /// The number of threads that serve connections. The disk has its own threads [default: half
+    /// of the CPUs].
+    #[arg(long, env = "ZK_THREADS", global = true)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=THREADS_MAX))]
+    threads: Option<u16>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -164,8 +171,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    let threads = cli.threads.map_or_else(default_threads, usize::from);
     let result = match &cli.command {
-        ServerCommand::StartForeground(args) => start_foreground(args, &log),
+        ServerCommand::StartForeground(args) => start_foreground(args, threads, &log),
         ServerCommand::Check(args) => check_config(args).map(|()| ExitCode::SUCCESS),
         ServerCommand::Status(args) => print_status(args).map(|()| ExitCode::SUCCESS),
         ServerCommand::Alive(args) => check_alive(args).map(|()| ExitCode::SUCCESS),
@@ -176,7 +184,7 @@ fn main() -> ExitCode {
             print_line(io::stdout(), FULL_VERSION);
             Ok(ExitCode::SUCCESS)
         }
-        ServerCommand::Dev(args) => run_dev_servers(args, &log),
+        ServerCommand::Dev(args) => run_dev_servers(args, threads, &log),
     };
     let mut last_text = String::new();
     let code = match result {
@@ -204,7 +212,11 @@ fn print_line(mut to: impl io::Write, text: impl Display) {
     _ = writeln!(to, "{text}");
 }
 
-fn start_foreground(args: &ConfigArgs, log: &LogWriter) -> Result<ExitCode, ServerError> {
+fn start_foreground(
+    args: &ConfigArgs,
+    threads: usize,
+    log: &LogWriter,
+) -> Result<ExitCode, ServerError> {
     let loaded = load_config(args)?;
     export_krb5_conf(&loaded.config)?;
     for warning in &loaded.warnings {
@@ -212,7 +224,12 @@ fn start_foreground(args: &ConfigArgs, log: &LogWriter) -> Result<ExitCode, Serv
     }
     // A member is ready before it has a leader. Otherwise the start of the first one would fail.
     let started = |_: &[_]| notify_systemd(NotifyState::Ready);
-    serve(vec![Server::builder().config(loaded.config)], log, started)
+    serve(
+        vec![Server::builder().config(loaded.config)],
+        threads,
+        log,
+        started,
+    )
 }
 
 /// Does nothing unless a unit with `Type=notify` has started the program.
@@ -271,7 +288,7 @@ fn check_alive(args: &ConfigArgs) -> Result<(), ServerError> {
 /// Returns the role of the running server, or the reason why it has none.
 fn probe_server(args: &ConfigArgs) -> Result<io::Result<String>, ServerError> {
     let config = load_config(args)?.config;
-    let runtime = build_runtime().map_err(system_error("cannot start the runtime"))?;
+    let runtime = build_runtime(1).map_err(system_error("cannot start the runtime"))?;
     let role = runtime.block_on(query_role(&config));
     runtime.shutdown_background();
     Ok(role)
@@ -285,7 +302,11 @@ fn load_config(args: &ConfigArgs) -> Result<LoadedConfig, ConfigError> {
     Config::load(&args.path, &jvm_flags, &args.overrides)
 }
 
-fn run_dev_servers(args: &DevArgs, log: &LogWriter) -> Result<ExitCode, ServerError> {
+fn run_dev_servers(
+    args: &DevArgs,
+    threads: usize,
+    log: &LogWriter,
+) -> Result<ExitCode, ServerError> {
     let tls = args
         .tls
         .then(|| GeneratedFiles::create_or_reuse(&args.data.join("tls")));
@@ -295,7 +316,7 @@ fn run_dev_servers(args: &DevArgs, log: &LogWriter) -> Result<ExitCode, ServerEr
         1 => vec![Server::builder().config(dev_config(&args.data, args.port, tls))],
         servers => dev_ensemble(args, servers, tls)?,
     };
-    serve(builders, log, |servers| {
+    serve(builders, threads, log, |servers| {
         print_greeting(servers, &args.data, tls)
     })
 }
@@ -394,12 +415,17 @@ fn print_greeting(servers: &[RunningServer], data: &Path, tls: Option<&Generated
 /// signal ends the process at once, and the files on disk are then as after a crash.
 fn serve(
     builders: Vec<ServerBuilder>,
+    threads: usize,
     log: &LogWriter,
     started: impl FnOnce(&[RunningServer]),
 ) -> Result<ExitCode, ServerError> {
     raise_file_limit();
     start_memory_thread().map_err(system_error("cannot start a thread"))?;
-    let runtime = build_runtime().map_err(system_error("cannot start the runtime"))?;
+    let runtime = build_runtime(threads).map_err(system_error("cannot start the runtime"))?;
+    info!(
+        threads = runtime.metrics().num_workers(),
+        "started the runtime"
+    );
     let ended = runtime.block_on(async {
         let mut terminate =
             signal(SignalKind::terminate()).map_err(system_error("cannot wait for signals"))?;
@@ -458,12 +484,16 @@ fn start_memory_thread() -> io::Result<()> {
     thread.map(drop)
 }
 
-/// Creates a runtime that uses half of the processors. The storage threads and the kernel need the
-/// others. If only one thread remains, it needs no scheduler that wakes other threads.
-fn build_runtime() -> io::Result<Runtime> {
-    let processors = available_parallelism().map_or(1, NonZeroUsize::get);
-    let mut builder = match processors / 2 {
-        0 | 1 => Builder::new_current_thread(),
+/// Half of the CPUs. The storage threads and the kernel need the others.
+fn default_threads() -> usize {
+    let cpus = available_parallelism().map_or(1, NonZeroUsize::get);
+    (cpus / 2).max(1)
+}
+
+/// A single thread needs no scheduler that wakes other threads.
+fn build_runtime(threads: usize) -> io::Result<Runtime> {
+    let mut builder = match threads {
+        1 => Builder::new_current_thread(),
         workers => {
             let mut builder = Builder::new_multi_thread();
             builder.worker_threads(workers);

@@ -134,6 +134,22 @@ fn read_line_with(log: &mut impl BufRead, part: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_server_uses_the_configured_number_of_threads() {
+    for threads in ["1", "4"] {
+        let dir = tempdir().unwrap();
+        let mut program = server_command();
+        program.env("ZK_THREADS", threads);
+        let (child, address, log) = start_foreground_with(program, dir.path(), "");
+        wait_for_log_line(&log, &format!("started the runtime threads={threads}\n"));
+        let mut client = open_session(address).await;
+        client.call_ok(create_request("/a", b"")).await.unwrap();
+        assert_eq!(stop_with_signal(child, Signal::TERM), Some(0));
+    }
+    let refused = run_to_exit(&["dev", "--threads", "0"]);
+    assert_contains(&to_text(&refused.stderr), "0 is not in 1..=1024");
+}
+
+#[tokio::test]
 async fn a_server_stops_although_nobody_reads_its_audit_log() {
     let dir = tempdir().unwrap();
     let (child, address, _log) = start_with_unread_log(dir.path(), "audit.enable=true", "info");
@@ -685,7 +701,11 @@ fn log_format_json_writes_json_lines() {
             let line: serde_json::Value = serde_json::from_str(line).unwrap();
             line["level"].as_str().unwrap().to_owned()
         });
-        assert_eq!(levels.collect::<Vec<_>>(), ["WARN", "ERROR"], "{lines}");
+        assert_eq!(
+            levels.collect::<Vec<_>>(),
+            ["WARN", "INFO", "ERROR"],
+            "{lines}"
+        );
     }
 }
 
