@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use rustix::process::Signal;
+use tracing_subscriber::filter::LevelFilter;
 use zk_client::Client;
 use zk_examples::{OutputLine, ProcessTimeline};
 use zk_recipes::{ConfigStore, Registry};
@@ -26,7 +27,7 @@ async fn main() -> anyhow::Result<()> {
     match role[..] {
         [] => run_demo(&servers.addresses).await,
         ["serve", id] => {
-            let warnings = tracing_subscriber::fmt().with_env_filter("warn");
+            let warnings = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN);
             warnings.with_writer(std::io::stderr).init();
             service::run(&servers.addresses, id).await
         }

@@ -36,6 +36,8 @@ use std::process::ExitCode;
 
 use indicatif::ProgressBar;
 use tokio::sync::mpsc;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::prelude::*;
 
 use crate::args::{BarrierVerb, Cli, CliCommand, GlobalOptions, LockArgs, RwlockMode, Verb};
 use crate::bench::{BenchArgs, BenchTarget};
@@ -63,11 +65,18 @@ fn main() -> ExitCode {
     let json = cli.options.json;
     if !json {
         // Recipes warn about the znodes that they skip, such as a task with invalid JSON.
-        let log =
-            tracing_subscriber::fmt().with_env_filter("zk_recipes=warn,zk_client::security=warn");
-        let log = log.without_time().with_target(false).with_ansi(false);
-        log.log_internal_errors(false)
-            .with_writer(std::io::stderr)
+        let filter = Targets::new()
+            .with_target("zk_recipes", LevelFilter::WARN)
+            .with_target("zk_client::security", LevelFilter::WARN);
+        let lines = tracing_subscriber::fmt::layer()
+            .without_time()
+            .with_target(false)
+            .with_ansi(false)
+            .log_internal_errors(false)
+            .with_writer(std::io::stderr);
+        tracing_subscriber::registry()
+            .with(filter)
+            .with(lines)
             .init();
     }
     match run(cli) {

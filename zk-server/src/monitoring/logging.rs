@@ -19,9 +19,9 @@ use std::thread;
 use std::time::Duration;
 
 use tracing::{Metadata, error, warn};
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::filter::ParseError;
+use tracing_subscriber::filter::{ParseError, Targets};
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::prelude::*;
 
 /// Bytes of the waiting lines of each kind. A longer line is accepted if its part is empty.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
@@ -53,17 +53,18 @@ impl LogWriter {
     /// # Errors
     /// If `filter` is not valid.
     pub fn init(format: LogFormat, filter: &str) -> Result<Self, ParseError> {
-        let filter = EnvFilter::builder().parse(filter)?;
+        // An empty last directive would set the level `error`.
+        let filter: Targets = filter.trim_end_matches(',').parse()?;
+        let subscriber = tracing_subscriber::registry().with(filter);
         let log = Self::spawn(io::stderr());
-        let lines = tracing_subscriber::fmt()
-            .with_env_filter(filter)
+        let lines = tracing_subscriber::fmt::layer()
             // Internal errors would go to standard error directly, which may block or be closed.
             .log_internal_errors(false)
             .with_ansi(io::stderr().is_terminal())
             .with_writer(log.clone());
         match format {
-            LogFormat::Text => lines.init(),
-            LogFormat::Json => lines.json().init(),
+            LogFormat::Text => subscriber.with(lines).init(),
+            LogFormat::Json => subscriber.with(lines.json()).init(),
         }
         std::panic::set_hook(Box::new(log_panic));
         Ok(log)
