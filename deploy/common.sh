@@ -16,7 +16,7 @@ arm64) cpu=aarch64 ;;
 esac
 target=$cpu-unknown-linux-gnu
 # `cargo xtask` measures a build with the same options, so each reuses the build of the other.
-cargo_options=(--locked --package zk-server --package zk-command --features kerberos)
+cargo_options=(--locked --package zk-server --package zk-command --features "aws-lc,kerberos")
 
 is_native() { [[ $architecture == "$(dpkg --print-architecture)" ]]; }
 

@@ -31,7 +31,7 @@ pub async fn parse_arguments() -> anyhow::Result<(ExampleServers, Vec<&'static s
         None => {
             let server = TestServer::start().await?;
             ExampleServers {
-                addresses: server.address().to_string(),
+                addresses: server.connect_string(),
                 _own_server: Some(server),
             }
         }

@@ -123,7 +123,7 @@ async fn a_transfer_is_done_once_although_its_reply_is_lost() {
     let program = env!("CARGO_BIN_EXE_transaction");
     let reply_lost = proxy.drop_reply(OpCode::MULTI);
     for (name, balance) in [("one", "90"), ("one", "90"), ("two", "80")] {
-        let address = proxy.address().to_string();
+        let address = proxy.connect_string();
         let (child, mut lines) = start_example(program, &[&address, "transfer", name]);
         assert!(read_line(&mut lines).await.is_some());
         assert_exits_successfully(child).await;

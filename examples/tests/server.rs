@@ -6,7 +6,7 @@ use zk_client::Client;
 use zk_recipes::{LossReason, Mutex};
 use zk_testkit::TestServer;
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn work_stops_when_its_session_expires(
     zk: Client,
     server: &TestServer,

@@ -64,7 +64,7 @@ async fn a_cache_outlives_many_lost_connections_in_a_row() {
     }
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_tree_cache_reports_every_change_in_order(zk: Client) {
     zk.create("/a", "1").await.unwrap();
     zk.create("/a/b", "2").await.unwrap();
@@ -83,7 +83,7 @@ async fn a_tree_cache_reports_every_change_in_order(zk: Client) {
     zk.delete("/ab").await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_children_cache_contains_only_the_children(zk: Client) {
     let mut cache = ChildrenCache::new(&zk, "/a");
     assert!(or_timeout(cache.ready()).await.unwrap().is_empty());
@@ -102,7 +102,7 @@ async fn a_children_cache_contains_only_the_children(zk: Client) {
     zk.delete_all("/a").await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_node_cache_follows_creations_and_deletions(zk: Client) {
     let mut cache = NodeCache::new(&zk, "/a");
     assert_eq!(or_timeout(cache.ready()).await.unwrap(), None);
@@ -159,7 +159,7 @@ async fn a_cache_continues_in_the_next_session_unless_it_is_bound_to_one() {
     assert_eq!(next_change(&mut lasting).await, r#"~/a b"1" b"2""#);
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_cache_that_needs_too_much_memory_fails_until_the_data_shrinks(zk: Client) {
     let options = CacheOptions::default().bytes_max(10_000);
     zk.create("/a", vec![0; 5_000]).await.unwrap();
@@ -180,7 +180,7 @@ async fn a_cache_that_needs_too_much_memory_fails_until_the_data_shrinks(zk: Cli
 }
 
 /// Writes two znodes in each transaction, and checks every version of the cache.
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_snapshot_contains_a_transaction_completely_or_not_at_all(zk: Client) {
     for path in ["/a", "/a/1", "/a/2"] {
         zk.create(path, "0").await.unwrap();

@@ -68,7 +68,7 @@ async fn a_config_receives_published_values() {
     );
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_new_config_that_rejects_the_staged_value_uses_the_published_one(zk: Client) {
     let store = ConfigStore::new(&zk, "/c");
     store.publish(&1_u32).await.unwrap();
@@ -82,7 +82,7 @@ async fn a_new_config_that_rejects_the_staged_value_uses_the_published_one(zk: C
     zk.delete_all("/c").await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn an_invalid_value_does_not_replace_a_valid_one(zk: Client) {
     let check = |value: &ServiceLimits| match value.connections {
         0 => Err("there must be connections".to_owned()),
@@ -191,7 +191,7 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
 
     server.stop().await.unwrap();
     let connect = Client::builder()
-        .servers(server.address().to_string())
+        .servers(server.connect_string())
         .connect_timeout(Duration::from_millis(100));
     let offline = connect.connect_in_background().await.unwrap();
     let mut config =
@@ -323,7 +323,7 @@ async fn a_value_of_more_than_half_a_request_is_published_with_its_revision() {
     assert!(store.get().await.unwrap() == Some(first));
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn an_invalid_share_or_path_is_refused(zk: Client) {
     for share in [10.0, -0.1, f64::NAN] {
         let staged = ConfigStore::new(&zk, "/c").stage(&1, share).await;

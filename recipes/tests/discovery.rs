@@ -65,7 +65,7 @@ async fn instances_come_and_go_with_their_sessions() {
     wait_for_instances(&mut provider, &[]).await;
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn failed_instances_are_left_out_unless_too_many_fail(zk: Client) {
     let registry = Registry::<Value>::new(&zk, "/services");
     for id in ["1", "2", "3", "4"] {
@@ -98,7 +98,7 @@ async fn failed_instances_are_left_out_unless_too_many_fail(zk: Client) {
     zk.delete_all("/services").await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn disabled_and_unreadable_instances_are_not_used(zk: Client) {
     let registry = Registry::<Value>::new(&zk, "/services");
     let mut disabled = instance("1").payload(json!({ "zone": "a" }));
@@ -148,7 +148,7 @@ async fn wait_for_records(names: &mut Ddns, name: &str, expected: &[&str]) {
     }
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_service_has_a_record_of_each_type_for_each_host(zk: Client) {
     let registry = Registry::new(&zk, "/ddns");
     publish_host(&registry, "Host_1", "10.0.0.1", json!({ "weight": 3 })).await;
@@ -187,7 +187,7 @@ async fn a_service_has_a_record_of_each_type_for_each_host(zk: Client) {
     zk.delete_all("/ddns").await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn names_follow_the_registry_and_leave_out_hosts_that_fail(zk: Client) {
     let registry = Registry::new(&zk, "/ddns");
     let mut names = Ddns::new(&zk, "/ddns");
@@ -226,7 +226,7 @@ async fn names_follow_the_registry_and_leave_out_hosts_that_fail(zk: Client) {
     zk.delete_all("/ddns").await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_host_comes_first_in_proportion_to_its_weight(zk: Client) {
     let registry = Registry::new(&zk, "/ddns");
     for (id, weight, priority) in [("1", 1, 0), ("2", 9, 0), ("3", 0, 0), ("4", 100, 1)] {

@@ -96,7 +96,7 @@ async fn a_node_with_the_wait_option_waits_until_the_other_node_is_gone() {
     server.expect_only_nodes(&[]).await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_node_of_a_session_ends_with_it(zk: Client, server: &TestServer) {
     let node = PersistentNode::new(&zk.session(), "/a", "");
     or_timeout(node.ready()).await.unwrap();

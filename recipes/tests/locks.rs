@@ -371,7 +371,7 @@ async fn each_lock_of_a_multi_lock_has_a_token_below_that_of_its_next_holder() {
     assert!(Some(or_timeout(next).await.unwrap().unwrap().token()) > tokens[0]);
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn permits_and_multi_locks_can_be_revoked(zk: Client) {
     let semaphore = Semaphore::new(&zk, "/s", 1);
     let multi = MultiLock::new(&zk, ["/a", "/b"]);
@@ -398,7 +398,7 @@ async fn a_permit_is_taken_once_although_its_transaction_is_lost() {
     }
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_writer_that_has_lost_the_lock_does_not_become_a_reader(zk: Client) {
     let lock = RwLock::new(&zk, LOCK_DIR);
     let former = or_timeout(lock.write()).await.unwrap();

@@ -38,7 +38,7 @@ async fn sorted_children(zk: &Client, path: &str) -> Vec<String> {
     names
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn items_are_taken_in_the_order_of_arrival(zk: Client) {
     let queue = Queue::new(&zk, "/q");
     let mut items = queue.items();
@@ -53,7 +53,7 @@ async fn items_are_taken_in_the_order_of_arrival(zk: Client) {
     zk.delete("/q").await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn an_item_belongs_to_its_consumer_until_it_is_returned(zk: Client) {
     let queue = Queue::with_options(&zk, "/q", in_strict_order());
     for item in ["1", "2", "3"] {
@@ -156,7 +156,7 @@ async fn an_item_that_is_delivered_too_often_moves_to_the_dead_items() {
     assert!(queue.is_empty().await.unwrap());
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn producers_wait_while_the_queue_is_full(zk: Client) {
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(2));
     queue.put("1").await.unwrap();
@@ -294,7 +294,7 @@ async fn the_items_of_each_producer_keep_their_order_and_no_shard_is_neglected()
     server.expect_only_nodes(&left).await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_typed_batch_keeps_its_priorities(zk: Client) {
     let queue = PriorityQueue::with_codec(&zk, "/q", Json);
     queue.put(-5, &Job { number: 1 }).await.unwrap();
@@ -854,7 +854,7 @@ async fn the_root_and_the_longest_durations_are_valid() {
     assert_eq!(queue.len().await.unwrap(), 1);
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn an_error_names_the_invalid_argument(zk: Client) {
     let name_in = |error| match error {
         Error::InvalidArgument { name, .. } => name,

@@ -67,7 +67,7 @@ async fn drop_recalled_partitions(
     given
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn members_divide_the_items_evenly(zk: Client) {
     let mut first = partitioner(&zk).join("host-1");
     let mut of_first = take_partitions(&mut first, 6).await;
@@ -89,7 +89,7 @@ async fn members_divide_the_items_evenly(zk: Client) {
     assert!(take_partitions(&mut first, 3).await.keys().eq(&given));
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn an_item_passes_on_only_when_its_partition_is_dropped(zk: Client) {
     let mut first = partitioner(&zk).join("host-1");
     let of_first = take_partitions(&mut first, 6).await;
@@ -506,7 +506,7 @@ async fn a_time_lease_outlasts_the_session_of_its_holder() {
     );
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn the_count_limits_the_holders_of_a_time_lease(zk: Client) {
     let options = TimeLeaseOptions::default().count(2);
     let lease = |id: &str| TimeLease::with_options(&zk, "/l", id, options);
@@ -719,7 +719,7 @@ fn assert_invalid<T>(result: zk_recipes::Result<T>, argument: &str) {
     );
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn invalid_arguments_are_named_and_create_no_znode(zk: Client) {
     let (pool, commit) = (task_pool(&zk), TwoPhaseCommit::new(&zk, "/c"));
     for name in ["prod/host-2", "", "..", ".zk-keep"] {

@@ -42,7 +42,7 @@ async fn every_change_counts_once_although_replies_are_lost() {
     server.expect_only_nodes(&left).await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_counter_continues_after_its_idempotency_key_was_deleted(zk: Client) {
     let counter = AtomicLong::new(&zk, "/counter");
     assert_eq!(counter.add(1).await.unwrap(), 1);
@@ -51,7 +51,7 @@ async fn a_counter_continues_after_its_idempotency_key_was_deleted(zk: Client) {
     zk.delete("/counter").await.unwrap();
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn a_value_is_replaced_only_if_it_is_the_expected_one(zk: Client) {
     let value = AtomicValue::<String>::new(&zk, "/v");
     let (a, b) = ("a".to_owned(), "b".to_owned());

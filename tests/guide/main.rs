@@ -30,7 +30,7 @@ fn run_example<E: Into<Box<dyn Error>>>(
 ) {
     let effect = Effect::of_endless_example(page, function);
     zk_testkit::run_example(async move |zk, server| {
-        let address = server.address().to_string();
+        let address = server.connect_string();
         let running = timeout(EXAMPLE_TIMEOUT, example(&zk, &address));
         let Some(effect) = effect else {
             return running.await?.map_err(Into::into);

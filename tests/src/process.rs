@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, prlimit};
+use rustix::process::{Pid, Signal, kill_process};
+use zk_testkit::ReservedPort;
 
 use crate::agent::script_path;
 use crate::java::{QUICK_START_OPTIONS, compile_java};
@@ -255,11 +256,12 @@ impl ServerProcess {
     /// # Panics
     /// If the process is gone.
     pub fn limit_file_size(&self, bytes: Option<u64>) {
-        let limit = Rlimit {
-            current: bytes,
-            maximum: None,
-        };
-        prlimit(Some(self.process_id()), Resource::Fsize, limit).expect("the child is ours");
+        let limit = bytes.map_or("unlimited".to_owned(), |bytes| bytes.to_string());
+        let status = Command::new("prlimit")
+            .arg(format!("--pid={}", self.pid()))
+            .arg(format!("--fsize={limit}:unlimited"))
+            .status();
+        assert!(status.expect("prlimit is installed").success());
     }
 
     /// Kills the process, as `kill -9` does.
@@ -324,29 +326,23 @@ impl Drop for ServerProcess {
 /// If the process is gone.
 #[must_use]
 pub fn peak_memory_bytes(pid: u32) -> u64 {
-    let process = procfs::process::Process::new(pid.cast_signed());
-    let status = process.and_then(|process| process.status());
-    let kib = status.expect("the process runs").vmhwm;
-    kib.expect("a running process has memory") * 1024
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("the process runs");
+    let field = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let field = field.expect("a running process has memory");
+    let kib = field.trim_end_matches("kB").trim().parse::<u64>();
+    kib.expect("the field is a number") * 1024
 }
 
 /// Reserves a port of 127.0.0.1 until this process ends, so a server can also restart on it.
-///
-/// The port is below the range that the system assigns to other sockets. A UDP socket with the same
-/// number shows to other test processes that the port is taken.
 ///
 /// # Panics
 /// If no port is free.
 #[must_use]
 pub fn reserve_address() -> SocketAddr {
-    let reserve = |_| {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, rand::random_range(10_000..30_000)));
-        let reservation = UdpSocket::bind(address).ok()?;
-        TcpListener::bind(address).ok()?;
-        std::mem::forget(reservation);
-        Some(address)
-    };
-    (0..1_000).find_map(reserve).expect("a port is free")
+    let port = ReservedPort::new().expect("a port is free");
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port.number()));
+    std::mem::forget(port);
+    address
 }
 
 /// With this line, a server rewrites its configuration file. The test must not write the file

@@ -18,7 +18,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 /// ```
 /// # use zk_client::*;
 /// # let server = zk_testkit::TestServer::start().wait()?;
-/// let zk = Client::connect(server.address().to_string()).wait()?;
+/// let zk = Client::connect(server.connect_string()).wait()?;
 /// zk.create("/greeting", "hello").wait()?;
 /// assert_eq!(zk.get("/greeting").wait()?.data, "hello");
 /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -58,7 +58,7 @@
 //! ```
 //! # use zk_client::*;
 //! # zk_testkit::run_example(async |zk, server| {
-//! # let servers = server.address().to_string();
+//! # let servers = server.connect_string();
 //! let zk = Client::connect(servers).await?; // such as "zk1:2181,zk2:2181,zk3:2181/app"
 //!
 //! // Both requests share one round trip.

@@ -122,7 +122,7 @@ async fn a_deleted_or_expired_key_is_replaced() {
 #[tokio::test]
 async fn concurrent_transactions_leave_at_most_64_keys() {
     let (server, _proxy, observer) = start().await;
-    let builder = Client::builder().servers(server.address().to_string());
+    let builder = Client::builder().servers(server.connect_string());
     let zk = builder
         .in_flight_max(500)
         .in_flight_bytes_max(1 << 20)

@@ -11,7 +11,7 @@ async fn run_and_shut_down<T: Send + 'static>(
     server: &TestServer,
     work: impl AsyncFnOnce(Client) -> T + Send + 'static,
 ) -> T {
-    let builder = Client::builder().servers(server.address().to_string());
+    let builder = Client::builder().servers(server.connect_string());
     let connect = builder.session_timeout(Duration::from_secs(40)).connect();
     let run = move || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -59,7 +59,7 @@ async fn unwritten_requests_and_unread_replies_do_not_keep_the_session_open() {
 async fn a_detached_session_outlives_the_runtime() {
     let server = TestServer::start().await.unwrap();
     let token = run_and_shut_down(&server, async |zk| zk.detach(Duration::MAX).await).await;
-    let builder = Client::builder().servers(server.address().to_string());
+    let builder = Client::builder().servers(server.connect_string());
     let zk = builder.resume(token.unwrap()).connect().await.unwrap();
     zk.session().sync("/").await.unwrap();
 }

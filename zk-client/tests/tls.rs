@@ -1,6 +1,7 @@
 //! TLS against real servers, and the warnings for operators. The crypto provider and the subscriber
 //! belong to the whole process, so only one test installs each.
 #![expect(clippy::unwrap_used, reason = "a test")]
+#![expect(deprecated, reason = "the provider ring builds fastest")]
 
 mod captured_log;
 
@@ -11,7 +12,9 @@ use std::time::Duration;
 
 use captured_log::CapturedLog;
 use tokio::sync::watch;
-use zk_client::rustls::crypto::aws_lc_rs;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::prelude::*;
+use zk_client::rustls::crypto::ring;
 use zk_client::rustls::pki_types::pem::PemObject as _;
 use zk_client::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use zk_client::{
@@ -35,7 +38,7 @@ async fn the_application_chooses_the_crypto_provider() {
     let error = with_files.clone().connect().await.unwrap_err();
     assert!(matches!(error.kind(), ErrorKind::InvalidCredentials(_)));
     assert!(error.to_string().contains("install_default"), "{error}");
-    aws_lc_rs::default_provider().install_default().unwrap();
+    ring::default_provider().install_default().unwrap();
     assert_shows_certificate(with_files).await;
 }
 
@@ -48,7 +51,7 @@ fn build_rustls_config(files: &TlsConfig) -> rustls::ClientConfig {
     let own_path = &files.key_store.as_ref().unwrap().path;
     let certificate = CertificateDer::from_pem_file(own_path).unwrap();
     let key = PrivateKeyDer::from_pem_file(own_path).unwrap();
-    rustls::ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
+    rustls::ClientConfig::builder_with_provider(ring::default_provider().into())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)
@@ -83,9 +86,12 @@ impl Resolve for CountingResolver {
 #[tokio::test]
 async fn each_problem_is_logged_once_with_the_name_of_its_server() {
     let log = CapturedLog::default();
-    let subscriber = tracing_subscriber::fmt().with_env_filter("zk_client=warn");
+    let filter = Targets::new().with_target("zk_client", LevelFilter::WARN);
     let writer = Mutex::new(log.clone());
-    subscriber.with_ansi(false).with_writer(writer).init();
+    let subscriber = tracing_subscriber::fmt()
+        .with_ansi(false)
+        .with_writer(writer);
+    subscriber.finish().with(filter).init();
     let assert_one_warning = |server: &str, reason: &str| {
         let text = log.read();
         let server = format!("server={server}");

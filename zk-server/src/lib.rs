@@ -2,7 +2,8 @@
 //!
 //! [`Server`] runs a server within a process. The program `zk-server` adds a command line. To
 //! embed a server, disable the default feature `program`. The feature `console` adds the web
-//! console to the admin port, and the feature `kerberos` adds that SASL mechanism.
+//! console to the admin port, and the feature `kerberos` adds that SASL mechanism. The feature
+//! `tls` adds TLS, with the crypto provider of rustls that the application has installed.
 //!
 //! This crate contains everything that waits for sockets, disks or clocks. zk-server-core decides
 //! what a request does, zk-storage decides what survives a crash, and zk-startup reads the
@@ -35,6 +36,7 @@ pub use error::ServerError;
 pub use lifecycle::local_ensemble::{LocalMember, local_ensemble};
 pub use lifecycle::server::{RunningServer, Server, ServerBuilder};
 pub use lifecycle::status::ServerStatus;
+pub use limits::open_files::raise_file_limit;
 #[cfg(feature = "program")]
 #[doc(hidden)]
 pub use monitoring::logging;

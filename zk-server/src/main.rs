@@ -15,7 +15,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use futures::future::{join_all, select_all, try_join_all};
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use rustix::process::Signal;
 use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -24,7 +24,7 @@ use zk_server::config::{FourLetterWords, JVM_VARIABLES, ListenAddress, LoadedCon
 use zk_server::logging::{LogFormat, LogWriter};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
-    ServerError, describe_access, describe_security, local_ensemble, query_role,
+    ServerError, describe_access, describe_security, local_ensemble, query_role, raise_file_limit,
 };
 use zk_startup::{DataError, restart_with_krb5_conf, write_manuals};
 use zk_storage::OpenError;
@@ -519,17 +519,4 @@ async fn run_until_first_exit(
     select_all(servers.iter_mut().map(|server| Box::pin(server.wait())))
         .await
         .0
-}
-
-/// Raises the limit for open files to the maximum that the system allows, as Java does. Each
-/// connection needs one file.
-fn raise_file_limit() {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit {
-        current: limit.maximum,
-        maximum: limit.maximum,
-    };
-    if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        warn!(%error, "cannot raise the limit of open files");
-    }
 }

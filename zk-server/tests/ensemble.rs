@@ -19,8 +19,7 @@ use zk_testkit::raw::{AsyncRawClient, get_data, set_data};
 use crate::common::gated_disk::GatedDisk;
 use crate::common::{
     WAIT_MAX, assert_contains, create_request, create_ttl_request, open_connection,
-    open_session_at, raise_file_limit, start_members, start_when_unlocked, stop_ensemble, try_send,
-    wait_for_status,
+    open_session_at, start_members, start_when_unlocked, stop_ensemble, try_send, wait_for_status,
 };
 
 /// Reads data after a sync, so the result includes all earlier writes.
@@ -150,7 +149,6 @@ async fn a_leader_is_replaced_if_too_many_writes_wait_for_its_disk() {
 /// Opens many more connections to a member's election port than the member serves at a time. Then
 /// another member connects.
 async fn flood_election_port_then_join(first_bytes: impl Fn(i64) -> Vec<u8>) {
-    raise_file_limit();
     let mut ensemble = start_members(2, &[1], |config| {
         config.quorum.election_connect_timeout = 10 * WAIT_MAX;
     })

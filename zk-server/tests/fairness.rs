@@ -13,8 +13,8 @@ use zk_server::RunningServer;
 use zk_testkit::raw::{AsyncRawClient, create_op, get_data, set_data};
 
 use crate::common::{
-    create_ephemeral, create_request, open_session, outstanding_requests, raise_file_limit,
-    receive_event, reply_code, start_server, start_temp_server, start_with_session, wait_until,
+    create_ephemeral, create_request, open_session, outstanding_requests, receive_event,
+    reply_code, start_server, start_temp_server, start_with_session, wait_until,
 };
 
 /// The number of requests that a connection passes to the loop in one message.
@@ -158,7 +158,6 @@ async fn the_server_reads_its_sockets_between_the_chunks_of_a_request() {
 
 /// Starts a server, and opens a session for each client.
 async fn server_with_clients(dir: &Path, clients: usize) -> (RunningServer, Vec<AsyncRawClient>) {
-    raise_file_limit();
     let server = start_server(dir, |config| {
         config.limits.connections_per_address_max = None;
     })

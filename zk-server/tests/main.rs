@@ -20,5 +20,6 @@ mod program;
 mod requests;
 mod roles;
 mod security;
+#[cfg(target_os = "linux")] // Other systems have only one loopback address.
 mod slots;
 mod stop;

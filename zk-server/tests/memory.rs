@@ -26,6 +26,7 @@ fn peak_memory_bytes(child: &Child) -> usize {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 async fn clients_that_do_not_read_stay_within_the_memory_budget() {
     let dir = tempdir().unwrap();
     let lines = format!("admin.enableServer=false\nlimits.memoryBytes={BUDGET_BYTES}\n");

@@ -38,6 +38,7 @@ const LEADER_METRIC_RANGES: &[(&str, f64, f64)] = &[
     ("global_sessions", 1.0, 1.0),
     ("jvm_memory_bytes_max{area=\"heap\"}", 1e8, 1e15),
     ("jvm_memory_bytes_used{area=\"heap\"}", 1e6, 1e11),
+    #[cfg(target_os = "linux")]
     ("jvm_threads_current", 1.0, 1e4),
     ("leader_uptime", 0.0, 1e6),
     ("learners", 2.0, 2.0),

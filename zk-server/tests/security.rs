@@ -256,6 +256,7 @@ fn the_check_reports_an_expired_revocation_list() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
 async fn a_server_with_only_a_secure_port_reports_its_role_and_hides_its_console() {
     let lines = format!("{TLS_LINES} {ADMIN_LINES} admin.serverAddress=127.0.0.2");
     let (dir, server) = try_start(&lines).await.unwrap();

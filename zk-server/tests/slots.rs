@@ -13,8 +13,8 @@ use zk_server::{Config, RunningServer};
 use zk_testkit::raw::{AsyncRawClient, create_op, exists, get_data};
 
 use crate::common::{
-    WAIT_MAX, assert_contains, create_request, open_session, raise_file_limit,
-    send_four_letter_word, start_temp_server, start_with_session, wait_until,
+    WAIT_MAX, assert_contains, create_request, open_session, send_four_letter_word,
+    start_temp_server, start_with_session, wait_until,
 };
 
 /// The last byte of an address 127.0.0.x.
@@ -92,7 +92,6 @@ async fn watch_long_paths(client: &mut AsyncRawClient) {
 
 #[tokio::test]
 async fn http_ports_answer_beside_more_silent_connections_than_they_have_slots() {
-    raise_file_limit();
     let (_dir, server) = start_temp_server(enable_http).await;
     let unfinished = [
         "",

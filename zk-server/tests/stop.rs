@@ -16,8 +16,8 @@ use zk_testkit::raw::get_data;
 use crate::common::gated_disk::GatedDisk;
 use crate::common::{
     WAIT_MAX, assert_no_node, create_ephemeral, create_request, create_request_with_mode,
-    open_connection, open_session, outstanding_requests, raise_file_limit, resume_request,
-    start_server, start_temp_server, try_handshake, try_send,
+    open_connection, open_session, outstanding_requests, resume_request, start_server,
+    start_temp_server, try_handshake, try_send,
 };
 
 /// Every sync fails. The next sync is the one of the log, because an idle server syncs nothing
@@ -253,7 +253,6 @@ async fn an_idle_connection_does_not_delay_the_stop() {
 #[tokio::test]
 async fn busy_clients_do_not_delay_the_stop() {
     const CLIENTS: usize = 400;
-    raise_file_limit();
     let (_dir, server) = start_temp_server(|config| {
         config.limits.connections_per_address_max = None;
     })

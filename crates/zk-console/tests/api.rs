@@ -29,7 +29,7 @@ struct StandaloneHost(TestServer, SocketAddr, Client);
 
 impl zk_console::HostServer for StandaloneHost {
     fn address(&self) -> String {
-        self.0.address().to_string()
+        self.0.connect_string()
     }
 
     fn has_only_tls(&self) -> bool {

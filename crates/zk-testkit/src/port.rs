@@ -1,12 +1,18 @@
 //! Keeps a port for a server while that server is down.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::ops::Range;
 
 use tokio::net::TcpSocket;
 
-/// A free port that Linux assigns to no other socket while this value exists. The port refuses
-/// connections until a server listens on it with `SO_REUSEADDR`.
+/// These ports are below the default ephemeral ports of Linux, macOS and Windows.
+const PORTS: Range<u16> = 10_000..30_000;
+const ATTEMPTS_MAX: usize = 1_000;
+
+/// A free TCP port, on which a server can start and restart. While this value exists, no other
+/// `ReservedPort` on this machine gets the same number. The system does not assign it either,
+/// because it is not an ephemeral port.
 ///
 /// ```
 /// let port = zk_testkit::ReservedPort::new()?;
@@ -16,27 +22,46 @@ use tokio::net::TcpSocket;
 #[derive(Debug)]
 pub struct ReservedPort {
     number: u16,
-    _socket: TcpSocket,
+    /// The UDP port of the same number is the reservation. Only Linux could keep the TCP port bound
+    /// beside the server, and still refuse connections while the server is down.
+    _reservation: UdpSocket,
 }
 
 impl ReservedPort {
-    /// Binds a socket to a free port, and does not listen.
+    /// Reserves a random port.
     ///
     /// # Errors
-    /// If no port is free.
+    /// If no port is free, or no socket can be opened.
     pub fn new() -> io::Result<Self> {
-        let socket = TcpSocket::new_v4()?;
-        socket.set_reuseaddr(true)?;
-        socket.bind((Ipv4Addr::UNSPECIFIED, 0).into())?;
-        Ok(Self {
-            number: socket.local_addr()?.port(),
-            _socket: socket,
-        })
+        let mut attempts = 1;
+        loop {
+            match Self::reserve(rand::random_range(PORTS)) {
+                Err(_) if attempts < ATTEMPTS_MAX => attempts += 1,
+                result => return result,
+            }
+        }
     }
 
     /// The number of the port.
     #[must_use]
     pub const fn number(&self) -> u16 {
         self.number
+    }
+
+    fn reserve(number: u16) -> io::Result<Self> {
+        let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, number))?;
+        // macOS reports a conflict only with a socket on the same address.
+        for address in [Ipv4Addr::UNSPECIFIED, Ipv4Addr::LOCALHOST] {
+            // The probe does not listen: a child process of another test keeps a copy of it until
+            // its `exec`, and a listening copy would block the server.
+            let probe = TcpSocket::new_v4()?;
+            // On Windows, this option would hide all conflicts.
+            probe.set_reuseaddr(cfg!(unix))?;
+            probe.bind((address, number).into())?;
+        }
+        Ok(Self {
+            number,
+            _reservation: reservation,
+        })
     }
 }

@@ -27,7 +27,7 @@ impl Resolve for FixedResolver {
 /// A paused server still accepts connections. The client must find another server before its lease
 /// ends, because then other clients could get its locks.
 #[tokio::test]
-#[ignore = "real time: cargo xtask test e2e"]
+#[ignore = "real time: cargo xtask test slow"]
 async fn a_client_keeps_its_lease_if_one_server_of_a_shared_name_is_silent() {
     let server = TestServer::start().await.unwrap();
     let mut proxies = Vec::new();
@@ -100,7 +100,7 @@ async fn lost_replies_do_not_repeat_or_lose_an_increment() {
     assert_eq!(&counter.data[..], expected.as_bytes());
 }
 
-#[zk_testkit::test]
+#[zk_testkit::test(check_leaks)]
 async fn the_error_of_a_rejected_transaction_has_the_zxid_of_its_reply(zk: Client) {
     let earlier = zk.set("/", "1").await.unwrap().mzxid;
     let error = zk.txn().delete("/missing").await.unwrap_err();

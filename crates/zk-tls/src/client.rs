@@ -33,7 +33,7 @@ impl ClientTls {
         Ok(Self(TlsSource::Pem(Arc::new(files))))
     }
 
-    /// Reads stores in any format, which blocks. Handshakes use Java's rules, and aws-lc.
+    /// Reads stores in any format, which blocks. Handshakes use Java's rules.
     ///
     /// # Errors
     /// As [`TlsContext::load`](crate::TlsContext::load).

@@ -3,7 +3,7 @@
 //! | Type | Files | Verifier | Crypto provider |
 //! |---|---|---|---|
 //! | [`ClientTls`] | PEM | that of rustls | that of the application |
-//! | `TlsContext`, with the feature `java` | PEM, PKCS12, JKS | ours, with Java's rules | aws-lc |
+//! | [`TlsContext`], feature `java` | PEM, PKCS12, JKS | ours, with Java's rules | built in, or the same |
 //!
 //! This crate knows stores, certificates and handshakes. It does not know ZooKeeper's protocols.
 //! `docs/adr/0021-tls-and-sasl.md` explains why there are two verifiers.
@@ -17,6 +17,7 @@
 //! # Ok(()) }
 //! ```
 
+mod certificate_info;
 mod client;
 mod config;
 mod error;
@@ -24,18 +25,21 @@ mod files;
 #[cfg(feature = "generate")]
 mod generate;
 mod handshake;
-#[cfg(feature = "java")]
+#[cfg_attr(not(feature = "java"), path = "java/missing.rs")]
 mod java;
 mod pem_files;
 mod protocols;
+mod provider;
+mod stream;
 
+pub use certificate_info::CertificateInfo;
 pub use client::ClientTls;
 pub use config::{ClientAuth, StoreFile, TlsConfig};
 pub use error::{TlsError, explain};
 #[cfg(feature = "generate")]
 pub use generate::GeneratedFiles;
-#[cfg(feature = "java")]
-pub use java::{CertificateInfo, MaybeTlsStream, TlsContext};
+pub use java::TlsContext;
 pub use rustls;
 pub use rustls::pki_types::CertificateDer;
+pub use stream::MaybeTlsStream;
 pub use tokio_rustls::TlsStream;

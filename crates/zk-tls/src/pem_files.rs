@@ -12,11 +12,9 @@ use rustls::{ClientConfig, RootCertStore};
 
 use crate::files::FileContents;
 use crate::protocols::{select_cipher_suites, versions_of};
+use crate::provider::installed_provider;
 use crate::{TlsConfig, TlsError};
 
-const NO_PROVIDER: &str = "TLS needs a crypto provider: add rustls with the feature ring or \
-    aws_lc_rs, and call for example rustls::crypto::ring::default_provider().install_default() \
-    before you connect";
 const JAVA_ADVICE: &str = "use java_tls, with the feature java-tls of zk-client";
 
 /// The settings of a client, and the last usable content of its files.
@@ -38,13 +36,7 @@ impl PemFiles {
                 format!("rustls always verifies the host: set server_name, or {JAVA_ADVICE}");
             return Err(TlsError::Settings(text));
         }
-        // `ClientConfig::builder` would guess a provider from cargo's features, and panic if there
-        // are none or two.
-        let Some(installed) = CryptoProvider::get_default() else {
-            return Err(TlsError::Settings(NO_PROVIDER.to_owned()));
-        };
-        let provider = select_cipher_suites(CryptoProvider::clone(installed), &config)?;
-        let provider = Arc::new(provider);
+        let provider = Arc::new(select_cipher_suites(installed_provider()?, &config)?);
 
         let loaded = parse_files(&config, &provider, FileContents::read(&config)?)?;
         Ok(Self {

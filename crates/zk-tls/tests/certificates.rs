@@ -32,11 +32,13 @@ async fn each_certificate_has_the_same_result_on_both_sides() {
         ("by-renewed-ca", "ca", UNKNOWN_CA),
         ("by-v1-ca", "v1-ca", ACCEPTED),
         ("p384", "ca", ACCEPTED),
+        #[cfg(feature = "aws-lc")]
         ("p521", "ca", ACCEPTED),
         ("ed25519", "ca", ACCEPTED),
         ("rsa", "ca", ACCEPTED),
         ("rsa-4096", "ca", ACCEPTED),
         ("by-p384", "ca", ACCEPTED),
+        #[cfg(feature = "aws-lc")]
         ("by-p521", "ca", ACCEPTED),
         ("by-ed25519", "ca", ACCEPTED),
         ("by-rsa", "ca", ACCEPTED),

@@ -9,7 +9,7 @@ use crate::support::*;
 
 fn load_pem(config: TlsConfig) -> Result<ClientTls, TlsError> {
     // Another test may have installed the same provider.
-    _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    _ = rustls::crypto::ring::default_provider().install_default();
     ClientTls::load_pem(config)
 }
 

@@ -109,6 +109,8 @@ fn an_error_names_the_file_and_never_the_password() {
         ("costly.p12", "1000001 iterations"),
         ("rsa-1024", "RSA of 2048 bits"),
         ("rsa-pss", "is not supported"),
+        #[cfg(not(feature = "aws-lc"))]
+        ("p521", "the cargo feature aws-lc"),
         ("ca", "no private key"),
         ("server.key", "none of its certificates"),
         ("ids.txt", "not in PEM, PKCS12 or JKS"),

@@ -24,7 +24,7 @@ use crate::session::token::SessionToken;
 /// # use {std::time::Duration, zk_client::*};
 /// # zk_testkit::run_example(async |zk, server| {
 /// let zk = Client::builder()
-///     .servers(server.address().to_string()) // such as "zk1,zk2,zk3/app"
+///     .servers(server.connect_string()) // such as "zk1,zk2,zk3/app"
 ///     .session_timeout(Duration::from_secs(30))
 ///     // Only clients with this identity can use the znodes of this client.
 ///     .auth("digest", "app:secret")
@@ -172,8 +172,8 @@ impl ClientBuilder {
     ///
     /// ```no_run
     /// # use zk_client::*;
-    /// # async fn example() -> Result<()> {
-    /// let provider = rustls::crypto::aws_lc_rs::default_provider();
+    /// # async fn example(provider: rustls::crypto::CryptoProvider) -> Result<()> {
+    /// // `provider` is for example `rustls::crypto::aws_lc_rs::default_provider()`.
     /// provider.install_default().expect("no other provider is installed");
     /// let tls = TlsConfig::default().trust_store("ca.pem").key_store("app.pem");
     /// let zk = Client::builder().servers("zk1:2281").tls(tls).connect().await?;
@@ -195,8 +195,8 @@ impl ClientBuilder {
 
     /// Connects with TLS as Java's client does, instead of [`tls`](Self::tls). The stores can also
     /// be in PKCS12 or JKS, and keys can be encrypted. The client also accepts certificates of
-    /// version 1, with a host only in the CN, or with `CA:TRUE`. It always uses aws-lc, so it needs
-    /// no installed crypto provider.
+    /// version 1, with a host only in the CN, or with `CA:TRUE`. Install a crypto provider first.
+    /// The EC keys of `keytool` and the curve P-521 need the provider aws-lc.
     #[cfg(feature = "java-tls")]
     pub fn java_tls(mut self, tls: zk_tls::TlsConfig) -> Self {
         self.config.java_tls = Some(tls);
@@ -283,7 +283,7 @@ impl ClientBuilder {
     /// ```
     /// # use zk_client::*;
     /// # zk_testkit::run_example(async |_, server| {
-    /// let builder = Client::builder().servers(server.address().to_string());
+    /// let builder = Client::builder().servers(server.connect_string());
     /// let zk = builder.connect_in_background().await?;
     /// zk.create("/job", "work").await?; // waits for a server
     /// # Ok(()) });

@@ -346,7 +346,7 @@ impl fmt::Debug for Handle {
 /// ```
 /// # use {std::time::Duration, zk_client::*};
 /// # zk_testkit::run_example(async |zk, server| {
-/// let zk = Client::connect(server.address().to_string()).await?;
+/// let zk = Client::connect(server.connect_string()).await?;
 /// zk.create("/job", "work").await?;
 /// assert_eq!(zk.get("/job").await?.data, "work");
 /// zk.close(Duration::from_secs(5)).await;

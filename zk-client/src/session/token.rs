@@ -17,7 +17,7 @@ use zk_proto::{SessionId, Zxid};
 /// # zk_testkit::run_example(async |zk, server| {
 /// zk.create("/worker", "").ephemeral().await?;
 /// let token = zk.detach(Duration::from_secs(5)).await?; // serialize it for the next process
-/// let zk = Client::builder().servers(server.address().to_string()).resume(token).connect().await?;
+/// let zk = Client::builder().servers(server.connect_string()).resume(token).connect().await?;
 /// assert_eq!(zk.get_ephemerals("/").await?, ["/worker"]);
 /// # Ok(()) });
 /// ```

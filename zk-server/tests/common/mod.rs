@@ -7,11 +7,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::{TempDir, tempdir};
 use tokio::time::{sleep, timeout};
 use zk_proto::{Auth, ConnectRequest, Create, CreateMode, ErrorCode, OpCode, Request, Xid};
-use zk_server::{Config, DataError, RunningServer, Server, ServerError, ServerStatus};
+use zk_server::{
+    Config, DataError, RunningServer, Server, ServerError, ServerStatus, raise_file_limit,
+};
 use zk_storage::OpenError;
 use zk_testkit::raw::{AsyncRawClient, create_op, is_disconnect, send_four_letter_word_async};
 use zk_testkit::{Ensemble, Member};
@@ -47,6 +48,7 @@ pub(crate) async fn start_with_session(
 /// A child process of another test shares all open files until its `exec`. So the lock of a
 /// directory can outlast its server.
 pub(crate) async fn start_when_unlocked(config: Config) -> Result<RunningServer, ServerError> {
+    raise_file_limit();
     let start = async {
         loop {
             match Server::builder().config(config.clone()).start().await {
@@ -210,13 +212,6 @@ pub(crate) async fn assert_answer(address: SocketAddr, word: &str, expected: &st
 #[track_caller]
 pub(crate) fn assert_contains(text: &str, part: &str) {
     assert!(text.contains(part), "no {part:?} in: {text}");
-}
-
-/// Raises the limit of open files to the maximum, for tests that open many sockets.
-pub(crate) fn raise_file_limit() {
-    let maximum = getrlimit(Resource::Nofile).maximum;
-    let current = maximum;
-    setrlimit(Resource::Nofile, Rlimit { current, maximum }).unwrap();
 }
 
 /// The number of requests that the server has read and not answered yet.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use procfs::process::Process;
 use serde::Serialize;
+use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
 
 /// The CPU time and the memory of a process at one moment.
 #[derive(Debug, Clone, Copy, Serialize)]
@@ -22,16 +22,20 @@ pub(crate) struct ProcessUsage {
 impl ProcessUsage {
     /// Reads the usage of a process.
     pub(crate) fn of_process(pid: u32) -> anyhow::Result<Self> {
-        let process = Process::new(i32::try_from(pid)?)?;
-        let stat = process.stat()?;
-        let ticks = stat.utime + stat.stime;
-        let resident = process.status()?.vmrss;
-        // This file is not readable for processes of other users.
-        let rollup = process.smaps_rollup().ok().map(|it| it.memory_map_rollup.0);
+        let pid = Pid::from_u32(pid);
+        let mut system = System::new()?;
+        let kind = ProcessRefreshKind::nothing()
+            .with_cpu()
+            .with_memory()
+            .without_tasks();
+        system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);
+        let process = system
+            .process(pid)
+            .with_context(|| format!("there is no process {pid}"))?;
         Ok(Self {
-            cpu: Duration::from_millis(ticks * 1000 / procfs::ticks_per_second()),
-            rss_bytes: resident.context("the process has no resident memory")? * 1024,
-            pss_bytes: rollup.and_then(|maps| maps.first()?.extension.map.get("Pss").copied()),
+            cpu: Duration::from_millis(process.accumulated_cpu_time()),
+            rss_bytes: process.memory(),
+            pss_bytes: read_pss_bytes(pid),
         })
     }
 
@@ -54,6 +58,14 @@ impl ProcessUsage {
     }
 }
 
+/// Only Linux has this file, and it is not readable for processes of other users.
+fn read_pss_bytes(pid: Pid) -> Option<u64> {
+    let rollup = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
+    let field = rollup.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+    let kib: u64 = field.strip_suffix("kB")?.trim().parse().ok()?;
+    Some(kib * 1024)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,6 +76,7 @@ mod tests {
         let once = ProcessUsage::of_processes(&[own]).unwrap().unwrap();
         let twice = ProcessUsage::of_processes(&[own, own]).unwrap().unwrap();
         assert!(once.rss_bytes > 0 && twice.rss_bytes > once.rss_bytes);
+        assert_eq!(once.pss_bytes.is_some(), cfg!(target_os = "linux"));
         assert!(ProcessUsage::of_processes(&[]).unwrap().is_none());
     }
 }

@@ -5,7 +5,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use procfs::process::Process;
 use tempfile::TempDir;
 use zk_client::Client;
 use zk_proto::{EphemeralOwner, Zxid};
@@ -52,10 +51,11 @@ impl BackupFixture {
     }
 
     /// Runs zk, which must succeed. Returns its peak memory shortly before its end, in bytes.
+    #[cfg(target_os = "linux")]
     async fn peak_memory_of_zk(&self, line: &str) -> u64 {
         let mut command = zk_command(&self.server, &Vec::from_iter(line.split(' ')));
         let child = command.current_dir(&self.dir).spawn().unwrap();
-        let process = Process::new(child.id().unwrap().cast_signed()).unwrap();
+        let process = procfs::process::Process::new(child.id().unwrap().cast_signed()).unwrap();
         let mut peak_kib = 0;
         let poll_until_end = async {
             while let Some(kib) = process.status().ok().and_then(|status| status.vmhwm) {

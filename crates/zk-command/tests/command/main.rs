@@ -13,6 +13,7 @@ mod security;
 mod set_aside;
 mod shell;
 mod subtree;
+#[cfg(target_os = "linux")] // It needs `setsid` and `/proc`.
 mod terminal;
 mod verbs;
 mod with_lock;
@@ -71,7 +72,7 @@ fn zk_command(server: &TestServer, args: &[&str]) -> Command {
     command
         .env_remove("ZK_SERVER")
         .arg("--server")
-        .arg(server.address().to_string())
+        .arg(server.connect_string())
         .args(["--timeout", "20s"])
         .args(args)
         .stdin(Stdio::null())
@@ -158,7 +159,7 @@ async fn the_commands_in_the_readme_work() {
     let path = format!("{}:{path}", program.parent().unwrap().display());
     let mut shell = Command::new("sh");
     shell.args(["-c", &script]).env("PATH", path);
-    shell.env("ZK_SERVER", server.address().to_string());
+    shell.env("ZK_SERVER", server.connect_string());
     shell.stdout(Stdio::piped()).stderr(Stdio::piped());
     let run = wait_for_output(shell.kill_on_drop(true).spawn().unwrap()).await;
     let text = run.text();

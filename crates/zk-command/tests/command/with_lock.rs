@@ -103,7 +103,7 @@ async fn the_disconnect_timeout_releases_the_lock_of_a_killed_zk() {
     let server = TestServer::start().await.unwrap();
     let client = server.client().await.unwrap();
     let mut zk = Command::new(env!("CARGO_BIN_EXE_zk"));
-    zk.args(["--server", &server.address().to_string()]);
+    zk.args(["--server", &server.connect_string()]);
     zk.args(["--timeout", "60s", "lock", "--disconnect-timeout", "2s"]);
     zk.args(["/held", "--", "sh", "-c", "echo $$; exec sleep 1000"]);
     let mut zk = zk.stdout(Stdio::piped()).spawn().unwrap();

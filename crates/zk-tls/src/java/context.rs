@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use rustls::client::Resumption;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
@@ -20,6 +20,7 @@ use crate::java::own_keys::OwnKeys;
 use crate::java::store::StoreEntries;
 use crate::java::verify::{ClientVerifier, PeerRole, RevocationList, ServerVerifier, TrustStore};
 use crate::protocols::{select_cipher_suites, versions_of};
+use crate::provider::built_in_or_installed_provider;
 use crate::{CertificateInfo, ClientAuth, StoreFile, TlsConfig, TlsError, explain, handshake};
 
 /// How long a refused client has to read the alert that names the reason.
@@ -47,10 +48,10 @@ impl TlsContext {
     /// Reads all files. This blocks, for up to a few tenths of a second with encrypted stores.
     ///
     /// # Errors
-    /// [`TlsError`] names the file or the setting, and the remedy.
+    /// [`TlsError`] names the file, the setting or the missing provider, and the remedy.
     pub fn load(config: TlsConfig) -> Result<Self, TlsError> {
-        let provider = select_cipher_suites(aws_lc_rs::default_provider(), &config)?;
-        let stores = parse_files(&config, FileContents::read(&config)?)?;
+        let provider = select_cipher_suites(built_in_or_installed_provider()?, &config)?;
+        let stores = parse_files(&config, &provider, FileContents::read(&config)?)?;
         Ok(Self {
             provider: Arc::new(provider),
             stores: Mutex::new(Arc::new(stores)),
@@ -69,7 +70,7 @@ impl TlsContext {
         if contents == self.stores().contents {
             return Ok(false);
         }
-        let stores = Arc::new(parse_files(&self.config, contents)?);
+        let stores = Arc::new(parse_files(&self.config, &self.provider, contents)?);
         if let Some(store) = &self.config.key_store
             && self.stores().keys.has_valid_certificate()
             && !stores.keys.has_valid_certificate()
@@ -259,9 +260,13 @@ impl fmt::Debug for TlsContext {
     }
 }
 
-fn parse_files(config: &TlsConfig, contents: FileContents) -> Result<LoadedStores, TlsError> {
+fn parse_files(
+    config: &TlsConfig,
+    provider: &CryptoProvider,
+    contents: FileContents,
+) -> Result<LoadedStores, TlsError> {
     let keys = match &config.key_store {
-        Some(store) => OwnKeys::new(parse_store(store, &contents)?)
+        Some(store) => OwnKeys::new(parse_store(store, &contents)?, provider)
             .map_err(|problem| TlsError::file(&store.path, problem))?,
         None => OwnKeys::default(),
     };

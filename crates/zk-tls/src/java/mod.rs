@@ -10,10 +10,7 @@ mod context;
 mod der;
 mod own_keys;
 mod store;
-mod stream;
 mod subject;
 mod verify;
 
-pub use certificate::CertificateInfo;
 pub use context::TlsContext;
-pub use stream::MaybeTlsStream;

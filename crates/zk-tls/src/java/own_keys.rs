@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
-use rustls::crypto::aws_lc_rs::sign::any_supported_type;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -13,6 +13,7 @@ use crate::CertificateInfo;
 use crate::java::certificate::parse_certificate;
 use crate::java::store::StoreEntries;
 use crate::java::verify::{is_signed_by, to_seconds};
+use crate::provider::PROVIDER_ADVICE;
 
 const UNSUPPORTED_KEY: &str = "the type of its key is not supported: create a key with RSA of 2048 \
     bits or more, P-256, P-384, P-521 or Ed25519";
@@ -22,11 +23,11 @@ pub(crate) struct OwnKeys(Vec<(Arc<CertifiedKey>, CertificateInfo)>);
 
 impl OwnKeys {
     /// Pairs keys and certificates by their public keys. The error is a text for the operator.
-    pub(crate) fn new(entries: StoreEntries) -> Result<Self, String> {
+    pub(crate) fn new(entries: StoreEntries, provider: &CryptoProvider) -> Result<Self, String> {
         let (mut pairs, mut problem) = (Vec::new(), "it contains no private key".to_owned());
         for key in entries.keys {
-            let Ok(key) = any_supported_type(&key?) else {
-                problem = UNSUPPORTED_KEY.to_owned();
+            let Ok(key) = provider.key_provider.load_private_key(key?) else {
+                problem = format!("{UNSUPPORTED_KEY}{PROVIDER_ADVICE}");
                 continue;
             };
             problem = "none of its certificates belongs to its private key".to_owned();

@@ -9,7 +9,7 @@ use x509_parser::prelude::{GeneralName, GeneralSubtree, NameConstraints, X509Cer
 
 use super::{is_self_issued, other_problem, well_formed};
 use crate::CertificateInfo;
-use crate::java::certificate::matches_host;
+use crate::certificate_info::matches_host;
 use crate::java::der::{DerError, DerReader, SEQUENCE};
 use crate::java::subject::format_subject;
 

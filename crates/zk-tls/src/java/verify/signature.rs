@@ -3,19 +3,22 @@
 use std::sync::LazyLock;
 
 use rustls::CertificateError;
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::SignatureVerificationAlgorithm;
 use x509_parser::prelude::X509Certificate;
 use x509_parser::public_key::PublicKey;
 
 use super::other_problem;
 use crate::java::der::{SEQUENCE, encode_value, split_value};
+use crate::provider::{PROVIDER_ADVICE, built_in_or_installed_provider};
 
 const BIT_STRING: u8 = 0x03;
 const RSA_BITS_MIN: usize = 2048;
 
-pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| aws_lc_rs::default_provider().signature_verification_algorithms);
+pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
+    let provider = built_in_or_installed_provider().expect("TlsContext::load has found a provider");
+    provider.signature_verification_algorithms
+});
 
 pub(super) fn check_certificate(
     certificate: &X509Certificate<'_>,
@@ -62,7 +65,8 @@ pub(super) fn check_signature(
     let is_short = matches!(key.parsed(), Ok(PublicKey::RSA(key)) if key.key_size() < RSA_BITS_MIN);
     let algorithm = candidates.find(|it| *it.public_key_alg_id() == *key_type && !is_short);
     let algorithm = algorithm.ok_or_else(|| {
-        other_problem("uses an unsupported algorithm, such as SHA-1, an RSA-PSS key or RSA-1024")
+        let problem = "uses an unsupported algorithm, such as SHA-1, an RSA-PSS key or RSA-1024";
+        other_problem(&format!("{problem}{PROVIDER_ADVICE}"))
     })?;
     let verified = algorithm.verify_signature(&key.subject_public_key.data, message, signature);
     verified.or(Err(CertificateError::BadSignature))

@@ -3,6 +3,8 @@
 mod builder;
 mod process;
 mod relay;
+#[cfg(feature = "tls")]
+mod secured;
 mod sequences;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +22,7 @@ use zk_proto::SessionId;
 use zk_server::{Config, DataError, RunningServer, ServerError};
 use zk_storage::{FileSystem, OpenError};
 
-use crate::server::expire_session;
+use crate::in_process::server::expire_session;
 use crate::{Error, FaultProxy};
 pub use builder::EnsembleBuilder;
 use process::MemberProcess;
@@ -99,7 +101,7 @@ impl Ensemble {
     }
 
     /// The settings of that client, with its certificate and login if the ensemble is
-    /// [secured](EnsembleBuilder::secured).
+    /// secured.
     #[must_use]
     pub fn client_config(&self) -> ClientConfig {
         let mut config = self.client_config.clone();

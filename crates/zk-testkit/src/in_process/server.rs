@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use zk_client::Client;
 use zk_proto::SessionId;
 use zk_server::config::SessionPasswords;
-use zk_server::{Config, RunningServer, Server};
+use zk_server::{Config, RunningServer, Server, raise_file_limit};
 
 use crate::raw::{AsyncRawClient, is_disconnect, send_four_letter_word_async};
 use crate::{FaultProxy, ReservedPort};
@@ -79,6 +79,7 @@ impl TestServer {
     /// # Errors
     /// The same errors as [`start`](Self::start).
     pub async fn start_with(change: impl FnOnce(&mut Config)) -> Result<Self, Error> {
+        raise_file_limit();
         let dir = tempfile::tempdir()?;
         let mut config = test_config(dir.path());
         let port = ReservedPort::new()?;
@@ -100,6 +101,12 @@ impl TestServer {
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The connect string for clients, which is [`address`](Self::address) as text.
+    #[must_use]
+    pub fn connect_string(&self) -> String {
+        self.address.to_string()
     }
 
     /// The address of the admin server, if the settings enable it and the server runs.
@@ -137,7 +144,7 @@ impl TestServer {
     /// # Errors
     /// [`Error::Client`].
     pub async fn client(&self) -> Result<Client, Error> {
-        Ok(Client::connect(self.address.to_string()).await?)
+        Ok(Client::connect(self.connect_string()).await?)
     }
 
     /// A proxy in front of this server.

@@ -10,15 +10,14 @@ use tokio::task::JoinSet;
 use zk_client::ClientConfig;
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer, ServerAddress, ServerRole};
 use zk_proto::{ServerId, Zxid};
-use zk_server::Config;
-use zk_server::config::{ClientLogin, Membership, ServerLogin};
+use zk_server::config::Membership;
+use zk_server::{Config, raise_file_limit};
 use zk_storage::RealFileSystem;
-use zk_tls::GeneratedFiles;
 
 use super::relay::{MemberNetwork, PortRelay};
 use super::{Ensemble, Member, sequences};
 use crate::Error;
-use crate::server::{remove_containers_at_once, test_config};
+use crate::in_process::server::{remove_containers_at_once, test_config};
 
 /// The settings of an [`Ensemble`].
 ///
@@ -38,8 +37,11 @@ pub struct EnsembleBuilder {
     observers: u8,
     config: Config,
     sequences: BTreeMap<String, i32>,
-    is_secured: bool,
+    secure: Option<SecureFn>,
 }
+
+/// Creates certificates in a directory, and adds them to the settings of servers and clients.
+type SecureFn = fn(&Path, &mut Config, &mut ClientConfig) -> Result<(), Error>;
 
 impl EnsembleBuilder {
     pub(super) fn new(servers: u8) -> Self {
@@ -55,7 +57,7 @@ impl EnsembleBuilder {
             observers: 0,
             config,
             sequences: BTreeMap::new(),
-            is_secured: false,
+            secure: None,
         }
     }
 
@@ -75,6 +77,8 @@ impl EnsembleBuilder {
     /// [`Ensemble::client_config`] have the identities `x509:CN=client` and `sasl:client`. A
     /// [`FaultProxy`](crate::FaultProxy) cannot read such connections.
     ///
+    /// This needs the feature `tls`. Install a crypto provider of rustls before the start.
+    ///
     /// ```
     /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
     /// let ensemble = zk_testkit::Ensemble::builder(3).secured().start().await?;
@@ -83,8 +87,9 @@ impl EnsembleBuilder {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # }).unwrap();
     /// ```
+    #[cfg(feature = "tls")]
     pub const fn secured(mut self) -> Self {
-        self.is_secured = true;
+        self.secure = Some(super::secured::secure);
         self
     }
 
@@ -127,8 +132,9 @@ impl EnsembleBuilder {
     /// # Errors
     /// [`Error::Io`].
     pub async fn build(mut self) -> Result<Ensemble, Error> {
+        raise_file_limit();
         let (dir, mut client_config) = (tempfile::tempdir()?, ClientConfig::default());
-        if self.is_secured {
+        if let Some(secure) = self.secure {
             secure(dir.path(), &mut self.config, &mut client_config)?;
         }
         let networks: NetworksById = (1..=self.servers + self.observers)
@@ -168,21 +174,6 @@ impl EnsembleBuilder {
             _dir: dir,
         })
     }
-}
-
-/// The members keep a port without TLS for [`Ensemble::expire_session`]. No relay leads to it.
-fn secure(dir: &Path, server: &mut Config, client: &mut ClientConfig) -> Result<(), Error> {
-    let files = GeneratedFiles::create_or_reuse(dir)?;
-    server.use_tls(&files.server_config(), 0);
-    server.core.auth.sasl_enabled = true;
-    server.sasl.clients = Some(ServerLogin::digest_md5([("client", "client-password")]));
-    server.sasl.peers = Some(ServerLogin::digest_md5([("server", "server-password")]));
-    server.sasl.own_login = Some(ClientLogin::digest_md5("server", "server-password"));
-    server.sasl.requires_peer_login = true;
-    // Unlike `tls`, this works whether or not the test has installed a crypto provider.
-    client.java_tls = Some(files.client_config());
-    client.sasl = Some(ClientLogin::digest_md5("client", "client-password"));
-    Ok(())
 }
 
 type NetworksById = BTreeMap<u8, watch::Sender<MemberNetwork>>;

@@ -7,11 +7,11 @@ use tokio::time::{Instant, sleep};
 use zk_client::layout::MARKER_DIRECTORY;
 use zk_proto::{ErrorCode, Request, Response};
 
+use super::server::{Error, TestServer};
 use crate::raw::AsyncRawClient;
-use crate::server::{Error, TestServer};
 
-/// The time limit for deletions in the background.
-pub(crate) const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default time limit of leak checks, for deletions in the background.
+pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The wait between two checks. A server does not report when a watch is removed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
