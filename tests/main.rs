@@ -1,6 +1,7 @@
 //! The suites that `cargo xtask` runs. They are one program, because they share scenarios.
 
 mod common;
+mod conformance;
 mod e2e;
 mod interop;
 mod kubernetes;

@@ -286,7 +286,7 @@ async fn a_cache_equals_the_tree_after_random_changes_and_cuts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "long: cargo xtask test sim"]
+#[ignore = "long: cargo xtask test slow"]
 async fn a_cache_equals_the_tree_with_more_seeds() {
     run_with_seeds(4..20).await;
 }

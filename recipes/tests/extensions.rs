@@ -71,6 +71,7 @@ async fn an_increment_is_one_request_with_any_number_of_contenders() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long: cargo xtask test slow"]
 async fn the_bytes_of_a_hand_over_do_not_depend_on_the_number_of_waiters() {
     // Timers would add requests on a slow machine.
     let _frozen = freeze_clock();
@@ -148,6 +149,7 @@ async fn a_take_is_one_request_and_gets_the_oldest_item() {
 }
 
 #[tokio::test]
+#[ignore = "long: cargo xtask test slow"]
 async fn a_cache_fills_in_pages_and_reads_only_changes_after_a_lost_connection() {
     let server = TestServer::start().await.unwrap();
     let (writer, (zk, proxy)) = (server.client().await.unwrap(), connect(&server, true).await);

@@ -259,6 +259,7 @@ async fn producers_for_two_shards(zk: &Client) -> [Queue; 2] {
 }
 
 #[tokio::test]
+#[ignore = "long: cargo xtask test slow"]
 async fn the_items_of_each_producer_keep_their_order_and_no_shard_is_neglected() {
     const ITEMS: usize = 250;
     let (server, zk) = start_with_client().await;

@@ -4,7 +4,6 @@ mod apache_data;
 mod apache_tools;
 mod backup;
 mod configuration;
-mod conformance;
 mod console;
 mod curator;
 mod differential;

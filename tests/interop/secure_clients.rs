@@ -4,7 +4,6 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -19,12 +18,8 @@ use super::protection::{
 };
 use crate::common::{python_command, run_program};
 
-pub(super) fn kerberos_program(name: &str) -> PathBuf {
-    program_path("kerberos").join(name)
-}
-
 fn zk_command(server: &str, flags: &str) -> Command {
-    let mut zk = Command::new(kerberos_program("zk"));
+    let mut zk = Command::new(program_path("zk"));
     zk.env("CLIENT_JVMFLAGS", flags)
         .args(["--server", server, "whoami"]);
     zk
@@ -157,7 +152,6 @@ fn use_kerberos(kind: ServerKind) {
     .with_system_property("java.security.krb5.conf", &krb5_conf)
     .with_system_property("zookeeper.security.auth_to_local", rules)
     .set("kerberos.removeHostFromPrincipal", "true");
-    settings.program = Some(kerberos_program("zk-server"));
     let server = ServerProcess::start(kind, &settings);
     let (address, expected) = (
         format!("localhost:{}", server.address().port()),
@@ -177,7 +171,7 @@ fn use_kerberos(kind: ServerKind) {
         kdc.path("client").to_str().unwrap(),
         "hbase/h1",
     ]);
-    let mut zk = kdc.command(kerberos_program("zk"));
+    let mut zk = kdc.command(program_path("zk"));
     zk.args(["--kerberos", "--server", &address, "whoami"]);
     let login = json!({ "sasl_options": { "mechanism": "GSSAPI", "principal": "hbase/h1" } });
     let mut kazoo = kdc.command(python_interpreter());

@@ -7,7 +7,6 @@ use std::process::Command;
 use zk_tests::ServerKind::{Apache, Ours};
 use zk_tests::{Ensemble, EnsembleSettings, Kdc, RawClient, check_members};
 
-use super::secure_clients::kerberos_program;
 use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent, run_program};
 
 const DIGEST_JAAS: &str = r#"
@@ -115,8 +114,7 @@ fn a_mixed_ensemble_works_with_kerberos() {
             jaas += &kdc.jaas_section(section, &principal, &keytab);
         }
         require_sasl(&mut ensemble, sid, &jaas);
-        ensemble.configure(sid, |mut settings| {
-            settings.program = Some(kerberos_program("zk-server"));
+        ensemble.configure(sid, |settings| {
             let krb5_conf = kdc.path("krb5.conf");
             (settings.set("quorum.auth.kerberos.servicePrincipal", "zkquorum/_HOST"))
                 .with_system_property("java.security.krb5.conf", krb5_conf.to_str().unwrap())

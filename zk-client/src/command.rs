@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "long: cargo xtask test sim"]
+    #[ignore = "long: cargo xtask test slow"]
     fn every_accepted_command_gets_an_answer_in_many_rounds() {
         drop_receiver_while_sending(2_000);
     }

@@ -113,7 +113,7 @@ async fn writes_survive_a_restart_of_all_members() {
 /// The other members form a quorum, so they commit writes without the leader's disk. But the leader
 /// keeps each write in memory until its own disk has it, and this memory is limited.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: cargo xtask test sim"]
+#[ignore = "long: cargo xtask test slow"]
 async fn a_leader_is_replaced_if_too_many_writes_wait_for_its_disk() {
     let mut ensemble = start_members(3, &[], |config| {
         config.core.snapshot_txns = 2;
@@ -165,19 +165,21 @@ async fn flood_election_port_then_join(first_bytes: impl Fn(i64) -> Vec<u8>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: cargo xtask test slow"]
 async fn a_member_can_connect_to_an_election_port_with_many_silent_connections() {
     flood_election_port_then_join(|_| Vec::new()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: cargo xtask test slow"]
 async fn a_member_can_connect_to_an_election_port_with_many_unknown_servers() {
     flood_election_port_then_join(|id| id.to_be_bytes().to_vec()).await;
 }
 
 /// More silent connections are open than the leader accepts from learners.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "long: cargo xtask test slow"]
 async fn a_follower_can_connect_to_a_leader_with_many_silent_connections() {
-    raise_file_limit();
     let mut ensemble = start_members(3, &[2, 3], |config| {
         config.quorum.init_limit = 10_000;
     })

@@ -132,6 +132,7 @@ async fn a_session_is_closed_although_its_client_does_not_wait_for_replies() {
 
 /// The server and the clients share one thread, so the count does not depend on their speed.
 #[tokio::test]
+#[ignore = "long: cargo xtask test slow"]
 async fn the_server_reads_its_sockets_between_the_chunks_of_a_request() {
     let (_dir, server, mut greedy) = start_with_session(|_| {}).await;
     for _ in 0..10 {
@@ -184,6 +185,7 @@ async fn long_writes_of_clients_that_disconnect_do_not_block_later_ones() {
 
 /// The server and the clients share one thread, so the count does not depend on their speed.
 #[tokio::test]
+#[ignore = "long: cargo xtask test slow"]
 async fn the_server_answers_reads_while_it_sends_an_event_to_many_clients() {
     let dir = tempdir().unwrap();
     let (server, mut watchers) = server_with_clients(dir.path(), 1602).await;

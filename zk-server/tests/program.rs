@@ -163,6 +163,7 @@ async fn a_server_stops_although_nobody_reads_its_audit_log() {
 }
 
 #[tokio::test]
+#[ignore = "long: cargo xtask test slow"]
 async fn a_server_serves_while_nobody_reads_its_log_and_reports_dropped_lines() {
     let dir = tempdir().unwrap();
     let (mut child, address, mut log) =

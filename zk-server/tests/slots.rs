@@ -200,6 +200,7 @@ async fn a_connection_without_a_session_makes_room_for_a_client_and_a_session_do
 }
 
 #[tokio::test]
+#[ignore = "long: cargo xtask test slow"]
 async fn unread_answers_and_unfinished_bodies_stay_within_a_quarter_of_the_budget() {
     let (_dir, server, mut client) = start_with_session(enable_http).await;
     watch_long_paths(&mut client).await;
@@ -295,6 +296,7 @@ async fn logins_of_strangers_displace_each_other() {
 
 /// No client can read this list, so the console has not copied it either.
 #[tokio::test]
+#[ignore = "long: cargo xtask test slow"]
 async fn the_console_shows_children_without_reading_the_whole_list() {
     let (_dir, server, mut client) = start_with_session(|config| {
         enable_http(config);

@@ -284,7 +284,7 @@ async fn a_disk_failure_under_load_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: cargo xtask test sim"]
+#[ignore = "long: cargo xtask test slow"]
 async fn each_of_ten_disk_failures_under_load_is_reported() {
     fail_disk_under_load(10).await;
 }

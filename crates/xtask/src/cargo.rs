@@ -10,7 +10,28 @@ use serde_json::Value;
 pub(crate) const PROGRAMS_DIR_VARIABLE: &str = "ZK_TESTS_PROGRAMS";
 
 /// The options of `deploy/build-programs`, whose build is then reused.
-const RELEASE_PACKAGES: [&str; 3] = ["-pzk-server", "-pzk-command", "--features=kerberos"];
+const RELEASE_PACKAGES: [&str; 3] = ["-pzk-server", "-pzk-command", "--features=aws-lc,kerberos"];
+
+/// The Cargo profile of the suites.
+pub(crate) const SUITES_PROFILE: &str = "suites";
+
+/// One set of features for all suites and their programs, so that they share one build.
+const SUITES_FEATURES: &str = "--features=suites,release-features";
+
+/// The packages with the tests of the suites. `workspace-hack` adds the features of the others.
+const SUITES_PACKAGES: [&str; 11] = [
+    "-pworkspace-hack",
+    "-pxtask",
+    "-pzk-benches",
+    "-pzk-container-tests",
+    "-pzk-examples",
+    "-pzk-guide-tests",
+    "-pzk-model-check",
+    "-pzk-sim",
+    "-pzk-storage",
+    "-pzk-tests",
+    "-pzk-tls",
+];
 
 /// `cargo run` sets the variable. Its value during the build may name another checkout, if both
 /// share a target folder.
@@ -22,27 +43,13 @@ pub(crate) fn workspace_root() -> PathBuf {
 /// Builds programs of the workspace with a Cargo profile. Returns their folder.
 pub(crate) fn build_programs(profile: &str, names: &[&str]) -> Result<PathBuf> {
     let mut build = cargo_command(&["build", "--profile", profile]);
-    // Without `--package`, the dependencies have the features of all packages. A development build
-    // then reuses that of `cargo test`. A build to measure must not have the features for tests.
-    if profile != "dev" {
+    if profile == SUITES_PROFILE {
+        build.args(["--workspace", SUITES_FEATURES]);
+    } else {
+        // A build to measure must not have the features for tests.
         build.args(RELEASE_PACKAGES);
         build.args(names.contains(&"zk-benches").then_some("-pzk-benches"));
     }
-    run_build(build, names)
-}
-
-/// Builds both programs with Kerberos into the subfolder `kerberos` of the other programs. The next
-/// build without that feature replaces the originals.
-pub(crate) fn build_kerberos_programs() -> Result<()> {
-    let features = "--features=zk-server/kerberos,zk-command/kerberos";
-    let names = ["zk-server", "zk"];
-    let folder = run_build(cargo_command(&["build", features]), &names)?;
-    let mut copy = Command::new("install");
-    copy.arg("-Dt").arg(folder.join("kerberos"));
-    run_command(copy.args(names.map(|name| folder.join(name))))
-}
-
-fn run_build(mut build: Command, names: &[&str]) -> Result<PathBuf> {
     build.args(names.iter().flat_map(|name| ["--bin", name]));
     build.args(["--message-format", "json-render-diagnostics"]);
     let output = read_output(&mut build)?;
@@ -54,9 +61,18 @@ fn run_build(mut build: Command, names: &[&str]) -> Result<PathBuf> {
     folder.context("cargo build reported no program")
 }
 
-/// The command `cargo nextest run`, for tests that start the programs in the folder `programs`.
-pub(crate) fn nextest_command(programs: &Path) -> Command {
+/// The command `cargo nextest run` for a profile of `tests/nextest.toml`.
+pub(crate) fn nextest_command(profile: &str) -> Command {
     let mut command = cargo_command(&["nextest", "run", "--config-file", "tests/nextest.toml"]);
+    command.args(["--profile", profile]);
+    command
+}
+
+/// The same with the build of the suites, for tests that start the programs in `programs`.
+pub(crate) fn suite_command(profile: &str, programs: &Path) -> Command {
+    let mut command = nextest_command(profile);
+    command.args(["--cargo-profile", SUITES_PROFILE, "--run-ignored", "all"]);
+    command.args(SUITES_PACKAGES).arg(SUITES_FEATURES);
     command.env(PROGRAMS_DIR_VARIABLE, programs);
     command
 }
@@ -85,5 +101,13 @@ pub(crate) fn read_output(command: &mut Command) -> Result<String> {
 pub(crate) fn cargo_command(arguments: &[&str]) -> Command {
     let mut command = Command::new("cargo");
     command.current_dir(workspace_root()).args(arguments);
+    // `cargo run` describes this package in variables. The build script of ring watches them, so
+    // they would cause a new build.
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
     command
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 
-use crate::cargo::{PROGRAMS_DIR_VARIABLE, build_programs, run_command};
+use crate::cargo::{PROGRAMS_DIR_VARIABLE, SUITES_PROFILE, build_programs, run_command};
 use crate::suites::Suite;
 
 /// Builds the programs from the current source, and tests or measures them.
@@ -97,7 +97,7 @@ fn run_task(task: Task) -> Result<()> {
                 Some(server) => std::path::absolute(server)?,
                 None => build_programs("release", &["zk-server"])?.join("zk-server"),
             };
-            let programs = build_programs("dev", &["zk-benches"])?;
+            let programs = build_programs(SUITES_PROFILE, &["zk-benches"])?;
             let mut benchmark = Command::new(programs.join("zk-benches"));
             benchmark.args(["instructions", "--server"]).arg(server);
             run_command(benchmark.args(arguments))

@@ -8,17 +8,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 
-use crate::cargo::{build_programs, nextest_command, run_command};
-use crate::tools::{self, NEXTEST, STRACE};
-
-const SOAK_TESTS: [&str; 6] = [
-    "--features",
-    "suites",
-    "--test",
-    "suites",
-    "--profile",
-    "soak",
-];
+use crate::cargo::{SUITES_PROFILE, build_programs, run_command, suite_command};
+use crate::tools::{self, KERBEROS_HEADERS, NEXTEST, STRACE};
 
 /// One run of the simulator or of a long test.
 struct Campaign {
@@ -65,9 +56,9 @@ const CAMPAIGNS: [Campaign; 5] = [
 
 /// Repeats campaigns until `duration` is over or one fails. Each gets about the same time.
 pub(crate) fn run_campaigns(duration: Duration, first_seed: Option<u64>) -> Result<()> {
-    tools::require_tools(&[NEXTEST, STRACE])?;
-    let programs = build_programs("dev", &["zk-server", "zk", "zk-sim"])?;
-    run_command(nextest_command(&programs).args(SOAK_TESTS).arg("--no-run"))?;
+    tools::require_tools(&[KERBEROS_HEADERS, NEXTEST, STRACE])?;
+    let programs = build_programs(SUITES_PROFILE, &["zk-server", "zk", "zk-sim"])?;
+    run_command(suite_command("soak", &programs).arg("--no-run"))?;
     // A run uses fewer than one seed per millisecond, so the next run has new seeds.
     let first_seed = first_seed.unwrap_or(UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
     let mut totals = CAMPAIGNS.map(|campaign| (campaign, 0, Duration::ZERO));
@@ -102,8 +93,7 @@ impl Campaign {
                 .arg(format!("--seeds={seed}..{}", seed + self.size))
                 .arg(format!("--jobs={}", available_parallelism()?))
                 .output()?,
-            CampaignRunner::ProcessTest(name) => nextest_command(programs)
-                .args(SOAK_TESTS)
+            CampaignRunner::ProcessTest(name) => suite_command("soak", programs)
                 .arg(name)
                 .env("ZK_TESTS_SEED", seed.to_string())
                 .output()?,

@@ -60,11 +60,16 @@ pub(crate) const KAZOO: ExternalTool = ExternalTool {
     probe: r#""${ZK_TESTS_PYTHON:-python3}" -c 'import kazoo'"#,
     install_hint: "pip install kazoo (ZK_TESTS_PYTHON names another Python than python3)",
 };
+pub(crate) const KERBEROS_HEADERS: ExternalTool = ExternalTool {
+    name: "the headers of Kerberos",
+    probe: "krb5-config",
+    install_hint: "apt-get install libkrb5-dev libclang-dev",
+};
 pub(crate) const KERBEROS: ExternalTool = ExternalTool {
-    name: "MIT Kerberos, its headers, and SASL for kazoo",
-    probe: r#"command -v krb5kdc && krb5-config && "${ZK_TESTS_PYTHON:-python3}" -c \
+    name: "MIT Kerberos, and SASL for kazoo",
+    probe: r#"command -v krb5kdc && "${ZK_TESTS_PYTHON:-python3}" -c \
         'import puresasl, kerberos'"#,
-    install_hint: "apt-get install krb5-kdc krb5-admin-server krb5-user libkrb5-dev libclang-dev \
+    install_hint: "apt-get install krb5-kdc krb5-admin-server krb5-user \
                    && pip install pure-sasl kerberos",
 };
 pub(crate) const BROWSER: ExternalTool = ExternalTool {

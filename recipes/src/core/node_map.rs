@@ -415,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "long: cargo xtask test sim"]
+    #[ignore = "long: cargo xtask test slow"]
     fn nodes_behave_like_a_map_in_more_cases() {
         compare_with_btree_map(256);
     }

@@ -1,4 +1,5 @@
-//! Runs the conformance suite against our server. `tests/interop` runs it against Apache's.
+//! Runs the conformance suite with a sample of the faults. `tests/conformance.rs` in the root of
+//! the repository causes all of them, on our server and on Apache's.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 mod suite;
@@ -9,16 +10,6 @@ use zk_testkit::TestServer;
 
 #[tokio::test]
 async fn every_recipe_follows_every_rule() {
-    check_all_recipes(7).await;
-}
-
-#[tokio::test]
-#[ignore = "long: cargo xtask test sim"]
-async fn every_recipe_follows_every_rule_with_a_fault_at_every_point() {
-    check_all_recipes(1).await;
-}
-
-async fn check_all_recipes(stride: usize) {
     let server = TestServer::start_with(|config| {
         config.core.tick = Duration::from_secs(2);
         config.core.session_timeout_max = suite::SESSION_TIMEOUT;
@@ -28,6 +19,6 @@ async fn check_all_recipes(stride: usize) {
     });
     let server = server.await.unwrap();
     let address = server.address();
-    let suite = tokio::task::spawn_blocking(move || suite::check_all_recipes(address, stride));
+    let suite = tokio::task::spawn_blocking(move || suite::check_all_recipes(address, 7));
     suite.await.unwrap();
 }

@@ -31,7 +31,6 @@ fn three_servers_pass_one_reconfig_and_one_mistake() {
 }
 
 #[test]
-#[ignore = "takes a minute: cargo xtask test sim"]
 fn every_scenario_passes_small_bounds() {
     for &scenario in Scenario::value_variants() {
         assert_passes(scenario, [0, 1, 1, 1, 0]);
@@ -48,7 +47,6 @@ fn a_voter_must_vote_for_a_server_that_has_weight_only_in_a_newer_membership() {
 }
 
 #[test]
-#[ignore = "takes seconds: cargo xtask test sim"]
 fn an_old_file_splits_the_ensemble_unless_the_history_wins() {
     let removed = Some(Rule::HistoryWinsOverFile);
     let model = model(Scenario::Grown, [0, 0, 1, 1, 1], removed).only_safety();
@@ -56,7 +54,6 @@ fn an_old_file_splits_the_ensemble_unless_the_history_wins() {
 }
 
 #[test]
-#[ignore = "takes half a minute: cargo xtask test sim"]
 fn a_learner_can_skip_a_membership_unless_the_leader_sends_it_first() {
     let removed = Some(Rule::ActiveBeforeHistory);
     let model = model(Scenario::Missed, [2, 1, 0, 1, 0], removed).only_safety();

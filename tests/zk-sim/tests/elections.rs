@@ -1,6 +1,5 @@
 //! On a fast network, an election takes a few round trips and waits for no timeout.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use zk_sim::measure_elections;
@@ -12,17 +11,7 @@ const RECOVERY_TIME_MAX: Duration = Duration::from_secs(4);
 
 #[test]
 fn servers_elect_a_leader_without_a_wait() {
-    assert_elections_are_quick(0..14);
-}
-
-#[test]
-#[ignore = "long: cargo xtask test sim"]
-fn servers_elect_a_leader_without_a_wait_in_five_hundred_worlds() {
-    assert_elections_are_quick(0..500);
-}
-
-fn assert_elections_are_quick(seeds: Range<u64>) {
-    for seed in seeds {
+    for seed in 0..500 {
         let times = measure_elections(seed);
         let times = times.unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
         for (time, time_max) in [

@@ -18,13 +18,11 @@ thread_local! {
 }
 
 #[test]
-#[ignore = "long: cargo xtask test planted"]
 fn every_planted_bug_of_the_servers_is_found_within_two_thousand_seeds() {
     assert_bugs_found(false);
 }
 
 #[test]
-#[ignore = "long: cargo xtask test planted"]
 fn every_planted_bug_of_the_recipes_is_found_by_its_own_check() {
     assert_bugs_found(true);
 }

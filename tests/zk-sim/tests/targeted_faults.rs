@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use zk_sim::{TargetedOutcome, run_targeted_faults};
 
 #[test]
-#[ignore = "long: cargo xtask test sim"]
 fn one_damaged_member_recovers_and_more_recover_or_stop() {
     let runs_all = std::env::var_os("ZK_SIM_ALL_CASES").is_some();
     let mut rows = BTreeMap::<_, [usize; 3]>::new();

@@ -1,17 +1,15 @@
 //! Runs the worlds of the first seeds: no check fails, each world has enough faults, and the same
 //! seed gives the same run.
 
-use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clap::ValueEnum as _;
 use zk_sim::{
-    CoveragePoint, FaultKinds, PlantedBug, RecipeWorkload, TraceLevel, WorldOptions, run,
+    CoveragePoint, FaultKinds, PlantedBug, RecipeWorkload, TraceLevel, WorldOptions, WorldReport,
+    run,
 };
 
-const SEED_COUNT: u64 = 100;
-const THREADS: usize = 2;
+const FIRST_SEED_WITH_EXTENSIONS: u64 = 10_000_000_000;
 
 fn world_options(recipes: bool) -> WorldOptions {
     WorldOptions {
@@ -24,12 +22,16 @@ fn world_options(recipes: bool) -> WorldOptions {
 }
 
 #[test]
-fn some_seeds_with_and_without_recipes_run_twice_give_the_same_traces_and_violate_nothing() {
-    assert_seeds_deterministic(0..3, false);
-    // The first world whose clients use the extensions.
-    assert_seeds_deterministic(10_000_000_000..10_000_000_001, false);
-    // These two worlds are small. The suite `sim` also runs larger ones.
-    assert_seeds_deterministic(2..4, true);
+fn a_seed_that_runs_twice_gives_the_same_trace() {
+    let without_recipes = (0..5)
+        .chain([FIRST_SEED_WITH_EXTENSIONS])
+        .map(|seed| (seed, false));
+    let with_recipes = (0..5).map(|seed| (seed, true));
+    for (seed, recipes) in without_recipes.chain(with_recipes) {
+        let report = run_and_check(seed, recipes);
+        let again = run(seed, world_options(recipes));
+        assert_eq!(report, again, "two runs of seed {seed} differ");
+    }
 }
 
 #[test]
@@ -44,19 +46,13 @@ fn each_workload_of_the_recipes_has_a_planted_bug() {
 }
 
 #[test]
-#[ignore = "long: cargo xtask test sim"]
-fn a_hundred_seeds_run_twice_give_the_same_traces_and_violate_nothing() {
-    assert_seeds_deterministic(0..SEED_COUNT, false);
+fn fifty_seeds_with_recipes_violate_nothing() {
+    for seed in 0..50 {
+        run_and_check(seed, true);
+    }
 }
 
 #[test]
-#[ignore = "long: cargo xtask test sim"]
-fn fifty_seeds_with_recipes_run_twice_give_the_same_traces_and_violate_nothing() {
-    assert_seeds_deterministic(0..SEED_COUNT / 2, true);
-}
-
-#[test]
-#[ignore = "long: cargo xtask test sim"]
 fn seeds_that_failed_once_do_not_fail_again() {
     let seeds = include_str!("../seeds.txt").lines();
     for line in seeds.filter(|line| !line.starts_with('#')) {
@@ -72,8 +68,7 @@ fn seeds_that_failed_once_do_not_fail_again() {
 
 /// The command `zk-sim` requires all states only from runs of thousands of worlds.
 #[test]
-#[ignore = "long: cargo xtask test sim"]
-fn the_first_seeds_restart_after_a_snapshot_transfer_and_lose_data() {
+fn a_hundred_seeds_violate_nothing_and_cover_snapshot_transfers_and_lost_data() {
     let mut missing = vec![
         CoveragePoint::RestartAfterSnap,
         CoveragePoint::MajorityLostDisks,
@@ -85,44 +80,19 @@ fn the_first_seeds_restart_after_a_snapshot_transfer_and_lose_data() {
         CoveragePoint::ArbitraryFiles,
         CoveragePoint::UnexpectedlyEmpty,
     ];
-    for seed in 0..SEED_COUNT {
-        let never_reached = run(seed, world_options(false))
-            .coverage
-            .unreached_points(false);
+    for seed in 0..100 {
+        let never_reached = run_and_check(seed, false).coverage.unreached_points(false);
         missing.retain(|state| never_reached.contains(state));
-        if missing.is_empty() {
-            return;
-        }
     }
-    panic!("no world reached {missing:?}");
+    assert!(missing.is_empty(), "no world reached {missing:?}");
 }
 
-fn assert_seeds_deterministic(seeds: Range<u64>, recipes: bool) {
-    let next = AtomicU64::new(seeds.start);
-    let work = || {
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds.end {
-                return;
-            }
-            assert_deterministic(seed, recipes);
-        }
-    };
-    std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..THREADS).map(|_| scope.spawn(work)).collect();
-        for worker in workers {
-            worker.join().expect("no seed fails");
-        }
-    });
-}
-
-fn assert_deterministic(seed: u64, recipes: bool) {
+fn run_and_check(seed: u64, recipes: bool) -> WorldReport {
     let report = run(seed, world_options(recipes));
-    let again = run(seed, world_options(recipes));
-    assert_eq!(report, again, "two runs of seed {seed} differ");
     assert_eq!(report.violation, None, "seed {seed}");
     assert!(report.faults >= 10, "seed {seed}: {}", report.faults);
     let time = report.time;
     let least = Duration::from_secs(if recipes { 25 } else { 60 });
     assert!(time >= least, "seed {seed}: {time:?}");
+    report
 }

@@ -121,7 +121,9 @@ async fn a_backup_is_private_and_only_a_complete_one_replaces_it() {
     assert!(!test.path("other").exists());
 }
 
+#[cfg(target_os = "linux")] // It needs `/proc`.
 #[tokio::test]
+#[ignore = "long: cargo xtask test slow"]
 async fn a_backup_and_its_check_take_less_memory_than_the_tree() {
     const TREE_BYTES: u64 = 128 << 20;
     const ZNODE_BYTES: usize = 512 << 10;

@@ -265,6 +265,7 @@ fn a_page_up_to_a_child_has_older_children_and_lower_numbers() {
 }
 
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn a_page_up_to_a_child_has_a_cursor_if_too_many_children_follow() {
     let (mut world, client) = world_with_children(1);
     for first in (0..210_000).step_by(1000) {
@@ -278,6 +279,7 @@ fn a_page_up_to_a_child_has_a_cursor_if_too_many_children_follow() {
 }
 
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn the_search_for_a_deleted_cursor_continues_in_the_next_page() {
     let (mut world, client) = world_with_children(250_000);
     let czxid = world.server.tree().get("/d/249000").unwrap().stat().czxid;

@@ -213,6 +213,7 @@ fn events_with_long_acls_delay_neither_reads_nor_writes() {
 }
 
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn the_watchers_of_a_large_transaction_share_its_events() {
     let mut measured = MeasuredWorld::new();
     let writer = measured.connect();
@@ -232,6 +233,7 @@ fn the_watchers_of_a_large_transaction_share_its_events() {
 }
 
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn a_client_that_watches_many_of_its_ephemerals_receives_the_reply_to_close_session() {
     let mut measured = MeasuredWorld::new();
     let owner = measured.connect_watchers(1).remove(0);
@@ -342,6 +344,7 @@ fn an_address_saves_no_credit_while_it_is_idle() {
 }
 
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn each_request_on_a_large_directory_causes_only_short_turns() {
     let mut measured = MeasuredWorld::new();
     let creator = measured.connect();
@@ -361,6 +364,7 @@ fn each_request_on_a_large_directory_causes_only_short_turns() {
 }
 
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn searches_from_many_addresses_let_reads_pass() {
     let mut measured = MeasuredWorld::new();
     let creator = measured.connect();
@@ -606,6 +610,7 @@ proptest! {
 
     /// [`MeasuredWorld::turn`] checks the pauses. In half of the runs, no client reads.
     #[test]
+    #[ignore = "long: cargo xtask test slow"]
     fn any_mix_of_expensive_requests_causes_short_pauses_and_little_memory(
         requests in prop::collection::vec(
             (0..6_usize, prop::sample::select(blank_requests()), 0..5_000_usize, 0..4),

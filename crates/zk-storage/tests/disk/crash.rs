@@ -126,6 +126,7 @@ fn every_acknowledged_transaction_survives_a_killed_process_at_any_call() {
 }
 
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn a_crash_during_recovery_loses_nothing() {
     let whole = MemoryFileSystem::new();
     assert!(run_workload(&whole, &mut WriteProgress::default()).is_ok());

@@ -16,7 +16,7 @@ macro_rules! campaign {
             }
 
             #[test]
-            #[ignore = "long: cargo xtask test sim"]
+            #[ignore = "long: cargo xtask test sweeps"]
             fn in_all_cases() {
                 super::$name(1);
             }

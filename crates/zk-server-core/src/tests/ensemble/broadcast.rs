@@ -16,6 +16,7 @@ fn a_sync_after_a_long_transaction_is_answered_once_the_transaction_is_applied()
 
 /// The leader commits them all at once, and the servers apply them in several chunks.
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn thousands_of_transactions_are_applied_everywhere() {
     let mut ensemble = CoreEnsemble::with_leader(3, 0);
     let mut client = ensemble.connect(ensemble.leader());

@@ -233,6 +233,7 @@ fn a_leader_without_an_id_takes_that_of_its_voters() {
 }
 
 #[test]
+#[ignore = "long: cargo xtask test slow"]
 fn a_power_cut_at_any_step_of_the_first_start_leaves_one_id() {
     for rounds in 0..60 {
         for late in [FIRST, SECOND, THIRD] {
