@@ -179,42 +179,7 @@ async fn a_dropped_wait_leaves_no_watch() {
     server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
 }
 
-/// CURATOR-205, kazoo#732: the future is dropped after every number of polls, with and without a
-/// holder, with and without a lost reply to the create. Each time the contender's znode is deleted,
-/// and the next client gets the lock.
-#[tokio::test]
-async fn a_dropped_future_leaves_no_contender() {
-    let (server, [client, next]) = start_with_proxied_clients().await;
-    client.zk.create(LOCK_DIR, "").await.unwrap();
-    for held in [false, true] {
-        for lost in [false, true] {
-            let mut finished = false;
-            for polls in 0..12 {
-                let holder = if held { Some(next.lock().await) } else { None };
-                let fault = lost.then(|| client.proxy.drop_reply(OpCode::CREATE2));
-                let mutex = client.mutex();
-                let lock = poll_then_drop(polls, mutex.lock());
-                let guard = if held {
-                    run_until_blocked(&client.zk, lock).await.flatten()
-                } else {
-                    lock.await
-                };
-                finished = guard.is_some();
-                drop(guard);
-                drop(holder);
-                next.lock().await.release().await.unwrap();
-                drop(fault);
-                if finished {
-                    break;
-                }
-            }
-            assert!(held || finished, "locking takes more than 12 polls");
-        }
-    }
-    server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
-}
-
-/// A dropped `try_lock` or `release` must not leave a znode either, after any number of polls.
+/// A dropped `try_lock` or `release` must not leave a znode, after any number of polls.
 #[tokio::test]
 async fn a_dropped_try_or_release_leaves_no_contender() {
     let (server, [client, next]) = start_with_proxied_clients().await;

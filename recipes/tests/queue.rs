@@ -15,8 +15,7 @@ use zk_testkit::{Direction, ErrorCode, Frame, OpCode};
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     LONG_SESSION_TIMEOUT, ProxiedClient, assert_term_lost, next_session, or_timeout,
-    poll_then_drop, run_until_blocked, start_direct_and_proxied, start_with_client,
-    start_with_proxied_clients,
+    run_until_blocked, start_direct_and_proxied, start_with_client, start_with_proxied_clients,
 };
 
 async fn take_item(items: &mut Items) -> String {
@@ -774,16 +773,10 @@ async fn a_burst_of_puts_leaves_few_znodes() {
 }
 
 #[tokio::test]
-async fn a_dropped_stream_puts_back_what_it_has_not_returned() {
+async fn a_dropped_stream_puts_back_the_other_items_of_a_znode() {
     let (_server, zk) = start_with_client().await;
     let queue = Queue::new(&zk, "/q");
-    for polls in 1.. {
-        queue.put(polls.to_string()).await.unwrap();
-        if poll_then_drop(polls, queue.items().next()).await.is_some() {
-            break;
-        }
-        assert_eq!(take_item(&mut queue.items()).await, polls.to_string());
-    }
+    zk.ensure("/q").await.unwrap();
     let two_items = b"\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
     zk.create("/q/queue-", two_items)
         .sequential()

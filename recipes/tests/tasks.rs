@@ -21,8 +21,7 @@ use zk_recipes::{
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, SHORT_SESSION_TIMEOUT, assert_term_lost, next_session, or_timeout,
-    poll_then_drop, start_direct_and_proxied, start_server, start_with_client,
-    start_with_proxied_clients,
+    start_direct_and_proxied, start_server, start_with_client, start_with_proxied_clients,
 };
 
 const PARTITIONED_ITEMS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -519,18 +518,6 @@ async fn the_count_limits_the_holders_of_a_time_lease(zk: Client) {
     assert_eq!(renewed.path(), second.path());
     assert!(lease("host-3").try_acquire(HOUR).await.unwrap().is_some());
     zk.delete_all("/l").await.unwrap();
-}
-
-#[tokio::test]
-async fn an_attempt_to_get_a_time_lease_leaves_no_lock() {
-    let (server, zk) = start_with_client().await;
-    let lease = lease(&zk, "host-1");
-    drop(lease.try_acquire(HOUR).await.unwrap());
-    for polls in 0..12 {
-        poll_then_drop(polls, lease.try_acquire(HOUR)).await;
-        let left = ["/l", "/l/lease_holder"];
-        server.expect_only_nodes(&left).await.unwrap();
-    }
 }
 
 async fn next_proposal(proposals: &mut Proposals) -> Proposal {

@@ -73,6 +73,7 @@ fn inject_at_each_request(
 }
 
 /// Each await has two points: the future begins to wait, and it is woken but not yet polled.
+/// Other libraries have left znodes at such points (CURATOR-205, kazoo#732).
 pub(super) fn drop_future_at_each_await(cell: &mut TableCell) -> Result<Verdict> {
     for point in cell.fault_points() {
         let has_dropped = cell.run(async |mut run| {
