@@ -26,6 +26,7 @@ use super::run::LifecycleStep::{Check, Prepare, Start, Stop, Work};
 use super::run::{CYCLE, SETTLE_TIME, TableCell, TestRun, WAIT_MAX, is_marker, recipe_error};
 
 /// Whatever ends a term wakes everyone who waits for it, with the resource and the true reason.
+/// Running work stops (CURATOR-206), and no work begins afterwards.
 pub(super) fn a_loss_wakes_every_waiter(cell: &mut TableCell) -> Result<Verdict> {
     let reasons: &[_] = if (cell.describe)().properties().outlives_session {
         &[LossReason::TimeOver, LossReason::Removed]
@@ -81,8 +82,15 @@ async fn lose_term(
     for lost in losses {
         ensure!(Some(lost.resource) == resource, "the wrong name: {lost}");
         ensure!(lost.reason == *reason, "the wrong reason: {lost}");
+        ensure!(lost.token == term.token(), "the wrong token: {lost}");
     }
     ensure!(!term.is_held(), "the term is still held");
+    let mut has_begun = false;
+    let late_work = term.run(async { has_begun = true }).await;
+    ensure!(
+        late_work.is_err() && !has_begun,
+        "work begins after the loss"
+    );
     let written = term.commit(run.client.txn().set(&*run.root, "late")).await;
     ensure!(
         matches!(written, Err(Error::Lost(_))),
