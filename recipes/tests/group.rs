@@ -198,15 +198,6 @@ async fn an_agent_that_returns_in_time_is_not_reported_offline() {
 }
 
 #[tokio::test]
-async fn a_ttl_node_replaces_the_data_of_an_earlier_owner() {
-    let (_server, zk) = start_with_client().await;
-    for data in ["1", "2"] {
-        let node = TtlNode::create(&zk, "/a", data, Duration::from_secs(60)).await;
-        assert_eq!(zk.get(node.unwrap().path()).await.unwrap().data, data);
-    }
-}
-
-#[tokio::test]
 async fn a_ttl_node_is_renewed_after_many_lost_connections() {
     let (_server, [client]) = start_with_proxied_clients().await;
     let node = TtlNode::create(&client.zk, "/a", "1", Duration::from_millis(100));

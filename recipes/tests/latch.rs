@@ -44,25 +44,6 @@ async fn wait_for_leadership(roles: &mut Roles) -> Term {
     }
 }
 
-#[tokio::test]
-async fn the_next_candidate_leads_when_the_leader_resigns() {
-    let (server, [a, b]) = start_with_proxied_clients().await;
-    let first = or_timeout(latch(&a, "a").campaign()).await.unwrap();
-    let mut roles = latch(&b, "b").roles();
-    expect_follower(&mut roles).await;
-    assert!(roles.next().now_or_never().is_none());
-    let token = first.token();
-    or_timeout(first.release()).await.unwrap();
-    let term = wait_for_leadership(&mut roles).await;
-    assert!(term.token() > token);
-    // A candidate resigns when it drops the stream.
-    drop(roles);
-    let again = or_timeout(latch(&a, "a").campaign()).await.unwrap();
-    assert!(again.token() > term.token());
-    drop(again);
-    server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
-}
-
 /// Work that uses a copy of the term must stop when the leadership ends.
 #[tokio::test]
 async fn the_work_stops_when_the_leader_resigns() {

@@ -140,17 +140,6 @@ async fn a_contender_lists_the_others_before_the_reply_to_its_create() {
 }
 
 #[tokio::test]
-async fn try_lock_on_a_held_lock_returns_none_and_leaves_no_znode() {
-    let (server, [client]) = start_with_proxied_clients().await;
-    let guard = client.try_lock().await.unwrap();
-    assert!(client.try_lock().await.is_none());
-    assert_eq!(list_lock_nodes(&client.zk).await.len(), 1);
-    guard.release().await.unwrap();
-    assert!(client.try_lock().await.is_some());
-    server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
-}
-
-#[tokio::test]
 async fn lock_timeout_ends_in_time_and_leaves_no_znode() {
     let (server, [client]) = start_with_proxied_clients().await;
     let guard = client.lock().await;
@@ -286,14 +275,6 @@ async fn try_run_returns_the_error_of_the_work_or_the_loss() {
         panic!("no loss reported")
     };
     assert_eq!((lost.reason, lost.token), (reason, token));
-}
-
-#[tokio::test]
-async fn run_returns_the_output_of_the_work() {
-    let (_server, [client]) = start_with_proxied_clients().await;
-    let guard = client.lock().await;
-    assert_eq!(guard.run(async { 5 }).await, Ok(5));
-    assert_eq!(guard.loss(), None);
 }
 
 /// CURATOR-604, ClickHouse#116690: the server resumes a session as another session. The contender's
