@@ -6,6 +6,7 @@
 #![expect(clippy::disallowed_methods, reason = "starts processes, measures time")]
 
 mod chart;
+mod client_loops;
 mod deployment;
 mod etcd;
 mod failover;

@@ -26,27 +26,19 @@
 //! Each client has its own session, as if it ran in its own process.
 
 use std::future::pending;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use futures::future::try_join_all;
-use tokio::sync::Semaphore as LocalSemaphore;
 use zk_client::{Client, ErrorKind};
-use zk_recipes::{
-    AtomicLong, Config, DoubleBarrier, LeaderLatch, Mutex, Queue, Semaphore, TreeCache,
-};
+use zk_recipes::{Config, DoubleBarrier, LeaderLatch, Mutex, TreeCache};
 
+use crate::client_loops::ClientLoops;
+use crate::client_loops::RecipeOperation::{
+    self, AcquirePermit, Increment, Lock, Put, PutBatch, Take, TakeBatch,
+};
 use crate::deployment::resident_mib;
 use crate::results::{percentile, to_millis};
-
-/// The highest number of items that can wait in a queue.
-const QUEUED_ITEMS_MAX: usize = 100;
-
-/// The number of items in a batch.
-const ITEMS_PER_BATCH: u32 = 25;
 
 /// The arguments of the agent.
 #[derive(Debug, clap::Args)]
@@ -62,40 +54,17 @@ pub(crate) struct RustAgent {
     duration: Duration,
 }
 
-/// Counts how often an operation was completed.
-#[derive(Default)]
-struct OperationCounter {
-    count: AtomicU64,
-    is_stopped: AtomicBool,
-}
-
-impl OperationCounter {
-    fn increment(&self) {
-        self.count.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn count(&self) -> u64 {
-        self.count.load(Ordering::Relaxed)
-    }
-
-    fn is_stopped(&self) -> bool {
-        self.is_stopped.load(Ordering::Relaxed)
-    }
-}
-
-type ClientLoop = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send>>;
-
 impl RustAgent {
     #[tokio::main]
     pub(crate) async fn measure_recipe(&self) -> anyhow::Result<()> {
         match self.recipe.as_str() {
             "lock" => self.measure_lock().await,
-            "mutex" => self.measure_mutex().await,
-            "semaphore" => self.measure_semaphore().await,
-            "queue-1" => self.measure_queue(1).await,
-            "queue-16" => self.measure_queue(16).await,
-            "queue-4-batch" => self.measure_queue_batches(4).await,
-            "counter" => self.measure_counter().await,
+            "mutex" => self.measure_rate(50, &[Lock]).await,
+            "semaphore" => self.measure_rate(50, &[AcquirePermit]).await,
+            "queue-1" => self.measure_rate(1, &[Put, Take]).await,
+            "queue-16" => self.measure_rate(16, &[Put, Take]).await,
+            "queue-4-batch" => self.measure_rate(4, &[PutBatch, TakeBatch]).await,
+            "counter" => self.measure_rate(10, &[Increment]).await,
             "cache" => self.measure_cache().await,
             "barrier" => self.measure_barrier().await,
             "config" => self.measure_config().await,
@@ -113,31 +82,22 @@ impl RustAgent {
         try_join_all((0..count).map(|_| self.connect_client())).await
     }
 
-    /// Runs loops that count their operations, and prints the operations per second.
+    /// Repeats each operation in this many clients, and prints the operations per second.
     async fn measure_rate(
         &self,
-        done: &OperationCounter,
-        loops: Vec<ClientLoop>,
+        clients: usize,
+        operations: &[RecipeOperation],
     ) -> anyhow::Result<()> {
-        let loops = loops.into_iter().map(tokio::spawn).collect::<Vec<_>>();
-        let measuring = async {
-            tokio::time::sleep(self.warm_up).await;
-            let (before, started) = (done.count(), Instant::now());
-            tokio::time::sleep(self.duration).await;
-            let count = done.count() - before;
-            println!(
-                "per_second {}",
-                count as f64 / started.elapsed().as_secs_f64()
-            );
-            done.is_stopped.store(true, Ordering::Relaxed);
-        };
-        tokio::select! {
-            () = measuring => Ok(()),
-            ended = try_join_all(loops) => {
-                ended?.into_iter().collect::<anyhow::Result<()>>()?;
-                bail!("the loops have ended too early")
-            }
+        let mut loops = ClientLoops::new(&self.path);
+        for &operation in operations {
+            loops.spawn(self.connect_clients(clients).await?, operation);
         }
+        tokio::time::sleep(self.warm_up).await;
+        let (before, started) = (loops.completed(), Instant::now());
+        tokio::time::sleep(self.duration).await;
+        let count = (loops.completed() - before) as f64;
+        println!("per_second {}", count / started.elapsed().as_secs_f64());
+        loops.ensure_all_run()
     }
 
     /// Returns a function whose result is whether a loop continues, and whether the next operation
@@ -167,132 +127,6 @@ impl RustAgent {
         }
         print_median("p50_ms", locks)?;
         print_median("round_trips_ms", round_trips)
-    }
-
-    async fn measure_mutex(&self) -> anyhow::Result<()> {
-        let done = Arc::new(OperationCounter::default());
-        let loops = self.connect_clients(50).await?.into_iter().map(|zk| {
-            let (path, done) = (self.path.clone(), Arc::clone(&done));
-            Box::pin(async move {
-                let mutex = Mutex::new(&zk, path);
-                while !done.is_stopped() {
-                    mutex.lock().await?.release().await?;
-                    done.increment();
-                }
-                Ok(())
-            }) as ClientLoop
-        });
-        self.measure_rate(&done, loops.collect()).await
-    }
-
-    async fn measure_semaphore(&self) -> anyhow::Result<()> {
-        let done = Arc::new(OperationCounter::default());
-        let loops = self.connect_clients(50).await?.into_iter().map(|zk| {
-            let (path, done) = (self.path.clone(), Arc::clone(&done));
-            Box::pin(async move {
-                let semaphore = Semaphore::new(&zk, path, 5);
-                while !done.is_stopped() {
-                    semaphore.acquire().await?.release().await?;
-                    done.increment();
-                }
-                Ok(())
-            }) as ClientLoop
-        });
-        self.measure_rate(&done, loops.collect()).await
-    }
-
-    async fn measure_queue(&self, count: usize) -> anyhow::Result<()> {
-        let done = Arc::new(OperationCounter::default());
-        let free_slots = Arc::new(LocalSemaphore::new(QUEUED_ITEMS_MAX));
-        let mut loops = Vec::new();
-        for zk in self.connect_clients(count).await? {
-            let (path, free_slots, done) = (
-                self.path.clone(),
-                Arc::clone(&free_slots),
-                Arc::clone(&done),
-            );
-            loops.push(Box::pin(async move {
-                let queue = Queue::new(&zk, path);
-                while !done.is_stopped() {
-                    free_slots.acquire().await?.forget();
-                    queue.put(vec![0; 100]).await?;
-                }
-                Ok(())
-            }) as ClientLoop);
-        }
-        for zk in self.connect_clients(count).await? {
-            let (path, free_slots, done) = (
-                self.path.clone(),
-                Arc::clone(&free_slots),
-                Arc::clone(&done),
-            );
-            loops.push(Box::pin(async move {
-                let mut items = Queue::new(&zk, path).items();
-                while !done.is_stopped() {
-                    items.next().await.context("the queue has ended")??;
-                    done.increment();
-                    free_slots.add_permits(1);
-                }
-                Ok(())
-            }));
-        }
-        self.measure_rate(&done, loops).await
-    }
-
-    async fn measure_queue_batches(&self, count: usize) -> anyhow::Result<()> {
-        let done = Arc::new(OperationCounter::default());
-        let free_slots = Arc::new(LocalSemaphore::new(QUEUED_ITEMS_MAX));
-        let mut loops = Vec::new();
-        for zk in self.connect_clients(count).await? {
-            let (path, free_slots, done) = (
-                self.path.clone(),
-                Arc::clone(&free_slots),
-                Arc::clone(&done),
-            );
-            loops.push(Box::pin(async move {
-                let queue = Queue::new(&zk, path);
-                while !done.is_stopped() {
-                    free_slots.acquire_many(ITEMS_PER_BATCH).await?.forget();
-                    queue
-                        .put_all(vec![vec![0; 100]; ITEMS_PER_BATCH as usize])
-                        .await?;
-                }
-                Ok(())
-            }) as ClientLoop);
-        }
-        for zk in self.connect_clients(count).await? {
-            let (path, free_slots, done) = (
-                self.path.clone(),
-                Arc::clone(&free_slots),
-                Arc::clone(&done),
-            );
-            loops.push(Box::pin(async move {
-                let mut batches = Queue::new(&zk, path).item_batches(ITEMS_PER_BATCH as usize);
-                while !done.is_stopped() {
-                    let items = batches.next().await.context("the queue has ended")??;
-                    items.iter().for_each(|_| done.increment());
-                    free_slots.add_permits(items.len());
-                }
-                Ok(())
-            }));
-        }
-        self.measure_rate(&done, loops).await
-    }
-
-    async fn measure_counter(&self) -> anyhow::Result<()> {
-        let done = Arc::new(OperationCounter::default());
-        let loops = self.connect_clients(10).await?.into_iter().map(|zk| {
-            let (path, done) = (self.path.clone(), Arc::clone(&done));
-            Box::pin(async move {
-                let counter = AtomicLong::new(&zk, path);
-                while !done.is_stopped() {
-                    counter.add(1).await?;
-                    done.increment();
-                }
-                Ok(())
-            }) as ClientLoop
-        });
-        self.measure_rate(&done, loops.collect()).await
     }
 
     async fn measure_cache(&self) -> anyhow::Result<()> {

@@ -1,53 +1,44 @@
 //! Measures how the cost of a hand-over depends on the number of clients that wait.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use futures::future::try_join_all;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 use zk_client::Client;
-use zk_recipes::{LeaderLatch, Mutex, Semaphore};
 use zk_tests::{Ensemble, ServerKind};
 
 use super::cpu_time;
 use crate::BenchOptions;
+use crate::client_loops::{ClientLoops, RecipeOperation};
 use crate::deployment::{Deployment, SESSION_AND_START_TIMEOUT};
 use crate::results::BenchmarkResults;
 
-const SEMAPHORE_PERMITS: u32 = 5;
 const WARM_UP_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
-#[derive(Debug, Clone, Copy)]
-enum ContendedRecipe {
-    Mutex,
-    Election,
-    Semaphore,
-}
 
 /// The totals at one moment.
 struct HandOverTotals {
     at: Instant,
-    hand_overs: u64,
+    hand_overs: usize,
     client_cpu: Duration,
     /// The requests, replies and watch events of all servers.
     bytes: i64,
 }
 
 pub(super) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) {
-    for (name, recipe) in [
-        ("mutex", ContendedRecipe::Mutex),
-        ("election", ContendedRecipe::Election),
-        ("semaphore", ContendedRecipe::Semaphore),
+    for (name, operation) in [
+        ("mutex", RecipeOperation::Lock),
+        ("election", RecipeOperation::Campaign),
+        ("semaphore", RecipeOperation::AcquirePermit),
     ] {
+        let path = format!("/{name}");
         for waiters in [50, 500] {
             let name = format!("{name}-{waiters}-waiters");
             let waiters = if options.quick { waiters / 25 } else { waiters };
             results.run_measurement("zk-recipes", &name, |results| {
                 let servers = Deployment::start(options, ServerKind::Ours, 3)?;
-                measure_hand_overs(&servers, recipe, waiters, options.scale_seconds(3), results)
+                let duration = options.scale_seconds(3);
+                measure_hand_overs(&servers, &path, operation, waiters, duration, results)
             });
         }
     }
@@ -57,26 +48,23 @@ pub(super) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults
 #[tokio::main]
 async fn measure_hand_overs(
     servers: &Deployment,
-    recipe: ContendedRecipe,
+    path: &str,
+    operation: RecipeOperation,
     waiters: usize,
     duration: Duration,
     results: &mut BenchmarkResults,
 ) -> Result<()> {
     let connect_string = servers.connect_string();
     let connect = |_| async { Client::builder().servers(&*connect_string).connect().await };
-    let hand_overs = Arc::new(AtomicU64::new(0));
-    let mut loops = JoinSet::new();
-    for zk in try_join_all((0..waiters).map(connect)).await? {
-        loops.spawn(recipe.repeat_hand_overs(zk, Arc::clone(&hand_overs)));
-    }
-    wait_for_hand_overs(&hand_overs, waiters as u64).await?;
-    let before = HandOverTotals::read(&servers.ensemble, &hand_overs)?;
+    let clients = try_join_all((0..waiters).map(connect)).await?;
+    let mut loops = ClientLoops::new(path);
+    loops.spawn(clients, operation);
+    wait_for_hand_overs(&loops, waiters).await?;
+    let before = HandOverTotals::read(&servers.ensemble, &loops)?;
     sleep(duration).await;
-    wait_for_hand_overs(&hand_overs, before.hand_overs + 1).await?;
-    let after = HandOverTotals::read(&servers.ensemble, &hand_overs)?;
-    if let Some(ended) = loops.try_join_next() {
-        bail!("a client has ended: {ended:?}");
-    }
+    wait_for_hand_overs(&loops, before.hand_overs + 1).await?;
+    let after = HandOverTotals::read(&servers.ensemble, &loops)?;
+    loops.ensure_all_run()?;
 
     let count = (after.hand_overs - before.hand_overs) as f64;
     results.record_value("per_second", count / (after.at - before.at).as_secs_f64());
@@ -86,9 +74,9 @@ async fn measure_hand_overs(
     Ok(())
 }
 
-async fn wait_for_hand_overs(hand_overs: &AtomicU64, count: u64) -> Result<()> {
+async fn wait_for_hand_overs(loops: &ClientLoops, count: usize) -> Result<()> {
     let started = Instant::now();
-    while hand_overs.load(Ordering::Relaxed) < count {
+    while loops.completed() < count {
         ensure!(
             started.elapsed() < SESSION_AND_START_TIMEOUT,
             "the hand-overs have stopped"
@@ -98,24 +86,8 @@ async fn wait_for_hand_overs(hand_overs: &AtomicU64, count: u64) -> Result<()> {
     Ok(())
 }
 
-impl ContendedRecipe {
-    async fn repeat_hand_overs(self, zk: Client, hand_overs: Arc<AtomicU64>) -> Result<()> {
-        let mutex = Mutex::new(&zk, "/mutex");
-        let latch = LeaderLatch::new(&zk, "/election", "candidate");
-        let semaphore = Semaphore::new(&zk, "/semaphore", SEMAPHORE_PERMITS);
-        loop {
-            match self {
-                Self::Mutex => mutex.lock().await?.release().await?,
-                Self::Election => latch.campaign().await?.release().await?,
-                Self::Semaphore => semaphore.acquire().await?.release().await?,
-            }
-            hand_overs.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-}
-
 impl HandOverTotals {
-    fn read(ensemble: &Ensemble, hand_overs: &AtomicU64) -> Result<Self> {
+    fn read(ensemble: &Ensemble, loops: &ClientLoops) -> Result<Self> {
         let server_bytes = |sid| -> i64 {
             let stats = ensemble.mntr_stats(sid);
             let keys = ["bytes_received_count", "response_bytes", "watch_bytes"];
@@ -124,7 +96,7 @@ impl HandOverTotals {
         Ok(Self {
             bytes: ensemble.sids().into_iter().map(server_bytes).sum(),
             at: Instant::now(),
-            hand_overs: hand_overs.load(Ordering::Relaxed),
+            hand_overs: loops.completed(),
             client_cpu: cpu_time(std::process::id())?,
         })
     }
