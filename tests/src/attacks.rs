@@ -301,7 +301,8 @@ fn send_deep_paths(attacker: &mut Attacker) -> Result<()> {
         Request::GetAllChildrenNumber { path: path.clone() },
         Request::Sync { path },
     ];
-    call_all(attacker.session()?, &requests).map(drop)
+    attacker.session()?.call_all(&requests)?;
+    Ok(())
 }
 
 /// The first multi fits into a frame. The second one does not, so the server closes the connection.
@@ -347,7 +348,7 @@ fn create_many_children(client: &mut RawClient) -> Result<()> {
     let create = |child| create(&format!("{TARGET_PATH}/{child:010}"), None, Persistent);
     for first in (0..100_000).step_by(500) {
         let requests: Vec<_> = (first..first + 500).map(create).collect();
-        ensure!(call_all(client, &requests)?, "a create failed");
+        client.call_all_ok(&requests)?;
     }
     Ok(())
 }
@@ -407,12 +408,14 @@ fn watch_forbidden_znode(attacker: &mut Attacker) -> Result<()> {
 
 fn watch_long_path(attacker: &mut Attacker) -> Result<()> {
     let path = attacker.random_path() + &"x".repeat(LARGE_PAYLOAD_BYTES);
-    call_all(attacker.session()?, &[exists(&path, true)]).map(drop)
+    attacker.session()?.call_all(&[exists(&path, true)])?;
+    Ok(())
 }
 
 fn watch_new_paths(attacker: &mut Attacker) -> Result<()> {
     let requests = [(); PIPELINE_DEPTH].map(|()| exists(&attacker.random_path(), true));
-    call_all(attacker.session()?, &requests).map(drop)
+    attacker.session()?.call_all(&requests)?;
+    Ok(())
 }
 
 fn abandon_watches(attacker: &mut Attacker) -> Result<()> {
@@ -488,22 +491,12 @@ fn close_with_deep_ephemerals(attacker: &mut Attacker) -> Result<()> {
 fn write_with_identities(attacker: &mut Attacker, count: usize, name_bytes: usize) -> Result<()> {
     attacker.authenticate(count, name_bytes)?;
     let writes = vec![set_data(TARGET_PATH, b""); 1_000];
-    ensure!(call_all(attacker.session()?, &writes)?, "a write failed");
+    attacker.session()?.call_all_ok(&writes)?;
     Ok(())
 }
 
 fn connect(server: SocketAddr) -> Result<RawClient> {
     Ok(RawClient::connect(server, SESSION_AND_IO_TIMEOUT)?)
-}
-
-/// Sends requests in one write and reads their replies. Returns whether all have succeeded.
-fn call_all(client: &mut RawClient, requests: &[Request]) -> Result<bool> {
-    client.send(requests)?;
-    let mut are_ok = true;
-    for _ in requests {
-        are_ok &= client.receive()?.header.err.is_ok();
-    }
-    Ok(are_ok)
 }
 
 /// Sends bytes on a new connection, and reads until the server closes or resets it.

@@ -212,7 +212,7 @@ fn create_znodes(client: &mut RawClient, root: &str, count: usize, value: &[u8])
         client.call_ok(create(&format!("{root}/{:04}", first / 1_000), None, mode))?;
         let indices = first..count.min(first + 1_000);
         let requests = indices.map(|index| create(&znode_path(root, index), Some(value), mode));
-        call_all(client, &Vec::from_iter(requests))?;
+        client.call_all_ok(&Vec::from_iter(requests))?;
     }
     Ok(())
 }
@@ -232,17 +232,8 @@ fn call_pipelined(
 ) -> Result<usize> {
     let indices = round * IN_FLIGHT..(round + 1) * IN_FLIGHT;
     let requests = indices.map(|index| request(&znode_path("/load", index % ZNODES)));
-    call_all(client, &Vec::from_iter(requests))?;
+    client.call_all_ok(&Vec::from_iter(requests))?;
     Ok(IN_FLIGHT)
-}
-
-fn call_all(client: &mut RawClient, requests: &[Request]) -> Result<()> {
-    client.send(requests)?;
-    for _ in requests {
-        let code = client.receive()?.header.err;
-        ensure!(code.is_ok(), "a request failed: {code}");
-    }
-    Ok(())
 }
 
 /// Takes a free lock and releases it, with one request at a time.

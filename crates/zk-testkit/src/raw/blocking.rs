@@ -201,6 +201,20 @@ impl RawClient {
         expect_success(request.op(), self.call(request)?)
     }
 
+    /// Sends requests in one write and reads all their replies.
+    pub fn call_all(&mut self, requests: &[Request]) -> io::Result<Vec<RawReply>> {
+        self.send(requests)?;
+        requests.iter().map(|_| self.receive()).collect()
+    }
+
+    /// Like [`call_all`](Self::call_all), but an error code in any reply is `InvalidData`.
+    pub fn call_all_ok(&mut self, requests: &[Request]) -> io::Result<()> {
+        for (request, reply) in requests.iter().zip(self.call_all(requests)?) {
+            expect_success(request.op(), reply)?;
+        }
+        Ok(())
+    }
+
     /// Waits until the server closes the socket. The server must not send another frame before.
     pub fn wait_for_close(self) -> io::Result<()> {
         match self.without_pings().read_until(ClientCodec::next_frame) {

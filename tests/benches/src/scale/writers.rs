@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow};
 use zk_proto::{CreateMode, Request};
 use zk_testkit::raw::{RawClient, create, set_data};
 
@@ -109,14 +109,14 @@ pub(super) fn create_written_znodes(server: SocketAddr) -> Result<()> {
     let mut session = RawClient::connect(server, SESSION_AND_START_TIMEOUT)?;
     let paths = (0..SESSIONS).flat_map(written_paths);
     let creates = paths.map(|path| create(&path, None, CreateMode::Persistent));
-    call_all(&mut session, &Vec::from_iter(creates))
+    Ok(session.call_all_ok(&Vec::from_iter(creates))?)
 }
 
 /// Sends this many windows of [`WritePattern::FULL`] on one session.
 pub(super) fn write_windows(server: SocketAddr, count: usize) -> Result<()> {
     let mut session = RawClient::connect(server, SESSION_AND_START_TIMEOUT)?;
     let writes = WritePattern::FULL.window_of(0);
-    (0..count).try_for_each(|_| call_all(&mut session, &writes))
+    (0..count).try_for_each(|_| Ok(session.call_all_ok(&writes)?))
 }
 
 fn write_until_stopped(
@@ -129,7 +129,7 @@ fn write_until_stopped(
     let mut windows = Vec::new();
     while !is_stopped.load(Ordering::Relaxed) {
         let sent_at = Instant::now();
-        call_all(&mut session, &writes)?;
+        session.call_all_ok(&writes)?;
         windows.push(WriteWindow {
             sent_at,
             answered_at: Instant::now(),
@@ -137,15 +137,6 @@ fn write_until_stopped(
         thread::sleep(pattern.pause);
     }
     Ok(windows)
-}
-
-fn call_all(session: &mut RawClient, requests: &[Request]) -> Result<()> {
-    session.send(requests)?;
-    for _ in requests {
-        let code = session.receive()?.header.err;
-        ensure!(code.is_ok(), "a write failed: {code}");
-    }
-    Ok(())
 }
 
 fn written_paths(session_index: usize) -> impl Iterator<Item = String> {
