@@ -29,10 +29,7 @@ pub(crate) struct Deployment {
 impl Deployment {
     /// Prepares empty data directories, and starts no server.
     pub(crate) fn new(options: &BenchOptions, kind: ServerKind, size: usize, java: &str) -> Self {
-        let settings = match size {
-            1 => EnsembleSettings::standalone(kind),
-            _ => EnsembleSettings::new(&vec![kind; size]),
-        };
+        let settings = settings_for_size(kind, size);
         let mut java_options: Vec<_> = java.split(' ').collect();
         if options.quick {
             java_options.extend(["-Xms64m", "-Xmx256m"]);
@@ -74,7 +71,7 @@ impl Deployment {
     /// Starts all servers. Returns the time until the last one serves clients.
     pub(crate) fn start_servers(&mut self) -> Result<Duration> {
         let sids = self.ensemble.sids();
-        sids.iter().for_each(|sid| self.ensemble.spawn(*sid));
+        self.ensemble.spawn_each(&sids);
         let started = Instant::now();
         for sid in sids {
             let server = self.ensemble.process(sid);
@@ -130,6 +127,14 @@ impl From<Ensemble> for Deployment {
             ensemble,
             secure_address: None,
         }
+    }
+}
+
+/// The settings of an ensemble, or of a standalone server if the size is 1.
+pub(crate) fn settings_for_size(kind: ServerKind, size: usize) -> EnsembleSettings {
+    match size {
+        1 => EnsembleSettings::standalone(kind),
+        _ => EnsembleSettings::new(&vec![kind; size]),
     }
 }
 

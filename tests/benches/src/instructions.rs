@@ -24,9 +24,9 @@ use zk_proto::{
     AddWatch, AddWatchMode, CreateMode, MultiOp, MultiResult, PageRequest, Request, Response, Xid,
 };
 use zk_testkit::raw::{RawClient, create, create_op, delete, get_children, get_data, set_data};
-use zk_tests::{Ensemble, EnsembleSettings, ServerKind};
+use zk_tests::{Ensemble, ServerKind};
 
-use crate::deployment::SESSION_AND_START_TIMEOUT;
+use crate::deployment::{SESSION_AND_START_TIMEOUT, settings_for_size};
 use crate::{read_output, repository_root, scratch_folder};
 
 const RECORD_FILE: &str = "tests/benches/instructions.json";
@@ -302,16 +302,12 @@ struct CountedServers {
 
 impl CountedServers {
     fn start(server: &Path, size: usize) -> Result<Self> {
-        let settings = match size {
-            1 => EnsembleSettings::standalone(ServerKind::Ours),
-            _ => EnsembleSettings::new(&vec![ServerKind::Ours; size]),
-        };
         let launcher = "chrt --fifo 1 valgrind --tool=callgrind --instr-atstart=no";
         let folder = TempDir::new_in(scratch_folder())?;
         let output = format!("--callgrind-out-file={}/%p", folder.path().display());
         let launcher = launcher.split(' ').map(String::from);
         let launcher = launcher.chain([output, vgdb_prefix(&folder)]);
-        let settings = settings
+        let settings = settings_for_size(ServerKind::Ours, size)
             .for_benchmark(Path::new("/dev/shm"), &[])
             .set("tickTime", &TICK.as_millis().to_string())
             .set("failover.timeoutMs", &TICK.as_millis().to_string())

@@ -163,3 +163,17 @@ fn read_output(command: &mut std::process::Command) -> Result<String> {
     ensure!(output.status.success(), "{command:?} failed: {errors}");
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
+
+/// Runs `work` with each input at the same time.
+fn run_in_threads<I: Send, T: Send>(
+    inputs: impl Iterator<Item = I>,
+    work: impl Fn(I) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    std::thread::scope(|scope| {
+        let threads = Vec::from_iter(inputs.map(|input| scope.spawn(|| work(input))));
+        let results = threads.into_iter().map(|thread| thread.join());
+        results
+            .map(|result| result.expect("the work does not panic"))
+            .collect()
+    })
+}

@@ -24,7 +24,7 @@ const BURST_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) fn measure_p99(server: SocketAddr, duration: Duration) -> Result<[Duration; 2]> {
     let start = Instant::now();
     let run = |session| send_bursts(server, session, start, duration);
-    let sessions = super::run_in_threads(SESSION_COUNT, run)?;
+    let sessions = crate::run_in_threads(0..SESSION_COUNT, run)?;
     let p99_of = |parity| {
         let mut by_second = BTreeMap::<u64, Vec<Duration>>::new();
         for &(second, latency) in sessions.iter().skip(parity).step_by(2).flatten() {

@@ -14,9 +14,9 @@ use anyhow::{Context, Result};
 use rustix::process::setpriority_process;
 use zk_tests::{ATTACKS, Attack, Attacker, ServerKind};
 
-use crate::BenchOptions;
 use crate::deployment::{Deployment, JAVA_OPTIONS_FOR_MEMORY, SESSION_AND_START_TIMEOUT};
 use crate::results::to_mib;
+use crate::{BenchOptions, run_in_threads};
 use good_client::measure_p99;
 
 const ATTACKER_THREADS: u32 = 4;
@@ -111,7 +111,7 @@ fn run_during_attack<T: Send>(
     let started = Instant::now();
     thread::scope(|scope| {
         let work = scope.spawn(work);
-        let rounds = run_in_threads(ATTACKER_THREADS, |seed| {
+        let rounds = run_in_threads(0..ATTACKER_THREADS, |seed| {
             setpriority_process(None, ATTACKER_NICENESS)?;
             let (mut attacker, mut rounds) = (Attacker::new(attack, server, seed.into()), 0.0);
             while !work.is_finished() {
@@ -125,17 +125,5 @@ fn run_during_attack<T: Send>(
         })?;
         let result = work.join().expect("the work does not panic")?;
         Ok((result, rounds.iter().sum()))
-    })
-}
-
-/// Runs `work` with each number below `count` at the same time.
-fn run_in_threads<T: Send>(count: u32, work: impl Fn(u32) -> Result<T> + Sync) -> Result<Vec<T>> {
-    thread::scope(|scope| {
-        let work = &work;
-        let threads = Vec::from_iter((0..count).map(|number| scope.spawn(move || work(number))));
-        let results = threads.into_iter().map(|thread| thread.join());
-        results
-            .map(|result| result.expect("the work does not panic"))
-            .collect()
     })
 }

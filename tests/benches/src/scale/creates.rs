@@ -1,10 +1,9 @@
 //! Lets the tree grow further, through the multis that a client would send.
 
 use std::ops::Range;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use zk_proto::{Create, CreateMode, MultiOp, MultiResult, OpCode, Request, Response};
 use zk_testkit::raw::{RawClient, create_op};
 use zk_tests::ServerKind;
@@ -12,9 +11,9 @@ use zk_tests::ServerKind;
 use super::tree::{GeneratedTree, MULTIS_PER_BLOCK, ZNODES_PER_BLOCK, creates_of_multi};
 use super::writers::connect_sessions;
 use super::{TreeSubject, cpu_time};
-use crate::BenchOptions;
 use crate::deployment::{Deployment, JAVA_OPTIONS_FOR_MEMORY};
 use crate::results::BenchmarkResults;
+use crate::{BenchOptions, run_in_threads};
 
 const MEASURED_BLOCKS: usize = 300;
 const REPLAYED_BLOCKS: usize = 500;
@@ -68,15 +67,11 @@ pub(super) fn measure_replay(options: &BenchOptions, results: &mut BenchmarkResu
 /// One session sends a whole block, because its later multis need the directories of the second.
 fn create_blocks(sessions: &mut [RawClient], blocks: Range<usize>) -> Result<()> {
     let session_count = sessions.len();
-    thread::scope(|scope| {
-        let threads = sessions.iter_mut().enumerate().map(|(index, session)| {
-            let mut own_blocks = blocks.clone().skip(index).step_by(session_count);
-            scope.spawn(move || own_blocks.try_for_each(|block| create_block(session, block)))
-        });
-        Vec::from_iter(threads)
-            .into_iter()
-            .try_for_each(|thread| thread.join().map_err(|_| anyhow!("a session panicked"))?)
-    })
+    run_in_threads(sessions.iter_mut().enumerate(), |(index, session)| {
+        let mut own_blocks = blocks.clone().skip(index).step_by(session_count);
+        own_blocks.try_for_each(|block| create_block(session, block))
+    })?;
+    Ok(())
 }
 
 fn create_block(session: &mut RawClient, block: usize) -> Result<()> {
