@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
-use zk_fuzz::{AppliedTxns, DATA_DIR, FuzzInput, create_txn_record};
+use zk_fuzz::{DATA_DIR, FuzzInput, TestState, txn_record};
 use zk_proto::{Record, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{LogError, RecoverError, RecoveredStorage, Storage, StorageConfig};
@@ -25,6 +25,7 @@ fuzz_target!(|input: &[u8]| {
     let mut choices = FuzzInput(input);
     let mut end = FuzzInput(choices.next_bytes(FINAL_CRASH_INPUT_BYTES));
     let mut server = StorageUnderTest::start(&MemoryFileSystem::new()).unwrap();
+    server.history = TestState::sample();
     server.write_snapshot();
     for _ in 0..ACTIONS_MAX {
         if choices.is_empty() {
@@ -54,9 +55,8 @@ fuzz_target!(|input: &[u8]| {
     };
     match StorageUnderTest::start(&disk) {
         Ok(server) => {
-            let found = server.history.0;
-            assert_eq!(history.0.get(..found.len()), Some(&found[..]));
-            let last = found.last().map_or(Zxid::ZERO, |last| last.0);
+            assert_starts_with(&history, &server.history);
+            let last = server.history.last_zxid();
             let how = if is_power_lost {
                 "the power failed"
             } else {
@@ -74,10 +74,16 @@ fuzz_target!(|input: &[u8]| {
     }
 });
 
+#[track_caller]
+fn assert_starts_with(written: &TestState, found: &TestState) {
+    let prefix = written.nodes.get(..found.nodes.len());
+    assert_eq!(prefix, Some(&found.nodes[..]));
+}
+
 struct StorageUnderTest {
     disk: MemoryFileSystem,
     recovered: RecoveredStorage,
-    history: AppliedTxns,
+    history: TestState,
     /// The newest transaction that was acknowledged to clients.
     acknowledged: Zxid,
     /// The newest transaction before the flushed mark. `synced_mark` is the part of it that a power
@@ -93,7 +99,7 @@ impl StorageUnderTest {
             ..StorageConfig::new("/data")
         };
         let storage = Storage::open(Arc::new(disk.clone()), config).unwrap();
-        let mut history = AppliedTxns::default();
+        let mut history = TestState::default();
         let recovered = storage.recover(&mut history)?;
         let (disk, nothing) = (disk.clone(), Zxid::ZERO);
         let (acknowledged, flushed_mark, synced_mark) = (nothing, nothing, nothing);
@@ -147,13 +153,9 @@ impl StorageUnderTest {
         } = self;
         crash(&disk);
         let server = Self::start(&disk).unwrap();
-        let found = &server.history;
-        assert_eq!(history.0.get(..found.0.len()), Some(&found.0[..]));
-        assert!(
-            found.last() >= acknowledged,
-            "{acknowledged} of {}",
-            found.last()
-        );
+        assert_starts_with(&history, &server.history);
+        let last = server.history.last_zxid();
+        assert!(last >= acknowledged, "{acknowledged} of {last}");
         Self {
             acknowledged,
             flushed_mark,
@@ -168,11 +170,10 @@ impl StorageUnderTest {
             usize::from(choices.next_u16() % 1500),
         );
         for _ in 0..count {
-            let zxid = self.history.last().next();
-            self.recovered
-                .log
-                .append(zxid, &create_txn_record(zxid, data_bytes).to_bytes());
-            self.history.0.push((zxid, data_bytes));
+            let zxid = self.history.last_zxid().next();
+            let record = txn_record(zxid.0, data_bytes);
+            self.recovered.log.append(zxid, &record.to_bytes());
+            self.history.apply(&record);
         }
         self.acknowledged = self.recovered.log.flush()?;
         self.flushed_mark = self.acknowledged;
@@ -182,7 +183,7 @@ impl StorageUnderTest {
     fn write_snapshot(&mut self) {
         let snapshots = &mut self.recovered.snapshots;
         snapshots
-            .write(&self.history, self.history.last(), None, &|| true)
+            .write(&self.history, self.history.last_zxid(), None, &|| true)
             .unwrap();
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
-use zk_fuzz::{AppliedTxns, DATA_DIR, FuzzInput, snapshot_with_checksum};
+use zk_fuzz::{DATA_DIR, FuzzInput, TestState, snapshot_with_checksum};
 use zk_proto::{Record, SnapshotHeader, SnapshotNode, StatPersisted, Writer, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{EpochError, Epochs, Storage, StorageConfig};
@@ -81,7 +81,7 @@ fn load_epochs(disk: &MemoryFileSystem) -> Result<Epochs, EpochError> {
     };
     let storage = Storage::open(Arc::new(disk.clone()), config).unwrap();
     storage
-        .recover(&mut AppliedTxns::default())
+        .recover(&mut TestState::default())
         .unwrap()
         .epochs
         .load()

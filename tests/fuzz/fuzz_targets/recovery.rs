@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
 use zk_fuzz::{
-    FuzzedDataDir, TreeContents, TreeRecovery, TreeSnapshotSource, create_txn_record,
-    with_heap_limit,
+    FuzzedDataDir, TreeContents, TreeRecovery, TreeSnapshotSource, txn_record, with_heap_limit,
 };
 use zk_proto::{Record, Zxid};
 use zk_server_core::tree::RecoveredState as Tree;
@@ -116,7 +115,7 @@ fn check_restart_and_append(
         return;
     }
     let mut log = recovered.log;
-    log.append(next, &create_txn_record(next, 600).to_bytes());
+    log.append(next, &txn_record(next.0, 600).to_bytes());
     if let Err(error) = log.flush() {
         // A log with this name exists, and its content does not match the name. The server must not
         // overwrite it.

@@ -7,9 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use zk_fuzz::{
-    AppliedTxns, FuzzInput, TreeContents, TreeRecovery, create_txn_record, with_heap_limit,
-};
+use zk_fuzz::{FuzzInput, TestState, TreeContents, TreeRecovery, txn_record, with_heap_limit};
 use zk_proto::{Record, Zxid};
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{Storage, StorageConfig};
@@ -72,15 +70,13 @@ fn receive_snapshot(stream: &[u8], piece: usize) -> Result<(TreeContents, usize)
 /// The disk of a learner that already has a short history.
 fn learner_disk() -> MemoryFileSystem {
     let disk = MemoryFileSystem::new();
-    let mut history = AppliedTxns::default();
+    let mut history = TestState::default();
     let mut recovered = open_storage(&disk).recover(&mut history).unwrap();
     recovered
         .snapshots
-        .write(&history, Zxid::ZERO, None, &|| true)
+        .write(&TestState::sample(), Zxid::ZERO, None, &|| true)
         .unwrap();
-    recovered
-        .log
-        .append(Zxid(1), &create_txn_record(Zxid(1), 30).to_bytes());
+    recovered.log.append(Zxid(1), &txn_record(1, 30).to_bytes());
     recovered.log.close().unwrap();
     disk.kill_process();
     recover_tree(&disk);

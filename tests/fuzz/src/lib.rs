@@ -4,11 +4,12 @@
 mod choices;
 mod directory;
 mod heap;
-mod history;
 mod state;
+#[path = "../../../crates/zk-storage/tests/disk/test_state.rs"]
+mod test_state;
 
 pub use choices::FuzzInput;
 pub use directory::{DATA_DIR, FuzzedDataDir, snapshot_with_checksum};
 pub use heap::with_heap_limit;
-pub use history::{AppliedTxns, create_txn_record};
 pub use state::{TreeContents, TreeRecovery, TreeSnapshotSource};
+pub use test_state::{TestState, txn_record};

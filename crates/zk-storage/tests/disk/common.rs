@@ -1,19 +1,17 @@
-//! A small state with a history, and a simulated disk that stores it.
+//! A server that stores a small state on a simulated disk.
 
-use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use zk_proto::{
-    Acl, CreateTxn, OpCode, Record, SessionId, SnapshotNode, SnapshotSession, StatPersisted, Txn,
-    TxnDigest, TxnHeader, TxnRecord, Xid, Zxid,
-};
+use zk_proto::{Record, TxnDigest, TxnRecord, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
     IoError, LogError, OpenError, RealFileSystem, ReclaimOutcome, RecoverError, RecoveredStorage,
-    RecoverySink, SetAsideCopy, SetAsideStore, SinkError, SnapshotFile, SnapshotSource,
-    SnapshotTrailer, Storage, StorageConfig, TxnLogItem, TxnLogReader, send_snapshot,
+    SetAsideCopy, SetAsideStore, SnapshotFile, Storage, StorageConfig, TxnLogItem, TxnLogReader,
+    send_snapshot,
 };
+
+pub(crate) use crate::test_state::{TestState, txn_record};
 
 pub(crate) const DATA_DIR: &str = "/data/version-2";
 
@@ -36,145 +34,6 @@ pub(crate) fn config_with_preallocation(pre_alloc_bytes: u64) -> StorageConfig {
     StorageConfig {
         pre_alloc_bytes,
         ..StorageConfig::new("/data")
-    }
-}
-
-/// A transaction that creates one znode with `data_bytes` bytes of data.
-pub(crate) fn txn_record(zxid: i64, data_bytes: usize) -> TxnRecord {
-    let fill = u8::try_from(zxid % 251).unwrap() + 1;
-    TxnRecord {
-        header: TxnHeader {
-            session: SessionId(7),
-            cxid: Xid(1),
-            zxid: Zxid(zxid),
-            time_ms: 1_700_000_000_000,
-            op: OpCode::CREATE,
-        },
-        txn: Txn::Create(CreateTxn {
-            path: format!("/{zxid:x}"),
-            data: Some(vec![fill; data_bytes].into()),
-            acl: vec![],
-            ephemeral: false,
-            parent_cversion: 1,
-        }),
-        digest: None,
-    }
-}
-
-/// The state of a server: one znode for every transaction.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct TestState {
-    pub(crate) sessions: Vec<SnapshotSession>,
-    pub(crate) acls: Vec<(i64, Vec<Acl>)>,
-    /// The path, the data and the zxid of each znode.
-    pub(crate) nodes: Vec<(String, Vec<u8>, i64)>,
-    pub(crate) snapshot: Option<(Zxid, SnapshotTrailer)>,
-    pub(crate) txns: Vec<i64>,
-    /// The last transaction after which transactions may be missing.
-    pub(crate) possible_gap_after: Option<i64>,
-    /// Whether recovery leaves gaps in the zxids to this state, which accepts them all.
-    pub(crate) accepts_gaps: bool,
-}
-
-impl TestState {
-    pub(crate) fn sample() -> Self {
-        Self {
-            sessions: vec![SnapshotSession {
-                id: SessionId(7),
-                timeout_ms: 4000,
-            }],
-            acls: vec![(1, vec![Acl::open()])],
-            nodes: vec![(String::new(), vec![], 0)],
-            ..Self::default()
-        }
-    }
-
-    pub(crate) fn apply(&mut self, record: &TxnRecord) {
-        let Txn::Create(create) = &record.txn else {
-            panic!("only creations are made here, seen {record:?}");
-        };
-        self.nodes.push((
-            create.path.clone(),
-            create.data.as_deref().unwrap_or_default().to_vec(),
-            record.header.zxid.0,
-        ));
-        self.txns.push(record.header.zxid.0);
-    }
-
-    /// The zxids of all transactions in the state, from the snapshot and from the logs.
-    pub(crate) fn history(&self) -> Vec<i64> {
-        self.nodes.iter().skip(1).map(|node| node.2).collect()
-    }
-}
-
-impl RecoverySink for TestState {
-    fn begin(&mut self) {
-        *self = Self {
-            accepts_gaps: self.accepts_gaps,
-            ..Self::default()
-        };
-    }
-
-    fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError> {
-        self.sessions.push(session);
-        Ok(())
-    }
-
-    fn add_acl(&mut self, id: i64, acl: Vec<Acl>) -> Result<(), SinkError> {
-        self.acls.push((id, acl));
-        Ok(())
-    }
-
-    fn add_node(&mut self, node: SnapshotNode<'_>) -> Result<(), SinkError> {
-        let data = node.data.unwrap_or_default().to_vec();
-        self.nodes
-            .push((node.path.to_owned(), data, node.stat.czxid.0));
-        Ok(())
-    }
-
-    fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError> {
-        self.snapshot = Some((zxid, trailer));
-        Ok(())
-    }
-
-    fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
-        self.apply(record);
-        Ok(())
-    }
-
-    fn detects_missing_txns(&self) -> bool {
-        self.accepts_gaps
-    }
-
-    fn on_possible_gap(&mut self) {
-        self.possible_gap_after = self.txns.last().copied();
-    }
-}
-
-impl SnapshotSource for TestState {
-    fn sessions(&self) -> Vec<SnapshotSession> {
-        self.sessions.clone()
-    }
-
-    fn acls(&self) -> Vec<(i64, Vec<Acl>)> {
-        self.acls.clone()
-    }
-
-    fn visit_nodes(&self, visit: &mut dyn FnMut(SnapshotNode<'_>) -> ControlFlow<()>) {
-        for (path, data, zxid) in &self.nodes {
-            let node = SnapshotNode {
-                path,
-                data: Some(data),
-                acl: 1,
-                stat: StatPersisted {
-                    czxid: Zxid(*zxid),
-                    ..StatPersisted::default()
-                },
-            };
-            if visit(node).is_break() {
-                break;
-            }
-        }
     }
 }
 
@@ -285,7 +144,7 @@ impl StorageServer {
     }
 
     pub(crate) fn last_zxid(&self) -> i64 {
-        self.state.history().last().copied().unwrap_or(0)
+        self.state.last_zxid().0
     }
 
     fn append_unflushed(&mut self, record: &TxnRecord) {

@@ -47,5 +47,7 @@ mod round_trip;
 mod set_aside;
 mod space;
 mod spare_files;
+#[expect(unreachable_pub, reason = "the library of tests/fuzz exports it")]
+mod test_state;
 mod truncate;
 mod worker;
