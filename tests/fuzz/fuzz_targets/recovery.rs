@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
 use zk_fuzz::{
-    FuzzedDataDir, TreeContents, TreeRecovery, TreeSnapshotSource, txn_record, with_heap_limit,
+    FuzzedDataDir, TreeContents, TreeRecovery, snapshot_source, txn_record, with_heap_limit,
 };
 use zk_proto::{Record, Zxid};
 use zk_server_core::tree::RecoveredState as Tree;
@@ -86,12 +86,7 @@ fn check_restart_and_append(
     if matches!(recovered.report.from, RecoveredFrom::Empty) {
         let mut snapshots = recovered.snapshots;
         snapshots
-            .write(
-                &TreeSnapshotSource::from_recovered(tree),
-                last,
-                None,
-                &|| true,
-            )
+            .write(&snapshot_source(tree), last, None, &|| true)
             .unwrap();
     }
     directory.disk.kill_process();

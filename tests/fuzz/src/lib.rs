@@ -11,5 +11,5 @@ mod test_state;
 pub use choices::FuzzInput;
 pub use directory::{DATA_DIR, FuzzedDataDir, snapshot_with_checksum};
 pub use heap::with_heap_limit;
-pub use state::{TreeContents, TreeRecovery, TreeSnapshotSource};
+pub use state::{TreeContents, TreeRecovery, snapshot_source};
 pub use test_state::{TestState, txn_record};

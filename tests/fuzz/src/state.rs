@@ -1,20 +1,20 @@
 //! Recovers the tree, and compares trees.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
 use zk_proto::{Acl, SessionId, SnapshotNode, SnapshotSession, StatPersisted, TxnRecord, Zxid};
-use zk_server_core::tree::{
-    LogReplay, RecoveredState, TreeLoader, TreeOptions, TreeView, node_digest,
-};
-use zk_storage::{RecoverySink, SinkError, SnapshotSource, SnapshotTrailer};
+use zk_server_core::SnapshotView;
+use zk_server_core::tree::{LogReplay, RecoveredState, TreeLoader, TreeOptions, node_digest};
+use zk_startup::SnapshotViewSource;
+use zk_storage::{RecoverySink, SinkError, SnapshotTrailer};
 
 const TREE_OPTIONS: TreeOptions = TreeOptions {
     extended_types: true,
     hash_seed: 5,
 };
 
-/// Receives the state from recovery.
+/// Receives the state from recovery. Unlike the sink of the server, it leaves gaps in the zxids to
+/// storage, and checks that storage passes none.
 #[derive(Debug, Default)]
 pub struct TreeRecovery {
     loader: Option<TreeLoader>,
@@ -142,45 +142,13 @@ impl TreeContents {
     }
 }
 
-/// The source of a snapshot.
-#[derive(Debug)]
-pub struct TreeSnapshotSource<'a> {
-    view: TreeView,
-    sessions: &'a BTreeMap<SessionId, i32>,
-}
-
-impl<'a> TreeSnapshotSource<'a> {
-    /// Creates a source from a restored state.
-    #[must_use]
-    pub fn from_recovered(recovered: &'a RecoveredState) -> Self {
-        Self {
-            view: recovered.tree.view(),
-            sessions: &recovered.sessions,
-        }
-    }
-}
-
-impl SnapshotSource for TreeSnapshotSource<'_> {
-    fn sessions(&self) -> Vec<SnapshotSession> {
-        let sessions = self.sessions.iter();
-        sessions
-            .map(|(&id, &timeout_ms)| SnapshotSession { id, timeout_ms })
-            .collect()
-    }
-
-    fn acls(&self) -> Vec<(i64, Vec<Acl>)> {
-        self.view
-            .acls()
-            .map(|(number, acl)| (number, acl.to_vec()))
-            .collect()
-    }
-
-    fn visit_nodes(&self, visit: &mut dyn FnMut(SnapshotNode<'_>) -> ControlFlow<()>) {
-        let mut walk = self.view.nodes();
-        while let Some(node) = walk.next_node() {
-            if visit(node).is_break() {
-                return;
-            }
-        }
-    }
+/// Returns the source for a snapshot of a recovered state.
+#[must_use]
+pub fn snapshot_source(recovered: &RecoveredState) -> SnapshotViewSource {
+    let session = |(&id, &timeout_ms)| SnapshotSession { id, timeout_ms };
+    SnapshotViewSource(SnapshotView {
+        zxid: recovered.last_zxid,
+        sessions: recovered.sessions.iter().map(session).collect(),
+        tree: recovered.tree.view(),
+    })
 }
