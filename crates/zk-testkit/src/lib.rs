@@ -32,6 +32,8 @@ compile_error!(
 
 #[cfg(feature = "container")]
 pub mod container;
+#[doc(hidden)]
+pub mod forwarding;
 mod four_letter;
 #[cfg(all(feature = "in-process", unix))]
 mod in_process;

@@ -17,6 +17,7 @@ use zk_proto::{
     ConnectResponse, Reader, Record as _, ReplyHeader, Request, Xid, write_frame, write_request,
 };
 use zk_sasl::{ClientLogin, SaslService};
+use zk_testkit::forwarding::accept_connections;
 use zk_tls::{StoreFile, TlsConfig, TlsContext, TlsStream};
 
 const SECURE_PORT: u16 = 2281;
@@ -51,21 +52,11 @@ impl SecureGateways {
             let listener = runtime.block_on(TcpListener::bind(address));
             let listener = listener.expect("the address belongs to the ensemble");
             let member = SocketAddr::new(address.ip(), SECURE_PORT);
-            runtime.spawn(accept_clients(listener, member, Arc::clone(&credentials)));
+            let credentials = Arc::clone(&credentials);
+            let forward = move |client| forward(client, member, Arc::clone(&credentials));
+            runtime.spawn(accept_connections(listener, forward));
         }
         Self { _runtime: runtime }
-    }
-}
-
-async fn accept_clients(
-    listener: TcpListener,
-    member: SocketAddr,
-    credentials: Arc<AdminCredentials>,
-) {
-    loop {
-        let (client, _) = listener.accept().await.expect("the gateway has files left");
-        // The client sees a failure as the end of its connection.
-        tokio::spawn(forward(client, member, Arc::clone(&credentials)));
     }
 }
 

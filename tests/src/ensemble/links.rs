@@ -20,14 +20,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 use tokio::time::Instant;
+use zk_proto::quorum::{Address, InitialMessage};
+use zk_testkit::forwarding::{accept_connections, copy_with_faults};
 
 use super::subnet::{PeerPort, Subnet};
 
@@ -35,12 +36,6 @@ use super::subnet::{PeerPort, Subnet};
 /// after its election. The election port of a dead member refuses connections at once.
 const QUORUM_DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 const REDIAL_INTERVAL: Duration = Duration::from_millis(10);
-/// The largest number of chunks on their way in one direction of a connection.
-const QUEUED_CHUNKS_MAX: usize = 256;
-const CHUNK_BYTES: usize = 64 << 10;
-/// Version, sid and length come before the address in the first message of an election port.
-const ELECTION_HEADER_BYTES: usize = 20;
-const ADDRESS_BYTES_MAX: usize = 2048;
 
 /// The faults of the links.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -96,7 +91,8 @@ impl FaultyLinks {
                 let listener = runtime
                     .block_on(TcpListener::bind(at))
                     .unwrap_or_else(|error| panic!("{at}: {error}"));
-                runtime.spawn(relay.accept(listener));
+                let forward = move |dialler| relay.clone().forward(dialler);
+                runtime.spawn(accept_connections(listener, forward));
             }
         }
         Self {
@@ -166,50 +162,32 @@ struct Relay {
 }
 
 impl Relay {
-    async fn accept(self, listener: TcpListener) {
-        let mut connections = JoinSet::new();
-        loop {
-            tokio::select! {
-                accepted = listener.accept() => {
-                    let Ok((dialler, _)) = accepted else { continue };
-                    connections.spawn(self.clone().relay_connection(dialler));
-                }
-                Some(_) = connections.join_next() => {}
-            }
+    /// Carries one connection until a member closes it or the link is cut. For both members, a
+    /// failure looks like the end of the connection.
+    async fn forward(self, dialler: TcpStream) -> io::Result<()> {
+        tokio::select! {
+            ended = self.copy_both_directions(dialler) => ended,
+            cut = self.wait_for_faults(|faults| faults.is_cut(self.from, self.to)) => cut,
         }
     }
 
-    /// Carries one connection until a member closes it or the link is cut. For both members, a
-    /// failure looks like the end of the connection.
-    async fn relay_connection(self, mut dialler: TcpStream) {
+    async fn copy_both_directions(&self, mut dialler: TcpStream) -> io::Result<()> {
         let (from, to) = (self.from, self.to);
-        let mut faults = self.faults.clone();
-        let both_ways = async {
-            let mut faults = self.faults.clone();
-            let passes =
-                |faults: &LinkFaults| !faults.is_blocked(from, to) && !faults.is_blocked(to, from);
-            faults.wait_for(passes).await.map_err(io::Error::other)?;
-            let mut member = self.dial().await?;
-            dialler.set_nodelay(true)?;
-            member.set_nodelay(true)?;
-            let (mut from_dialler, to_dialler) = dialler.split();
-            let (from_member, to_member) = member.split();
-            let first = match self.port {
-                PeerPort::Quorum => Bytes::new(),
-                PeerPort::Election => {
-                    rewrite_election_handshake(&mut from_dialler, self.return_address).await?
-                }
-            };
-            let there = self.direction(from, to);
-            let back = self.direction(to, from);
-            tokio::select! {
-                ended = there.forward_bytes(first, from_dialler, to_member) => ended,
-                ended = back.forward_bytes(Bytes::new(), from_member, to_dialler) => ended,
-            }
+        self.wait_for_faults(|faults| !faults.is_blocked(from, to) && !faults.is_blocked(to, from))
+            .await?;
+        let mut member = self.dial().await?;
+        dialler.set_nodelay(true)?;
+        member.set_nodelay(true)?;
+        let (mut from_dialler, to_dialler) = dialler.split();
+        let (from_member, to_member) = member.split();
+        let first_bytes = match self.port {
+            PeerPort::Quorum => BytesMut::new(),
+            PeerPort::Election => self.rewrite_initial_message(&mut from_dialler).await?,
         };
+        let from_dialler = first_bytes.chain(from_dialler);
         tokio::select! {
-            _ended = both_ways => {}
-            _cut = faults.wait_for(|faults| faults.is_cut(from, to)) => {}
+            ended = self.copy_one_direction((from, to), from_dialler, to_member) => ended,
+            ended = self.copy_one_direction((to, from), from_member, to_dialler) => ended,
         }
     }
 
@@ -227,94 +205,43 @@ impl Relay {
         }
     }
 
-    fn direction(&self, from: u8, to: u8) -> RelayDirection {
-        let faults = self.faults.clone();
-        RelayDirection { from, to, faults }
+    /// Reads the first message on an election port, and replaces its address by that of the relay
+    /// for the way back. Returns that message, and the bytes that were read after it.
+    async fn rewrite_initial_message(&self, dialler: &mut ReadHalf<'_>) -> io::Result<BytesMut> {
+        let mut input = BytesMut::new();
+        let mut message = loop {
+            if dialler.read_buf(&mut input).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            let decoded = InitialMessage::split_from(&mut input).map_err(io::Error::other)?;
+            if let Some(message) = decoded {
+                break message;
+            }
+        };
+        message.addresses.fill(Address {
+            host: self.return_address.ip().into(),
+            port: self.return_address.port(),
+        });
+        let mut output = BytesMut::new();
+        message.encode(&mut output);
+        output.extend_from_slice(&input);
+        Ok(output)
     }
-}
 
-/// Reads the first message on an election port, and replaces the address in it by that of the relay
-/// for the way back.
-///
-/// ```text
-/// 0        8      16       20
-/// │version │ sid  │ length │ host:port …
-/// ```
-async fn rewrite_election_handshake(
-    from: &mut ReadHalf<'_>,
-    return_address: SocketAddr,
-) -> io::Result<Bytes> {
-    let mut head = [0; ELECTION_HEADER_BYTES];
-    from.read_exact(&mut head).await?;
-    let mut fields = &head[..];
-    let (version, sid, length) = (fields.get_i64(), fields.get_i64(), fields.get_i32());
-    let length = usize::try_from(length).ok();
-    let length = length.filter(|length| version < 0 && *length <= ADDRESS_BYTES_MAX);
-    let length = length.ok_or(io::ErrorKind::InvalidData)?;
-    from.read_exact(&mut vec![0; length]).await?;
-    let back = return_address.to_string();
-    let mut first = BytesMut::new();
-    first.put_i64(version);
-    first.put_i64(sid);
-    first.put_i32(i32::try_from(back.len()).expect("an address is short"));
-    first.put_slice(back.as_bytes());
-    Ok(first.freeze())
-}
-
-/// One direction of a connection.
-struct RelayDirection {
-    from: u8,
-    to: u8,
-    faults: watch::Receiver<LinkFaults>,
-}
-
-impl RelayDirection {
-    /// Carries bytes until one side closes the connection, and this end has been delivered, too.
-    async fn forward_bytes(
-        mut self,
-        first: Bytes,
-        mut from: ReadHalf<'_>,
-        mut to: WriteHalf<'_>,
+    async fn copy_one_direction(
+        &self,
+        (from, to): (u8, u8),
+        reader: impl AsyncRead + Unpin,
+        writer: WriteHalf<'_>,
     ) -> io::Result<()> {
-        let (sender, mut chunks) = mpsc::channel::<(Instant, Bytes)>(QUEUED_CHUNKS_MAX);
-        let faults = self.faults.clone();
-        let (source, target) = (self.from, self.to);
-        let due = move || Instant::now() + faults.borrow().delay(source, target);
-        let read = async move {
-            let mut next = BytesMut::from(first);
-            if next.is_empty() {
-                from.read_buf(&mut next).await?;
-            }
-            // An empty chunk is the end of the connection. It waits for its turn like any other
-            // chunk.
-            loop {
-                let chunk = std::mem::replace(&mut next, BytesMut::with_capacity(CHUNK_BYTES));
-                let end = chunk.is_empty();
-                let sent = sender.send((due(), chunk.freeze())).await;
-                sent.map_err(io::Error::other)?;
-                if end {
-                    return Ok(());
-                }
-                // For the other side, a connection that breaks has ended.
-                if from.read_buf(&mut next).await.is_err() {
-                    next.clear();
-                }
-            }
-        };
-        let write = async move {
-            while let Some((due, chunk)) = chunks.recv().await {
-                tokio::time::sleep_until(due).await;
-                let passes = |faults: &LinkFaults| !faults.is_blocked(source, target);
-                drop(
-                    self.faults
-                        .wait_for(passes)
-                        .await
-                        .map_err(io::Error::other)?,
-                );
-                to.write_all(&chunk).await?;
-            }
-            Ok(())
-        };
-        tokio::try_join!(read, write).map(drop)
+        let delay = || self.faults.borrow().delay(from, to);
+        let wait_until_open = || self.wait_for_faults(|faults| !faults.is_blocked(from, to));
+        copy_with_faults(reader, writer, delay, wait_until_open).await
+    }
+
+    async fn wait_for_faults(&self, condition: impl Fn(&LinkFaults) -> bool) -> io::Result<()> {
+        let mut faults = self.faults.clone();
+        faults.wait_for(condition).await.map_err(io::Error::other)?;
+        Ok(())
     }
 }

@@ -4,16 +4,13 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::timeout;
 
-/// The number of chunks that can be on their way in one direction of a connection.
-const QUEUED_CHUNKS_MAX: usize = 64;
-const CHUNK_BYTES: usize = 64 << 10;
+use crate::forwarding::{accept_connections, copy_with_faults};
+
 /// The relays close the links of a member that is paused or disconnected for this time. So the
 /// members can have long timeouts, which a busy machine does not exceed.
 const LINK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,15 +48,8 @@ impl PortRelay {
     pub(super) async fn start(self, tasks: &mut JoinSet<()>) -> io::Result<SocketAddr> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        tasks.spawn(async move {
-            let mut connections = JoinSet::new();
-            loop {
-                let (caller, _) = listener.accept().await.expect("the relay can accept");
-                connections.spawn(self.clone().forward(caller));
-                // After an error, both sides notice that their connection is closed.
-                while connections.try_join_next().is_some() {}
-            }
-        });
+        let forward = move |caller| self.clone().forward(caller);
+        tasks.spawn(accept_connections(listener, forward));
         Ok(address)
     }
 
@@ -82,43 +72,13 @@ impl PortRelay {
         caller.set_nodelay(true)?;
         member.set_nodelay(true)?;
         let ((from_caller, to_caller), (from_member, to_member)) = (caller.split(), member.split());
+        let delay = || self.networks().map(|it| it.borrow().delay).sum();
+        let wait_until_open = || self.wait_until_connected();
         tokio::try_join!(
-            self.copy_one_direction(from_caller, to_member),
-            self.copy_one_direction(from_member, to_caller)
+            copy_with_faults(from_caller, to_member, delay, wait_until_open),
+            copy_with_faults(from_member, to_caller, delay, wait_until_open)
         )?;
         Ok(())
-    }
-
-    /// Copies one direction. The queue keeps the delays of consecutive chunks from adding up.
-    async fn copy_one_direction(
-        &self,
-        mut from: ReadHalf<'_>,
-        mut to: WriteHalf<'_>,
-    ) -> io::Result<()> {
-        let (queue, mut chunks) = mpsc::channel(QUEUED_CHUNKS_MAX);
-        let read = async move {
-            loop {
-                let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-                if from.read_buf(&mut chunk).await? == 0 {
-                    return Ok(());
-                }
-                let delay: Duration = self.networks().map(|it| it.borrow().delay).sum();
-                let sent = queue.send((Instant::now() + delay, chunk)).await;
-                sent.map_err(io::Error::other)?;
-            }
-        };
-        let write = async {
-            while let Some((due, chunk)) = chunks.recv().await {
-                if Instant::now() < due {
-                    sleep_until(due).await;
-                }
-                self.wait_until_connected().await?;
-                to.write_all(&chunk).await?;
-            }
-            self.wait_until_connected().await?;
-            to.shutdown().await
-        };
-        tokio::try_join!(read, write).map(drop)
     }
 
     /// Waits until both sides are connected to the network.
