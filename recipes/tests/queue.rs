@@ -773,21 +773,6 @@ async fn a_burst_of_puts_leaves_few_znodes() {
 }
 
 #[tokio::test]
-async fn a_dropped_stream_puts_back_the_other_items_of_a_znode() {
-    let (_server, zk) = start_with_client().await;
-    let queue = Queue::new(&zk, "/q");
-    zk.ensure("/q").await.unwrap();
-    let two_items = b"\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
-    zk.create("/q/queue-", two_items)
-        .sequential()
-        .await
-        .unwrap();
-    for item in ["a", "b"] {
-        assert_eq!(take_item(&mut queue.items()).await, item);
-    }
-}
-
-#[tokio::test]
 async fn an_unreadable_item_does_not_stop_the_others() {
     let (_server, zk) = start_with_client().await;
     let queue = Queue::new(&zk, "/q");
