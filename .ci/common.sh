@@ -4,17 +4,14 @@
 # shellcheck disable=SC2034 # the scripts use the variables
 
 python=$PWD/target/ci/python
-tools=$PWD/target/ci/tools
 export ZK_TESTS_PYTHON=$python/bin/python
 dist=$PWD/target/dist
-# A second folder for builds. testcontainers changes the features of tokio, so the tests with
-# containers would share little with the other builds.
-background_dir=$PWD/target/ci/background
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 published_crates=(zk-proto zk-tls zk-sasl zk-survey zk-client zk-recipes zk-server-core zk-storage zk-startup zk-console
     zk-server zk-command zk-testkit-macros zk-testkit)
-# Both make a build slower, and nobody edits or debugs here.
-export CARGO_INCREMENTAL=0
+# The exit code of a step that this machine cannot run.
+skipped=77
+# Line numbers make a build slower, and nobody debugs here.
 export CARGO_PROFILE_RELEASE_DEBUG=false
 
 print_heading() { printf '\n== %s (%ss)\n' "$1" "$SECONDS"; }
@@ -26,20 +23,53 @@ install_debian_packages() {
     fi
 }
 
-install_tools() {
-    install_debian_packages zookeeper libzookeeper-java default-jdk-headless libcurator-recipes-java \
-        libcurator-discovery-java strace curl jq docker-compose shellcheck prometheus chromium chromium-driver \
-        openssl krb5-kdc krb5-admin-server krb5-user libkrb5-dev libclang-dev python3-dev python3-venv
-    if ! "$ZK_TESTS_PYTHON" -c 'import kazoo, kerberos, puresasl, kubernetes_validate, selenium, cryptography_vectors' 2>/dev/null; then
-        python3 -m venv "$python"
-        "$python/bin/pip" install --quiet kazoo kerberos pure-sasl kubernetes-validate selenium cryptography_vectors
-    fi
-    if ! ls "$tools"/bin/{helm,actionlint,mdbook,lychee} &>/dev/null; then
-        local action=create
-        [[ -d $tools/conda-meta ]] && action=install
-        micromamba "$action" --yes --quiet --prefix "$tools" --channel conda-forge kubernetes-helm actionlint mdbook=0.5 lychee=0.23
-    fi
-    cargo nextest --version 2>/dev/null || cargo install --locked cargo-nextest
+install_python_packages() {
+    install_debian_packages python3-dev python3-venv
+    [[ -x $python/bin/pip ]] || python3 -m venv "$python"
+    "$python/bin/pip" install --quiet --disable-pip-version-check "$@"
+    PATH=$PATH:$python/bin
+}
+
+# Each package has its own environment, so each step installs only its own.
+install_conda_packages() {
+    local package prefix
+    for package in "$@"; do
+        prefix=$PWD/target/ci/conda/${package/=/-}
+        [[ -d $prefix/bin ]] ||
+            micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "$package"
+        PATH=$PATH:$prefix/bin
+    done
+}
+
+install_kerberos_headers() {
+    install_debian_packages libkrb5-dev libclang-dev
+}
+
+install_suite_tools() {
+    install_kerberos_headers
+    cargo nextest --version &>/dev/null || cargo install --locked cargo-nextest
+}
+
+install_apache_and_clients() {
+    install_debian_packages zookeeper libzookeeper-java default-jdk-headless \
+        libcurator-recipes-java libcurator-discovery-java
+    install_kerberos_headers
+    install_python_packages kazoo kerberos pure-sasl
+}
+
+install_container_tools() {
+    install_debian_packages docker-compose jq zookeeper libzookeeper-java default-jdk-headless
+}
+
+install_chart_tools() {
+    install_debian_packages jq openssl
+    install_python_packages kubernetes-validate
+    install_conda_packages kubernetes-helm
+}
+
+run_suite() {
+    install_suite_tools
+    cargo xtask test "$@"
 }
 
 # The tests remove their containers, but not if they are killed.

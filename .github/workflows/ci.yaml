@@ -1,5 +1,6 @@
-# Runs .ci/run for each change. A tag such as v0.1.0, or a manual start, also runs .ci/release and keeps
-# its files as the artifact "dist". CONTRIBUTING.md shows how to publish them.
+# Runs the steps of .ci/change-steps.sh as parallel jobs, and tests on macOS and Windows. A tag such
+# as v0.1.0, or a manual start, also runs .ci/release and keeps its files as the artifact "dist".
+# CONTRIBUTING.md shows how to publish them.
 name: CI
 
 on:
@@ -13,30 +14,63 @@ permissions:
   contents: read
 
 jobs:
-  test:
+  linux:
+    name: ${{ matrix.steps }}
     strategy:
       fail-fast: false
       matrix:
-        script: ${{ fromJSON((github.ref_type == 'tag' || github.event_name == 'workflow_dispatch') && '["run", "release"]' || '["run"]') }}
+        # The steps of one job share a build.
+        steps:
+          - format deployment links lints docs
+          - test slow
+          - e2e
+          - sim sweeps
+          - interop
+          - containers
+          - platforms
+          - testkit
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
-        with: {micromamba-binary-path: "${{ runner.temp }}/bin/micromamba"}
-      - name: Make room for the builds
-        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /opt/ghc
-      # The checks need Debian and root. They use the Docker engine of the runner, so their files
-      # must have the same paths on both sides.
-      - name: Run .ci/${{ matrix.script }}
-        run: >-
-          docker run --rm --init --privileged --network host
-          --volume /var/run/docker.sock:/var/run/docker.sock --volume /tmp:/tmp
-          --volume /usr/bin/docker:/usr/local/bin/docker:ro
-          --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
-          --volume "$PWD:$PWD" --workdir "$PWD" rust:1.95-bookworm
-          bash -c 'git config --global safe.directory "*" && rustup component add clippy rustfmt
-          && rustup target add aarch64-unknown-linux-gnu && .ci/${{ matrix.script }}'
-      - if: matrix.script == 'release'
-        uses: actions/upload-artifact@v4
+      - uses: actions/cache@v4
+        with:
+          key: ${{ matrix.steps }}-${{ hashFiles('Cargo.*', '.ci/*.sh', '.github/actions/**') }}
+          path: |
+            target
+            /tmp/cargo
+      - uses: ./.github/actions/run-steps
+        with: {command: ".ci/run ${{ matrix.steps }}"}
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup default 1.95
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo test --locked --no-fail-fast
+
+  # This runner cannot start Linux containers, so the test with a container is only linked.
+  windows:
+    runs-on: windows-2025
+    timeout-minutes: 60
+    defaults:
+      run: {shell: bash, working-directory: tests/application}
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup default 1.95 && cp ../../Cargo.lock .
+      - uses: Swatinem/rust-cache@v2
+        with: {workspaces: tests/application}
+      - run: cargo test --features container -- --skip in_containers
+
+  release:
+    if: github.ref_type == 'tag' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@v4
+      - uses: ./.github/actions/run-steps
+        with: {command: .ci/release}
+      - uses: actions/upload-artifact@v4
         with: {name: dist, path: target/dist, if-no-files-found: error}

@@ -145,7 +145,7 @@ fn use_kerberos(kind: ServerKind) {
     }
     let krb5_conf = kdc.path("krb5.conf").display().to_string();
     let rules = r"RULE:[2:$1@$0](hbase@\QZK.TEST\E$)s/(.*)@.*/$1_user/DEFAULT";
-    let mut settings = sasl_settings(
+    let settings = sasl_settings(
         folder.path(),
         &kdc.jaas_section("Server", "zookeeper/localhost", "server"),
     )
