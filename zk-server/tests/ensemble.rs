@@ -214,7 +214,7 @@ async fn a_server_does_not_connect_to_an_address_in_an_initial_message() {
     stop_ensemble(ensemble).await;
 }
 
-#[cfg(target_os = "linux")] // Other systems have only one loopback address.
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
 #[tokio::test(flavor = "multi_thread")]
 async fn only_member_addresses_rejects_connections_from_other_addresses() {
     let ensemble = start_members(2, &[1, 2], |config| {

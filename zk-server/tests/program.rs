@@ -318,11 +318,12 @@ async fn a_server_whose_port_is_taken_does_not_change_the_data() {
     let before = std::fs::read(&log).unwrap();
     assert_eq!(before.last(), Some(&0), "the log ends with zeros");
 
-    let taken = TcpListener::bind("0.0.0.0:0").unwrap();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = format!("clientPort={}", taken.local_addr().unwrap().port());
     let config = dir.path().join("zoo.cfg");
     let config = config.to_str().unwrap();
-    let output = run_to_exit(&["start-foreground", config, "--set", &port]);
+    let address = "clientPortAddress=127.0.0.1";
+    let output = run_to_exit(&["start-foreground", config, "--set", &port, "--set", address]);
     let errors = to_text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");
     assert_contains(&errors, "cannot listen on");

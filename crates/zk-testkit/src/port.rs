@@ -12,7 +12,7 @@ const ATTEMPTS_MAX: usize = 1_000;
 
 /// A free TCP port, on which a server can start and restart. While this value exists, no other
 /// `ReservedPort` on this machine gets the same number. The system does not assign it either,
-/// because it is not an ephemeral port.
+/// unless its range of ephemeral ports was extended below 30,000.
 ///
 /// ```
 /// let port = zk_testkit::ReservedPort::new()?;

@@ -110,15 +110,18 @@ pub(super) fn load_config(path: &Path) -> anyhow::Result<Config> {
 #[expect(clippy::disallowed_methods, reason = "it probes ports")]
 pub(super) fn check_server_is_stopped(config: &Config) -> anyhow::Result<()> {
     for (address, port) in config.client_port.endpoints() {
-        let host = match &address {
+        let hosts: &[&str] = match &address {
             ListenAddress::Nowhere => continue,
-            ListenAddress::Host(host) => host,
-            ListenAddress::Loopback => "127.0.0.1",
-            ListenAddress::Any | ListenAddress::AnyIpv4 => "0.0.0.0",
+            ListenAddress::Host(host) => &[host],
+            ListenAddress::Loopback => &["127.0.0.1"],
+            // macOS reports a conflict only with a socket on the same address.
+            ListenAddress::Any | ListenAddress::AnyIpv4 => &["0.0.0.0", "::", "127.0.0.1"],
         };
-        let listener = TcpListener::bind((host, port));
+        let is_in_use = |&host| {
+            TcpListener::bind((host, port)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+        };
         ensure!(
-            !listener.is_err_and(|error| error.kind() == ErrorKind::AddrInUse),
+            !hosts.iter().any(is_in_use),
             "a server still listens on the client port {port}: stop it, or use --data-dir if \
              that server has other directories"
         );
