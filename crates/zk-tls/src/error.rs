@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use rustls::{AlertDescription, CertificateError, Error};
 
+use crate::provider::PROVIDER_ADVICE;
+
 /// The reason why settings or files cannot be used. It never contains a secret.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -41,10 +43,12 @@ pub fn explain(error: io::Error) -> io::Error {
             format!("the peer's certificate {}", describe_problem(problem))
         }
         Some(Error::AlertReceived(alert)) => describe_alert(*alert),
-        Some(Error::NoCertificatesPresented) => "the peer has shown no certificate".to_owned(),
+        Some(Error::NoCertificatesPresented) => {
+            format!("the peer has shown no certificate{PROVIDER_ADVICE}")
+        }
         Some(Error::InvalidMessage(_)) => "the peer does not speak TLS on this port".to_owned(),
         Some(Error::PeerIncompatible(detail)) => {
-            format!("no common TLS version, cipher suite or key type ({detail:?})")
+            format!("no common TLS version, cipher suite or key type ({detail:?}){PROVIDER_ADVICE}")
         }
         // rustls looks for a key before it compares the cipher suites.
         Some(Error::General(text)) if text.starts_with("no server certificate") => {
@@ -105,7 +109,9 @@ fn describe_alert(alert: AlertDescription) -> String {
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::DecryptError => "it does not accept our certificate, or requires one",
         AlertDescription::ProtocolVersion => "there is no common TLS version",
-        _ => "check the TLS versions, the cipher suites, and the peer's log",
+        _ => &format!(
+            "check the TLS versions, the cipher suites, and the peer's log{PROVIDER_ADVICE}"
+        ),
     };
     format!("the peer has refused the TLS handshake with {alert:?}: {cause}")
 }

@@ -36,11 +36,14 @@ pub(crate) fn built_in_or_installed_provider() -> Result<CryptoProvider, TlsErro
     }
 }
 
-/// Ends an error about an unsupported key or signature.
-#[cfg(feature = "java")]
+/// Whether this is a build of our binaries that supports fewer keys than a release.
+pub(crate) const IS_LIMITED_TO_RING: bool = cfg!(all(feature = "ring", not(feature = "aws-lc")));
+
+/// Ends each error whose cause can be a key or a signature that the provider does not support.
 pub(crate) const PROVIDER_ADVICE: &str = if cfg!(feature = "aws-lc") {
     ""
+} else if IS_LIMITED_TO_RING {
+    " (some keys, such as P-521 or keytool's EC keys, need a build with the cargo feature aws-lc)"
 } else {
-    ". Only the crypto provider aws-lc supports P-521, RSA keys above 4096 bits and the EC keys of \
-     keytool: use it in your application, or build zk-server and zk with the cargo feature aws-lc"
+    " (some keys, such as P-521 or keytool's EC keys, need the crypto provider aws-lc)"
 };

@@ -109,8 +109,6 @@ fn an_error_names_the_file_and_never_the_password() {
         ("costly.p12", "1000001 iterations"),
         ("rsa-1024", "RSA of 2048 bits"),
         ("rsa-pss", "is not supported"),
-        #[cfg(not(feature = "aws-lc"))]
-        ("p521", "the cargo feature aws-lc"),
         ("ca", "no private key"),
         ("server.key", "none of its certificates"),
         ("ids.txt", "not in PEM, PKCS12 or JKS"),
@@ -129,5 +127,19 @@ fn an_error_names_the_file_and_never_the_password() {
             "{text}"
         );
         assert!(!text.contains("secret"), "{text}");
+    }
+}
+
+#[test]
+fn a_key_that_needs_aws_lc_is_loaded_or_refused_and_never_ignored() {
+    for names in ["p521", "rsa p521"] {
+        let keys = join(names);
+        let loaded = TlsContext::load(config("server").key_store(keys.path()));
+        if cfg!(feature = "aws-lc") {
+            loaded.unwrap();
+        } else {
+            let error = loaded.unwrap_err().to_string();
+            assert!(error.contains("the cargo feature aws-lc"), "{error}");
+        }
     }
 }

@@ -13,10 +13,10 @@ use crate::CertificateInfo;
 use crate::java::certificate::parse_certificate;
 use crate::java::store::StoreEntries;
 use crate::java::verify::{is_signed_by, to_seconds};
-use crate::provider::PROVIDER_ADVICE;
+use crate::provider::{IS_LIMITED_TO_RING, PROVIDER_ADVICE};
 
 const UNSUPPORTED_KEY: &str = "the type of its key is not supported: create a key with RSA of 2048 \
-    bits or more, P-256, P-384, P-521 or Ed25519";
+    bits, 3072 bits or 4096 bits, P-256, P-384 or Ed25519";
 
 #[derive(Debug, Default)]
 pub(crate) struct OwnKeys(Vec<(Arc<CertifiedKey>, CertificateInfo)>);
@@ -28,6 +28,10 @@ impl OwnKeys {
         for key in entries.keys {
             let Ok(key) = provider.key_provider.load_private_key(key?) else {
                 problem = format!("{UNSUPPORTED_KEY}{PROVIDER_ADVICE}");
+                // A release might use this key, so a build with fewer features must not ignore it.
+                if IS_LIMITED_TO_RING {
+                    return Err(problem);
+                }
                 continue;
             };
             problem = "none of its certificates belongs to its private key".to_owned();

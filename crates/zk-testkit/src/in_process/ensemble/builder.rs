@@ -81,6 +81,8 @@ impl EnsembleBuilder {
     ///
     /// ```
     /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
+    /// # use zk_client::rustls;
+    /// _ = rustls::crypto::ring::default_provider().install_default();
     /// let ensemble = zk_testkit::Ensemble::builder(3).secured().start().await?;
     /// let identities = ensemble.client().await?.who_am_i().await?;
     /// assert!(identities.contains(&zk_client::Id::new("x509", "CN=client")));
