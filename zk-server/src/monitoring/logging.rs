@@ -53,9 +53,7 @@ impl LogWriter {
     /// # Errors
     /// If `filter` is not valid.
     pub fn init(format: LogFormat, filter: &str) -> Result<Self, ParseError> {
-        // An empty last directive would set the level `error`.
-        let filter: Targets = filter.trim_end_matches(',').parse()?;
-        let subscriber = tracing_subscriber::registry().with(filter);
+        let subscriber = tracing_subscriber::registry().with(parse_filter(filter)?);
         let log = Self::spawn(io::stderr());
         let lines = tracing_subscriber::fmt::layer()
             // Internal errors would go to standard error directly, which may block or be closed.
@@ -93,6 +91,17 @@ impl LogWriter {
         queue.push(queue.lock(), LineKind::Ordinary, last_text.as_bytes());
         drop(queue.wait_until(|state| state.ordinary_bytes + state.audit_bytes == 0));
     }
+}
+
+/// Tidies the list first. `Targets` reads an empty directive or level as `error`, which would hide
+/// warnings, and it reads a space as a part of the target.
+fn parse_filter(text: &str) -> Result<Targets, ParseError> {
+    let directives: Vec<_> = text
+        .split(',')
+        .map(|directive| directive.trim().trim_end_matches('='))
+        .filter(|directive| !directive.is_empty())
+        .collect();
+    directives.join(",").parse()
 }
 
 impl<'a> MakeWriter<'a> for LogWriter {
@@ -290,6 +299,14 @@ mod tests {
         });
         let lines = BufReader::new(reader).lines().map(Result::unwrap);
         lines.take_while(|line| line != "end").collect()
+    }
+
+    #[test]
+    fn spaces_and_empty_parts_of_a_filter_hide_no_lines() {
+        for text in ["info,", "info,,b=debug", "warn, a=info", "a="] {
+            let filter = parse_filter(text).unwrap();
+            assert!(filter.would_enable("a", &tracing::Level::INFO), "{text}");
+        }
     }
 
     #[test]
