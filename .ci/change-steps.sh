@@ -10,7 +10,7 @@ check_format() {
 }
 
 check_deployment() {
-    install_debian_packages shellcheck prometheus
+    install_debian_packages shellcheck prometheus strace
     install_conda_packages actionlint
     install_chart_tools
     .ci/check-deployment

@@ -36,6 +36,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           key: ${{ matrix.steps }}-${{ hashFiles('Cargo.*', '.ci/*.sh', '.github/actions/**') }}
+          restore-keys: ${{ matrix.steps }}-
           path: |
             target
             /tmp/cargo

@@ -19,13 +19,14 @@ pub(crate) const SUITES_PROFILE: &str = "suites";
 const SUITES_FEATURES: &str = "--features=suites,release-features";
 
 /// The packages with the tests of the suites. `workspace-hack` adds the features of the others.
-const SUITES_PACKAGES: [&str; 11] = [
+const SUITES_PACKAGES: [&str; 12] = [
     "-pworkspace-hack",
     "-pxtask",
     "-pzk-benches",
     "-pzk-container-tests",
     "-pzk-examples",
     "-pzk-guide-tests",
+    "-pzk-model",
     "-pzk-model-check",
     "-pzk-sim",
     "-pzk-storage",
