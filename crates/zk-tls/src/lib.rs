@@ -3,7 +3,7 @@
 //! | Type | Files | Verifier | Crypto provider |
 //! |---|---|---|---|
 //! | [`ClientTls`] | PEM | that of rustls | that of the application |
-//! | [`TlsContext`], feature `java` | also PKCS12, JKS | with Java's rules | built in, or the same |
+//! | [`TlsContext`], feature `java` | also PKCS12, JKS | Java's rules | built in, or the same |
 //!
 //! This crate knows stores, certificates and handshakes. It does not know ZooKeeper's protocols.
 //! `docs/adr/0021-tls-and-sasl.md` explains why there are two verifiers.

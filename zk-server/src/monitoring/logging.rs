@@ -96,11 +96,14 @@ impl LogWriter {
 /// Tidies the list first. `Targets` reads an empty directive or level as `error`, which would hide
 /// warnings, and it reads a space as a part of the target.
 fn parse_filter(text: &str) -> Result<Targets, ParseError> {
-    let directives: Vec<_> = text
-        .split(',')
-        .map(|directive| directive.trim().trim_end_matches('='))
-        .filter(|directive| !directive.is_empty())
-        .collect();
+    let mut directives = Vec::new();
+    for directive in text.split(',').map(str::trim) {
+        if directive.ends_with('=') {
+            directives.push(format!("{directive}trace"));
+        } else if !directive.is_empty() {
+            directives.push(directive.to_owned());
+        }
+    }
     directives.join(",").parse()
 }
 
