@@ -6,14 +6,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use bytes::BytesMut;
+use futures::future::try_join;
 use tempfile::tempdir;
-use tokio::io::AsyncWriteExt;
-use zk_proto::{CreateMode, ErrorCode, MultiOp, Request};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+use zk_proto::{
+    CreateMode, ErrorCode, MultiOp, Reader, Record as _, ReplyHeader, Request, Xid, write_request,
+};
 use zk_server::RunningServer;
 use zk_testkit::raw::{AsyncRawClient, create_op, get_data, set_data};
 
 use crate::common::{
-    create_ephemeral, create_request, open_session, outstanding_requests, receive_event,
+    WAIT_MAX, create_ephemeral, create_request, open_session, outstanding_requests, receive_event,
     reply_code, start_server, start_temp_server, start_with_session, wait_until,
 };
 
@@ -66,13 +71,24 @@ async fn long_and_short_requests_are_answered_in_order() {
         multi_of_writes("/a", LONG_MULTI_OPS),
         set_data("/a", b""),
     ];
-    let requests: Vec<_> = kinds.iter().cycle().take(200).cloned().collect();
-    let first = 502;
-    client.send(&requests).await.unwrap();
-    for xid in first..first + 200 {
-        let header = client.receive_header().await.unwrap();
-        assert_eq!((header.xid.0, header.err), (xid, ErrorCode::OK));
+    let xids = 502..702;
+    let mut requests = BytesMut::new();
+    for (xid, request) in xids.clone().zip(kinds.iter().cycle()) {
+        write_request(&mut requests, Xid(xid), request);
     }
+    // Requests and replies can exceed the socket buffers, so the client reads while it writes.
+    let (mut reader, mut writer) = client.socket().split();
+    let receive = async {
+        for xid in xids {
+            let mut frame = vec![0; reader.read_u32().await? as usize];
+            reader.read_exact(&mut frame).await?;
+            let header = ReplyHeader::decode(&mut Reader::new(&frame.into())).unwrap();
+            assert_eq!((header.xid.0, header.err), (xid, ErrorCode::OK));
+        }
+        Ok(())
+    };
+    let exchange = try_join(writer.write_all(&requests), receive);
+    timeout(4 * WAIT_MAX, exchange).await.unwrap().unwrap();
     server.shutdown().await.unwrap();
 }
 
