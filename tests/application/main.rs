@@ -8,6 +8,7 @@ use zk_recipes::ConfigStore;
 type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 /// Installs the provider that the cargo features of rustls select. Panics if there are two.
+#[expect(deprecated, reason = "applications and their dependencies call it")]
 fn use_rustls() {
     rustls::ClientConfig::builder();
 }
