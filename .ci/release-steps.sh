@@ -2,6 +2,7 @@
 # The steps that build and test a release. They take long, or they try new seeds and so can find a
 # fault that is older than the last change. .ci/run sources this file.
 # shellcheck disable=SC2154 # .ci/common.sh sets the variables
+set -euo pipefail
 
 # The commit chooses the seeds, so that each commit tries others and a failure can be repeated.
 # The clients use the extensions in seeds from 10^10.
