@@ -4,7 +4,6 @@ mod barrier;
 mod cache;
 mod common;
 mod config;
-mod conformance;
 mod discovery;
 mod edges;
 mod ensemble;

@@ -18,13 +18,13 @@ const CONTAINER_TESTS: [&str; 2] = ["--features=container", "--test=containers"]
 pub(crate) enum Suite {
     /// The tests that `cargo test` ignores, because they take long or need real time.
     Slow,
-    /// Server processes under crashes, partitions and attacks, the examples and the guide.
+    /// Server processes under crashes, partitions and attacks, `zk`, the examples and the guide.
     E2e,
     /// Apache ZooKeeper's server and tools, Curator, kazoo, a browser and NIST's certificates.
     Interop,
-    /// Hundreds of simulated worlds with fixed seeds.
+    /// Hundreds of simulated worlds with fixed seeds, and the conformance suite of the recipes.
     Sim,
-    /// A fault at each possible point of storage and recipes, and the model check.
+    /// A fault at each possible point of storage, and the model check.
     Sweeps,
     /// The bugs that are planted in the simulator. Its checks must find each of them.
     Planted,

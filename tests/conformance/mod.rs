@@ -22,6 +22,7 @@ mod reads;
 mod recipe;
 mod rules;
 mod run;
+mod servers;
 mod situations;
 
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ use descriptions::RECIPES;
 use run::TableCell;
 
 /// The server must grant this timeout, and must delete no container within this time.
-pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
 
 type Rule = fn(&mut TableCell) -> Result<Verdict>;
 
@@ -85,9 +86,7 @@ type Table = BTreeMap<(usize, usize), (Result<Verdict>, usize)>;
 
 /// Prints the table, and panics if a recipe breaks a rule. The variable `ZK_CONFORMANCE` selects
 /// the cells whose `recipe/rule` contains its text, and prints the requests of failed runs.
-///
-/// With a `stride` of 1, each request and each await gets a fault. With 7, every seventh one does.
-pub(crate) fn check_all_recipes(server: SocketAddr, stride: usize) {
+fn check_all_recipes(server: SocketAddr) {
     run::record_panics();
     // The runs share this directory. The first run would otherwise send more requests.
     let markers = create("/.zk-markers", None, CreateMode::Persistent);
@@ -100,7 +99,7 @@ pub(crate) fn check_all_recipes(server: SocketAddr, stride: usize) {
         for (column, (rule, check)) in RULES.iter().enumerate() {
             let name = format!("{recipe}/{rule}");
             if name.contains(&filter) {
-                let cell = TableCell::new(server, &name, *describe, stride, !filter.is_empty());
+                let cell = TableCell::new(server, &name, *describe, !filter.is_empty());
                 cells.push(((row, column), name, cell, check));
             }
         }
@@ -127,7 +126,6 @@ pub(crate) fn check_all_recipes(server: SocketAddr, stride: usize) {
     });
 
     let table = table.into_inner().unwrap();
-    println!("Faults at one in {stride} requests and awaits.");
     print_table(&table);
     let failures = table.into_values().filter_map(|(verdict, _)| verdict.err());
     let failures = Vec::from_iter(failures.map(|error| format!("{error:#}")));

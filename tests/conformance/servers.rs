@@ -1,29 +1,27 @@
-//! Runs the conformance suite of the recipes with a fault at each request and each await.
-#![expect(clippy::unwrap_used, reason = "a test")]
-
-#[path = "../recipes/tests/conformance/suite/mod.rs"]
-mod suite;
+//! Runs the suite against our server and against Apache's.
 
 use zk_tests::{ServerKind, ServerProcess, ServerSettings};
 
+use super::{SESSION_TIMEOUT, check_all_recipes};
+
 #[test]
 fn every_recipe_follows_every_rule_on_our_server() {
-    check_all_recipes(ServerKind::Ours);
+    check_server(ServerKind::Ours);
 }
 
 #[test]
 fn every_recipe_follows_every_rule_on_apaches_server() {
-    check_all_recipes(ServerKind::Apache);
+    check_server(ServerKind::Apache);
 }
 
-fn check_all_recipes(kind: ServerKind) {
+fn check_server(kind: ServerKind) {
     let directory = tempfile::tempdir().unwrap();
-    let timeout_ms = suite::SESSION_TIMEOUT.as_millis().to_string();
+    let timeout_ms = SESSION_TIMEOUT.as_millis().to_string();
     let settings = ServerSettings::new(directory.path())
         .set("forceSync", "no")
         .set("maxSessionTimeout", &timeout_ms)
         .with_system_property("zookeeper.enforceQuota", "true")
         .with_system_property("znode.container.checkIntervalMs", &timeout_ms);
     let server = ServerProcess::start(kind, &settings);
-    suite::check_all_recipes(server.address(), 1);
+    check_all_recipes(server.address());
 }

@@ -42,7 +42,7 @@ fn inject_at_each_request(
     fault: Fault,
     is_allowed: fn(&Error) -> bool,
 ) -> Result<Verdict> {
-    for request in cell.fault_points() {
+    for request in 0.. {
         let has_occurred = cell.run(async |mut run| {
             if let Fault::LateReply = fault {
                 run.actors.subject.zk = run.client.with_timeout(REPLY_DELAY * 2 / 3);
@@ -75,7 +75,7 @@ fn inject_at_each_request(
 /// Each await has two points: the future begins to wait, and it is woken but not yet polled.
 /// Other libraries have left znodes at such points (CURATOR-205, kazoo#732).
 pub(super) fn drop_future_at_each_await(cell: &mut TableCell) -> Result<Verdict> {
-    for point in cell.fault_points() {
+    for point in 0.. {
         let has_dropped = cell.run(async |mut run| {
             run.steps(&[Prepare]).await?;
             let mut points = 0..point;

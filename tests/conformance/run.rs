@@ -20,8 +20,6 @@ use super::{SESSION_TIMEOUT, Verdict};
 pub(super) const SETTLE_TIME: Duration = Duration::from_secs(6);
 /// A call that takes this much virtual time never returns.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(200);
-/// Every cycle has this many requests and awaits.
-const REQUESTS_MIN: u64 = 4;
 
 pub(super) type Describe = fn() -> Box<dyn Recipe>;
 
@@ -31,7 +29,6 @@ pub(super) struct TableCell {
     pub(super) runs: usize,
     server: SocketAddr,
     name: String,
-    stride: usize,
     prints_requests: bool,
 }
 
@@ -40,7 +37,6 @@ impl TableCell {
         server: SocketAddr,
         name: &str,
         describe: Describe,
-        stride: usize,
         prints_requests: bool,
     ) -> Self {
         Self {
@@ -48,15 +44,8 @@ impl TableCell {
             runs: 0,
             server,
             name: name.to_owned(),
-            stride,
             prints_requests,
         }
-    }
-
-    /// The numbers of the requests or awaits that get a fault. Cells begin at different numbers.
-    pub(super) fn fault_points(&self) -> impl Iterator<Item = usize> + use<> {
-        let first = usize::try_from(self.seed() % REQUESTS_MIN).unwrap();
-        (first % self.stride..).step_by(self.stride)
     }
 
     /// Runs a script with new clients.
