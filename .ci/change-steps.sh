@@ -39,14 +39,11 @@ check_docs() {
 check_test() {
     ulimit -Sn 256 # the default of macOS
     cargo test --locked --no-fail-fast
-    for binary in zk-server zk; do
-        output=$(cargo build --bin "$binary" 2>&1)
-        if [[ $output == *Compiling* ]]; then
-            echo "$output"
-            echo "$binary does not share the build of cargo test: see crates/workspace-hack"
-            exit 1
-        fi
-    done
+    output=$(cargo build --bin zk-server --bin zk 2>&1)
+    if grep Compiling <<<"$output" | grep -v zk-command; then
+        echo "the binaries do not share these crates with cargo test: see crates/workspace-hack"
+        exit 1
+    fi
 }
 
 check_slow() {

@@ -6,4 +6,4 @@
 //! again after `cargo run --bin zk-server`. `.ci/run` checks that both share one build.
 //!
 //! `cargo xtask test` selects this crate beside the packages of the suites, so that their tests
-//! share a build with the binaries. For that, it also repeats dependencies of the binaries.
+//! share a build with the binaries.

@@ -19,10 +19,11 @@ pub(crate) const SUITES_PROFILE: &str = "suites";
 const SUITES_FEATURES: &str = "--features=suites,release-features";
 
 /// The packages with the tests of the suites. `workspace-hack` adds the features of the others.
-const SUITES_PACKAGES: [&str; 12] = [
+const SUITES_PACKAGES: [&str; 13] = [
     "-pworkspace-hack",
     "-pxtask",
     "-pzk-benches",
+    "-pzk-command",
     "-pzk-container-tests",
     "-pzk-examples",
     "-pzk-guide-tests",

@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use procfs::process::Process;
 use tempfile::TempDir;
 use zk_client::Client;
 use zk_proto::{EphemeralOwner, Zxid};
@@ -51,11 +52,10 @@ impl BackupFixture {
     }
 
     /// Runs zk, which must succeed. Returns its peak memory shortly before its end, in bytes.
-    #[cfg(target_os = "linux")]
     async fn peak_memory_of_zk(&self, line: &str) -> u64 {
         let mut command = zk_command(&self.server, &Vec::from_iter(line.split(' ')));
         let child = command.current_dir(&self.dir).spawn().unwrap();
-        let process = procfs::process::Process::new(child.id().unwrap().cast_signed()).unwrap();
+        let process = Process::new(child.id().unwrap().cast_signed()).unwrap();
         let mut peak_kib = 0;
         let poll_until_end = async {
             while let Some(kib) = process.status().ok().and_then(|status| status.vmhwm) {
@@ -121,9 +121,7 @@ async fn a_backup_is_private_and_only_a_complete_one_replaces_it() {
     assert!(!test.path("other").exists());
 }
 
-#[cfg(target_os = "linux")] // It needs `/proc`.
 #[tokio::test]
-#[ignore = "long: cargo xtask test slow"]
 async fn a_backup_and_its_check_take_less_memory_than_the_tree() {
     const TREE_BYTES: u64 = 128 << 20;
     const ZNODE_BYTES: usize = 512 << 10;

@@ -5,7 +5,6 @@ use zk_testkit::TestServer;
 use super::{expect_output, run_zk, run_zk_with_args};
 
 #[tokio::test]
-#[ignore = "real time: cargo xtask test slow"]
 async fn every_workload_measures_something_and_cleans_up() {
     let server = TestServer::start().await.unwrap();
     let pid = std::process::id();

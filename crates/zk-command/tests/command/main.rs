@@ -13,7 +13,6 @@ mod security;
 mod set_aside;
 mod shell;
 mod subtree;
-#[cfg(target_os = "linux")] // It needs `setsid` and `/proc`.
 mod terminal;
 mod verbs;
 mod with_lock;

@@ -109,7 +109,6 @@ impl Terminal {
 }
 
 #[tokio::test]
-#[ignore = "real time: cargo xtask test slow"]
 async fn a_terminal_has_completion_interrupts_and_a_history() {
     let server = TestServer::start().await.unwrap();
     let client = server.client().await.unwrap();
@@ -240,7 +239,6 @@ async fn a_suspended_command_continues_if_zk_still_holds_the_lock() {
 }
 
 #[tokio::test]
-#[ignore = "real time: cargo xtask test slow"]
 async fn a_suspended_command_is_ended_if_the_lock_has_expired() {
     suspend_and_continue("5s", true).await;
 }

@@ -98,7 +98,6 @@ async fn a_signal_or_a_time_limit_ends_the_wait_for_a_server() {
 /// The session timeout of 60 s is longer than the time limit of this test. So only the disconnect
 /// timeout can release the lock.
 #[tokio::test]
-#[ignore = "real time: cargo xtask test slow"]
 async fn the_disconnect_timeout_releases_the_lock_of_a_killed_zk() {
     let server = TestServer::start().await.unwrap();
     let client = server.client().await.unwrap();
@@ -181,7 +180,6 @@ async fn the_command_is_ended_if_the_lock_is_lost_and_the_output_closed() {
 /// Without a server, the lease expires. The command must end before another client could get the
 /// lock.
 #[tokio::test]
-#[ignore = "real time: cargo xtask test slow"]
 async fn the_command_is_ended_if_the_server_stops() {
     let mut server = TestServer::start().await.unwrap();
     let (child, _out) =
@@ -197,7 +195,6 @@ async fn the_command_is_ended_if_the_server_stops() {
 
 /// The command has ended completely before another client gets the lock.
 #[tokio::test]
-#[ignore = "real time: cargo xtask test slow"]
 async fn the_command_has_time_to_end_after_the_connection_is_lost() {
     let server = TestServer::start().await.unwrap();
     let proxy = server.proxy().await.unwrap();
