@@ -9,6 +9,7 @@ use core::num::NonZeroU32;
 use core::time::Duration;
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use zk_proto::{
     AddWatchMode, CreateMode, ErrorCode, MultiOp, MultiResult, OpCode, PageRequest, Request,
     Response, Xid, Zxid,
@@ -21,6 +22,7 @@ use super::standalone::{
 };
 use super::*;
 use crate::scheduler::TURN_STEPS;
+use crate::scheduler::cost::request_steps;
 use crate::tree::{LogReplay, TreeOptions};
 use crate::{ConnId, CoreConfig, Effect, Input};
 
@@ -330,6 +332,30 @@ fn addresses_get_equal_shares_of_steps_however_many_connections_they_have() {
 }
 
 #[test]
+fn a_long_write_delays_only_its_own_address_until_a_busy_address_has_caught_up() {
+    let mut measured = MeasuredWorld::new();
+    let [writer, reader] = [(); 2].map(|()| measured.connect_from("10.0.0.1"));
+    let busy = measured.connect_from("10.0.0.2");
+    let write = checks(10_000);
+    let write_steps = request_steps(&write);
+    // The replies are short, so the busy client never waits for its socket.
+    let read = exists_request(&"/d".repeat(1_000), false);
+    measured.send(&busy, vec![read; 2_000]);
+    measured.send(&writer, [write]);
+    while !measured.world.server.has_long_txn() {
+        measured.turn();
+    }
+    let start = measured.world.server.steps_done();
+    measured.send(&reader, [exists_request("/quiet", false)]);
+    while (measured.replies.iter()).all(|(conn, _)| *conn != reader.conn) {
+        measured.turn();
+    }
+    // The server prepares the write, and gives the busy address as many steps.
+    let waited = measured.world.server.steps_done() - start;
+    assert!(waited.abs_diff(2 * write_steps) < waited / 10, "{waited}");
+}
+
+#[test]
 fn an_address_saves_no_credit_while_it_is_idle() {
     let mut measured = MeasuredWorld::new();
     let clients = ["10.0.0.1", "10.0.0.2"].map(|address| measured.connect_from(address));
@@ -606,9 +632,17 @@ fn a_client_above_its_rate_is_answered_before_it_gives_up() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 12, ..ProptestConfig::default() })]
+    // PROPTEST_RNG_SEED overrides the seed.
+    #![proptest_config(ProptestConfig {
+        cases: 12,
+        rng_seed: RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     /// [`MeasuredWorld::turn`] checks the pauses. In half of the runs, no client reads.
+    ///
+    /// All clients have the bystander's address, or none has. In a mix, the bystander also waits
+    /// until the other addresses have caused as many steps as its own (ADR 12).
     #[test]
     #[ignore = "long: cargo xtask test slow"]
     fn any_mix_of_expensive_requests_causes_short_pauses_and_little_memory(
@@ -617,10 +651,14 @@ proptest! {
             40..100,
         ),
         are_lazy: bool,
+        addresses in prop::sample::select(vec![
+            ["127.0.0.1"; 3],
+            ["10.0.0.1", "10.0.0.2", "10.0.0.3"],
+        ]),
     ) {
         let mut measured = MeasuredWorld::new();
         let mut clients = Vec::new();
-        for address in ["127.0.0.1", "10.0.0.1", "10.0.0.2"] {
+        for address in addresses {
             clients.push(measured.connect_from(address));
             clients.push(measured.connect_keeper_client(address));
         }
