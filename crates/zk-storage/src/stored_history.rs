@@ -110,6 +110,15 @@ impl StoredHistory {
         crate::restore_target::newest_zxid(&self.dirs)
     }
 
+    /// The transaction in the flushed mark. A copy of a running server's files has no valid mark.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub fn marked_zxid(&self) -> Result<Option<Zxid>, IoError> {
+        let (mark, _) = read_mark_unless_copied(&*self.dirs.fs, &self.dirs.log_dir)?;
+        Ok(mark.map(|mark| mark.zxid))
+    }
+
     /// The last readable transaction whose time is at most `time_ms`, if the logs have one.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use zk_proto::{ServerId, Zxid};
 use zk_startup::{Config, ServerStorageHost};
-use zk_storage::memory::MemoryFileSystem;
+use zk_storage::memory::{FaultRates, MemoryFileSystem};
 use zk_storage::{StoredHistory, WorkerHost as _};
 
 use crate::check::InvariantChecker;
@@ -73,6 +73,33 @@ impl FileKind {
 pub(super) struct Position {
     pub(super) epoch: u32,
     pub(super) zxid: Zxid,
+}
+
+/// The end of the history on the disk of a server that is down.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HistoryEnd {
+    /// The last transaction in the logs and snapshots. The server may have acknowledged it.
+    pub(super) last_zxid: Zxid,
+    /// The transaction in the flushed mark, which can be older after a crash (ADR 2).
+    pub(super) marked_zxid: Option<Zxid>,
+}
+
+impl HistoryEnd {
+    /// Returns `None` if the files are no readable history.
+    pub(super) fn read(disk: &MemoryFileSystem) -> Option<Self> {
+        // A fork keeps the inodes, on which the validity of the mark depends.
+        let disk = disk.fork();
+        // This drops the data of failed syncs, as `ServerFiles::write_to` does.
+        disk.power_cut(|| true);
+        disk.set_fault_rates(0, FaultRates::default());
+        let dir = Path::new(DATA_DIR);
+        let last_zxid = read_backup(&disk, dir)?.zxid();
+        let history = StoredHistory::open(Arc::new(disk), dir, dir).ok()?;
+        Some(Self {
+            last_zxid,
+            marked_zxid: history.marked_zxid().ok()?,
+        })
+    }
 }
 
 /// Files with their content.

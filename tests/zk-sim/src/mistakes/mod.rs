@@ -16,8 +16,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use zk_proto::Zxid;
-
 use crate::check::CoveragePoint;
 use crate::check::canaries::{CanaryZnode, read_backup};
 use crate::faults::FaultEnd;
@@ -232,10 +230,8 @@ impl World {
                 VolumeState::Tampered { flushed_zxid },
                 CoveragePoint::EvidentLoss,
             ),
-            MistakeEffect::SilentLoss(_) => (
-                VolumeState::Tampered {
-                    flushed_zxid: Zxid::ZERO,
-                },
+            MistakeEffect::SilentLoss(flushed_zxid, _) => (
+                VolumeState::Tampered { flushed_zxid },
                 CoveragePoint::SilentLoss,
             ),
             MistakeEffect::OtherHistory => {

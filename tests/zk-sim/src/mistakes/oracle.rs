@@ -31,7 +31,7 @@ use zk_proto::{ServerId, Zxid};
 use zk_server_core::quorum::Membership;
 
 use super::Mistake;
-use super::files::{FileKind, Position};
+use super::files::{FileKind, HistoryEnd, Position};
 use crate::random::Random;
 use crate::schedule::ServerIndex;
 use crate::server::SimServer;
@@ -45,8 +45,9 @@ pub(super) enum MistakeEffect {
     OtherHistory,
     /// The server must start with this transaction or a later one, or must not vote.
     EvidentLoss(Zxid),
-    /// The server may have promised this much, or may now claim it.
-    SilentLoss(Position),
+    /// The files prove only this transaction. The server may have promised the position, or may
+    /// now claim it.
+    SilentLoss(Zxid, Position),
     /// The last three rows. Also any further change of data that was already wrong or damaged,
     /// because such files do not show what the server has promised.
     Unbounded,
@@ -82,11 +83,17 @@ impl World {
         }
         // The epochs and the mark prove only the end of the history, and not a gap before it.
         if after.has_hidden_splice(&self.ctx.checker) {
-            MistakeEffect::Unbounded
-        } else if mistake.is_loss_evident(server) {
-            MistakeEffect::EvidentLoss(server.last_flushed_zxid)
-        } else {
-            MistakeEffect::SilentLoss(before.position().max(after.position()))
+            return MistakeEffect::Unbounded;
+        }
+        let Some(end) = HistoryEnd::read(&server.disk) else {
+            return MistakeEffect::Unbounded;
+        };
+        match mistake.proven_zxid(end) {
+            Some(zxid) if zxid >= end.last_zxid => MistakeEffect::EvidentLoss(zxid),
+            zxid => {
+                let position = before.position().max(after.position());
+                MistakeEffect::SilentLoss(zxid.unwrap_or(Zxid::ZERO), position)
+            }
         }
     }
 
@@ -96,7 +103,7 @@ impl World {
             MistakeEffect::Empty | MistakeEffect::OtherHistory | MistakeEffect::EvidentLoss(_) => {
                 self.can_lose_data_of(index)
             }
-            MistakeEffect::SilentLoss(position) => {
+            MistakeEffect::SilentLoss(_, position) => {
                 let is_witness = |server: &SimServer| {
                     server.has_intact_volume() && position_of(server) >= Some(position)
                 };
@@ -166,21 +173,27 @@ impl Mistake {
         })
     }
 
-    /// Whether files that the mistake has left show everything that the server has promised, or
-    /// show that other files are missing.
-    fn is_loss_evident(&self, server: &SimServer) -> bool {
+    /// The newest transaction whose loss the remaining files would show. `None` if they can hide
+    /// the loss of any transaction, or of an epoch. `end` describes the files before the mistake.
+    fn proven_zxid(&self, end: HistoryEnd) -> Option<Zxid> {
         let is_kept = |kind| self.after.has_same_files(&self.before, &[kind]);
         // A member with an established id has written both epochs, and a log or a flushed mark.
         let lacks_file = self.after.count(&[FileKind::Epochs]) < 2
             || self.after.count(&[FileKind::Logs, FileKind::FlushedMark]) == 0;
-        // After a power cut, the mark can be older than the last acknowledgement (ADR 2). A newer
-        // log than the one in the mark may come from Apache's server, which ignores the mark.
-        let is_mark_exact = is_kept(FileKind::FlushedMark)
-            && !server.has_lost_power
-            && self.after.newest_log() <= self.before.newest_log();
-        let history = [FileKind::Logs, FileKind::Snapshots];
-        let shows_last_txn = is_mark_exact || self.after.has_same_files(&self.before, &history);
-        is_kept(FileKind::HistoryId) && lacks_file || is_kept(FileKind::Epochs) && shows_last_txn
+        if is_kept(FileKind::HistoryId) && lacks_file {
+            return Some(end.last_zxid);
+        }
+        if !is_kept(FileKind::Epochs) {
+            return None;
+        }
+        if is_kept(FileKind::Logs) && is_kept(FileKind::Snapshots) {
+            return Some(end.last_zxid);
+        }
+        // A newer log than the one in the mark may come from Apache's server, which ignores the
+        // mark.
+        let has_valid_mark =
+            is_kept(FileKind::FlushedMark) && self.after.newest_log() <= self.before.newest_log();
+        end.marked_zxid.filter(|_| has_valid_mark)
     }
 }
 

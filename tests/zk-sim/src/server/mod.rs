@@ -65,10 +65,6 @@ pub(crate) struct SimServer {
     /// The server is shutting down. It starts again after this time.
     restart_after_shutdown: Option<Duration>,
     pub(crate) volume: VolumeState,
-    /// The newest transaction that was on its disk when its last process ended, if that is certain.
-    pub(crate) last_flushed_zxid: Zxid,
-    /// Whether the machine has lost power since the last start.
-    pub(crate) has_lost_power: bool,
     /// Whether the operator has made a mistake with its configuration, which it may then refuse.
     pub(crate) may_have_wrong_config: bool,
     /// Why the server has stopped, if it waits for its operator.
@@ -98,8 +94,6 @@ impl SimServer {
             events_while_suspended: None,
             restart_after_shutdown: None,
             volume: VolumeState::default(),
-            last_flushed_zxid: Zxid::ZERO,
-            has_lost_power: false,
             may_have_wrong_config: false,
             stop_reason: None,
             process: None,
@@ -151,8 +145,7 @@ impl SimServer {
         self.disk_failures_at_start = self.disk.failed_call_count();
         let now = self.clock.now(ctx.now);
         match self.recover_process(ctx, now) {
-            Ok(process) => {
-                let last = process.core.last_zxid();
+            Ok((process, last)) => {
                 let epochs = process.disk.epochs();
                 ctx.trace_server(self.index, || {
                     format!(
@@ -161,9 +154,8 @@ impl SimServer {
                     )
                 });
                 self.process = Some(process);
-                self.has_lost_power = false;
                 self.may_have_wrong_config = false;
-                self.check_volume_at_start(ctx);
+                self.check_volume_at_start(ctx, last);
                 self.finish_input_handling(ctx);
                 ctx.retry_stalled_arrivals();
             }
@@ -171,12 +163,12 @@ impl SimServer {
         }
     }
 
-    /// Runs the production start.
+    /// Runs the production start. Returns the process and the end of its recovered history.
     fn recover_process(
         &self,
         ctx: &mut SimContext,
         now: InputTime,
-    ) -> Result<SimProcess, StorageFailure> {
+    ) -> Result<(SimProcess, Zxid), StorageFailure> {
         let file_system = self.file_system(&ctx.plan);
         let config = self.load_config(&ctx.plan, &*file_system)?;
         let entropy = self.start_entropy(&ctx.plan);
@@ -201,6 +193,7 @@ impl SimServer {
         };
         let has_peer_ports = loaded.member.is_some();
         let last_zxid = loaded.report.last_zxid;
+        let recovered_zxid = loaded.state.last_zxid;
         let read = std::mem::take(&mut loaded.observer);
         let started = loaded.start(now)?;
         self.open_ports(&config)?;
@@ -217,7 +210,8 @@ impl SimServer {
         if is_checked && self.is_compared_with_ledger(ctx) {
             ctx.checker.on_server_started(ctx.now, self.index, &read);
         }
-        Ok(SimProcess::new(started.core, links, disk, members))
+        let process = SimProcess::new(started.core, links, disk, members);
+        Ok((process, recovered_zxid))
     }
 
     fn file_system(&self, plan: &WorldPlan) -> Arc<dyn FileSystem> {
@@ -266,9 +260,7 @@ impl SimServer {
         // Events for the old incarnation no longer find a process.
         self.incarnation += 1;
         machine.incarnation = self.incarnation;
-        self.has_lost_power |= how == CrashKind::PowerCut;
         if let Some(process) = self.process.take() {
-            self.last_flushed_zxid = process.disk.flushed_zxid().unwrap_or(Zxid::ZERO);
             process.disk.interrupt_jobs(&self.disk, &mut ctx.random);
             if how == CrashKind::ProcessKill {
                 for (conn, end) in process.connections {

@@ -151,9 +151,8 @@ impl SimServer {
         };
     }
 
-    /// Checks the state with which the server has just started.
-    pub(super) fn check_volume_at_start(&mut self, ctx: &mut SimContext) {
-        let last = self.core().expect("it has started").last_zxid();
+    /// Checks the state with which the server has just started. Its history ends at `last`.
+    pub(super) fn check_volume_at_start(&mut self, ctx: &mut SimContext, last: Zxid) {
         let has_no_data = self.is_incomplete() && last == Zxid::ZERO;
         match (&self.volume, has_no_data) {
             (VolumeState::Damaged { files, .. }, true) => {
