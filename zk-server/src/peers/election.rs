@@ -291,7 +291,7 @@ fn send_to_task(to_task: &VoterSender, message: Bytes) {
 pub(super) async fn accept_connections(listener: TcpListener, peers: Arc<PeerContext>) {
     let slots = SlotPool::new("connections without a server id", socket::UNIDENTIFIED_MAX);
     loop {
-        let is_member = |address| peers.is_known_member_address(address);
+        let is_member = |address| peers.resolver.is_known(address);
         let (stream, peer, slot) = net::accept(&listener, &slots, is_member).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
         let serving = Arc::clone(&peers);
@@ -382,7 +382,7 @@ fn dial(peers: &Arc<PeerContext>, to: ServerId, called_from: Vec<Address>, withi
             addresses = called_from;
         }
         let has_keep_alive = dialling.config.has_keep_alive;
-        match socket::dial(&addresses, within, has_keep_alive).await {
+        match socket::dial(&dialling.resolver, &addresses, within, has_keep_alive).await {
             // A server that is loading its data accepts connections, but makes no handshake. The
             // election must know that it is there (ADR 14), so the link counts from here.
             Ok((stream, host)) => {

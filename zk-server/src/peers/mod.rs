@@ -15,12 +15,13 @@ mod authentication;
 mod election;
 pub(crate) mod growth;
 mod quorum;
+mod resolver;
 mod send_queue;
 mod socket;
 mod traffic;
 mod unreachable;
 
-use std::net::TcpListener as StdTcpListener;
+use std::net::{IpAddr, TcpListener as StdTcpListener};
 use std::num::NonZeroU16;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -44,9 +45,9 @@ use crate::error::ServerError;
 use crate::mutex::lock;
 use crate::security::Security;
 use crate::stats::ServerStats;
-use address_check::AddressChecker;
 pub(crate) use election::{ElectionConnections, ElectionEvent};
 pub(crate) use quorum::{SnapshotStream, dial_master};
+use resolver::MemberResolver;
 pub(crate) use send_queue::{ChunkStream, SendQueue, ToPeer};
 pub(crate) use traffic::LinkTraffic;
 
@@ -140,7 +141,9 @@ pub(crate) struct PeerContext {
     packet_bytes_max: usize,
     queue_bytes_max: usize,
     last_link_id: AtomicU64,
-    address_check: AddressChecker,
+    resolver: MemberResolver,
+    /// The learners with foreign addresses that have been logged.
+    logged_learners: Mutex<HashSet<(Option<ServerId>, IpAddr)>>,
     stats: Arc<ServerStats>,
     clock: ServerClock,
     /// Sends messages about learners and ports to the loop.
@@ -225,7 +228,8 @@ impl PeerContext {
             config: quorum.clone(),
             sasl: config.sasl.clone(),
             security: Arc::clone(security),
-            address_check: AddressChecker::default(),
+            resolver: MemberResolver::default(),
+            logged_learners: Mutex::default(),
             stats: Arc::clone(stats),
             clock,
             is_reconfig_enabled: config.core.reconfig_enabled,
@@ -303,6 +307,7 @@ impl PeerContext {
             }
         }
         *self.members() = known;
+        self.resolver.refresh(self.hosts());
     }
 
     /// This server's line in the last active membership that had one.
@@ -336,6 +341,7 @@ impl PeerContext {
         &self,
         open: Option<PeerListeners>,
     ) -> Result<BoundPorts, ServerError> {
+        self.resolver.refresh(self.hosts());
         let observers = match self.observer_port() {
             Some(port) => self.bind_port(port).await?,
             None => Vec::new(),
@@ -476,16 +482,16 @@ mod tests {
         peers.hosts().contains("zk3")
     }
 
-    #[test]
-    fn a_host_in_the_operators_file_may_connect_until_a_reconfig_removes_it() {
+    #[tokio::test]
+    async fn a_host_in_the_operators_file_may_connect_until_a_reconfig_removes_it() {
         let peers = start_with_file(members(3, 0));
         assert!(admits_zk3_under(&peers, members(2, 5)));
         assert!(admits_zk3_under(&peers, members(3, 6)));
         assert!(!admits_zk3_under(&peers, members(2, 7)));
     }
 
-    #[test]
-    fn a_server_that_has_missed_a_removal_does_not_keep_the_host() {
+    #[tokio::test]
+    async fn a_server_that_has_missed_a_removal_does_not_keep_the_host() {
         let peers = start_with_file(members(3, 4));
         assert!(!admits_zk3_under(&peers, members(2, 5)));
     }

@@ -139,7 +139,7 @@ pub(super) async fn accept(listener: TcpListener, peers: Arc<PeerContext>, port:
     // Members have their own limit, so that unknown servers cannot take their slots.
     let slots = ["members", "other learners"].map(|name| SlotPool::new(name, LEARNERS_MAX));
     loop {
-        let is_member = |address| peers.is_known_member_address(address);
+        let is_member = |address| peers.resolver.is_known(address);
         let (stream, peer, slot) = net::accept(&listener, &unidentified, is_member).await;
         socket::set_options(&stream, peers.config.has_keep_alive);
         let (serving, slots) = (Arc::clone(&peers), slots.clone());
@@ -266,8 +266,13 @@ pub(crate) fn dial_master(peers: &Arc<PeerContext>, to: ServerId, port: LearnerP
         let within = dialling.leader_connect_timeout;
         let mut input = BytesMut::new();
         let connecting = async {
-            let (stream, host) =
-                socket::dial(&addresses, within, dialling.config.has_keep_alive).await?;
+            let (stream, host) = socket::dial(
+                &dialling.resolver,
+                &addresses,
+                within,
+                dialling.config.has_keep_alive,
+            )
+            .await?;
             let peer = stream.peer_addr()?;
             let mut stream = dialling.connect_tls(stream, &host).await?;
             dialling.log_in(&mut stream, &mut input, &host).await?;

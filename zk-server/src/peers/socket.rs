@@ -1,4 +1,4 @@
-//! Opens sockets between servers. Names are resolved again for each attempt.
+//! Opens sockets between servers.
 #![expect(
     clippy::disallowed_methods,
     reason = "this is where the sockets between servers are opened"
@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use zk_proto::quorum::Address;
 
+use super::resolver::MemberResolver;
 use crate::error::ServerError;
 use crate::net::{listen, resolve};
 
@@ -106,19 +107,26 @@ pub(super) fn to_tokio_listener(listener: StdTcpListener) -> Result<TcpListener,
 }
 
 /// Tries all addresses of a server, including all addresses of each name. Returns the first
-/// connection that succeeds, with the host of its address.
+/// connection that succeeds, with the host of its address. `within` excludes the look-up.
 pub(super) async fn dial(
+    resolver: &MemberResolver,
     addresses: &[Address],
     within: Duration,
     has_keep_alive: bool,
 ) -> io::Result<(TcpStream, String)> {
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer in time");
     let connect = connect_to_first(addresses.iter().map(async |address| {
-        let resolved = resolve(address.host.as_str(), address.port).await?;
-        let stream = connect_to_first(resolved.into_iter().map(TcpStream::connect)).await?;
+        let resolved = resolver.resolve(address.host.as_str()).await?;
+        let attempts = resolved.into_iter().map(|mut target| {
+            target.set_port(address.port);
+            TcpStream::connect(target)
+        });
+        let stream = timeout(within, connect_to_first(attempts))
+            .await
+            .map_err(late)??;
         Ok((stream, address.host.as_str().to_owned()))
     }));
-    let late = || io::Error::new(io::ErrorKind::TimedOut, "no answer in time");
-    let (stream, host) = timeout(within, connect).await.map_err(|_| late())??;
+    let (stream, host) = connect.await?;
     set_options(&stream, has_keep_alive);
     Ok((stream, host))
 }
@@ -162,6 +170,9 @@ pub(super) fn set_options(stream: &TcpStream, has_keep_alive: bool) {
         if has_keep_alive {
             SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new())?;
         }
+        // Exponential backoff would double the time of a short packet loss, also on a quiet link.
+        #[cfg(target_os = "linux")]
+        SockRef::from(stream).set_tcp_thin_linear_timeouts(true)?;
         Ok::<_, io::Error>(())
     };
     if let Err(error) = set() {
