@@ -71,6 +71,7 @@ fn any_learner_info() -> impl Strategy<Value = Option<LearnerInfo>> {
             server,
             protocol_version,
             config_version,
+            has_clients: history.is_some() && server.0 % 2 == 0,
             own_line: own_line.filter(|_| history.is_some()),
             history,
         },
@@ -180,6 +181,7 @@ fn any_leader_packet() -> impl Strategy<Value = FromLeader> {
             }
         }),
         Just(FromLeader::Sync),
+        Just(FromLeader::Confirmed),
         (any_zxid(), any::<bool>()).prop_map(|(zxid, has_only_our_members)| FromLeader::Ping {
             zxid,
             has_only_our_members

@@ -279,6 +279,9 @@ pub enum QuorumEffect {
     /// Write the parts of the status that are set: after all earlier writes, and before all later
     /// ones. Only [`EpochUpdate::Current`] removes the mark of incomplete data.
     PersistHistory(HistoryStatus),
+    /// Delete the transactions after this one from the disk. The tree contains none of them. The
+    /// answer is [`QuorumInput::TailTruncated`] or [`QuorumInput::TruncateRefused`].
+    TruncateTail(Zxid),
     /// Delete the newest transactions from the disk, and read back the rest. The answer is
     /// [`QuorumInput::Reloaded`] or [`QuorumInput::TruncateRefused`].
     Truncate {
@@ -311,7 +314,8 @@ pub enum QuorumEffect {
         after: Zxid,
         /// The last transaction to read. It is on disk.
         to: Zxid,
-        /// The approximate length of the snapshot that the learner would receive instead.
+        /// The approximate length of the snapshot that the learner would receive instead. It is
+        /// `u64::MAX` if a snapshot would disconnect clients.
         snapshot_bytes: u64,
     },
     /// Send transactions from the log, each as PROPOSAL and COMMIT. Close the link if the log no
@@ -341,40 +345,42 @@ pub enum QuorumEffect {
     StateChanged(ServerState),
     /// The server has left its role for this reason.
     RoleLeft(LeaveReason),
-    /// Log that the server has closed connections because it cannot serve them.
-    ClientsDisconnected {
-        /// The number of connections, at least one.
-        count: usize,
-        /// The reason.
-        cause: DisconnectCause,
-    },
+    /// Warn that the server closes connections. Connections that reach their deadlines one after
+    /// the other cause one warning.
+    DisconnectingClients(DisconnectCause),
 }
 
 /// The reason why a member closes the connections of clients that have done nothing wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[non_exhaustive]
 pub enum DisconnectCause {
-    /// The member leaves its role without holding the connections, or stops.
-    #[error("this server leaves its role")]
-    RoleEnded,
-    /// The connections cannot be held.
-    #[error("they have a local session, or were still being set up when the election began")]
-    NotHoldable,
-    /// The grace period has ended during an election.
-    #[error("no new leader served within a quarter of minSessionTimeout")]
-    NoLeaderInTime,
-    /// The member cannot tell the outcome of the writes that were under way.
-    #[error("the outcome of their writes is unknown")]
-    UnknownOutcome,
-    /// The leader has sent a snapshot, or truncated the log.
-    #[error("the leader has replaced this server's tree")]
-    TreeReplaced,
-    /// The member misses its leader, or the leader misses a quorum.
-    #[error("this server is cut off from a quorum: check the network")]
-    CutOff,
-    /// The member is far behind its leader.
-    #[error("this server lags behind its leader: check its disk and its load")]
+    /// Deadline: the process has not run.
+    #[error("this server's process was paused: check its CPU limit, swap and hypervisor")]
+    Paused,
+    /// Deadline: the member waits for its disk.
+    #[error("this server's disk hangs")]
+    DiskStalled,
+    /// Deadline: the election has not ended.
+    #[error("this server has no leader: check that a quorum runs and is reachable")]
+    NoLeader,
+    /// Deadline: no quorum answers the leader, which may be this member.
+    #[error("no quorum answers the leader: check the followers and the network")]
+    NoQuorum,
+    /// Deadline: the member suspects the server from which it learns.
+    #[error("server {0} does not answer: check that server and the network")]
+    Unreachable(ServerId),
+    /// Deadline: heartbeats arrive, but the confirmations are late.
+    #[error("this server lags behind its leader: check the load and the quorum port")]
     Lagging,
+    /// The member cannot repeat the unanswered writes.
+    #[error("the link to the leader has ended, and the outcome of their writes is unknown")]
+    UnknownOutcome,
+    /// The member must replace its tree, or must apply uncommitted transactions for a snapshot.
+    #[error("the synchronization between leader and learner needs a full snapshot")]
+    SnapshotNeeded,
+    /// The member has become the leader.
+    #[error("this server has become the leader, and leaderServes is off")]
+    LeadsWithoutClients,
 }
 
 /// The reason why a server leaves its role and starts an election.
@@ -407,7 +413,10 @@ pub enum LeaveReason {
     /// As a learner: the connection to the leader closed.
     #[error("lost the connection to the leader")]
     LeaderLost,
-    /// A quorum of voters misses the leader's heartbeats, and this server is cut off too.
+    /// As a leader: its disk hangs, and the other voters can elect another leader.
+    #[error("this leader's disk hangs")]
+    DiskStalled,
+    /// A quorum of voters opposes the leader, and this server suspects it too.
     #[error("a quorum of voters no longer reaches the leader")]
     LeaderAbandoned,
     /// As a learner: the leader did not answer in time.

@@ -211,8 +211,10 @@ pub enum QuorumInput {
     /// [`QuorumEffect::ReceiveSnapshot`]. This is the state that was read back.
     Reloaded(Box<RecoveredState>),
     /// The history on disk cannot be cut at the target of [`QuorumEffect::Truncate`], and is
-    /// unchanged. This is the tree of that effect.
-    TruncateRefused(Box<Tree>),
+    /// unchanged. This is the tree of that effect, or `None` for [`QuorumEffect::TruncateTail`].
+    TruncateRefused(Option<Box<Tree>>),
+    /// The log ends with this transaction, after [`QuorumEffect::TruncateTail`].
+    TailTruncated(Zxid),
     /// The snapshot of [`QuorumEffect::ReceiveSnapshot`] was incomplete, and the history on disk is
     /// unchanged. This is the state that was read back.
     SnapshotAbandoned(Box<RecoveredState>),

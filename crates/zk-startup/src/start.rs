@@ -173,7 +173,7 @@ impl<'a> LockedDirectories<'a> {
             }
             Some(membership) => {
                 let memberships = membership.to_known();
-                if let Some(in_data) = state.tree.config()
+                if let Some(in_data) = state.tail.last_config(&state.tree)
                     && memberships.are_unrelated_to(&in_data)
                 {
                     let version = in_data.version();
@@ -357,7 +357,6 @@ fn member_settings(
         leader_serves: quorum.leader_serves,
         recent_txns: config.storage.commit_log_count as usize,
         failover_timeout: quorum.failover_timeout,
-        holds_clients: quorum.holds_clients,
         voters_min: if quorum.may_run_alone { 2 } else { 1 },
         has_observer_masters: config.quorum.observer_master_port.is_some(),
         read_only_after: config

@@ -8,7 +8,7 @@
 
 use std::marker::PhantomData;
 
-use tracing::warn;
+use tracing::{info, warn};
 use zk_proto::quorum::EnsembleConfig;
 use zk_server_core::tree::{RecoveredState, Tree, TreeOptions};
 use zk_server_core::{Effect, EpochUpdate, Input, QuorumEffect, QuorumInput, SnapshotView};
@@ -60,6 +60,7 @@ pub fn push_storage_job(jobs: &mut Vec<ServerJob>, effect: Effect) {
             active_config,
             proposed,
         },
+        Effect::Quorum(QuorumEffect::TruncateTail(target)) => StorageJob::TruncateTail(target),
         Effect::Quorum(QuorumEffect::Truncate { target, tree }) => {
             StorageJob::Truncate { target, tree }
         }
@@ -91,6 +92,14 @@ pub fn finish_job<O: RecoveryObserver>(outcome: ServerJobOutcome<O>) -> Finished
         }
         JobOutcome::LogRolled(view) => finished.snapshot = Some(view),
         JobOutcome::Completed => {}
+        JobOutcome::TailTruncated(Ok(zxid)) => {
+            info!(%zxid, "removed the transactions after this one, which no quorum had");
+            finished.input = Some(Input::Quorum(QuorumInput::TailTruncated(zxid)));
+        }
+        JobOutcome::TailTruncated(Err(reason)) => {
+            warn!(%reason, "cannot truncate the log; requesting a snapshot");
+            finished.input = Some(Input::Quorum(QuorumInput::TruncateRefused(None)));
+        }
         JobOutcome::Reloaded {
             state: (mut state, observer),
             report,
@@ -107,7 +116,7 @@ pub fn finish_job<O: RecoveryObserver>(outcome: ServerJobOutcome<O>) -> Finished
             snapshots,
         } => {
             warn!(%reason, "cannot truncate the log; requesting a snapshot");
-            finished.input = Some(Input::Quorum(QuorumInput::TruncateRefused(tree)));
+            finished.input = Some(Input::Quorum(QuorumInput::TruncateRefused(Some(tree))));
             finished.returned_store = Some(snapshots);
         }
         JobOutcome::SnapshotAbandoned {
@@ -130,6 +139,7 @@ pub fn finish_job<O: RecoveryObserver>(outcome: ServerJobOutcome<O>) -> Finished
 pub struct ServerStorageHost<O> {
     options: TreeOptions,
     accepts_holes: bool,
+    is_member: bool,
     /// The membership files, if this server is in an ensemble that can be reconfigured.
     pub(crate) membership: Option<MembershipFiles>,
     observer: PhantomData<O>,
@@ -145,6 +155,7 @@ impl<O> ServerStorageHost<O> {
                 hash_seed,
             },
             accepts_holes: config.storage.accepts_log_holes,
+            is_member: config.membership.is_some(),
             membership: None,
             observer: PhantomData,
         }
@@ -159,7 +170,7 @@ impl<O: RecoveryObserver> WorkerHost for ServerStorageHost<O> {
     type Error = DataError;
 
     fn new_sink(&self) -> TreeRecovery<O> {
-        TreeRecovery::new(self.options, self.accepts_holes)
+        TreeRecovery::new(self.options, self.accepts_holes, self.is_member)
     }
 
     fn finish_recovery(&self, sink: TreeRecovery<O>) -> Result<Self::State, DataError> {

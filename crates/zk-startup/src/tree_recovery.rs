@@ -29,6 +29,8 @@ impl RecoveryObserver for () {}
 pub struct TreeRecovery<O> {
     options: TreeOptions,
     accepts_holes: bool,
+    /// Whether the log may end with uncommitted transactions. That of a standalone server cannot.
+    is_member: bool,
     /// Collects the snapshot that recovery is reading.
     loader: ParallelLoader,
     /// Applies the transactions of the log. It starts from the snapshot, or from an empty tree if
@@ -40,10 +42,11 @@ pub struct TreeRecovery<O> {
 }
 
 impl<O: RecoveryObserver> TreeRecovery<O> {
-    pub(crate) fn new(options: TreeOptions, accepts_holes: bool) -> Self {
+    pub(crate) fn new(options: TreeOptions, accepts_holes: bool, is_member: bool) -> Self {
         Self {
             options,
             accepts_holes,
+            is_member,
             loader: ParallelLoader::new(options),
             replay: None,
             log_txns: 0,
@@ -101,6 +104,15 @@ impl<O: RecoveryObserver> RecoverySink for TreeRecovery<O> {
         self.replay = Some(self.begin_replay(replay));
         self.observer.on_snapshot_loaded(zxid, &trailer);
         Ok(())
+    }
+
+    fn set_committed(&mut self, zxid: Zxid) {
+        if let Some(replay) = &mut self.replay
+            && self.is_member
+            && zxid != Zxid::ZERO
+        {
+            replay.keep_tail_after(zxid);
+        }
     }
 
     fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {

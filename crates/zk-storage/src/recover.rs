@@ -105,6 +105,10 @@ pub trait RecoverySink {
     /// An error rejects the snapshot.
     fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError>;
 
+    /// Receives the newest transaction that the files record as committed, or zero. This precedes
+    /// the transactions.
+    fn set_committed(&mut self, _zxid: Zxid) {}
+
     /// Receives a transaction after the snapshot.
     ///
     /// Copy the parts that you keep. The buffers of `record` share memory with the surrounding log,
@@ -219,6 +223,7 @@ pub(crate) fn recover(
         unreadable_snapshots,
     } = recover_snapshot(dirs, snapshots, &logs, sink)?;
     let (mut mark_file, marked) = open_flushed_mark(dirs, logs.is_empty())?;
+    sink.set_committed(mark_file.milestones.committed_zxid);
     let ReplayedLogs {
         last,
         txns,
@@ -413,7 +418,7 @@ pub(crate) fn record_recovery_files(
     from: &RecoveredFrom,
     logs: &[DataFile],
     mut log_end: Option<NewestLogEnd>,
-    last: Zxid,
+    mut last: Zxid,
 ) {
     dirs.recovery_files.reset(match from.clone() {
         RecoveredFrom::Snapshot { path, zxid, bytes } => Some(SnapshotFile { path, zxid, bytes }),
@@ -422,6 +427,7 @@ pub(crate) fn record_recovery_files(
     for log in logs.iter().rev() {
         let bytes = log_end.take().map_or(log.bytes, |end| end.offset);
         dirs.recovery_files.add_log(log.path.clone(), bytes, last);
+        last = Zxid(log.zxid.0.saturating_sub(1));
     }
 }
 

@@ -89,6 +89,11 @@ impl RecoveryFiles {
         }
     }
 
+    /// Forgets the logs that may have a transaction after `zxid`.
+    pub(crate) fn remove_logs_after(&self, zxid: Zxid) {
+        self.lock().logs.retain(|log| log.last_zxid <= zxid);
+    }
+
     /// Checks that each file exists and has its length.
     pub(crate) fn check(&self, fs: &dyn FileSystem) -> Result<(), LogError> {
         let files = self.lock();

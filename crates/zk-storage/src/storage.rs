@@ -173,8 +173,7 @@ impl Storage {
         self,
         last_zxid: Zxid,
     ) -> Result<(LogWriter, SnapshotStore), IoError> {
-        let (mark, _) = MarkFile::open(&*self.dirs.fs, &self.dirs.log_dir)?;
-        let log = LogWriter::new(Arc::clone(&self.dirs), mark, last_zxid);
+        let log = LogWriter::reopen(Arc::clone(&self.dirs), last_zxid)?;
         Ok((log, SnapshotStore::new(self.dirs)))
     }
 }

@@ -21,16 +21,96 @@ const REMOVED_BYTES_MAX: usize = 256 << 20;
 
 /// Removes all transactions after `target` from the logs, and the snapshots that contain them.
 pub(crate) fn truncate(dirs: &DataDirectories, target: Zxid) -> Result<(), TruncateError> {
-    intent::complete_interrupted_change(dirs)?;
-    let committed = read_committed_zxid(&*dirs.fs, &dirs.log_dir)?;
-    if target < committed {
-        return Err(TruncateError::Committed { target, committed });
-    }
+    check_uncommitted_after(dirs, target)?;
     let snapshots = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?;
     let logs = names::list_logs(&*dirs.fs, &dirs.log_dir)?;
     let base = find_base_snapshot(dirs, &snapshots, target)?;
     let last = find_last_kept_log(dirs, &logs, &snapshots, base, target)?;
 
+    let truncation = Truncation {
+        target,
+        snapshot: base,
+        log: last,
+    };
+    remove_txns(dirs, truncation, &snapshots, &logs)
+}
+
+/// Like [`truncate`], for transactions that the server has never applied. No snapshot contains
+/// them, so this reads only the end of the log, and another thread may write a snapshot meanwhile.
+pub(crate) fn truncate_tail(dirs: &DataDirectories, target: Zxid) -> Result<(), TruncateError> {
+    check_uncommitted_after(dirs, target)?;
+    // The other thread could delete the copy of the transactions while it is being written.
+    let _deletions = dirs.space_deletions();
+    let snapshots = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?;
+    let logs = names::list_logs(&*dirs.fs, &dirs.log_dir)?;
+    let last_file = logs.iter().rfind(|log| log.zxid <= target);
+    let last = last_file
+        .map(|log| find_cut(dirs, log, target))
+        .transpose()?;
+    let cut = last.and_then(|log| log.truncate_at);
+    let before = cut.map_or(Zxid::ZERO, |(_, zxid)| zxid);
+    if before != target && snapshots.iter().all(|snapshot| snapshot.zxid != target) {
+        return Err(TruncateError::NotInHistory {
+            target,
+            before,
+            after: None,
+        });
+    }
+    let truncation = Truncation {
+        target,
+        snapshot: target,
+        log: last,
+    };
+    remove_txns(dirs, truncation, &snapshots, &logs)?;
+    dirs.recovery_files.remove_logs_after(target);
+    if let Some((log, (bytes, _))) = last_file.zip(cut) {
+        dirs.recovery_files.add_log(log.path.clone(), bytes, target);
+    }
+    Ok(())
+}
+
+fn check_uncommitted_after(dirs: &DataDirectories, target: Zxid) -> Result<(), TruncateError> {
+    intent::complete_interrupted_change(dirs)?;
+    let committed = read_committed_zxid(&*dirs.fs, &dirs.log_dir)?;
+    if target < committed {
+        return Err(TruncateError::Committed { target, committed });
+    }
+    Ok(())
+}
+
+/// Finds the end of the last transaction in `log` that is not after `target`.
+fn find_cut(
+    dirs: &DataDirectories,
+    log: &DataFile,
+    target: Zxid,
+) -> Result<LastKeptLog, TruncateError> {
+    let damaged = |source| TruncateError::Damaged { target, source };
+    let mut reader = MultiLogReader::new(vec![log.clone()]);
+    reader.skip_towards(dirs, target)?;
+    let mut truncate_at = None;
+    while let Some(txn) = reader.next(&*dirs.fs).map_err(damaged)?
+        && txn.zxid <= target
+    {
+        truncate_at = Some((txn.entry.end_offset(), txn.zxid));
+    }
+    Ok(LastKeptLog {
+        zxid: log.zxid,
+        truncate_at,
+    })
+}
+
+/// Copies the transactions that a truncation removes, and then carries it out.
+fn remove_txns(
+    dirs: &DataDirectories,
+    truncation: Truncation,
+    snapshots: &[DataFile],
+    logs: &[DataFile],
+) -> Result<(), TruncateError> {
+    let Truncation {
+        target,
+        snapshot: base,
+        log: last,
+    } = truncation;
     let kept_log = last.map_or(Zxid(-1), |log| log.zxid);
     let snapshots: Vec<_> = snapshots.iter().filter(|file| file.zxid > base).collect();
     let later: Vec<_> = logs.iter().filter(|file| file.zxid > kept_log).collect();
@@ -47,11 +127,7 @@ pub(crate) fn truncate(dirs: &DataDirectories, target: Zxid) -> Result<(), Trunc
     if let Some((first, log)) = read_txns_after(dirs, changed, target)? {
         set_log_aside(dirs, target, first, &log)?;
     }
-    let change = HistoryChange::Truncate(Truncation {
-        target,
-        snapshot: base,
-        log: last,
-    });
+    let change = HistoryChange::Truncate(truncation);
     let intent = ChangeIntent::new(dirs, change, snapshots, later)?;
     Ok(intent.persist_and_apply(dirs)?)
 }

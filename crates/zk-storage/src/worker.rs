@@ -8,13 +8,14 @@
 //! AcceptEpoch, SetCurrentEpoch ────────────────────────────> EpochStored
 //! StoreHistory, StoreMembership, SyncFlushedMark ──────────> Completed, and durable
 //! RollLog ─────────────────────────────────────────────────> LogRolled
+//! TruncateTail ────────────────────────────────────────────> TailTruncated
 //! Truncate ────────────────────────────────────────────────> Reloaded or TruncateRefused
 //! ReceiveSnapshot ──> feed_snapshot … ──> InstallSnapshot ─> Reloaded
 //!                                    └──> AbandonSnapshot ─> SnapshotAbandoned
 //! ```
 //!
 //! [`SnapshotStore::write`](crate::SnapshotStore::write) writes snapshots in parallel to the
-//! worker. A job that changes the history borrows the [`SnapshotStore`], and its outcome returns
+//! worker. A job that reloads the history borrows the [`SnapshotStore`], and its outcome returns
 //! it. No snapshot can be written in the meantime.
 //!
 //! Such a job also brings the server's tree. The worker frees that tree before it builds the next
@@ -28,6 +29,7 @@ use zk_proto::Zxid;
 use zk_proto::quorum::{EnsembleConfig, HistoryStatus, HistoryTag};
 
 use crate::set_aside::SetAsideReason;
+use crate::truncate::truncate_tail;
 use crate::{
     Epochs, FinalState, InstallError, IoError, LogError, LogWriter, RecoverError, RecoveredStorage,
     RecoveryReport, RecoverySink, SetAsideKind, SnapshotError, SnapshotInstall, SnapshotReadError,
@@ -93,7 +95,9 @@ pub enum StorageJob<V, T> {
     /// Make the flushed mark durable. The server sends this when nothing was appended for
     /// [`MARK_SYNC_IDLE_DELAY`].
     SyncFlushedMark,
-    /// Remove the newest transactions (TRUNC).
+    /// Remove the transactions after this one (TRUNC). The server has never applied them.
+    TruncateTail(Zxid),
+    /// Remove the newest transactions (TRUNC), and load the tree again.
     Truncate {
         /// The last transaction to keep.
         target: Zxid,
@@ -145,6 +149,9 @@ pub enum JobOutcome<S, V, T> {
     LogRolled(V),
     /// The job is done.
     Completed,
+    /// The log ends with this transaction. After an error, the history is unchanged, and the leader
+    /// must send a snapshot.
+    TailTruncated(Result<Zxid, TruncateError>),
     /// The history was truncated or replaced.
     Reloaded {
         /// The state after the last transaction of the new history.
@@ -362,6 +369,7 @@ impl<H: WorkerHost> StorageWorker<H> {
                     log.sync_flushed_mark().map_err(JobError::from)?;
                 }
             }
+            StorageJob::TruncateTail(target) => return Ok(self.truncate_tail(target)?),
             StorageJob::Truncate { target, tree } => return self.truncate(target, tree),
             StorageJob::ReceiveSnapshot {
                 zxid,
@@ -427,6 +435,24 @@ impl<H: WorkerHost> StorageWorker<H> {
         let storage = Storage::from_dirs(Arc::clone(log.dirs()));
         *log = storage.recover(&mut self.host.new_sink())?.log;
         Ok(())
+    }
+
+    fn truncate_tail(&mut self, target: Zxid) -> Result<HostJobOutcome<H>, JobError> {
+        let log = self.log.take();
+        let log = log.expect("only one job at a time changes the history");
+        let dirs = Arc::clone(log.dirs());
+        let flushed_zxid = log.flushed_zxid();
+        log.close()?;
+        let (last_zxid, result) = match truncate_tail(&dirs, target) {
+            Ok(()) => (target, Ok(target)),
+            Err(reason) if reason.needs_snapshot() => {
+                self.sync_finding = set_aside_reason(&reason);
+                (flushed_zxid, Err(reason))
+            }
+            Err(source) => return Err(JobError::Truncate { target, source }),
+        };
+        self.log = Some(LogWriter::reopen(dirs, last_zxid).map_err(LogError::from)?);
+        Ok(JobOutcome::TailTruncated(result))
     }
 
     fn truncate(&mut self, target: Zxid, tree: H::Tree) -> Result<HostJobOutcome<H>, H::Error> {

@@ -34,9 +34,9 @@ use crate::wait::{POLL_INTERVAL, wait_until};
 /// How long a member may take to answer. It may be paused or busy.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a failed member stays away. Our servers take a shorter silence for a false alarm, and
-/// then wait longer for the next one (ADR 25).
-pub const FAILURE_DURATION_MIN: Duration = Duration::from_secs(3);
+/// How long a failed member stays away. Our servers slow down if failovers follow each other
+/// sooner (ADR 25).
+pub const FAILURE_DURATION_MIN: Duration = Duration::from_secs(4);
 
 /// Whether a member votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,13 +1,12 @@
 //! Checks the promises about time in ADR 25, with the settings that we ship (check C10).
 //!
-//! Random worlds check that clients stay correct when they are held. They cannot check times,
+//! Random worlds check that clients stay correct during elections. They cannot check times,
 //! because their faults overlap. So these worlds follow a script, with one fault at a time. Their
 //! clocks run at different speeds, and all checks of a world apply to them too.
 
 use std::time::Duration;
 
 use zk_proto::Request;
-use zk_server_core::DisconnectCause;
 
 use crate::check::Violation;
 use crate::client::SimClient;
@@ -19,12 +18,10 @@ use crate::world::World;
 
 /// After this time, the other servers serve under a new leader.
 const FAILOVER_TIME_MAX: Duration = Duration::from_millis(800);
-/// After this time, the old leader has no clients. It is half of the shortest session timeout.
-const DISCONNECT_TIME_MAX: Duration = Duration::from_secs(2);
-/// Longer than a false alarm, and shorter than `syncLimit`.
+/// Shorter than `syncLimit`.
 const FAULT_DURATION: Duration = Duration::from_secs(4);
-/// The servers return to one leader, and their exclusions end.
-const RECOVERY_TIME: Duration = Duration::from_secs(6);
+/// The servers return to one leader, and to their shortest timeout.
+pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(6);
 
 /// A failure of the leader that closes no connection.
 #[derive(Debug, Clone, Copy)]
@@ -76,7 +73,7 @@ pub fn check_failovers(seed: u64, planted_bug: Option<PlantedBug>) -> Result<(),
     world.check_full_recovery()
 }
 
-fn draw_plan(seed: u64, planted_bug: Option<PlantedBug>) -> WorldPlan {
+pub(crate) fn draw_plan(seed: u64, planted_bug: Option<PlantedBug>) -> WorldPlan {
     let mut plan = WorldPlan::small(seed, 8);
     (plan.voters, plan.observers) = match seed % 3 {
         0 => (3, 0),
@@ -98,7 +95,6 @@ fn draw_plan(seed: u64, planted_bug: Option<PlantedBug>) -> WorldPlan {
 impl World {
     fn fail_leader(&mut self, failure: LeaderFailure) -> StageResult {
         let (old, count) = (self.serving_leader()?, self.servers.len());
-        self.ctx.checker.client_disconnects.clear();
         match failure {
             LeaderFailure::Suspended => self.suspend_server(old, FAULT_DURATION),
             LeaderFailure::Isolated => self.isolate_server(old, false, FAULT_DURATION),
@@ -107,9 +103,10 @@ impl World {
             }
             LeaderFailure::LosesLongPackets => self.drop_long_segments_of(old, FAULT_DURATION),
         }
-        // The loss of long packets shows only with a write.
+        // The loss of long packets shows only with a long write.
+        let path = format!("/{failure:?}-{:0200}", 0);
         for client in &mut self.clients {
-            client.send_if_idle(&mut self.ctx, create_persistent(&format!("/{failure:?}")));
+            client.send_if_idle(&mut self.ctx, create_persistent(&path));
         }
         self.run_for(FAILOVER_TIME_MAX)?;
         let old_id = self.server(old).id;
@@ -118,19 +115,6 @@ impl World {
             (server.core()).is_some_and(|core| core.is_serving() && core.leader() != Some(old_id))
         });
         self.require_in_time(is_replaced, &format!("{failure:?}: a new leader serves"))?;
-        let mut disconnects = self.ctx.checker.client_disconnects.iter();
-        let are_held = disconnects.all(|&(server, cause)| {
-            usize::from(server) == old || cause == DisconnectCause::NotHoldable
-        });
-        self.require_in_time(are_held, &format!("{failure:?}: clients stay connected"))?;
-
-        self.run_for(DISCONNECT_TIME_MAX - FAILOVER_TIME_MAX)?;
-        let has_clients = (self.server(old).core()).is_some_and(|core| core.is_serving());
-        let is_silent = !has_clients || matches!(failure, LeaderFailure::Suspended);
-        self.require_in_time(
-            is_silent,
-            &format!("{failure:?}: the old leader has no clients"),
-        )?;
         self.run_for(FAULT_DURATION + RECOVERY_TIME)
     }
 
@@ -167,7 +151,7 @@ impl World {
         self.run_for(RECOVERY_TIME)?;
         let old = self.serving_leader()?;
         self.isolate_server(old, false, FAULT_DURATION);
-        self.suspend_server(old, DISCONNECT_TIME_MAX);
+        self.suspend_server(old, FAULT_DURATION / 2);
         for writer in &mut self.clients {
             if writer.last_connected_server() != old {
                 writer.send_if_idle(&mut self.ctx, create_persistent("/after-failover"));
@@ -189,7 +173,7 @@ impl World {
         });
     }
 
-    fn serving_leader(&mut self) -> StageResult<usize> {
+    pub(crate) fn serving_leader(&mut self) -> StageResult<usize> {
         let leader = self.leader();
         self.require_in_time(leader.is_some(), "the ensemble has a leader")?;
         Ok(leader.expect("the check has passed"))

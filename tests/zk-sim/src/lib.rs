@@ -9,7 +9,7 @@
 //! The module `check` lists the rules that must hold, `plan` the settings that a seed draws,
 //! `faults` the random faults, `mistakes` the operator's mistakes with files, and `incidents` the
 //! losses of data with which worlds end.
-//! `elections`, `failovers` and `targeted_faults` run worlds by a script.
+//! `elections`, `failovers`, `stalls` and `targeted_faults` run worlds by a script.
 
 mod apps;
 mod check;
@@ -28,6 +28,7 @@ mod random;
 mod real_clients;
 mod schedule;
 mod server;
+mod stalls;
 mod targeted_faults;
 mod trace;
 mod world;
@@ -39,6 +40,7 @@ pub use failovers::check_failovers;
 pub use faults::{FaultKind, FaultKinds};
 pub use planted::PlantedBug;
 pub use real_clients::RealClients;
+pub use stalls::check_stalls;
 pub use targeted_faults::{TargetedCase, TargetedOutcome, run_targeted_faults};
 pub use trace::TraceLevel;
 pub use world::{WorldOptions, WorldReport, run};

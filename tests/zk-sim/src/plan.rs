@@ -48,9 +48,8 @@ pub(crate) struct WorldPlan {
     pub(crate) init_limit: u32,
     pub(crate) sync_limit: u32,
     pub(crate) leader_serves: bool,
-    /// `failover.timeoutMs` and `failover.holdClients`.
+    /// `failover.timeoutMs`.
     pub(crate) failover_timeout: Duration,
-    pub(crate) holds_clients: bool,
     /// Whether the leader may be Apache's server, which answers a sync without a quorum.
     pub(crate) may_have_apache_leader: bool,
     /// Whether an operator changes the membership.
@@ -235,7 +234,6 @@ impl WorldPlan {
             sync_limit: narrow_to_u32(random.between(2, 5)),
             leader_serves: random.chance(900),
             failover_timeout: Duration::ZERO,
-            holds_clients: random.chance(850),
             may_have_apache_leader: false,
             has_reconfigs,
             creates_database: true,
@@ -303,7 +301,6 @@ impl WorldPlan {
             clients,
             tick: Duration::from_secs(1),
             failover_timeout: Duration::from_millis(500),
-            holds_clients: true,
             snapshot_txns: 1_000,
             ..Self::draw(0, FaultKinds::default()).into_standalone()
         };

@@ -77,18 +77,28 @@ pub enum PlantedBug {
     StandaloneOverlooked,
     /// A leader answers syncs and handshakes without a quorum's confirmation.
     SyncWithoutQuorum,
-    /// A server that holds its clients shows them the end of its log.
-    UncommittedWhileHolding,
-    /// A server drops the events of the transactions that it applied while it held its clients.
-    HeldEventsDropped,
-    /// A server sends a held write to the next leader although the history contains it.
-    HeldWriteRepeated,
+    /// A server without a leader shows its clients the end of its log.
+    TailShown,
+    /// A server drops the events of the transactions that it applied between two leaders.
+    ElectionDropsEvents,
+    /// A server sends a write to the next leader although the history contains it.
+    CommittedWriteRepeated,
     /// A server takes no notice of heartbeats.
     HeartbeatsIgnored,
     /// A follower leaves its leader although the other voters still reach it.
     PreVoteSkipped,
-    /// A leader takes no notice of heartbeats, so it keeps its clients when it is replaced.
+    /// A leader confirms without a quorum, so it keeps its clients when it is replaced.
     ReplacedLeaderKeepsClients,
+    /// A server closes its connections when it leaves its role.
+    ElectionClosesClients,
+    /// A server closes connections without a warning.
+    WarningDropped,
+    /// A server answers no reads while it accepts no new clients.
+    ReadsNeedLeader,
+    /// A learner that returns to a leader receives a snapshot.
+    RejoinLoadsTree,
+    /// The flushed mark records no commit, so a start applies the whole log.
+    CommitNotRecorded,
     /// A server overlooks that its link to the leader is stuck.
     StuckLinkOverlooked,
     /// A contender for a lock overlooks the first one in the queue.
@@ -157,12 +167,17 @@ impl PlantedBug {
 
     /// For a bug that needs the script of [`crate::check_failovers`]: the check that must find it.
     #[must_use]
-    pub const fn failover_check(self) -> Option<&'static str> {
+    pub const fn scripted_check(self) -> Option<&'static str> {
         match self {
-            Self::HeartbeatsIgnored
-            | Self::PreVoteSkipped
-            | Self::ReplacedLeaderKeepsClients
-            | Self::StuckLinkOverlooked => Some("C10"),
+            Self::HeartbeatsIgnored | Self::PreVoteSkipped | Self::StuckLinkOverlooked => {
+                Some("C10")
+            }
+            Self::ReplacedLeaderKeepsClients
+            | Self::ElectionClosesClients
+            | Self::WarningDropped
+            | Self::ReadsNeedLeader
+            | Self::RejoinLoadsTree
+            | Self::CommitNotRecorded => Some("C11"),
             Self::SyncWithoutQuorum => Some("C6"),
             _ => None,
         }

@@ -6,10 +6,14 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clap::ValueEnum as _;
-use zk_sim::{FaultKinds, PlantedBug, TraceLevel, Violation, WorldOptions, check_failovers, run};
+use zk_sim::{
+    FaultKinds, PlantedBug, TraceLevel, Violation, WorldOptions, check_failovers, check_stalls, run,
+};
 
 /// A bug must be found within this number of worlds.
 const SEEDS_MAX: u64 = 2_000;
+/// These seeds of the scripts pass without a bug.
+const SCRIPTED_SEEDS_MAX: u64 = 33;
 const THREADS: usize = 2;
 
 thread_local! {
@@ -64,9 +68,16 @@ fn assert_bugs_found(of_recipes: bool) {
 /// The number of worlds until the bug was found, and the violation in the last of them.
 /// A bug in the recipes counts only if the check of the broken promise finds it.
 fn find_planted_bug(bug: PlantedBug) -> Option<(u64, String)> {
-    if let Some(check) = bug.failover_check() {
-        let violation = check_failovers(0, Some(bug)).err()?;
-        return (violation.check == check).then_some((1, violation.description));
+    if let Some(check) = bug.scripted_check() {
+        let script = if check == "C11" {
+            check_stalls
+        } else {
+            check_failovers
+        };
+        return (0..SCRIPTED_SEEDS_MAX).find_map(|seed| {
+            let violation = script(seed, Some(bug)).err()?;
+            (violation.check == check).then_some((seed + 1, violation.description))
+        });
     }
     let (workload, expected_check) = bug.workload_and_check().unzip();
     let options = WorldOptions {

@@ -171,6 +171,7 @@ impl EffectDispatcher {
             QuorumEffect::PersistEpoch(_)
             | QuorumEffect::PersistHistory(_)
             | QuorumEffect::PersistMembership { .. }
+            | QuorumEffect::TruncateTail(_)
             | QuorumEffect::Truncate { .. } => {
                 push_storage_job(&mut self.to_storage, Effect::Quorum(effect));
             }
@@ -201,8 +202,8 @@ impl EffectDispatcher {
                 warn!(%reason, "leaving the leader to rejoin with a full snapshot");
             }
             QuorumEffect::RoleLeft(reason) => info!(%reason, "leaving the current role"),
-            QuorumEffect::ClientsDisconnected { count, cause } => {
-                info!(count, %cause, "disconnecting clients");
+            QuorumEffect::DisconnectingClients(cause) => {
+                warn!(%cause, "disconnecting clients");
             }
         }
     }

@@ -111,6 +111,9 @@ pub enum FromLeader {
     },
     /// SYNC (7): the answer to the oldest unanswered sync request.
     Sync,
+    /// CONFIRM (1001): the answer to the oldest unanswered
+    /// [`FromLearner::Confirm`](super::FromLearner::Confirm).
+    Confirmed,
     /// PING (5).
     Ping {
         /// The last proposal. The learner returns the same value.
@@ -234,6 +237,7 @@ impl Record for FromLeader {
                 }
             }
             kind::SYNC => Self::Sync,
+            kind::CONFIRM => Self::Confirmed,
             kind::PING => Self::Ping {
                 zxid,
                 has_only_our_members: packet.data.as_deref() == Some(&[1]),
@@ -307,6 +311,7 @@ impl Record for FromLeader {
                 let data = leader.0.to_be_bytes();
                 put(kind::INFORM_AND_ACTIVATE, *zxid, Some(&[&data, record]));
             }
+            Self::Confirmed => put(kind::CONFIRM, Zxid::ZERO, None),
             Self::Sync => put(kind::SYNC, Zxid::ZERO, None),
             Self::Ping {
                 zxid,

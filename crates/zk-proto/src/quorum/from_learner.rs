@@ -66,6 +66,10 @@ pub enum FromLearner {
         /// [accepts it](super::FromLeader::LeaderInfo::has_extensions).
         touched: Vec<(SessionId, i32)>,
     },
+    /// CONFIRM (1001): requests the proof that the leader has received all earlier packets, and
+    /// still has a quorum. Learners send this only to a leader that
+    /// [accepts it](super::FromLeader::LeaderInfo::has_extensions).
+    Confirm,
     /// REVALIDATE (6): a client has reconnected to this server with an existing session.
     Revalidate {
         /// The id of the session.
@@ -98,6 +102,7 @@ impl Record for FromLearner {
                 current_epoch: decode_current_epoch(packet.required_data("current epoch")?)?,
             },
             kind::ACK => Self::Ack { zxid },
+            kind::CONFIRM => Self::Confirm,
             // long session, int xid, int op, record
             kind::REQUEST => {
                 let mut content = Reader::new(packet.required_data("request")?);
@@ -141,6 +146,7 @@ impl Record for FromLearner {
                 let data = current_epoch.unwrap_or(u32::MAX).to_be_bytes();
                 put_packet(out, kind::ACK_EPOCH, *last_zxid, Some(&[&data]), &[]);
             }
+            Self::Confirm => put_packet(out, kind::CONFIRM, Zxid::ZERO, None, &[]),
             Self::Ack { zxid } => put_packet(out, kind::ACK, *zxid, None, &[]),
             Self::Request {
                 session,

@@ -5,10 +5,9 @@
 //! body    0  int   −1, which is no state of a vote
 //!         4  long  sent at, in µs
 //!        12  long  timeout, in µs
-//!        20  long  committed zxid
-//!        28  long  sent bytes
-//!        36  bool  is cut off
-//!        37  bool  has a leader,  then [long leader]
+//!        20  long  sent bytes
+//!        28  int   stance: 0 supports, 1 opposes, any other value cannot vote
+//!        32  bool  has a leader,  then [long leader]
 //!            bool  has an echo,   then [long sent at, long age], in µs
 //! ```
 
@@ -17,7 +16,7 @@ use core::time::Duration;
 use bytes::{Bytes, BytesMut};
 
 use super::Notification;
-use crate::{DecodeError, Reader, ServerId, Writer as _, Zxid, write_frame};
+use crate::{DecodeError, Reader, ServerId, Writer as _, write_frame};
 
 const HEARTBEAT_TAG: i32 = -1;
 
@@ -37,17 +36,25 @@ pub struct Heartbeat {
     pub sent_at: Duration,
     /// The timeout that the sender needs. Each member uses the longest one that it receives.
     pub timeout: Duration,
-    /// The newest transaction that the sender knows as committed.
-    pub committed_zxid: Zxid,
     /// The bytes that the sender has written to its link with the receiver on the quorum port.
     pub sent_bytes: u64,
-    /// Whether the sender misses its leader, or votes for a new one. A leader misses a quorum, or
-    /// the receiver.
-    pub is_cut_off: bool,
+    /// Whether the sender wants another leader.
+    pub stance: Stance,
     /// The sender's leader, which can be the sender.
     pub leader: Option<ServerId>,
     /// The last heartbeat of the receiver that has reached the sender.
     pub echo: Option<HeartbeatEcho>,
+}
+
+/// A member's position in the pre-vote about its leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stance {
+    /// The member reaches its leader. A leader reaches a quorum.
+    Supports = 0,
+    /// The member suspects its leader, or has none. A leader reaches no quorum.
+    Opposes = 1,
+    /// The member could not take part in an election: its disk hangs, or it lacks its data.
+    CannotVote = 2,
 }
 
 /// The proof that a heartbeat has arrived.
@@ -87,9 +94,12 @@ impl Heartbeat {
         let mut heartbeat = Self {
             sent_at: decode_duration(reader)?,
             timeout: decode_duration(reader)?,
-            committed_zxid: Zxid(reader.i64()?),
             sent_bytes: reader.i64()?.cast_unsigned(),
-            is_cut_off: reader.bool()?,
+            stance: match reader.i32()? {
+                0 => Stance::Supports,
+                1 => Stance::Opposes,
+                _ => Stance::CannotVote,
+            },
             leader: None,
             echo: None,
         };
@@ -109,9 +119,8 @@ impl Heartbeat {
         out.put_int(HEARTBEAT_TAG);
         encode_duration(out, self.sent_at);
         encode_duration(out, self.timeout);
-        out.put_long(self.committed_zxid.0);
         out.put_long(self.sent_bytes.cast_signed());
-        out.put_bool(self.is_cut_off);
+        out.put_int(self.stance as i32);
         out.put_bool(self.leader.is_some());
         if let Some(leader) = self.leader {
             out.put_long(leader.0);
@@ -141,9 +150,8 @@ mod tests {
         let message = ElectionMessage::Heartbeat(Heartbeat {
             sent_at: Duration::from_micros(1),
             timeout: Duration::from_millis(500),
-            committed_zxid: Zxid(3),
             sent_bytes: 4,
-            is_cut_off: true,
+            stance: Stance::Opposes,
             leader: Some(ServerId(5)),
             echo: Some(HeartbeatEcho {
                 sent_at: Duration::from_micros(6),

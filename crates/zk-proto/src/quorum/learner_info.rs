@@ -16,8 +16,9 @@ pub const PROTOCOL_VERSION: i32 = 0x1_0000;
 /// The version of a learner that does not send one (`LearnerHandler`, 3.9.5).
 const DEFAULT_PROTOCOL_VERSION: i32 = 1;
 
-/// Layout: long server id, int protocol version, long config version, [`HistoryReport`], string own
-/// line. Apache's learners leave out the last two fields, and old ones up to two more.
+/// Layout: long server id, int protocol version, long config version, [`HistoryReport`], bool has
+/// clients, string own line. Apache's learners leave out the last three fields, and old ones up to
+/// two more.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LearnerInfo {
     /// The id of the learner.
@@ -30,6 +31,8 @@ pub struct LearnerInfo {
     /// The learner's report about its data. Only a learner that sends one understands
     /// [`FromLeader::History`](super::FromLeader::History).
     pub history: Option<HistoryReport>,
+    /// Whether a snapshot would disconnect clients. It is sent only after a `history`.
+    pub has_clients: bool,
     /// The `server.N` line with which the learner has started. It is sent only after a `history`.
     pub own_line: Option<Box<EnsembleServer>>,
 }
@@ -42,6 +45,7 @@ impl LearnerInfo {
             protocol_version: reader.i32().unwrap_or(DEFAULT_PROTOCOL_VERSION),
             config_version: Zxid(reader.i64().unwrap_or(0)),
             history: HistoryReport::decode(&mut reader).ok(),
+            has_clients: reader.bool().unwrap_or(false),
             own_line: decode_line(&mut reader).map(Box::new),
         })
     }
@@ -53,6 +57,7 @@ impl LearnerInfo {
         data.put_long(self.config_version.0);
         if let Some(history) = &self.history {
             history.encode(&mut data);
+            data.put_bool(self.has_clients);
             if let Some(line) = &self.own_line {
                 data.put_string(&line.to_string());
             }
@@ -76,6 +81,7 @@ mod tests {
             protocol_version: PROTOCOL_VERSION,
             config_version: Zxid(0x1_0000_0002),
             history: None,
+            has_clients: false,
             own_line: None,
         };
         let whole = Bytes::from(info.to_vec());

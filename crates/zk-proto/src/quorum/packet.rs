@@ -44,8 +44,9 @@ pub(super) mod kind {
     pub(crate) const LEADER_INFO: i32 = 17;
     pub(crate) const ACK_EPOCH: i32 = 18;
     pub(crate) const INFORM_AND_ACTIVATE: i32 = 19;
-    /// Not one of Apache's packets.
+    // Apache's server has none of the following packets.
     pub(crate) const HISTORY: i32 = 1_000;
+    pub(crate) const CONFIRM: i32 = 1_001;
 }
 
 /// The packets of one direction: [`FromLeader`](super::FromLeader) or

@@ -287,6 +287,13 @@ impl Election {
             .insert(leader, now + self.config.exclusion_time);
     }
 
+    /// Ends the exclusion of `leader` early.
+    pub fn end_exclusion(&mut self, now: Duration, leader: ServerId) {
+        if let Some(until) = self.excluded_leaders.get_mut(&leader) {
+            *until = now;
+        }
+    }
+
     /// Prevents votes for this server itself, so that another server leads if possible. This lasts
     /// twice as long as an exclusion. So this server first tries again to follow the leaders that
     /// it has excluded, and only then votes for itself. The caller uses this if this server's

@@ -18,7 +18,7 @@ const DIGEST_INTERVAL: i64 = 128;
 const DIGESTS_MAX: usize = 1024;
 
 /// The newest applied transactions, and samples of the tree's digest.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct AppliedHistory {
     pub(crate) recent: RecentTxns,
     /// The header of the last applied transaction. `None` if only a snapshot holds it.
@@ -57,12 +57,6 @@ impl AppliedHistory {
     pub(crate) fn header_of(&self, zxid: Zxid) -> Option<TxnHeader> {
         let last = self.last_txn.filter(|header| header.zxid == zxid);
         last.or_else(|| decode_header(self.recent.get(zxid)?))
-    }
-
-    /// Whether the last applied transaction is known to have this header. Its zxid alone does not
-    /// identify a transaction: an ensemble that has lost most of its disks uses zxids again.
-    pub(crate) fn ends_with(&self, header: TxnHeader) -> bool {
-        self.last_txn == Some(header)
     }
 
     pub(crate) fn sample_digest(&mut self, zxid: Zxid, digest: u64) {

@@ -9,11 +9,13 @@ use zk_proto::Zxid;
 const BYTES_MAX: usize = 16 << 20;
 
 /// The last part of the history without a gap, up to the last applied transaction.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct RecentTxns {
     txns: VecDeque<(Zxid, Bytes)>,
     txns_max: usize,
     bytes: usize,
+    /// Learners cannot receive later transactions from the log, so `txns_max` does not drop them.
+    pub(crate) flushed_zxid: Option<Zxid>,
 }
 
 impl RecentTxns {
@@ -23,6 +25,7 @@ impl RecentTxns {
             txns: VecDeque::new(),
             txns_max,
             bytes: 0,
+            flushed_zxid: None,
         }
     }
 
@@ -33,11 +36,18 @@ impl RecentTxns {
         }
         self.bytes += record.len();
         self.txns.push_back((zxid, record.clone()));
-        while self.txns.len() > self.txns_max || self.bytes > BYTES_MAX && self.txns.len() > 1 {
+        while self.is_too_long() {
             if let Some((_, record)) = self.txns.pop_front() {
                 self.bytes -= record.len();
             }
         }
+    }
+
+    fn is_too_long(&self) -> bool {
+        let is_first_flushed =
+            self.flushed_zxid.is_none() || self.first_zxid() <= self.flushed_zxid;
+        self.txns.len() > self.txns_max && is_first_flushed
+            || self.bytes > BYTES_MAX && self.txns.len() > 1
     }
 
     /// Forgets everything, because the history has been replaced.

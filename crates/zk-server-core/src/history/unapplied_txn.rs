@@ -1,7 +1,8 @@
 //! A transaction that is sent to the log and not applied to the tree yet.
 
 use bytes::Bytes;
-use zk_proto::{DecodeError, Reader, Record as _, Txn, TxnDigest, TxnHeader, TxnRecord};
+use zk_proto::quorum::EnsembleConfig;
+use zk_proto::{DecodeError, OpCode, Reader, Record as _, Txn, TxnDigest, TxnHeader, TxnRecord};
 
 #[derive(Debug, Clone)]
 pub(crate) struct UnappliedTxn {
@@ -29,5 +30,17 @@ impl UnappliedTxn {
             digest: digest.map(|digest| digest.tree_digest),
             record,
         })
+    }
+
+    /// The membership in a reconfig's transaction. `None` for other transactions.
+    pub(crate) fn reconfig(&self) -> Option<EnsembleConfig> {
+        match &self.txn {
+            Txn::SetData {
+                data: Some(data), ..
+            } if self.header.op == OpCode::RECONFIG => {
+                core::str::from_utf8(data).ok()?.parse().ok()
+            }
+            _ => None,
+        }
     }
 }

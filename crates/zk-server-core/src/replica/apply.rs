@@ -62,12 +62,21 @@ impl Replica {
         }
     }
 
-    /// Applies a transaction before the server accepts clients. The tree may already contain its
-    /// changes, because a server sent its snapshot while it applied transactions.
-    pub(crate) fn replay_txn(&mut self, committed: &UnappliedTxn) {
-        if self.is_holding_connections() {
-            return self.apply_while_holding(committed.clone());
+    /// Applies a whole transaction before the role serves.
+    pub(crate) fn replay_txn(&mut self, committed: UnappliedTxn) {
+        if !self.is_awaiting_leader() {
+            return self.replay_without_clients(&committed);
         }
+        let mut applied = self.apply(committed);
+        while applied.is_none() {
+            applied = self.resume_long_txn();
+        }
+        self.count_digest_mismatch(applied.is_some_and(|applied| applied.has_expected_result));
+    }
+
+    /// The tree may already contain the changes, because Apache's server sends its snapshot while
+    /// it applies transactions.
+    fn replay_without_clients(&mut self, committed: &UnappliedTxn) {
         let UnappliedTxn {
             header,
             txn,
@@ -114,7 +123,7 @@ impl Replica {
         self.count_digest_mismatch(suspected.is_none());
     }
 
-    pub(super) fn count_digest_mismatch(&mut self, is_expected: bool) {
+    fn count_digest_mismatch(&mut self, is_expected: bool) {
         self.counters.digest_mismatches += u64::from(!is_expected);
     }
 
@@ -134,12 +143,9 @@ impl Replica {
             result = fix_local_session_error(result);
         }
         if let Some(mut audited) = answered.audited {
-            // During a hold, the transaction may not be committed, so the result stays unknown.
-            if self.hold.is_none() {
-                audited.set_result(&result);
-                if answered.extended.is_some() {
-                    audited.set_expansion(txn);
-                }
+            audited.set_result(&result);
+            if answered.extended.is_some() {
+                audited.set_expansion(txn);
             }
             self.effects.push(Effect::Audit(audited));
         }

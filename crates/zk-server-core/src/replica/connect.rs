@@ -10,6 +10,7 @@ use zk_proto::{
 use super::Replica;
 use crate::auth::Identities;
 use crate::scheduler::queue::ConnectionQueue;
+use crate::session::activity::ClientActivity;
 use crate::session::connections::ClientConnection;
 use crate::session::{ConnSlot, SessionSlot};
 use crate::{CloseReason, ConnId, Effect, SessionPasswords};
@@ -81,6 +82,10 @@ impl Replica {
                     epoch: epoch.epoch(),
                 }),
             has_sent_request: false,
+            activity: ClientActivity::new(
+                self.shortest_timeout(session, session_timeout),
+                self.scheduler.now,
+            ),
             share: self.scheduler.ready.add_connection(identities.peer()),
             identities,
             password,
@@ -218,6 +223,15 @@ impl Replica {
             self.config.session_timeout_max,
         );
         asked.max(min).min(max)
+    }
+
+    /// A resume can get a longer timeout, but the next leader begins with that of createSession.
+    fn shortest_timeout(&self, id: SessionId, granted: Duration) -> Duration {
+        let Some(slot) = self.sessions.slot_of(id) else {
+            return granted;
+        };
+        let created_ms = self.sessions.get(slot).timeout_ms.unsigned_abs();
+        granted.min(Duration::from_millis(created_ms.into()))
     }
 
     /// The disconnect timeout for the client, in ms. It is at least a quarter of a tick, so that

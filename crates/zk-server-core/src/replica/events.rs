@@ -81,7 +81,7 @@ impl PendingOutput {
         }
     }
 
-    pub(super) const fn is_event(&self) -> bool {
+    const fn is_event(&self) -> bool {
         matches!(self.item, OutputItem::Cursor(..))
     }
 
@@ -177,7 +177,7 @@ impl Replica {
 
     /// Sends a reply after the events so far.
     pub(super) fn send_answer(&mut self, slot: ConnSlot, header: ReplyHeader, response: Response) {
-        if self.conns.get(slot).queue.outputs.is_empty() && !self.is_holding_connections() {
+        if self.conns.get(slot).queue.outputs.is_empty() {
             return self.send_reply(slot, header, response);
         }
         self.events.last_number += 1;

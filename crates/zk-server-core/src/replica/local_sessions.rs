@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A local session needs no transaction and is not on disk. This server expires it, and ends it
-//! when the server leaves its role. Its writes go to the leader like those of other sessions.
+//! when it closes all connections. Its writes go to the leader like those of other sessions.
 //!
 //! When the upgrade to a global session begins, the leader takes over its expiry. No other server
 //! can resume the session before its createSession is applied.
@@ -99,6 +99,18 @@ impl Replica {
         }
         self.local_tracker.remove(session);
         Some((session, timeout_ms))
+    }
+
+    /// Makes the sessions local again whose createSession was lost with the previous leader.
+    pub(super) fn cancel_session_upgrades(&mut self) {
+        for session in self.sessions.iter() {
+            if !session.is_global && !self.local_tracker.is_open(session.id) {
+                let timeout = Duration::from_millis(session.timeout_ms.unsigned_abs().into());
+                let owner = Some(SessionOwner::ThisServer);
+                self.local_tracker
+                    .track(session.id, timeout, owner, self.scheduler.now);
+            }
+        }
     }
 
     /// Ends all sessions that only this server knows. No client may be connected.

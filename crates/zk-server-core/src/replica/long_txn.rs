@@ -46,6 +46,9 @@ impl Replica {
             self.fuzzy_range.is_none(),
             "a tree that is not exact yet is served"
         );
+        if self.is_awaiting_leader() {
+            self.answer_syncs_before(&committed.header);
+        }
         self.finish_reads(committed.header.session);
         let previous_zxid = self.tree.last_zxid();
         let mut steps = txn_steps(&committed, &self.tree);

@@ -23,8 +23,8 @@ mod apply;
 mod connect;
 mod events;
 mod filtered_list;
-mod hold;
 mod keeper;
+mod leader_change;
 mod local_sessions;
 mod login;
 mod long_read;
@@ -34,6 +34,7 @@ mod page;
 mod reader;
 mod requests;
 mod serve;
+mod tail;
 mod watch_requests;
 mod watch_table;
 
@@ -56,7 +57,7 @@ use crate::session::connections::ConnectionTable;
 use crate::session::ids::SessionIdGenerator;
 use crate::session::table::{OpenSession, SessionTable};
 use crate::session::tracker::SessionTracker;
-use crate::tree::{FuzzyRange, RecoveredState, Tree};
+use crate::tree::{FuzzyRange, LogTail, RecoveredState, Tree};
 use crate::{
     ClientLoad, CloseReason, CoreConfig, CoreCounters, DisconnectCause, Effect, InputTime,
     SnapshotView,
@@ -66,7 +67,7 @@ pub(crate) use apply::AppliedTxn;
 pub(crate) use connect::RequestedSession;
 pub(crate) use events::PendingOutput;
 use events::{TxnEvents, new_notification};
-use hold::ConnectionHold;
+pub(crate) use leader_change::LeaderChange;
 use long_txn::PartlyAppliedTxn;
 pub(crate) use serve::PausedRequest;
 
@@ -75,6 +76,7 @@ pub(crate) struct Replica {
     pub(crate) config: CoreConfig,
     pub(crate) policy: AccessPolicy,
     pub(crate) tree: Tree,
+    pub(crate) tail: LogTail,
     /// False while storage changes the history. `tree` is then a [placeholder](Tree::take).
     pub(crate) has_tree: bool,
     pub(crate) sessions: SessionTable,
@@ -96,8 +98,8 @@ pub(crate) struct Replica {
     /// The transaction that is partly applied, if there is one.
     long_txn: Option<PartlyAppliedTxn>,
     events: TxnEvents,
-    /// Set while the server keeps its connections without serving them.
-    hold: Option<ConnectionHold>,
+    /// Set while the writes of the clients wait for the next leader.
+    pub(crate) leader_change: Option<LeaderChange>,
     pub(crate) scheduler: Scheduler,
     pub(crate) rates: RateLimiter,
     /// The [steps](crate::scheduler::cost) of all work so far, except for ACLs.
@@ -115,6 +117,7 @@ impl Replica {
     ) -> Self {
         let RecoveredState {
             tree,
+            tail,
             sessions,
             last_txn,
             fuzzy: fuzzy_range,
@@ -141,12 +144,13 @@ impl Replica {
             is_shutting_down: false,
             long_txn: None,
             events: TxnEvents::default(),
-            hold: None,
+            leader_change: None,
             scheduler: Scheduler::new(config.turn_steps, now.monotonic),
             rates: RateLimiter::new(config.rates),
             steps: 0,
             held_bytes: HeldBytesTotal::default(),
             tree,
+            tail,
             has_tree: true,
             config,
         }
@@ -156,7 +160,7 @@ impl Replica {
     /// the next one.
     pub(crate) fn take_tree(&mut self) -> Box<Tree> {
         assert!(self.has_tree, "storage already has the tree");
-        self.disconnect_clients(DisconnectCause::TreeReplaced);
+        self.disconnect_clients(DisconnectCause::SnapshotNeeded);
         self.has_tree = false;
         Box::new(self.tree.take())
     }
@@ -181,6 +185,7 @@ impl Replica {
         );
         self.counters = self.total_counters();
         self.set_tree(recovered.tree);
+        self.tail = recovered.tail;
         self.history.reset(recovered.last_txn);
         self.sessions = SessionTable::new(&recovered.sessions);
         self.fuzzy_range = recovered.fuzzy;

@@ -44,7 +44,7 @@ pub(super) enum RemainingWork {
 }
 
 impl PausedRequest {
-    pub(super) const fn is_set_watches(&self) -> bool {
+    const fn is_set_watches(&self) -> bool {
         matches!(self.work, RemainingWork::SetWatches(_))
     }
 }
@@ -128,11 +128,10 @@ impl Replica {
     }
 
     /// Sends the waiting events and answers of a connection that closes, as far as the turn can
-    /// afford that. A held connection sends nothing, because its outputs may not be committed.
+    /// afford that.
     pub(super) fn flush_outputs(&mut self, slot: ConnSlot) {
         let end = self.scheduler.txn_steps_end + FORCED_STEPS_MAX;
         while let queue = &self.conns.get(slot).queue
-            && !self.is_holding_connections()
             && queue.paused_request.is_none()
             && (queue.outputs.peek()).is_some_and(|output| output.zxid() <= self.visible_zxid())
             && self.steps_done() < end
@@ -222,7 +221,7 @@ impl Replica {
     }
 }
 
-pub(super) fn split_result(
+fn split_result(
     xid: Xid,
     zxid: Zxid,
     result: Result<Response, ErrorCode>,

@@ -1,5 +1,7 @@
 //! The argument that all handlers of a leader and of a learner take.
 
+use zk_proto::ServerId;
+
 use super::member_state::MemberState;
 use super::sync::push_effect;
 use crate::membership::MembershipEvent;
@@ -23,6 +25,17 @@ impl<'a> RoleContext<'a> {
             member,
             replica,
             now,
+        }
+    }
+
+    /// Whether the clients of the previous role can continue under one of our leaders in `epoch`.
+    /// `master` is the server that receives their writes first.
+    pub(super) fn can_keep_clients(&self, epoch: u32, master: ServerId) -> bool {
+        match self.replica.leader_change {
+            None => true,
+            Some(change) if change.epoch == epoch => change.master == Some(master),
+            // Apache's server may have led in between. It does not record resumed sessions.
+            Some(change) => change.epoch + 1 == epoch || self.member.has_only_our_members(),
         }
     }
 

@@ -12,10 +12,9 @@
 //! - *Leading*: the server is the leader.
 //! - *Learning*: the server is a follower or an observer.
 //!
-//! When a server leaves a role, it closes all links of that role. `failover.rs` decides about the
-//! connections of its clients. Before the next election, the server applies every transaction in
-//! its log, including those that are not known to be committed. So it enters the election with the
-//! same history that it would have after a restart.
+//! When a server leaves a role, it closes all links of that role. Its uncommitted transactions
+//! become the tail of the log, and the server votes with the end of that tail. `clients.rs` decides
+//! about the connections of its clients.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -25,6 +24,7 @@ use zk_proto::quorum::{FromLearner, Notification, ServerState};
 use zk_proto::{ServerId, Zxid};
 
 use super::RequestProcessor;
+use super::clients::ClientChecks;
 use super::context::RoleContext;
 use super::failover::FailoverState;
 use super::leader::Leader;
@@ -33,13 +33,12 @@ use super::member_state::{MemberState, RoleResult};
 use super::read_only::ReadOnlyRole;
 use crate::election::history_guard::HistoryGuard;
 use crate::election::{CandidateHistory, Election, ElectionConfig, ElectionEffect};
-use crate::history::unapplied_txn::UnappliedTxn;
 use crate::replica::{AppliedTxn, Replica};
 use crate::sequencer::TxnSequencer;
 use crate::tree::RecoveredState;
 use crate::{
-    DisconnectCause, Effect, HaltReason, HistoryConflict, InputTime, LearnerPort, LearnerStatus,
-    LeaveReason, QuorumEffect, QuorumInput, QuorumLink, QuorumWarning,
+    Effect, HaltReason, HistoryConflict, InputTime, LearnerPort, LearnerStatus, LeaveReason,
+    QuorumEffect, QuorumInput, QuorumLink, QuorumWarning,
 };
 
 /// The most learners that may wait for this server to become the leader. Further ones are
@@ -54,12 +53,13 @@ const EARLY_LEARNER_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct QuorumPeer {
     pub(crate) state: MemberState,
     pub(crate) role: MemberRole,
-    election: Election,
+    pub(super) election: Election,
     /// Whether [`Election::on_synced`] was called for this role.
     is_synced: bool,
     early_learners: BTreeMap<QuorumLink, EarlyLearner>,
     guard: HistoryGuard,
     pub(super) failover: FailoverState,
+    pub(super) client_checks: ClientChecks,
 }
 
 /// A learner that connected before this server knew that it is the leader.
@@ -72,10 +72,8 @@ struct EarlyLearner {
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "there is one in a process")]
 pub(crate) enum MemberRole {
-    /// Waits until all disk operations are complete. `unapplied` holds transactions that are logged
-    /// but not applied.
+    /// Waits until all disk operations are complete.
     AwaitingDisk {
-        unapplied: VecDeque<UnappliedTxn>,
         /// The next leader, if it is known without an election.
         appointed_leader: Option<ServerId>,
     },
@@ -102,9 +100,9 @@ impl QuorumPeer {
         let mut member = Self {
             guard: HistoryGuard::new(state.settings.awaited_server),
             election: Election::new(election),
-            failover: FailoverState::new(&state.settings, replica, now),
+            failover: FailoverState::new(&state.settings, now),
+            client_checks: ClientChecks::default(),
             role: MemberRole::AwaitingDisk {
-                unapplied: VecDeque::new(),
                 appointed_leader: None,
             },
             state,
@@ -129,9 +127,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Whether this server serves clients.
+    /// Whether this server accepts new clients.
     pub(crate) fn is_serving(&self) -> bool {
-        self.has_serving_role() && self.failover.accepts_clients()
+        self.has_serving_role() && self.is_confirmed()
     }
 
     /// When heartbeats are due. They do not wait for the tick of the role.
@@ -145,17 +143,29 @@ impl QuorumPeer {
             MemberRole::AwaitingDisk { .. } => false,
             MemberRole::Looking(looking) => looking.read_only.is_some(),
             MemberRole::Leading(leader) => self.state.settings.leader_serves && leader.is_serving(),
+            MemberRole::Learning(learner) => {
+                let serving = learner.serving_phase();
+                serving.is_some_and(|serving| !serving.awaits_earlier_writes())
+            }
+        }
+    }
+
+    /// Whether this server leads a quorum, or has synchronized with a leader that does.
+    pub(super) fn is_established(&self) -> bool {
+        match &self.role {
+            MemberRole::AwaitingDisk { .. } | MemberRole::Looking(_) => false,
+            MemberRole::Leading(leader) => leader.is_serving(),
             MemberRole::Learning(learner) => learner.is_serving(),
         }
     }
 
     /// The newest transaction that is known to be committed.
     pub(crate) fn committed_zxid(&self, replica: &Replica) -> Zxid {
-        // In all other phases, the tree can contain transactions that are only logged.
-        match &self.role {
-            MemberRole::Leading(leader) if leader.is_serving() => replica.tree.last_zxid(),
-            MemberRole::Learning(learner) if learner.is_serving() => replica.tree.last_zxid(),
-            _ => self.state.committed_zxid,
+        // Without clients, the tree can contain uncommitted transactions (ADR 4).
+        if self.is_established() || replica.is_awaiting_leader() {
+            replica.tree.last_zxid()
+        } else {
+            self.state.committed_zxid
         }
     }
 
@@ -211,8 +221,7 @@ impl QuorumPeer {
 
     pub(crate) fn outstanding_txns(&self) -> usize {
         match &self.role {
-            MemberRole::AwaitingDisk { unapplied, .. } => unapplied.len(),
-            MemberRole::Looking(_) => 0,
+            MemberRole::AwaitingDisk { .. } | MemberRole::Looking(_) => 0,
             MemberRole::Leading(leader) => leader
                 .sequencer()
                 .map_or(0, |sequencer| sequencer.outstanding_txns()),
@@ -242,9 +251,9 @@ impl QuorumPeer {
     }
 
     /// The part that processes the requests of this server's clients.
-    pub(crate) fn request_processor(&mut self) -> RequestProcessor<'_> {
-        if !self.is_serving() {
-            return RequestProcessor::None;
+    pub(crate) fn request_processor(&mut self, replica: &Replica) -> RequestProcessor<'_> {
+        if replica.is_awaiting_leader() {
+            return RequestProcessor::AwaitingLeader;
         }
         match &mut self.role {
             MemberRole::AwaitingDisk { .. } => RequestProcessor::None,
@@ -252,6 +261,7 @@ impl QuorumPeer {
                 let read_only = looking.read_only.as_mut();
                 read_only.map_or(RequestProcessor::None, RequestProcessor::ReadOnly)
             }
+            MemberRole::Leading(leader) if !leader.is_serving() => RequestProcessor::None,
             MemberRole::Leading(leader) => RequestProcessor::Leader(leader, &mut self.state),
             MemberRole::Learning(learner) => match learner.serving_phase_mut() {
                 Some(serving) => RequestProcessor::Learner(serving, &mut self.state),
@@ -260,11 +270,11 @@ impl QuorumPeer {
         }
     }
 
-    pub(crate) fn next_deadline(&self, is_shutting_down: bool) -> Option<Duration> {
+    pub(crate) fn next_deadline(&self, replica: &Replica) -> Option<Duration> {
         let role = match &self.role {
             MemberRole::AwaitingDisk { .. } => None,
-            MemberRole::Looking(looking) => looking.read_only_at,
-            MemberRole::Leading(leader) => Some(leader.next_deadline(is_shutting_down)),
+            MemberRole::Looking(looking) => looking.next_deadline(replica),
+            MemberRole::Leading(leader) => Some(leader.next_deadline(replica.is_shutting_down)),
             MemberRole::Learning(learner) => learner.next_deadline(),
         };
         let early = self.early_learners.values().map(|early| early.deadline);
@@ -282,12 +292,7 @@ impl QuorumPeer {
     }
 
     pub(crate) fn on_flushed(&mut self, replica: &mut Replica, zxid: Zxid, now: InputTime) {
-        assert!(
-            zxid <= self.state.appended_zxid,
-            "flushed {zxid}, appended up to {}",
-            self.state.appended_zxid
-        );
-        self.state.flushed_zxid = zxid;
+        self.state.on_flushed(replica, zxid);
         match &mut self.role {
             MemberRole::AwaitingDisk { .. } => self.try_begin_election(replica, now),
             MemberRole::Looking(_) => {}
@@ -307,12 +312,13 @@ impl QuorumPeer {
         for (link, _) in self.early_learners.extract_if(.., is_late) {
             (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
         }
+        let pre_vote = self.check_pre_vote();
         let ctx = &mut RoleContext::new(&mut self.state, replica, now);
         let result = match &mut self.role {
-            _ if self.failover.is_leader_abandoned() => Err(LeaveReason::LeaderAbandoned),
+            _ if pre_vote.is_err() => pre_vote,
             MemberRole::AwaitingDisk { .. } => Ok(()),
             MemberRole::Looking(looking) => {
-                looking.on_tick(ctx.replica, now);
+                looking.on_tick(ctx);
                 Ok(())
             }
             MemberRole::Leading(leader) => leader.on_tick(ctx).and_then(|()| leader.commit(ctx)),
@@ -368,20 +374,19 @@ impl QuorumPeer {
                     }
                 }
             }
-            (QuorumInput::Reloaded(recovered), role) => {
+            (QuorumInput::Reloaded(recovered), _) => {
                 replace_state(ctx, *recovered);
-                match role {
-                    MemberRole::Learning(learner) => {
-                        return learner.on_reloaded(ctx);
-                    }
-                    MemberRole::AwaitingDisk { .. } => self.try_begin_election(replica, now),
-                    MemberRole::Looking(_) | MemberRole::Leading(_) => {
-                        unreachable!("this role does not reload the state")
-                    }
-                }
+                return self.on_history_changed(replica, now);
+            }
+            (QuorumInput::TailTruncated(last), _) => {
+                self.state.on_tail_truncated(replica, last, now);
+                return self.on_history_changed(replica, now);
             }
             (QuorumInput::TruncateRefused(tree), _) => {
-                replica.set_tree(*tree);
+                match tree {
+                    Some(tree) => replica.set_tree(*tree),
+                    None => self.state.is_truncating_tail = false,
+                }
                 return self.on_reload_failed(replica, now);
             }
             (QuorumInput::SnapshotAbandoned(recovered), _) => {
@@ -459,6 +464,22 @@ impl QuorumPeer {
         Ok(())
     }
 
+    /// Continues after storage has truncated or replaced the history.
+    fn on_history_changed(&mut self, replica: &mut Replica, now: InputTime) -> RoleResult {
+        match &mut self.role {
+            MemberRole::Learning(learner) => {
+                learner.on_reloaded(&mut RoleContext::new(&mut self.state, replica, now))
+            }
+            MemberRole::AwaitingDisk { .. } => {
+                self.try_begin_election(replica, now);
+                Ok(())
+            }
+            MemberRole::Looking(_) | MemberRole::Leading(_) => {
+                unreachable!("this role does not change the history")
+            }
+        }
+    }
+
     /// Continues with the old history, which TRUNC or SNAP has not changed.
     fn on_reload_failed(&mut self, replica: &mut Replica, now: InputTime) -> RoleResult {
         match self.role {
@@ -507,20 +528,20 @@ impl QuorumPeer {
         if let Err(reason) = result {
             self.leave_role(reason, replica, now);
         }
-        let is_active = match &self.role {
-            MemberRole::AwaitingDisk { .. } | MemberRole::Looking(_) => false,
-            MemberRole::Leading(leader) => leader.is_serving(),
-            MemberRole::Learning(learner) => learner.is_serving(),
-        };
+        let is_active = self.is_established();
         if is_active && !self.is_synced {
             self.is_synced = true;
+            // Without clients, no activity needs a confirmation.
+            if replica.conns.is_empty() {
+                self.state.confirmed_at = now.monotonic;
+            }
             if self.server_state() == ServerState::Observing {
                 self.election.become_observer();
             }
             self.election.on_synced(self.state.current_epoch.into());
         }
         self.perform_election_effects(replica, now);
-        self.update_client_service(replica, now);
+        self.try_resume_clients(replica, now);
         if self.leader().is_some() {
             self.guard.on_leader_known(is_active);
             return;
@@ -562,7 +583,7 @@ impl QuorumPeer {
                     },
                     ElectionEffect::MembershipChanged(change) => {
                         self.state.report_membership_change(replica, change);
-                        if change.is_durable() {
+                        if change.is_durable() && !replica.is_awaiting_leader() {
                             self.state.write_config_node(replica, now);
                         }
                     }
@@ -660,7 +681,7 @@ impl QuorumPeer {
             }
         }
         self.state.committed_zxid = self.committed_zxid(replica);
-        self.interrupt_clients(replica, &reason);
+        self.suspend_clients(replica, now);
         let appointed = match reason {
             LeaveReason::Reconfigured { leader } => leader,
             _ => None,
@@ -677,7 +698,7 @@ impl QuorumPeer {
         (replica.effects).push(Effect::Quorum(QuorumEffect::RoleLeft(reason)));
         let unapplied =
             match core::mem::replace(&mut self.role, MemberRole::Looking(LookingRole::default())) {
-                MemberRole::AwaitingDisk { unapplied, .. } => unapplied,
+                MemberRole::AwaitingDisk { .. } => VecDeque::new(),
                 MemberRole::Looking(looking) => {
                     looking.leave_role(replica);
                     VecDeque::new()
@@ -696,8 +717,10 @@ impl QuorumPeer {
                     learner.leave_role(replica)
                 }
             };
+        for txn in unapplied {
+            replica.push_to_tail(txn);
+        }
         self.role = MemberRole::AwaitingDisk {
-            unapplied,
             appointed_leader: appointed,
         };
         self.election.withdraw_vote();
@@ -728,24 +751,16 @@ impl QuorumPeer {
 
     /// Begins an election once all disk operations are complete.
     fn try_begin_election(&mut self, replica: &mut Replica, now: InputTime) {
-        let MemberRole::AwaitingDisk {
-            unapplied,
-            appointed_leader,
-        } = &mut self.role
-        else {
+        let MemberRole::AwaitingDisk { appointed_leader } = self.role else {
             return;
         };
         if !self.state.is_disk_idle() || !replica.has_tree || replica.is_shutting_down {
             return;
         }
-        let appointed_leader = *appointed_leader;
-        for txn in core::mem::take(unapplied) {
-            replica.replay_txn(&txn);
-        }
-        let last = replica.tree.last_zxid();
+        let last = replica.tail_end();
         assert_eq!(
             last, self.state.flushed_zxid,
-            "the tree and the log end with the same transaction"
+            "the tail and the log end with the same transaction"
         );
         self.state.on_recovered(replica, None, now);
         self.state.forget_id_without_data();
@@ -781,11 +796,17 @@ impl LookingRole {
         }
     }
 
-    fn on_tick(&mut self, replica: &mut Replica, now: InputTime) {
-        if self.read_only_at.is_some_and(|at| at <= now.monotonic) {
+    /// Read-only service begins only after the clients of the previous role have left.
+    fn next_deadline(&self, replica: &Replica) -> Option<Duration> {
+        self.read_only_at.filter(|_| replica.conns.is_empty())
+    }
+
+    fn on_tick(&mut self, ctx: &mut RoleContext<'_>) {
+        let now = ctx.now.monotonic;
+        if self.next_deadline(ctx.replica).is_some_and(|at| at <= now) {
             self.read_only_at = None;
-            replica.disconnect_clients(DisconnectCause::NoLeaderInTime);
-            self.read_only = Some(ReadOnlyRole::begin(replica));
+            self.read_only = Some(ReadOnlyRole::begin(ctx.replica));
+            ctx.member.confirmed_at = now;
         }
     }
 }

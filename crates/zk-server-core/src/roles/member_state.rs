@@ -50,11 +50,9 @@ pub struct MemberSettings {
     /// How many recent transactions a server keeps in memory, to synchronize learners that lack
     /// only a few (`commitLogCount`).
     pub recent_txns: usize,
-    /// After this time without a heartbeat, a member misses another one (`failover.timeoutMs`).
+    /// After this time without a heartbeat, a member suspects another one (`failover.timeoutMs`).
     /// With zero, only `sync_limit` applies.
     pub failover_timeout: Duration,
-    /// Whether clients stay connected during a short election (`failover.holdClients`).
-    pub holds_clients: bool,
     /// The fewest voters that a reconfig may leave: two, unless `standaloneEnabled` is off.
     pub voters_min: usize,
     /// Whether followers synchronize observers (`observerMasterPort`), and observers connect to
@@ -94,7 +92,7 @@ impl MemberSettings {
         self.tick * self.sync_limit
     }
 
-    /// The time without a heartbeat after which this server misses another one.
+    /// The time without a heartbeat after which this server suspects another one.
     pub(crate) fn heartbeat_timeout(&self) -> Duration {
         match self.failover_timeout {
             Duration::ZERO => self.sync_timeout(),
@@ -137,6 +135,12 @@ pub(crate) struct MemberState {
     pub(crate) snapshot_tag: Option<HistoryTag>,
     /// The id of the history, and whether this server may lack acknowledged transactions.
     pub(crate) history: HistoryStatus,
+    /// A leader with a quorum knows the activity of this server's clients before this time.
+    pub(crate) confirmed_at: Duration,
+    /// The number of writes that the disk has completed, and the bytes appended since the last one.
+    pub(super) completed_writes: u64,
+    pub(super) waiting_bytes: usize,
+    pub(super) is_truncating_tail: bool,
     pending_epoch_update: Option<EpochUpdate>,
     dial_attempts: u64,
     /// Whether this server needs a snapshot, because its history is incomplete or differs from its
@@ -176,6 +180,10 @@ impl MemberState {
             committed_zxid: Zxid::ZERO,
             lost_zxid: None,
             snapshot_tag: None,
+            confirmed_at: Duration::ZERO,
+            completed_writes: 0,
+            waiting_bytes: 0,
+            is_truncating_tail: false,
             pending_epoch_update: None,
             dial_attempts: 0,
             skips_observer_masters: false,
@@ -342,7 +350,7 @@ impl MemberState {
         }
     }
 
-    /// Lets the memberships follow the history on disk. The tree must contain the whole log.
+    /// Lets the memberships follow the history on disk. The tree and the tail must have all of it.
     pub(crate) fn on_recovered(
         &mut self,
         replica: &mut Replica,
@@ -353,11 +361,17 @@ impl MemberState {
             last_zxid: self.appended_zxid,
             committed_zxid: self.committed_zxid,
             current_epoch: self.current_epoch,
-            config: replica.tree.config(),
-            previous_config,
+            config: replica.logged_config(),
+            previous_config: replica
+                .tail
+                .previous_config(&replica.tree)
+                .or(previous_config),
         };
         self.on_membership_event(replica, MembershipEvent::Recovered(history));
-        self.write_config_node(replica, now);
+        // Clients must not see a membership before its transaction.
+        if !replica.is_awaiting_leader() {
+            self.write_config_node(replica, now);
+        }
     }
 
     /// Like [`on_recovered`](Self::on_recovered), and warns if the history has newer members than
@@ -384,7 +398,7 @@ impl MemberState {
     /// proposed membership from the history, it stays: a server that receives this state must know
     /// the proposal.
     pub(crate) fn write_config_node(&self, replica: &mut Replica, now: InputTime) {
-        let in_history = replica.tree.config().map(|config| config.version());
+        let in_history = replica.logged_config().map(|config| config.version());
         let proposed = self.membership.proposed().map(EnsembleConfig::version);
         if proposed.is_some() && proposed == in_history {
             return;
@@ -396,7 +410,9 @@ impl MemberState {
 
     /// Whether all writes to the disk are complete.
     pub(crate) fn is_disk_idle(&self) -> bool {
-        self.pending_epoch_update.is_none() && self.flushed_zxid == self.appended_zxid
+        self.pending_epoch_update.is_none()
+            && !self.is_truncating_tail
+            && self.flushed_zxid == self.appended_zxid
     }
 
     /// Appends a transaction to the log.
@@ -410,7 +426,36 @@ impl MemberState {
             self.appended_zxid
         );
         self.appended_zxid = zxid;
+        self.waiting_bytes += record.len();
         replica.append_to_log(zxid, record);
+    }
+
+    /// Notes that the log is on disk up to `zxid`.
+    pub(crate) fn on_flushed(&mut self, replica: &mut Replica, zxid: Zxid) {
+        assert!(
+            zxid <= self.appended_zxid,
+            "flushed {zxid}, appended up to {}",
+            self.appended_zxid
+        );
+        self.flushed_zxid = zxid;
+        self.completed_writes += 1;
+        self.waiting_bytes = 0;
+        replica.history.recent.flushed_zxid = Some(zxid);
+    }
+
+    /// Removes the transactions after `target` from the log. That takes effect in
+    /// [`on_tail_truncated`](Self::on_tail_truncated).
+    pub(crate) fn truncate_tail(&mut self, replica: &mut Replica, target: Zxid) {
+        self.is_truncating_tail = true;
+        push_effect(replica, QuorumEffect::TruncateTail(target));
+    }
+
+    pub(crate) fn on_tail_truncated(&mut self, replica: &mut Replica, last: Zxid, now: InputTime) {
+        self.is_truncating_tail = false;
+        self.appended_zxid = last;
+        self.on_flushed(replica, last);
+        replica.tail.truncate(last);
+        self.on_recovered(replica, None, now);
     }
 
     /// Writes an epoch to the disk. It takes effect in
@@ -439,6 +484,7 @@ impl MemberState {
 
     /// Handles the end of the write that [`persist_epoch`](Self::persist_epoch) began.
     pub(crate) fn on_epoch_persisted(&mut self) {
+        self.completed_writes += 1;
         match self.pending_epoch_update.take() {
             Some(EpochUpdate::Accepted(epoch)) => self.accepted_epoch = epoch,
             Some(EpochUpdate::Current(epoch)) => {

@@ -1,9 +1,9 @@
 //! The roles of a server. The role determines which server prepares transactions, and when they are
 //! committed.
 
+mod clients;
 mod context;
 mod failover;
-mod failure_detector;
 mod leader;
 mod learner;
 mod member;
@@ -28,7 +28,9 @@ pub(crate) use standalone::StandaloneRole;
 pub(crate) enum RequestProcessor<'a> {
     /// The server serves no clients: it has no leader, or it is about to stop.
     None,
-    /// The server has no leader, but clients may read.
+    /// The server is between two leaders. Its clients may read, and their writes wait.
+    AwaitingLeader,
+    /// The server has no leader, and serves read-only sessions.
     ReadOnly(&'a mut ReadOnlyRole),
     /// The server is standalone and makes the transactions.
     Standalone(&'a mut TxnSequencer),
@@ -44,7 +46,7 @@ impl RequestProcessor<'_> {
         match self {
             Self::Standalone(sequencer) => Some(sequencer),
             Self::Leader(leader, _) => leader.sequencer_mut(),
-            Self::None | Self::ReadOnly(_) | Self::Learner(..) => None,
+            Self::None | Self::AwaitingLeader | Self::ReadOnly(_) | Self::Learner(..) => None,
         }
     }
 

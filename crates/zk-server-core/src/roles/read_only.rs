@@ -14,8 +14,9 @@ use crate::{CloseReason, InputTime};
 pub(crate) struct ReadOnlyRole;
 
 impl ReadOnlyRole {
-    /// Begins read-only service.
+    /// Begins read-only service. No client may be connected.
     pub(crate) fn begin(replica: &mut Replica) -> Self {
+        replica.forget_clients();
         replica.is_read_only = true;
         Self
     }

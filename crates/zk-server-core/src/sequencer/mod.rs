@@ -139,7 +139,7 @@ impl TxnSequencer {
     pub(crate) fn new(replica: &mut Replica, after: Zxid, now: InputTime) -> Self {
         replica.finish_replay();
         let mut tracker = SessionTracker::new(replica.config.tick, now.monotonic);
-        for session in replica.sessions.iter() {
+        for session in replica.sessions.iter().filter(|session| session.is_global) {
             tracker.track(
                 session.id,
                 timeout_from_ms(session.timeout_ms),
@@ -276,7 +276,7 @@ impl TxnSequencer {
     }
 
     /// Makes the transaction that records a resumed session. It changes no znode. Each server that
-    /// applies it closes its earlier connection of the session. Otherwise a server could hold that
+    /// applies it closes its earlier connection of the session. Otherwise a server could keep that
     /// connection during an election, and send its old writes to the next leader.
     pub(crate) fn record_resume(&mut self, session: SessionId, now: InputTime) {
         let code = ErrorCode::SESSION_MOVED;
@@ -294,7 +294,7 @@ impl TxnSequencer {
         timeout: Duration,
         now: InputTime,
     ) {
-        // A session has no owner yet if its connection was held during the election.
+        // A session has no owner yet if its connection has outlasted the election.
         let is_current = self.tracker.owner(session).is_none_or(|it| it == owner);
         if is_current && self.tracker.is_open(session) {
             (self.disconnect_tracker).track(session, timeout, None, now.monotonic);

@@ -83,7 +83,11 @@ impl Core {
         let committed_zxid = recovered.committed_zxid;
         let previous_config = recovered.previous_config.clone();
         let mut replica = Replica::new(config, recovered, settings.recent_txns, now);
-        let mut member = MemberState::new(settings, membership, epochs, replica.tree.last_zxid());
+        // The start may have found that a standalone server wrote the whole log.
+        if committed_zxid >= replica.tail_end() {
+            replica.apply_tail();
+        }
+        let mut member = MemberState::new(settings, membership, epochs, replica.tail_end());
         member.needs_snapshot = needs_snapshot;
         member.committed_zxid = committed_zxid;
         member.on_started(&mut replica, previous_config, now);
@@ -172,8 +176,8 @@ impl Core {
             },
             Input::BeginShutdown => {
                 self.replica.is_shutting_down = true;
-                if self.replica.is_holding_connections() {
-                    self.replica.disconnect_clients(DisconnectCause::RoleEnded);
+                if self.replica.is_awaiting_leader() {
+                    self.replica.disconnect_clients(DisconnectCause::NoLeader);
                 }
                 for slot in self.replica.conns.slots() {
                     self.replica.cancel_disconnect_timeout(slot);
@@ -218,7 +222,10 @@ impl Core {
             return Some(Duration::ZERO);
         }
         let heartbeat = self.member().and_then(QuorumPeer::next_heartbeat_at);
-        let deadlines = [self.role_deadline(), turn, heartbeat];
+        let clients = self
+            .member()
+            .map(|member| member.next_client_check_at(&self.replica));
+        let deadlines = [self.role_deadline(), turn, heartbeat, clients];
         deadlines.into_iter().flatten().min()
     }
 
@@ -226,7 +233,7 @@ impl Core {
         let is_shutting_down = self.replica.is_shutting_down;
         let role = match &self.mode {
             CoreMode::Standalone(role) => role.sequencer.next_deadline(is_shutting_down),
-            CoreMode::Member(member) => member.next_deadline(is_shutting_down),
+            CoreMode::Member(member) => member.next_deadline(&self.replica),
         };
         let local = self.replica.next_local_expiry();
         role.into_iter().chain(local).min()
@@ -275,7 +282,7 @@ impl Core {
         let processor = match &mut self.mode {
             _ if self.replica.is_shutting_down => RequestProcessor::None,
             CoreMode::Standalone(role) => RequestProcessor::Standalone(&mut role.sequencer),
-            CoreMode::Member(member) => member.request_processor(),
+            CoreMode::Member(member) => member.request_processor(&self.replica),
         };
         (processor, &mut self.replica)
     }
@@ -287,13 +294,14 @@ impl Core {
         who: Identities,
         request: &ConnectRequest,
     ) {
+        let is_serving = self.is_serving();
         let (mut processor, replica) = self.request_processor();
         let is_refused = match &processor {
-            RequestProcessor::None => true,
+            RequestProcessor::None | RequestProcessor::AwaitingLeader => true,
             RequestProcessor::ReadOnly(_) => request.read_only != Some(true),
             RequestProcessor::Standalone(_)
             | RequestProcessor::Leader(..)
-            | RequestProcessor::Learner(..) => false,
+            | RequestProcessor::Learner(..) => !is_serving,
         };
         if is_refused {
             replica.refuse_connection(conn, CloseReason::NotServing);
@@ -303,7 +311,9 @@ impl Core {
         // seen a later zxid of an older epoch, it read a transaction that was never committed and
         // is lost.
         let (epoch, has_extensions) = match &processor {
-            RequestProcessor::None | RequestProcessor::ReadOnly(_) => (0, false),
+            RequestProcessor::None
+            | RequestProcessor::AwaitingLeader
+            | RequestProcessor::ReadOnly(_) => (0, false),
             RequestProcessor::Standalone(_) => (0, true),
             RequestProcessor::Leader(_, member) => (member.current_epoch, true),
             RequestProcessor::Learner(learner, member) => {
@@ -312,7 +322,9 @@ impl Core {
         };
         let epoch = Zxid::of_epoch(epoch);
         let are_ours = match &processor {
-            RequestProcessor::None | RequestProcessor::ReadOnly(_) => false,
+            RequestProcessor::None
+            | RequestProcessor::AwaitingLeader
+            | RequestProcessor::ReadOnly(_) => false,
             RequestProcessor::Standalone(_) => true,
             RequestProcessor::Leader(_, member) | RequestProcessor::Learner(_, member) => {
                 member.has_only_our_members()
@@ -388,7 +400,11 @@ impl Core {
         let Some(slot) = self.replica.conns.slot_of(conn) else {
             return;
         };
+        let confirmed_at = self.member().map(|member| member.state.confirmed_at);
         let of = self.replica.conns.get_mut(slot);
+        if let Some(confirmed_at) = confirmed_at {
+            of.activity.record(now.monotonic, confirmed_at);
+        }
         let is_login = |request: &IncomingRequest| {
             matches!(request.prepared.as_deref(), Some(PreparedAnswer::Sasl(_)))
         };
@@ -427,7 +443,8 @@ impl Core {
             RequestProcessor::None => return,
             // No other server can have newer data, so a sync is answered like a read.
             RequestProcessor::Standalone(_) => Request::is_write,
-            RequestProcessor::ReadOnly(_)
+            RequestProcessor::AwaitingLeader
+            | RequestProcessor::ReadOnly(_)
             | RequestProcessor::Leader(..)
             | RequestProcessor::Learner(..) => is_write_or_sync,
         };
@@ -435,7 +452,8 @@ impl Core {
             return;
         };
         match processor {
-            RequestProcessor::None => {}
+            // Only the closeSession of a closed connection does not wait for the next leader.
+            RequestProcessor::None | RequestProcessor::AwaitingLeader => {}
             RequestProcessor::ReadOnly(read_only) => read_only.refuse_write(replica, slot, xid),
             RequestProcessor::Standalone(sequencer) => {
                 let from = register_write(sequencer, replica, slot, xid, &request, now);
@@ -452,6 +470,7 @@ impl Core {
                 } else {
                     let sequencer = leader.sequencer_mut().expect("clients are served");
                     let from = register_write(sequencer, replica, slot, xid, &request, now);
+                    replica.keep_submitted_request(slot, request.clone());
                     let ctx = &mut RoleContext::new(member, replica, now);
                     leader.submit_write(ctx, from, Ok(request.into()));
                 }

@@ -26,7 +26,7 @@ impl Core {
         &self.replica.tree
     }
 
-    /// Whether the server has its tree. A learner gives it to storage for TRUNC and SNAP, and
+    /// Whether the server has its tree. A learner gives it to storage before a new load, and
     /// neither serves nor votes until storage has answered.
     #[must_use]
     pub const fn has_tree(&self) -> bool {
@@ -173,7 +173,7 @@ impl Core {
         self.last_zxid().max(epoch)
     }
 
-    /// Whether the server serves clients.
+    /// Whether the server accepts new clients. Connected clients may stay for longer.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         self.member().is_none_or(QuorumPeer::is_serving)

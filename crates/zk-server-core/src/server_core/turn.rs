@@ -47,6 +47,7 @@ impl Core {
     pub(super) fn run_turn(&mut self, now: InputTime) {
         if let CoreMode::Member(member) = &mut self.mode {
             member.send_heartbeats_if_due(&mut self.replica, now);
+            member.check_clients_if_due(&mut self.replica, now);
         }
         let steps_done = self.replica.steps_done();
         (self.replica.scheduler).begin_turn(&mut self.replica.conns, steps_done);
@@ -136,9 +137,6 @@ impl Core {
     /// Does one chunk of a connection's work, unless it has to wait before that.
     fn run_slice(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
         let end = self.replica.steps_done() + self.replica.scheduler.chunk_steps();
-        if self.replica.is_holding_connections() {
-            return self.replica.answer_ping_while_holding(slot);
-        }
         if !self.accepts_requests(slot) {
             self.replica.conns.get_mut(slot).queue.requests.clear();
         }
@@ -162,6 +160,7 @@ impl Core {
             if !is_write && !self.replica.can_serve(request) {
                 return Err(WaitReason::Txns);
             }
+            self.replica.check_leader_change(slot, is_write)?;
             self.replica.check_rates(slot)?;
             if is_write {
                 self.replica.admit_write(slot, self.has_long_txn())?;

@@ -11,6 +11,7 @@ use crate::ConnId;
 use crate::auth::Identities;
 use crate::scheduler::fair_queue::ConnectionShare;
 use crate::scheduler::queue::ConnectionQueue;
+use crate::session::activity::ClientActivity;
 use crate::session::{ConnSlot, SessionSlot};
 use crate::util::slab::Slab;
 
@@ -29,6 +30,7 @@ pub(crate) struct ClientConnection {
     /// Whether the client has sent a request after its SASL login. Then it has accepted the answer
     /// to its handshake.
     pub(crate) has_sent_request: bool,
+    pub(crate) activity: ClientActivity,
     pub(crate) identities: Identities,
     /// The password that the answer to the handshake contains.
     pub(crate) password: [u8; zk_proto::PASSWORD_BYTES],
@@ -74,11 +76,17 @@ pub(crate) struct ConnectionTable {
     /// Connections that wait until their session begins, or until the leader confirms that it is
     /// open.
     handshakes: BTreeMap<SessionId, ConnSlot>,
+    /// The number of connections with each session timeout.
+    timeout_counts: BTreeMap<Duration, usize>,
 }
 
 impl ConnectionTable {
     pub(crate) fn insert(&mut self, connection: ClientConnection) -> ConnSlot {
         let id = connection.id;
+        *self
+            .timeout_counts
+            .entry(connection.activity.timeout)
+            .or_default() += 1;
         let slot = ConnSlot(self.slots.insert(connection));
         let before = self.by_id.insert(id, slot);
         assert!(
@@ -123,6 +131,14 @@ impl ConnectionTable {
     pub(crate) fn remove(&mut self, slot: ConnSlot) -> ClientConnection {
         let connection = self.slots.remove(slot.0);
         self.by_id.remove(&connection.id);
+        let count = self
+            .timeout_counts
+            .entry(connection.activity.timeout)
+            .or_default();
+        *count -= 1;
+        if *count == 0 {
+            self.timeout_counts.remove(&connection.activity.timeout);
+        }
         if self.handshakes.get(&connection.session) == Some(&slot) {
             self.handshakes.remove(&connection.session);
         }
@@ -134,6 +150,15 @@ impl ConnectionTable {
         let mut slots: Vec<_> = (self.by_id.iter()).map(|(&id, &slot)| (id, slot)).collect();
         slots.sort_unstable();
         slots.into_iter().map(|(_, slot)| slot).collect()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (ConnSlot, &ClientConnection)> {
+        let connections = self.slots.iter_from(0);
+        connections.map(|(index, connection)| (ConnSlot(index), connection))
+    }
+
+    pub(crate) fn shortest_session_timeout(&self) -> Option<Duration> {
+        self.timeout_counts.keys().next().copied()
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -52,8 +52,7 @@ pub(crate) struct SubmittedRequest {
     pub(crate) kind: RequestKind,
     pub(crate) extended: Option<Box<ExtendedWrite>>,
     pub(crate) audited: Option<Box<AuditedWrite>>,
-    /// The request, for the case that the next leader needs it. A leader keeps no write, because
-    /// the transaction is in its own log.
+    /// The request, for the case that the next leader needs it. `None` on a standalone server.
     pub(crate) request: Option<Request>,
 }
 

@@ -40,6 +40,8 @@ struct TrackedSession {
     /// Set when the closeSession is made and not applied yet. The server refuses requests of this
     /// session.
     is_closing: bool,
+    /// Whether the client has sent something since this tracker began to track the session.
+    is_touched: bool,
 }
 
 /// The open sessions, in the order in which they expire.
@@ -88,6 +90,7 @@ impl SessionTracker {
             queued_bucket: expiry_bucket,
             owner,
             is_closing: false,
+            is_touched: false,
         };
         self.sessions.insert(id, tracked);
         self.queue.entry(expiry_bucket).or_default().push(id);
@@ -101,6 +104,7 @@ impl SessionTracker {
             return;
         };
         session.timeout = granted;
+        session.is_touched = true;
         session.expiry_bucket = bucket;
         if session.expiry_bucket < session.queued_bucket {
             session.queued_bucket = session.expiry_bucket;
@@ -114,6 +118,12 @@ impl SessionTracker {
     /// Whether the session is open and not about to end.
     pub(crate) fn is_open(&self, id: SessionId) -> bool {
         (self.sessions.get(&id)).is_some_and(|session| !session.is_closing)
+    }
+
+    /// Whether the session is tracked, and its client has sent nothing since that began.
+    pub(crate) fn is_untouched(&self, id: SessionId) -> bool {
+        let session = self.sessions.get(&id);
+        session.is_some_and(|session| !session.is_touched)
     }
 
     pub(crate) fn is_closing(&self, id: SessionId) -> bool {

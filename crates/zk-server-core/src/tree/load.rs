@@ -7,15 +7,16 @@ use alloc::vec::Vec;
 
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{
-    Acl, EphemeralOwner, Id, OpCode, Perms, SessionId, SnapshotNode, SnapshotSession, Txn,
-    TxnDigest, TxnHeader, TxnRecord, Zxid,
+    Acl, EphemeralOwner, Id, OpCode, Perms, Record as _, SessionId, SnapshotNode, SnapshotSession,
+    Txn, TxnDigest, TxnHeader, TxnRecord, Zxid,
 };
 
 use super::acl::AclId;
 use super::lookup::UnindexedNodes;
 use super::node_batch::{NodeBatch, UnlinkedNode};
-use super::{FuzzyDigestCheck, FuzzyRange, ROOT_ID, Tree, TreeOptions, split_path};
+use super::{FuzzyDigestCheck, FuzzyRange, LogTail, ROOT_ID, Tree, TreeOptions, split_path};
 use crate::RecoverySize;
+use crate::history::unapplied_txn::UnappliedTxn;
 
 /// The reason why the files on disk do not give a valid tree.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -120,6 +121,8 @@ pub struct LogReplay {
     accepts_zxid_gaps: bool,
     /// Set if transactions may be missing before the next one.
     has_possible_gap: bool,
+    /// The transactions after this one form the tail. `None` applies the whole log.
+    committed_zxid: Option<Zxid>,
 }
 
 /// The result of comparing digests after a record.
@@ -134,16 +137,17 @@ enum DigestCheck {
 /// The state that recovery has found on disk.
 #[derive(Debug)]
 pub struct RecoveredState {
-    /// The tree after the last transaction. All ephemerals of sessions that are not open are
-    /// deleted.
+    /// The tree before the tail. All ephemerals of sessions that are not open are deleted.
     pub tree: Tree,
+    /// The transactions that are not applied: see [`LogReplay::keep_tail_after`].
+    pub tail: LogTail,
     /// The open sessions with their timeouts in ms.
     pub sessions: BTreeMap<SessionId, i32>,
-    /// The last transaction.
+    /// The last transaction in the log, which may be in the tail.
     pub last_zxid: Zxid,
-    /// The header of the last transaction, if the log contains it.
+    /// The header of the last applied transaction, if the log contains it.
     pub last_txn: Option<TxnHeader>,
-    /// The membership before the last reconfig in the log. It is still the active one if that
+    /// The membership before the last applied reconfig. It is still the active one if that
     /// reconfig is not committed.
     pub previous_config: Option<EnsembleConfig>,
     /// Number of nodes without an ACL, because neither the snapshot nor the log contains it. This
@@ -381,6 +385,7 @@ impl LogReplay {
         Self {
             recovered: RecoveredState {
                 tree,
+                tail: LogTail::default(),
                 sessions: BTreeMap::new(),
                 last_zxid: zxid,
                 last_txn: None,
@@ -401,6 +406,7 @@ impl LogReplay {
             fuzzy: None,
             accepts_zxid_gaps: false,
             has_possible_gap: false,
+            committed_zxid: None,
         }
     }
 
@@ -409,9 +415,16 @@ impl LogReplay {
         self.accepts_zxid_gaps = true;
     }
 
+    /// Keeps the transactions after `committed_zxid` out of the tree. They are still applied if only
+    /// their digests can verify the log, or if the tail is too long.
+    pub const fn keep_tail_after(&mut self, committed_zxid: Zxid) {
+        self.committed_zxid = Some(committed_zxid);
+    }
+
     /// Notes that transactions may be missing here, at the end of an epoch. The next digest shows
     /// whether they are.
-    pub const fn mark_possible_gap(&mut self) {
+    pub fn mark_possible_gap(&mut self) {
+        self.apply_tail(LogTail::pop);
         self.has_possible_gap = true;
     }
 
@@ -426,7 +439,7 @@ impl LogReplay {
     /// The last transaction so far.
     #[must_use]
     pub const fn last_zxid(&self) -> Zxid {
-        self.recovered.tree.last_zxid()
+        self.recovered.last_zxid
     }
 
     /// Applies the next record of the log. Records up to the snapshot's zxid have no effect.
@@ -441,7 +454,7 @@ impl LogReplay {
     pub fn replay(&mut self, record: &TxnRecord) -> Result<(), RecoveryError> {
         let header = &record.header;
         let (after, seen) = (self.last_zxid(), header.zxid);
-        if seen >= self.snapshot_zxid {
+        if seen == self.snapshot_zxid {
             self.recovered.last_txn = Some(*header);
         }
         if seen <= self.snapshot_zxid {
@@ -452,21 +465,22 @@ impl LogReplay {
         }
         let begins_epoch = seen.epoch() > after.epoch() && seen.counter() == 1;
         let follows = seen == after.next() || begins_epoch;
-        match record.txn {
-            Txn::CreateSession { timeout_ms } => {
-                self.recovered.sessions.insert(header.session, timeout_ms);
-            }
-            Txn::CloseSession { .. } => {
-                self.recovered.sessions.remove(&header.session);
-            }
-            Txn::SetData { .. } if header.op == OpCode::RECONFIG => {
-                self.recovered.previous_config = self.recovered.tree.config();
-            }
-            _ => {}
+        self.recovered.last_zxid = seen;
+        // The copy shares no memory with the buffer of the log.
+        if follows
+            && self.belongs_to_tail(seen)
+            && let Ok(copy) = UnappliedTxn::decode(record.to_bytes())
+        {
+            self.recovered.tail.push(copy);
+            self.apply_tail(LogTail::pop_excess);
+            return Ok(());
         }
+        self.apply_tail(LogTail::pop);
         let differed = self.recovered.digest_mismatches > 0;
-        self.recovered.tree.replay(header, &record.txn);
-        let checked = self.check_digest(seen, record.digest);
+        let digest = record
+            .digest
+            .filter(|digest| digest.version == TxnDigest::VERSION);
+        let checked = self.apply(header, &record.txn, digest.map(|digest| digest.tree_digest));
         if checked != DigestCheck::Unknown && core::mem::take(&mut self.has_possible_gap) {
             self.recovered.lacks_txns |= checked == DigestCheck::Mismatch && !differed;
         }
@@ -488,6 +502,39 @@ impl LogReplay {
         Ok(())
     }
 
+    /// Whether the next transaction can wait in the tail. The tree must be exact without it.
+    fn belongs_to_tail(&self, zxid: Zxid) -> bool {
+        self.committed_zxid.is_some_and(|committed| {
+            let is_exact = self.fuzzy.is_none() || self.recovered.tree.last_zxid() == committed;
+            zxid > committed && is_exact && !self.has_possible_gap
+        })
+    }
+
+    /// Applies the transactions that `pop` takes from the tail.
+    fn apply_tail(&mut self, pop: fn(&mut LogTail) -> Option<UnappliedTxn>) {
+        while let Some(oldest) = pop(&mut self.recovered.tail) {
+            self.apply(&oldest.header, &oldest.txn, oldest.digest);
+        }
+    }
+
+    fn apply(&mut self, header: &TxnHeader, txn: &Txn, digest: Option<u64>) -> DigestCheck {
+        match *txn {
+            Txn::CreateSession { timeout_ms } => {
+                self.recovered.sessions.insert(header.session, timeout_ms);
+            }
+            Txn::CloseSession { .. } => {
+                self.recovered.sessions.remove(&header.session);
+            }
+            Txn::SetData { .. } if header.op == OpCode::RECONFIG => {
+                self.recovered.previous_config = self.recovered.tree.config();
+            }
+            _ => {}
+        }
+        self.recovered.last_txn = Some(*header);
+        self.recovered.tree.replay(header, txn);
+        self.check_digest(header.zxid, digest)
+    }
+
     /// Ends the recovery, and returns its result.
     #[must_use]
     pub fn finish(mut self) -> RecoveredState {
@@ -506,16 +553,13 @@ impl LogReplay {
             recovered.tree.acls.release(denied);
             recovered.nodes_without_acl = recovered.tree.acls.ref_count(denied);
         }
-        recovered.last_zxid = recovered.tree.last_zxid();
         recovered.fuzzy = self.fuzzy;
         self.recovered
     }
 
     /// Compares the tree's digest with those on disk, unless the tree may still be fuzzy.
-    fn check_digest(&mut self, zxid: Zxid, of_record: Option<TxnDigest>) -> DigestCheck {
+    fn check_digest(&mut self, zxid: Zxid, of_record: Option<u64>) -> DigestCheck {
         let found = self.recovered.tree.digest();
-        let of_record = of_record.filter(|digest| digest.version == TxnDigest::VERSION);
-        let of_record = of_record.map(|digest| digest.tree_digest);
         let differs_at = match self.fuzzy.take() {
             Some(fuzzy) => match fuzzy.check_digest(zxid, found, of_record) {
                 FuzzyDigestCheck::StillFuzzy(still) => {

@@ -95,8 +95,6 @@ pub struct QuorumConfig {
     /// `failover.timeoutMs`: after this time without a heartbeat, a member misses another one. With
     /// zero, only `syncLimit` applies.
     pub failover_timeout: Duration,
-    /// `failover.holdClients`: whether clients stay connected during a short election.
-    pub holds_clients: bool,
     /// `localSessionsEnabled`: whether sessions begin as local sessions.
     pub has_local_sessions: bool,
     /// `localSessionsUpgradingEnabled`: whether a local session becomes global when it creates an
@@ -143,7 +141,6 @@ impl Default for QuorumConfig {
             vote_interval_max: Duration::from_secs(60),
             leader_serves: true,
             failover_timeout: Duration::from_millis(500),
-            holds_clients: true,
             has_local_sessions: false,
             upgrades_local_sessions: false,
             observer_master_port: None,

@@ -17,7 +17,7 @@ const NO_LOG_ZXID: Zxid = Zxid(-1);
 pub(crate) struct Truncation {
     /// The last transaction to keep.
     pub(crate) target: Zxid,
-    /// The newest snapshot to keep.
+    /// Snapshots up to this zxid are kept.
     pub(crate) snapshot: Zxid,
     /// The newest log to keep.
     pub(crate) log: Option<LastKeptLog>,

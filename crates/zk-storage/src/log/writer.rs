@@ -117,6 +117,12 @@ impl LogWriter {
         }
     }
 
+    /// Continues a history that this process has closed, and that ends with `last_zxid`.
+    pub(crate) fn reopen(dirs: Arc<DataDirectories>, last_zxid: Zxid) -> Result<Self, IoError> {
+        let (mark, _) = MarkFile::open(&*dirs.fs, &dirs.log_dir)?;
+        Ok(Self::new(dirs, mark, last_zxid))
+    }
+
     pub(crate) fn dirs(&self) -> &Arc<DataDirectories> {
         &self.dirs
     }

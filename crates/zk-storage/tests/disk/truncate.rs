@@ -2,13 +2,14 @@
 
 use zk_proto::Zxid;
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
-use zk_storage::{RecoverError, TruncateError};
+use zk_storage::{JobOutcome, RecoverError, StorageJob, TruncateError};
 
 use crate::common::{
     EPOCH_1, EPOCH_2, EPOCH_3, PowerCutSampler, StartFailure, StorageServer, THREE_EPOCH_ZXIDS,
     XorShift, assert_contains, config, config_with_log_dir, data_path, disk_with_three_epochs,
     epoch_start_zxid, file_checksums, flip_bit, recovered_last_zxid, recovered_zxids, stored_zxids,
 };
+use crate::worker::start_worker;
 
 pub(crate) fn truncate(disk: &MemoryFileSystem, target: i64) -> Result<(), TruncateError> {
     StorageServer::start(disk)
@@ -411,4 +412,55 @@ fn a_separate_log_directory_is_truncated() {
     let server = StorageServer::start_with(&disk, apart).unwrap();
     assert_eq!(server.state.history(), [1, 2]);
     assert_eq!(stored_zxids(&disk), (vec![1, 2], vec![0]));
+}
+
+/// A disk with a snapshot of transaction 2, and with the transactions 3 to 6 in two logs.
+fn disk_with_tail() -> MemoryFileSystem {
+    let disk = MemoryFileSystem::default();
+    let mut server = StorageServer::start(&disk);
+    server.append([1, 2]);
+    server.write_snapshot();
+    server.append([3, 4]);
+    drop(server);
+    StorageServer::start(&disk).append([5, 6]);
+    disk
+}
+
+#[test]
+fn a_tail_is_removed_completely_or_not_at_all_without_the_snapshot_store() {
+    let whole = disk_with_tail();
+    for target in 2..=5 {
+        for call in 0.. {
+            let disk = whole.fork();
+            let (mut worker, snapshots) = start_worker(&disk);
+            disk.fail_at_call(disk.call_count() + call, DiskFault::PowerOff);
+            let outcome = worker.perform_job(StorageJob::TruncateTail(Zxid(target)));
+            let is_done = matches!(outcome, Ok(JobOutcome::TailTruncated(Ok(_))));
+            let can_continue = is_done && worker.check_recovery_files().is_ok();
+            drop((worker, snapshots));
+            disk.power_cut(|| call % 2 == 0);
+            let last = recovered_zxids(&disk).pop().unwrap();
+            assert!(
+                last == target || last == 6 && !is_done,
+                "{target}, call {call}: {last}"
+            );
+            if can_continue {
+                break;
+            }
+            assert!(call < 500, "the truncation to {target} never succeeds");
+        }
+    }
+}
+
+#[test]
+fn a_tail_is_not_cut_before_a_commit_or_at_an_unknown_transaction() {
+    for target in [3, 9] {
+        let disk = disk_with_tail();
+        let (mut worker, snapshots) = start_worker(&disk);
+        worker.record_committed(Zxid(4));
+        let outcome = worker.perform_job(StorageJob::TruncateTail(Zxid(target)));
+        assert!(matches!(outcome, Ok(JobOutcome::TailTruncated(Err(_)))));
+        drop((worker, snapshots));
+        assert_eq!(recovered_zxids(&disk).pop(), Some(6));
+    }
 }

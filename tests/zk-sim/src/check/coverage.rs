@@ -42,12 +42,12 @@ pub enum CoveragePoint {
     LeaderLostQuorum,
     /// A server left its role early, because a quorum missed the leader's heartbeats.
     LeaderAbandoned,
-    /// A server answered a write of an earlier epoch, on a connection that it had held.
-    HeldWriteAnswered,
-    /// A server closed held connections, because its next leader lacked the end of its log.
-    HeldClientsDropped,
-    /// A server disconnected its clients because it was cut off, or lagged.
-    ClientsSentElsewhere,
+    /// A server answered a write of an earlier epoch.
+    WriteOutlastedEpoch,
+    /// A server closed its connections because of a snapshot.
+    SnapshotClosedClients,
+    /// A server disconnected clients because confirmations were missing.
+    DeadlineReached,
     LeaderFoundFollowerAhead,
     /// A follower had promised a newer epoch to a candidate that never led.
     FollowedWithoutVote,
@@ -56,6 +56,8 @@ pub enum CoveragePoint {
     DiffFromLog,
     DiffNotInLog,
     Trunc,
+    /// TRUNC removed applied transactions, so the learner loaded its tree again.
+    TruncWithReload,
     /// A learner was truncated, and then received transactions from the leader's log.
     TruncFromLog,
     TruncWithNewerSnapshot,

@@ -12,6 +12,7 @@
 //! | C8 | sessions end at their timeout, ephemerals with their session | [`ledger`], `servers` |
 //! | C9 | after all faults have ended, all servers and clients work again | [`crate::world`] |
 //! | C10 | a failed leader is replaced in time, and no other one | [`crate::failovers`] |
+//! | C11 | a short stall costs no client and no tree; holders stop in time | [`crate::stalls`] |
 //! | C12 | clients see only what a quorum has on disk; it is never lost | `servers`, [`ledger`] |
 //! | C13 | servers destroy no data, and stop only if they must | `volume`, [`crate::incidents`] |
 //!
@@ -54,6 +55,17 @@ pub struct Violation {
     pub description: String,
     /// The virtual time of the violation, in seconds since the world began.
     pub time: String,
+}
+
+/// The costs of faults since a script has last taken them.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct StallCosts {
+    /// The connections that servers have given up, with their session timeouts.
+    pub(crate) closed: Vec<(ServerIndex, Duration)>,
+    pub(crate) warnings: Vec<(ServerIndex, DisconnectCause)>,
+    /// The servers that have loaded their tree again.
+    pub(crate) reloads: Vec<ServerIndex>,
+    pub(crate) expired_sessions: BTreeSet<SessionId>,
 }
 
 /// A request that must become a transaction.
@@ -113,9 +125,9 @@ pub(crate) struct InvariantChecker {
     pub(crate) is_ledger_closed: bool,
     /// Whether the first server runs standalone, so that its own disk commits transactions.
     pub(crate) is_first_server_standalone: bool,
-    /// How often servers have left their roles, and why they have disconnected clients.
+    /// How often servers have left their roles.
     pub(crate) roles_left: u64,
-    pub(crate) client_disconnects: Vec<(ServerIndex, DisconnectCause)>,
+    pub(crate) stall_costs: StallCosts,
     tick: Duration,
     may_have_apache_leader: bool,
     has_local_sessions: bool,
@@ -152,7 +164,7 @@ impl InvariantChecker {
             is_ledger_closed: false,
             is_first_server_standalone: plan.is_standalone(),
             roles_left: 0,
-            client_disconnects: Vec::new(),
+            stall_costs: StallCosts::default(),
             tick: plan.tick,
             may_have_apache_leader: plan.may_have_apache_leader,
             has_local_sessions: plan.local_sessions != LocalSessions::Off,

@@ -8,7 +8,9 @@ use zk_proto::quorum::{FromLeader, FromLearner};
 use zk_proto::{OpCode, SessionId, Zxid};
 use zk_server_core::quorum::Membership;
 use zk_server_core::tree::RecoveredState;
-use zk_server_core::{ConnId, Core, DisconnectCause, Effect, Input, InputTime, QuorumInput};
+use zk_server_core::{
+    CloseReason, ConnId, Core, DisconnectCause, Effect, Input, InputTime, QuorumInput,
+};
 
 use super::{CoveragePoint, InvariantChecker};
 use crate::plan::server_id_of;
@@ -29,7 +31,10 @@ pub(super) struct LoggedTxn {
 pub(super) struct ObservedServer {
     /// The newest transaction in its log.
     logged_zxid: Zxid,
+    /// Whether clients can see its tree.
     is_serving: bool,
+    /// The accepted connections, with their session timeouts.
+    connections: BTreeMap<ConnId, Duration>,
     /// The newest transaction that it has applied.
     applied_zxid: Zxid,
     /// While it serves: the index in the ledger of the next transaction that it will show.
@@ -125,7 +130,13 @@ impl InvariantChecker {
         no: ServerIndex,
         read: &RecoveredHistory,
     ) {
+        self.stall_costs.reloads.push(no);
         *self.flushed_zxid_mut(no) = self.record_recovered_history(now, no, read);
+    }
+
+    pub(crate) fn on_tail_truncated(&mut self, no: ServerIndex, last: Zxid) {
+        self.observed_server(no).logged_zxid = last;
+        self.on_flushed(no, last);
     }
 
     /// Notes a history that a server has read. Returns its newest transaction.
@@ -287,6 +298,7 @@ impl InvariantChecker {
         if head.op != OpCode::CLOSE_SESSION || head.cxid != 0 {
             return;
         }
+        self.stall_costs.expired_sessions.insert(head.session);
         let observed = self.observed_server(no);
         let since = observed.leads_since.unwrap_or_default();
         let touch = observed.session_touches.get(&head.session).copied();
@@ -435,30 +447,40 @@ impl InvariantChecker {
         let is_leading = is_leading(core);
         // A leader that serves no clients still commits transactions and expires sessions.
         let makes_txns = core.change_counts().is_some();
-        let is_serving = core.is_serving() && !core.is_read_only() || makes_txns;
+        self.track_connections(no, effects);
+        let connections = &mut self.observed_server(no).connections;
+        // Clients close connections too. Only the first open one matters here.
+        while let Some(first) = connections.first_entry()
+            && core.session_of(*first.key()).is_none()
+        {
+            first.remove();
+        }
+        let has_clients = !connections.is_empty();
+        let is_serving = (core.is_serving() || has_clients) && !core.is_read_only() || makes_txns;
         if !core.has_tree() && (core.is_serving() || is_leading) {
             self.fail_server_check(now, no, "C1", "serves or leads without its tree");
         }
         let last = core.last_zxid();
         let observed = self.observed_server(no);
-        if is_leading && is_serving {
-            observed.leads_since.get_or_insert(local.monotonic);
+        let begins_to_lead = is_leading && makes_txns && observed.leads_since.is_none();
+        if begins_to_lead {
+            observed.leads_since = Some(local.monotonic);
         } else if !is_leading && observed.leads_since.take().is_some() {
             observed.long_txn_time = Duration::ZERO;
             observed.session_touches.clear();
             observed.disconnected_sessions.clear();
         }
         let was_serving = std::mem::replace(&mut observed.is_serving, is_serving);
+        let has_applied = last != observed.applied_zxid;
+        if begins_to_lead {
+            self.on_leader_serving(now, no, epochs.1, last);
+        }
         if is_serving && !was_serving {
-            if is_leading {
-                self.on_leader_serving(now, no, epochs.1, last);
-            }
             self.on_serving_started(now, no, core);
-        } else if is_serving && last != observed.applied_zxid {
+        } else if is_serving && has_applied {
             self.check_applied_txns(now, no, last, local);
         } else if was_serving && !is_serving {
-            // The server may have shown more transactions before it left its role. Its held clients
-            // may see its last commit in the answer to a ping.
+            // The server may have shown more transactions before it left its role.
             let seen = self.observed_server(no).applied_zxid;
             let committed = Some(core.committed_zxid().min(last)).filter(|&zxid| zxid > seen);
             if let Some(shown) = self.newest_visible_zxid(effects, seen).max(committed) {
@@ -473,6 +495,26 @@ impl InvariantChecker {
                 no + 1
             );
             self.fail_check(now, "C1", what);
+        }
+    }
+
+    fn track_connections(&mut self, no: ServerIndex, effects: &[Effect]) {
+        for effect in effects {
+            let connections = &mut self.observed_server(no).connections;
+            match effect {
+                Effect::Accept { conn, response } => {
+                    connections.insert(*conn, duration_from_ms(response.timeout_ms));
+                }
+                Effect::Close { conn, reason } => {
+                    let timeout = connections.remove(conn);
+                    if matches!(reason, CloseReason::NotServing | CloseReason::Shed) {
+                        self.stall_costs
+                            .closed
+                            .extend(timeout.map(|timeout| (no, timeout)));
+                    }
+                }
+                _ => {}
+            }
         }
     }
 
@@ -492,13 +534,13 @@ impl InvariantChecker {
     }
 
     pub(crate) fn on_clients_disconnected(&mut self, no: ServerIndex, cause: DisconnectCause) {
-        self.client_disconnects.push((no, cause));
+        self.stall_costs.warnings.push((no, cause));
         match cause {
-            DisconnectCause::TreeReplaced => {
-                self.record_coverage(CoveragePoint::HeldClientsDropped)
+            DisconnectCause::SnapshotNeeded => {
+                self.record_coverage(CoveragePoint::SnapshotClosedClients)
             }
-            DisconnectCause::CutOff | DisconnectCause::Lagging => {
-                self.record_coverage(CoveragePoint::ClientsSentElsewhere);
+            DisconnectCause::NoQuorum | DisconnectCause::Unreachable(_) => {
+                self.record_coverage(CoveragePoint::DeadlineReached);
             }
             _ => {}
         }
@@ -553,7 +595,7 @@ impl InvariantChecker {
         let entry = position
             .checked_sub(1)
             .and_then(|before| self.ledger.get(before));
-        // A heartbeat can end an interruption while the next transaction is partly applied.
+        // A confirmation can arrive while the next transaction is partly applied.
         if let Some(digest) = entry.and_then(|entry| entry.digest)
             && !core.has_long_txn()
             && digest != core.tree().digest()

@@ -41,7 +41,7 @@ impl World {
             self.restore_with_power_cut(&command, index);
         }
         self.start_all();
-        let has_data = |server| CanaryZnode::FIRST.is_in_tree_of(server);
+        let has_data = |server| has_started_with(server, CanaryZnode::FIRST);
         let do_all_have_data = self.servers.iter().all(has_data);
         self.require(
             do_all_have_data,
@@ -51,7 +51,7 @@ impl World {
 
         self.crash_all();
         self.start_all();
-        let has_old_data = |server: &&mut SimServer| CanaryZnode::SECOND.is_in_tree_of(server);
+        let has_old_data = |server: &&mut SimServer| has_started_with(server, CanaryZnode::SECOND);
         for server in self.servers.iter_mut().filter(has_old_data) {
             server.crash(&mut self.ctx, CrashKind::ProcessKill);
             command
@@ -87,6 +87,13 @@ impl World {
         }
         server.crash(ctx, CrashKind::PowerCut);
     }
+}
+
+/// Without a leader, the canary may be in the tail of the log, and not in the tree.
+fn has_started_with(server: &SimServer, canary: CanaryZnode) -> bool {
+    let has_history = server.flushed_zxid().is_some_and(|zxid| zxid.0 > 0);
+    canary.is_in_tree_of(server)
+        || has_history && canary.is_restorable(&server.disk.fork(), Path::new(DATA_DIR))
 }
 
 impl RestoreCommand {

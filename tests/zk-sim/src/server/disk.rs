@@ -24,6 +24,7 @@ use super::recovery::{RecoveredHistory, SimStorageHost};
 use crate::plan::{DiskPlan, WorldPlan};
 use crate::planted::PlantedBug;
 use crate::random::Random;
+use crate::schedule::SimTime;
 
 /// The approximate number of file system calls in one job.
 const FS_CALLS_PER_JOB: u64 = 16;
@@ -90,6 +91,8 @@ pub(crate) struct SimStorage {
     is_reported_early: bool,
     /// How many times longer than usual each job takes.
     pub(crate) slowdown: u32,
+    /// No job begins before this time.
+    pub(crate) stalled_until: SimTime,
 }
 
 impl SimStorage {
@@ -117,6 +120,7 @@ impl SimStorage {
             current_snapshot: None,
             is_mark_synced: true,
             slowdown: 1,
+            stalled_until: SimTime::default(),
         }
     }
 
@@ -133,12 +137,14 @@ impl SimStorage {
     /// The newest flushed transaction; `None` while the history is being replaced or truncated.
     pub(super) fn flushed_zxid(&self) -> Option<Zxid> {
         let mut work = self.current_work.iter().chain(&self.queued_work);
-        let is_certain = self.snapshots.is_some() && !work.any(LogThreadWork::needs_snapshot_store);
+        let is_certain = self.snapshots.is_some() && !work.any(LogThreadWork::changes_history);
         is_certain.then_some(self.last_zxid)
     }
 
     pub(super) fn record_committed(&mut self, zxid: Zxid) {
-        self.worker.record_committed(zxid);
+        if self.planted_bug != Some(PlantedBug::CommitNotRecorded) {
+            self.worker.record_committed(zxid);
+        }
     }
 
     /// Queues the job that carries out an effect.
@@ -263,7 +269,9 @@ impl SimStorage {
         if let Some(snapshots) = finished.returned_store {
             self.snapshots = Some(snapshots);
         }
-        if let Some(Input::Flushed { zxid }) = finished.input {
+        if let Some(Input::Flushed { zxid } | Input::Quorum(QuorumInput::TailTruncated(zxid))) =
+            finished.input
+        {
             self.last_zxid = zxid;
         }
         let mut reloaded = None;
@@ -386,6 +394,10 @@ impl SimStorage {
 }
 
 impl LogThreadWork {
+    const fn changes_history(&self) -> bool {
+        self.needs_snapshot_store() || matches!(self, Self::Job(StorageJob::TruncateTail(_)))
+    }
+
     const fn needs_snapshot_store(&self) -> bool {
         matches!(self, Self::Job(job) if job.needs_snapshot_store())
     }
@@ -405,7 +417,9 @@ impl LogThreadWork {
             | StorageJob::StoreHistory(_)
             | StorageJob::AbandonSnapshot => 2,
             StorageJob::StoreMembership { .. } => 4,
-            StorageJob::Truncate { .. } | StorageJob::InstallSnapshot => 6,
+            StorageJob::TruncateTail(_)
+            | StorageJob::Truncate { .. }
+            | StorageJob::InstallSnapshot => 6,
         }
     }
 }

@@ -178,7 +178,6 @@ fn settings_text(plan: &WorldPlan) -> String {
         format!("db.autocreate={}", plan.creates_database),
         format!("leaderServes={leader_serves}"),
         format!("failover.timeoutMs={}", plan.failover_timeout.as_millis()),
-        format!("failover.holdClients={}", plan.holds_clients),
         format!("localSessionsEnabled={has_local_sessions}"),
         format!("localSessionsUpgradingEnabled={upgrades_sessions}"),
         format!("commitLogCount={}", plan.recent_txns),

@@ -33,7 +33,7 @@ use crate::context::SimContext;
 use crate::net::{ConnSide, MachineIndex};
 use crate::plan::{WorldPlan, server_id_of};
 use crate::planted::PlantedBug;
-use crate::schedule::{Incarnation, ServerIndex, SimEvent};
+use crate::schedule::{Incarnation, ServerIndex, SimEvent, SimTime};
 use clock::MachineClock;
 use disk::{SimStorage, StorageFailure};
 pub(crate) use members::{CONFIG_DIR, CONFIG_FILE};
@@ -339,6 +339,12 @@ impl SimServer {
         self.disk_slowdown = slowness;
         if let Some(process) = &mut self.process {
             process.disk.slowdown = slowness;
+        }
+    }
+
+    pub(crate) fn stall_disk_until(&mut self, end: SimTime) {
+        if let Some(process) = &mut self.process {
+            process.disk.stalled_until = end;
         }
     }
 

@@ -2,8 +2,9 @@
 
 use zk_proto::quorum::{
     EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStage, HistoryTag, ServerState,
+    Stance,
 };
-use zk_proto::{EventType, Request, Xid, Zxid};
+use zk_proto::{EventType, OpCode, Request, Xid, Zxid};
 use zk_server_core::tree::RecoveredState;
 use zk_server_core::{Effect, Input, InputTime, MemberSettings, QuorumEffect, QuorumInput};
 
@@ -109,30 +110,37 @@ impl SimProcess {
                 }
             }
             (PlantedBug::HeartbeatsIgnored, Input::Heartbeat { .. }) => return None,
-            // Without an echo, the leader takes its followers for servers without heartbeats.
-            (
-                PlantedBug::ReplacedLeaderKeepsClients,
-                Input::Heartbeat {
-                    heartbeat, from, ..
-                },
-            ) if heartbeat.leader != Some(*from)
-                && self.core.state() != Some(ServerState::Following) =>
+            (PlantedBug::ReadsNeedLeader, Input::Requests { requests, .. })
+                if !self.core.is_serving()
+                    && requests
+                        .iter()
+                        .all(|request| request.header.op == OpCode::EXISTS) =>
             {
-                heartbeat.echo = None;
+                return None;
+            }
+            (
+                PlantedBug::RejoinLoadsTree,
+                Input::Quorum(QuorumInput::FromLearner { packets, .. }),
+            ) if self.core.is_serving() => {
+                for packet in packets {
+                    if let FromLearner::AckEpoch { last_zxid, .. } = packet {
+                        *last_zxid = Zxid(-1);
+                    }
+                }
             }
             (
                 PlantedBug::PreVoteSkipped,
                 Input::Heartbeat {
                     from, heartbeat, ..
                 },
-            ) => {
-                heartbeat.is_cut_off |= heartbeat.leader != Some(*from);
+            ) if heartbeat.leader != Some(*from) => {
+                heartbeat.stance = Stance::Opposes;
             }
             (PlantedBug::StuckLinkOverlooked, Input::Heartbeat { received_bytes, .. }) => {
                 *received_bytes = None;
             }
             (
-                PlantedBug::HeldWriteRepeated,
+                PlantedBug::CommittedWriteRepeated,
                 Input::Quorum(QuorumInput::FromLearner { packets, .. }),
             ) if self.has_just_begun_epoch() => {
                 let repeated = packets.iter().find(|packet| is_write(packet)).cloned();
@@ -178,22 +186,44 @@ impl SimProcess {
             PlantedBug::SyncWithoutQuorum if self.core.pending_sync_count() > 0 => {
                 self.answer_own_pings(now, effects);
             }
-            PlantedBug::UncommittedWhileHolding if !self.core.is_serving() => {
+            PlantedBug::TailShown if !self.core.is_serving() => {
                 for effect in effects {
                     if let Effect::Reply { header, .. } = effect
                         && header.xid == Xid::PING
                     {
-                        header.zxid = self.core.last_zxid();
+                        header.zxid = header
+                            .zxid
+                            .max(self.disk.flushed_zxid().unwrap_or_default());
                     }
                 }
             }
-            PlantedBug::HeldEventsDropped => {
+            PlantedBug::ElectionDropsEvents => {
                 let epoch = self.core.accepted_epoch().unwrap_or_default();
                 effects.retain(|effect| {
                     !matches!(effect, Effect::Notify { notification, .. }
                         if notification.zxid > Zxid::ZERO && notification.zxid.epoch() < epoch)
                 });
             }
+            PlantedBug::ReplacedLeaderKeepsClients if self.core.pending_sync_count() == 0 => {
+                self.answer_own_pings(now, effects)
+            }
+            PlantedBug::ElectionClosesClients if self.core.leader().is_none() => {
+                let conns: Vec<_> = self
+                    .core
+                    .sessions()
+                    .filter_map(|session| session.conn)
+                    .collect();
+                for conn in conns {
+                    self.core.shed_connection(conn);
+                }
+                effects.extend(self.core.drain_effects());
+            }
+            PlantedBug::WarningDropped => effects.retain(|effect| {
+                !matches!(
+                    effect,
+                    Effect::Quorum(QuorumEffect::DisconnectingClients(_))
+                )
+            }),
             PlantedBug::RepliesSwapped => swap_replies(effects),
             PlantedBug::ZxidOfLater => {
                 for effect in effects {
@@ -257,7 +287,8 @@ fn needs_log(effect: &Effect) -> bool {
         effect,
         Effect::Snapshot(_)
             | Effect::Quorum(
-                QuorumEffect::Truncate { .. }
+                QuorumEffect::TruncateTail(_)
+                    | QuorumEffect::Truncate { .. }
                     | QuorumEffect::ReceiveSnapshot { .. }
                     | QuorumEffect::ReadLog { .. }
             )

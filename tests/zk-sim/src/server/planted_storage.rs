@@ -38,6 +38,13 @@ impl ShadowStorage {
             (PlantedBug::TruncForgotten, StorageJob::Truncate { tree, .. }) => {
                 worker.perform_job(StorageJob::Truncate { target: last, tree })
             }
+            (PlantedBug::TruncForgotten, StorageJob::TruncateTail(_)) => {
+                worker.perform_job(StorageJob::TruncateTail(last))
+            }
+            (PlantedBug::TruncatedInMemory, job @ StorageJob::TruncateTail(_)) => {
+                worker.perform_job(job)?;
+                Ok(JobOutcome::TailTruncated(Ok(last)))
+            }
             (PlantedBug::TruncatedInMemory, job @ StorageJob::Truncate { .. }) => {
                 let before = self.recover_state()?;
                 Ok(with_recovered_state(worker.perform_job(job)?, before))

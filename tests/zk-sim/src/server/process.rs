@@ -46,6 +46,8 @@ pub(crate) struct SimProcess {
     outbox: BTreeMap<ConnNumber, BytesMut>,
     /// The snapshot that the leader is sending.
     pub(super) incoming_snapshot: Option<SnapshotReception>,
+    /// The link whose next bytes belong to a snapshot.
+    pub(super) link_with_snapshot: Option<ConnNumber>,
     /// When to check again whether the log is idle.
     log_idle_check_at: Option<SimTime>,
     /// The next scheduled wake-ups, of the core and of the links.
@@ -123,6 +125,7 @@ impl SimProcess {
             connections: BTreeMap::new(),
             outbox: BTreeMap::new(),
             incoming_snapshot: None,
+            link_with_snapshot: None,
             log_idle_check_at: None,
             core_tick_at: None,
             links_tick_at: None,
@@ -236,7 +239,7 @@ impl SimServer {
                     && header.zxid < last_zxid
                 {
                     ctx.checker
-                        .record_coverage(CoveragePoint::HeldWriteAnswered);
+                        .record_coverage(CoveragePoint::WriteOutlastedEpoch);
                 }
                 if header.zxid < last_zxid && response == Response::Empty {
                     let request = (conn_of_client(conn), header.xid);
@@ -322,8 +325,8 @@ impl SimServer {
                 }
                 (process.links).send_heartbeat(to, ElectionMessage::Heartbeat(heartbeat));
             }
-            QuorumEffect::ClientsDisconnected { count, cause } => {
-                ctx.trace_server(no, || format!("  disconnects {count} clients: {cause:?}"));
+            QuorumEffect::DisconnectingClients(cause) => {
+                ctx.trace_server(no, || format!("  disconnects clients: {cause:?}"));
                 ctx.checker.on_clients_disconnected(no, cause);
             }
             QuorumEffect::Dial { to, port, attempt } => {
@@ -391,9 +394,14 @@ impl SimServer {
                     ctx.maybe_break_links(learners.map(|(&link, _)| link));
                 }
             }
+            QuorumEffect::TruncateTail(zxid) => {
+                ctx.trace_server(no, || format!("  truncates its tail to {zxid}"));
+                ctx.checker.record_coverage(CoveragePoint::Trunc);
+                process.disk.enqueue_effect(Effect::Quorum(effect));
+            }
             QuorumEffect::Truncate { target: zxid, .. } => {
                 ctx.trace_server(no, || format!("  truncates to {zxid}"));
-                ctx.checker.record_coverage(CoveragePoint::Trunc);
+                ctx.checker.record_coverage(CoveragePoint::TruncWithReload);
                 if process.disk.newest_snapshot > zxid {
                     ctx.checker
                         .record_coverage(CoveragePoint::TruncWithNewerSnapshot);
@@ -407,7 +415,7 @@ impl SimServer {
                 process.incoming_snapshot = Some(SnapshotReception {
                     link: conn_of_link(link),
                     stage: ReceptionStage::Preparing,
-                    is_link_lost: false,
+                    is_link_lost: !process.connections.contains_key(&conn_of_link(link)),
                 });
             }
             QuorumEffect::ReadLog {
@@ -675,7 +683,11 @@ impl SimServer {
             ctx.schedule_after(takes, SimEvent::SnapshotDone(self.index, self.incarnation));
         }
         if let Some(takes) = process.disk.begin_next_job(&mut ctx.random) {
-            ctx.schedule_after(takes, SimEvent::LogDone(self.index, self.incarnation));
+            let stall = process.disk.stalled_until.max(ctx.now).since(ctx.now);
+            ctx.schedule_after(
+                stall + takes,
+                SimEvent::LogDone(self.index, self.incarnation),
+            );
             if let Some(done) = process.disk.planted_early_outcome() {
                 self.on_disk_outcome(ctx, done);
             }
@@ -708,6 +720,12 @@ impl SimServer {
                 self.check_volume_after_reload(ctx, &read);
                 if self.is_compared_with_ledger(ctx) {
                     ctx.checker.on_history_reloaded(ctx.now, self.index, &read);
+                }
+                return self.on_history_reloaded(ctx, input);
+            }
+            Input::Quorum(QuorumInput::TailTruncated(last)) => {
+                if self.is_compared_with_ledger(ctx) {
+                    ctx.checker.on_tail_truncated(self.index, *last);
                 }
                 return self.on_history_reloaded(ctx, input);
             }
@@ -870,8 +888,8 @@ pub(super) fn describe_input(input: &Input) -> String {
         Input::Heartbeat {
             from, heartbeat, ..
         } => {
-            let (leader, is_cut_off) = (heartbeat.leader.map(|id| id.0), heartbeat.is_cut_off);
-            format!("heartbeat of {from}: leader {leader:?}, cut off: {is_cut_off}")
+            let (leader, stance) = (heartbeat.leader.map(|id| id.0), heartbeat.stance);
+            format!("heartbeat of {from}: leader {leader:?}, {stance:?}")
         }
         Input::Tick => "tick".into(),
         Input::BeginShutdown => "retire".into(),

@@ -20,7 +20,7 @@ impl SimServer {
     /// Passes all packets that have arrived to the core, up to a snapshot.
     pub(super) fn read_quorum_packets(&mut self, ctx: &mut SimContext, conn: ConnNumber) {
         loop {
-            let Some(process) = &self.process else {
+            let Some(process) = &mut self.process else {
                 return;
             };
             let Some(&end) = process.connections.get(&conn) else {
@@ -34,6 +34,8 @@ impl SimServer {
                     }
                     return;
                 }
+                // The core has postponed the SNAP packet.
+                _ if process.link_with_snapshot == Some(conn) => return,
                 Some(_) | None => {}
             }
             let Some(input) = ctx.net.unread_bytes(conn, end.side()) else {
@@ -49,6 +51,11 @@ impl SimServer {
                 _ => split_packets(input, |_| false)
                     .map(|it| it.map(|packets| QuorumInput::FromLearner { link, packets })),
             };
+            if let Ok(Some(QuorumInput::FromLeader { packets, .. })) = &packets
+                && matches!(packets.last(), Some(FromLeader::Snap { .. }))
+            {
+                process.link_with_snapshot = Some(conn);
+            }
             match packets {
                 Ok(Some(packets)) => self.handle_input(ctx, Input::Quorum(packets)),
                 Ok(None) => return,
@@ -140,6 +147,7 @@ impl SimServer {
             .incoming_snapshot
             .take()
             .map(|receiving| receiving.link);
+        process.link_with_snapshot = None;
         self.handle_input(ctx, input);
         if let Some(link) = link {
             self.read_quorum_packets(ctx, link);

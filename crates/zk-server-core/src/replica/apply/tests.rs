@@ -97,7 +97,7 @@ fn count_digest_mismatches(log: &[TxnRecord], announced: Zxid, shown: usize, las
     for record in log.iter().take(last).skip(1) {
         let mut bytes = BytesMut::new();
         record.encode(&mut bytes);
-        replica.replay_txn(&UnappliedTxn::decode(bytes.freeze()).unwrap());
+        replica.replay_txn(UnappliedTxn::decode(bytes.freeze()).unwrap());
     }
     replica.finish_replay();
     replica.counters.digest_mismatches

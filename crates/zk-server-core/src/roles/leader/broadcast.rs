@@ -26,6 +26,7 @@ use crate::quorum::Membership;
 use crate::replica::Replica;
 use crate::roles::context::RoleContext;
 use crate::roles::member_state::{MemberState, RoleResult};
+use crate::roles::sync::ConfirmationRequest;
 use crate::scheduler::cost::{CHANGE_STEPS, request_steps};
 use crate::sequencer::requester::{Requester, WriteOrigin};
 use crate::sequencer::{EncodedTxn, TxnSequencer, WriteRequest};
@@ -46,6 +47,14 @@ pub(super) struct BroadcastState {
     reconfig: Option<(Zxid, EnsembleConfig)>,
     /// The syncs that are not answered yet, in the order in which they arrived.
     pub(super) syncs: VecDeque<WaitingSync>,
+    /// The unanswered requests for a confirmation, each with the round of pings that it needs.
+    pub(super) confirmations: VecDeque<(u64, ConfirmationRequest)>,
+    /// When a quorum has last answered such a round.
+    pub(super) quorum_answered_at: Duration,
+    /// Set while no quorum answers. Clients cannot resume their sessions then, so none expires.
+    pub(super) is_expiry_paused: bool,
+    /// Sessions of earlier epochs that own ephemerals, and may have been silent in this epoch.
+    inherited_owners: Vec<SessionId>,
 }
 
 impl BroadcastState {
@@ -56,6 +65,10 @@ impl BroadcastState {
             committed: epoch,
             reconfig: None,
             syncs: VecDeque::new(),
+            confirmations: VecDeque::new(),
+            quorum_answered_at: ctx.now.monotonic,
+            is_expiry_paused: false,
+            inherited_owners: ctx.replica.tree.sessions_with_ephemerals().collect(),
         }
     }
 
@@ -109,10 +122,25 @@ impl BroadcastState {
 }
 
 impl Leader {
+    /// Checks whether a session with ephemerals has been silent since this leader began. Forgets
+    /// the sessions that have sent something or have ended.
+    pub(in crate::roles) fn check_silent_sessions(&mut self) -> bool {
+        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
+            return false;
+        };
+        let tracker = &broadcast.sequencer.tracker;
+        let owners = &mut broadcast.inherited_owners;
+        let last_silent = owners
+            .iter()
+            .rposition(|&session| tracker.is_untouched(session));
+        owners.truncate(last_silent.map_or(0, |index| index + 1));
+        last_silent.is_some()
+    }
+
     /// Sends new transactions to this server's disk and to all followers. All followers share one
     /// buffer.
     pub(crate) fn propose(&mut self, ctx: &mut RoleContext<'_>) {
-        self.send_pings_for_syncs(ctx);
+        self.send_awaited_pings(ctx);
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             return;
         };
@@ -311,11 +339,19 @@ impl Leader {
 
     /// Sends a ping to every learner that has received NEWLEADER.
     pub(in crate::roles) fn send_pings(&mut self, ctx: &mut RoleContext<'_>) {
+        self.send_pings_to(ctx, |_| true);
+    }
+
+    pub(super) fn send_pings_to(
+        &mut self,
+        ctx: &mut RoleContext<'_>,
+        is_receiver: fn(&LearnerHandler) -> bool,
+    ) {
         self.ping_round += 1;
         let zxid = (self.sequencer()).map_or(self.epoch_zxid(), TxnSequencer::last_zxid);
         let ping = ctx.member.encode_ping(zxid);
         for (&link, learner) in &mut self.learners {
-            if learner.stage >= LearnerStage::Syncing {
+            if learner.stage >= LearnerStage::Syncing && is_receiver(learner) {
                 // Only active learners answer pings.
                 if learner.stage == LearnerStage::Active {
                     learner.on_ping_sent(self.ping_round);
@@ -334,13 +370,14 @@ impl Leader {
     ) {
         let deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
         let epoch_zxid = self.epoch_zxid();
+        let owner = SessionOwner::Learner(self.owner_link(link));
         let learner = self.learners.get_mut(&link).expect("the link is open");
         let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
             match packet {
                 FromLearner::Ping { zxid, .. } => learner.on_ping_answered(zxid),
                 // The learner acknowledges a transaction that it received during the
                 // synchronization. The leader has not proposed anything yet.
-                FromLearner::Ack { zxid } if zxid <= ctx.replica.tree.last_zxid() => {}
+                FromLearner::Ack { zxid } if zxid <= ctx.member.appended_zxid => {}
                 _ => self.close_link(ctx, link),
             }
             return;
@@ -377,20 +414,19 @@ impl Leader {
                 for (session, timeout_ms) in touched {
                     let timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
                     if timeout_ms < 0 {
-                        sequencer.on_disconnected(
-                            session,
-                            SessionOwner::Learner(link),
-                            timeout,
-                            ctx.now,
-                        );
+                        sequencer.on_disconnected(session, owner, timeout, ctx.now);
                     } else {
                         sequencer.tracker.touch(session, timeout, ctx.now.monotonic);
                     }
                 }
                 self.answer_syncs(ctx);
                 if is_voter {
+                    self.answer_confirmations(ctx);
                     self.send_confirmed_epochs(ctx);
                 }
+            }
+            FromLearner::Confirm => {
+                self.request_confirmation(ctx, ConfirmationRequest::Learner(link))
             }
             FromLearner::Revalidate {
                 session,
@@ -468,7 +504,7 @@ impl Leader {
         let from = Requester {
             session,
             xid,
-            origin: WriteOrigin::Learner(link, &identities),
+            origin: WriteOrigin::Learner(self.owner_link(link), &identities),
         };
         self.submit_write(ctx, from, write);
     }
@@ -485,7 +521,14 @@ impl Leader {
             if broadcast.sequencer.last_zxid().counter() >= ctx.member.settings.epoch_txns_max {
                 return Err(LeaveReason::ZxidsExhausted);
             }
-            broadcast.sequencer.on_tick(ctx.replica, ctx.now);
+            let silence = ctx
+                .now
+                .monotonic
+                .saturating_sub(broadcast.quorum_answered_at);
+            broadcast.is_expiry_paused = silence > ctx.member.settings.tick;
+            if !broadcast.is_expiry_paused {
+                broadcast.sequencer.on_tick(ctx.replica, ctx.now);
+            }
         }
         if ctx.now.monotonic < self.next_ping_at {
             return Ok(());
@@ -494,6 +537,7 @@ impl Leader {
         self.check_no_voter_ahead(ctx.member)?;
         self.check_no_copy_interrupted(ctx.member)?;
         self.resolve_id_conflicts(ctx);
+        self.send_delayed_snapshots(ctx);
         let is_lost = |learner: &LearnerHandler| {
             let is_late = learner.is_synced()
                 && (learner.oldest_unacked)

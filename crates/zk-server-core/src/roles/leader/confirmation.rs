@@ -1,5 +1,5 @@
-//! Syncs and resumed sessions: the leader answers them only after a quorum has confirmed that it
-//! still leads.
+//! Syncs, resumed sessions and requests for a confirmation: the leader answers them only after a
+//! quorum has confirmed that it still leads.
 //!
 //! The confirmation is a round of pings that the leader sends after the request has arrived
 //! (ReadIndex in Ongaro, 2014, section 6.4). It needs no clock. So a replaced leader never answers,
@@ -14,6 +14,7 @@ use zk_proto::{Record as _, SessionId, Xid, Zxid};
 use super::broadcast::BroadcastState;
 use super::{Leader, LeaderStage, has_quorum_answered_ping, send_packets};
 use crate::roles::context::RoleContext;
+use crate::roles::sync::ConfirmationRequest;
 use crate::session::ConnSlot;
 use crate::session::tracker::SessionOwner;
 use crate::{ConnId, QuorumLink};
@@ -94,7 +95,8 @@ impl Leader {
         if ctx.replica.is_shutting_down {
             return;
         }
-        let valid = self.move_session(ctx, session, SessionOwner::Learner(link), timeout);
+        let owner = SessionOwner::Learner(self.owner_link(link));
+        let valid = self.move_session(ctx, session, owner, timeout);
         let packet = FromLeader::Revalidated { session, valid };
         self.answer_when_confirmed(ctx, SyncAnswer::Packet(link, packet));
     }
@@ -134,12 +136,50 @@ impl Leader {
         broadcast
     }
 
-    /// Sends one round of pings for all syncs that have arrived since the last round.
-    pub(super) fn send_pings_for_syncs(&mut self, ctx: &mut RoleContext<'_>) {
-        if let LeaderStage::Broadcast(broadcast) = &self.stage
-            && (broadcast.syncs.back()).is_some_and(|sync| sync.ping_round > self.ping_round)
+    /// Confirms after the next round of pings. Unlike a sync, this waits for no disk.
+    pub(in crate::roles) fn request_confirmation(
+        &mut self,
+        ctx: &mut RoleContext<'_>,
+        request: ConfirmationRequest,
+    ) {
+        let round = self.ping_round + 1;
+        self.broadcast_mut()
+            .confirmations
+            .push_back((round, request));
+        // An only voter needs no ping.
+        self.answer_confirmations(ctx);
+    }
+
+    pub(super) fn answer_confirmations(&mut self, ctx: &mut RoleContext<'_>) {
+        while let LeaderStage::Broadcast(broadcast) = &mut self.stage
+            && let Some(&(round, request)) = broadcast.confirmations.front()
+            && has_quorum_answered_ping(ctx.member, &self.learners, self.epoch, round)
         {
-            self.send_pings(ctx);
+            broadcast.confirmations.pop_front();
+            broadcast.quorum_answered_at = ctx.now.monotonic;
+            match request {
+                ConfirmationRequest::Own(time) => ctx.member.confirmed_at = time,
+                ConfirmationRequest::Learner(link) if self.learners.contains_key(&link) => {
+                    send_packets(ctx.replica, link, FromLeader::Confirmed.to_bytes());
+                }
+                ConfirmationRequest::Learner(_) => {}
+            }
+        }
+    }
+
+    /// The newest round of pings for which a request waits.
+    pub(super) fn awaited_ping_round(&self) -> Option<u64> {
+        let LeaderStage::Broadcast(broadcast) = &self.stage else {
+            return None;
+        };
+        let of_syncs = broadcast.syncs.back().map(|sync| sync.ping_round);
+        of_syncs.max(broadcast.confirmations.back().map(|&(round, _)| round))
+    }
+
+    /// Sends one round of pings for all requests that have arrived since the last round.
+    pub(super) fn send_awaited_pings(&mut self, ctx: &mut RoleContext<'_>) {
+        if self.awaited_ping_round() > Some(self.ping_round) {
+            self.send_pings_to(ctx, |learner| !learner.is_observer);
         }
     }
 

@@ -20,8 +20,8 @@
 //! 6. *Broadcast*: a quorum has acknowledged NEWLEADER, so a quorum has the leader's history on
 //!    disk. The leader makes and commits transactions, and clients are served.
 //!
-//! Before Broadcast the leader serves no client, because its history may contain transactions that
-//! no quorum has. A learner that connects later goes through the same stages alone.
+//! Before Broadcast the leader does not apply the tail of its log, because no quorum may have it.
+//! A learner that connects later goes through the same stages alone.
 
 mod broadcast;
 mod confirmation;
@@ -40,13 +40,15 @@ use zk_proto::{Record as _, ServerId, TxnHeader, Zxid};
 
 use super::context::RoleContext;
 use super::member_state::{MemberState, RoleResult};
-use super::sync::{LearnerHandler, LearnerStage, SyncSource, push_effect, send_packets};
+use super::sync::{
+    LearnerHandler, LearnerStage, SyncSource, must_delay_snapshot, push_effect, send_packets,
+};
 use crate::membership::{HistoryRank, MembershipEvent};
 use crate::replica::Replica;
 use crate::sequencer::TxnSequencer;
 use crate::{
-    EpochUpdate, Input, LearnerStatus, LeaveReason, QuorumEffect, QuorumInput, QuorumLink,
-    QuorumWarning,
+    DisconnectCause, EpochUpdate, Input, LearnerStatus, LeaveReason, QuorumEffect, QuorumInput,
+    QuorumLink, QuorumWarning,
 };
 use broadcast::BroadcastState;
 use id_conflicts::{IdConflict, IdConflicts};
@@ -64,6 +66,9 @@ pub(crate) struct Leader {
     epoch: u32,
     stage: LeaderStage,
     learners: BTreeMap<QuorumLink, LearnerHandler>,
+    /// The first link of each member in this epoch. It stands for the member as the owner of
+    /// sessions, because their connections outlast a link.
+    first_links: BTreeMap<ServerId, QuorumLink>,
     /// Learners that wait because another link uses their server id.
     id_conflicts: IdConflicts,
     /// When the leader gives up if it has not reached Broadcast.
@@ -106,6 +111,7 @@ impl Leader {
             epoch: 0,
             stage: LeaderStage::Discovery,
             learners: BTreeMap::new(),
+            first_links: BTreeMap::new(),
             id_conflicts: IdConflicts::default(),
             deadline: ctx.now.monotonic + ctx.member.settings.init_timeout(),
             next_ping_at: ctx.now.monotonic + ctx.member.settings.tick / 2,
@@ -146,6 +152,14 @@ impl Leader {
         self.learners.get(&link)?.server
     }
 
+    /// The link under which the learner on `link` owns its sessions.
+    fn owner_link(&self, link: QuorumLink) -> QuorumLink {
+        let first = self
+            .server_on(link)
+            .and_then(|server| self.first_links.get(&server));
+        first.copied().unwrap_or(link)
+    }
+
     pub(super) fn link_to(&self, server: ServerId) -> Option<QuorumLink> {
         let mut learners = self.learners.iter();
         learners.find_map(|(&link, learner)| (learner.server == Some(server)).then_some(link))
@@ -165,7 +179,9 @@ impl Leader {
     pub(crate) fn next_deadline(&self, is_shutting_down: bool) -> Duration {
         match &self.stage {
             LeaderStage::Broadcast(broadcast) => {
-                let sequencer = broadcast.sequencer.next_deadline(is_shutting_down);
+                let sequencer = broadcast
+                    .sequencer
+                    .next_deadline(is_shutting_down || broadcast.is_expiry_paused);
                 sequencer.map_or(self.next_ping_at, |at| at.min(self.next_ping_at))
             }
             _ => self.deadline.min(self.next_ping_at),
@@ -311,18 +327,10 @@ impl Leader {
         accepted_epoch: Zxid,
         info: Option<LearnerInfo>,
     ) {
-        let Some(LearnerInfo {
-            server,
-            config_version,
-            history,
-            own_line,
-            ..
-        }) = info.filter(|info| ctx.member.accepts_learner(info))
-        else {
-            self.close_link(ctx, link);
-            return;
+        let Some(info) = info.filter(|info| ctx.member.accepts_learner(info)) else {
+            return self.close_link(ctx, link);
         };
-
+        let server = info.server;
         let accepted_epoch = accepted_epoch.epoch();
         let ours = ctx.member.accepted_epoch;
         let accepted_max = ours.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX - 1);
@@ -339,9 +347,7 @@ impl Leader {
             return;
         }
         let learner = self.learners.get_mut(&link).expect("the link is open");
-        learner.config_version = config_version;
-        learner.history = history.map(|report| report.status);
-        learner.own_line = own_line.map(|line| *line);
+        learner.record_info(info);
         if let Some((_, before)) = self.earlier_link_of(ctx.member, link, server) {
             let silence_max = match before.stage {
                 // An active learner answers two pings in each tick.
@@ -408,6 +414,9 @@ impl Leader {
         learner.server = Some(server);
         learner.accepted_epoch = accepted;
         learner.stage = LearnerStage::InfoReceived;
+        if ctx.member.membership.is_member(server) {
+            self.first_links.entry(server).or_insert(link);
+        }
         match self.stage {
             LeaderStage::Discovery => self.try_begin_epoch(ctx),
             LeaderStage::WritingAcceptedEpoch => {}
@@ -437,6 +446,13 @@ impl Leader {
             .checked_add(1)
             .expect("accepted epochs are at most EPOCH_MAX");
         ctx.on_membership_event(MembershipEvent::EpochChosen(self.epoch));
+        if !ctx.member.settings.leader_serves {
+            ctx.replica
+                .disconnect_clients(DisconnectCause::LeadsWithoutClients);
+        } else if !ctx.can_keep_clients(self.epoch, ctx.member.id) {
+            ctx.replica
+                .disconnect_clients(DisconnectCause::UnknownOutcome);
+        }
         self.stage = LeaderStage::WritingAcceptedEpoch;
         ctx.member
             .persist_epoch(ctx.replica, EpochUpdate::Accepted(self.epoch));
@@ -709,6 +725,26 @@ impl Leader {
         Ok(())
     }
 
+    /// Gives up the clients if only learners that wait for a snapshot can complete the quorum.
+    fn send_delayed_snapshots(&mut self, ctx: &mut RoleContext<'_>) {
+        if !matches!(self.stage, LeaderStage::Synchronizing) {
+            return;
+        }
+        let is_syncing =
+            |id| id == ctx.member.id || self.has_reached_stage(id, LearnerStage::ReadingLog);
+        let has_quorum = ctx
+            .member
+            .membership
+            .quorums()
+            .is_joint_quorum_by(is_syncing);
+        let is_learner_waiting = !self.links_in_stage(LearnerStage::EpochAcked).is_empty();
+        if is_learner_waiting && !has_quorum && must_delay_snapshot(ctx.replica) {
+            ctx.replica
+                .disconnect_clients(DisconnectCause::SnapshotNeeded);
+            self.sync_waiting_learners(ctx);
+        }
+    }
+
     /// Handles a learner's acknowledgement of NEWLEADER: the learner has the leader's history on
     /// its disk.
     fn on_new_leader_ack(&mut self, ctx: &mut RoleContext<'_>, link: QuorumLink) -> RoleResult {
@@ -743,6 +779,7 @@ impl Leader {
             {
                 return Ok(());
             }
+            ctx.replica.apply_tail();
             let broadcast = BroadcastState::new(ctx, self.epoch_zxid());
             self.stage = LeaderStage::Broadcast(broadcast);
             // A quorum has this server's history now, so this server needs no snapshot from another
@@ -754,6 +791,7 @@ impl Leader {
             if !ctx.member.membership.quorums().can_lead(ctx.member.id) {
                 return Err(LeaveReason::Reconfigured { leader: None });
             }
+            self.sync_waiting_learners(ctx);
         }
         if matches!(self.stage, LeaderStage::Broadcast(_)) {
             self.finalize_history_id(ctx);
@@ -766,7 +804,7 @@ impl Leader {
             // Only active learners answer the pings for which learners and syncs wait.
             let mut learners = self.learners.values();
             let is_learner_waiting = learners.any(|learner| learner.awaited_ping_round.is_some());
-            if is_learner_waiting || self.pending_sync_count() > 0 {
+            if is_learner_waiting || self.awaited_ping_round().is_some() {
                 self.send_pings(ctx);
             }
         }

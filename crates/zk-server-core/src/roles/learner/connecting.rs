@@ -51,8 +51,8 @@ pub(super) struct MasterDialler {
 /// The content of a LEADERINFO whose epoch the learner may join.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct EpochOffer {
-    epoch: u32,
-    has_extensions: bool,
+    pub(super) epoch: u32,
+    pub(super) has_extensions: bool,
 }
 
 impl ConnectPhase {
@@ -68,6 +68,7 @@ impl ConnectPhase {
             protocol_version: PROTOCOL_VERSION,
             config_version: ctx.member.membership.active().version(),
             history: Some(ctx.member.history_report()),
+            has_clients: !ctx.replica.conns.is_empty(),
             own_line: Some(ctx.member.settings.own_line.clone().into()),
         });
         let packet = if role.is_observer {
@@ -210,7 +211,8 @@ impl EpochOffer {
 }
 
 /// The follower that an observer connects to, or `None` for the leader. The choice spreads the
-/// observers over the followers, and changes with each attempt.
+/// observers over the followers, and changes with each attempt. Under the same leader, an observer
+/// with clients returns to its previous master.
 fn observer_master(ctx: &RoleContext<'_>, role: LearnerRole, attempt: u64) -> Option<ServerId> {
     let member = &ctx.member;
     // If a reconfig makes this observer a voter, the leader may need it for a quorum. Followers
@@ -220,6 +222,13 @@ fn observer_master(ctx: &RoleContext<'_>, role: LearnerRole, attempt: u64) -> Op
         && !member.membership.quorums().is_voter(member.id);
     if !role.is_observer || !may_use_follower {
         return None;
+    }
+    let change = ctx
+        .replica
+        .leader_change
+        .filter(|change| change.leader == role.leader);
+    if let Some(previous) = change.and_then(|change| change.master) {
+        return Some(previous).filter(|&master| master != role.leader);
     }
     let voters = member.membership.active().participants().map(|(id, _)| id);
     let followers: Vec<_> = voters.filter(|&id| id != role.leader).collect();

@@ -37,7 +37,10 @@ use crate::history::unapplied_txn::UnappliedTxn;
 use crate::membership::MembershipEvent;
 use crate::replica::{AppliedTxn, Replica};
 use crate::util::encode_buffer::EncodeBuffer;
-use crate::{Input, InputTime, LearnerStatus, LeaveReason, QuorumEffect, QuorumInput, QuorumLink};
+use crate::{
+    DisconnectCause, Input, InputTime, LearnerStatus, LeaveReason, QuorumEffect, QuorumInput,
+    QuorumLink,
+};
 use connecting::{ConnectPhase, EpochOffer, MasterDialler};
 use observers::ObserverMaster;
 pub(super) use serving::{ServingPhase, UNSOLICITED_PING_ZXID};
@@ -200,7 +203,11 @@ impl Learner {
             // Loading a state from the disk has no time limit.
             LearnerPhase::Syncing(syncing) if syncing.is_reloading() => None,
             LearnerPhase::Syncing(_) => Some(self.deadline),
-            LearnerPhase::Serving(serving) => Some(self.deadline.min(serving.next_deadline())),
+            LearnerPhase::Serving(serving) => serving
+                .next_deadline()
+                .into_iter()
+                .chain([self.deadline])
+                .min(),
         }
     }
 
@@ -240,6 +247,12 @@ impl Learner {
             }
             QuorumInput::Dialled { link, .. } => ctx.push_effect(QuorumEffect::Close(link)),
             QuorumInput::DialFailed { attempt } if self.is_dialling(attempt) => {
+                // An observer does not wait for its previous follower if that one is down.
+                if let Some(change) = &mut ctx.replica.leader_change {
+                    change
+                        .master
+                        .take_if(|master| *master == self.master() && *master != self.role.leader);
+                }
                 return self.dial_later(ctx);
             }
             QuorumInput::FromLeader { link, packets } => {
@@ -339,6 +352,10 @@ impl Learner {
     /// Handles the leader's first packet, and begins the synchronization.
     fn on_leader_info(&mut self, ctx: &mut RoleContext<'_>, packet: &FromLeader) -> RoleResult {
         let offer = EpochOffer::check(ctx, &mut self.role, packet)?;
+        if !offer.has_extensions || !ctx.can_keep_clients(offer.epoch, self.master()) {
+            ctx.replica
+                .disconnect_clients(DisconnectCause::UnknownOutcome);
+        }
         let LearnerPhase::Connecting(connecting) = self.take_phase() else {
             unreachable!("LEADERINFO is the first packet");
         };
@@ -405,7 +422,7 @@ impl Learner {
         syncing.on_epoch_persisted(ctx);
     }
 
-    /// Handles the end of a replacement of the state. The log has a new end too.
+    /// Continues after storage has truncated or replaced the history.
     pub(crate) fn on_reloaded(&mut self, ctx: &mut RoleContext<'_>) -> RoleResult {
         let LearnerPhase::Syncing(syncing) = &mut self.phase else {
             unreachable!("a learner replaces its state only while it synchronizes");

@@ -13,7 +13,7 @@ use core::ops::RangeInclusive;
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use zk_proto::quorum::{FromLeader, FromLearner, LearnerInfo, PROTOCOL_VERSION, put_inform};
+use zk_proto::quorum::{FromLeader, FromLearner, PROTOCOL_VERSION, put_inform};
 use zk_proto::{OpCode, Record as _, Request, ServerId, SessionId, Txn, Xid, Zxid};
 
 use super::serving::{PendingSync, Revalidation, ServingPhase, UNSOLICITED_PING_ZXID};
@@ -21,7 +21,8 @@ use crate::history::unapplied_txn::UnappliedTxn;
 use crate::replica::Replica;
 use crate::roles::context::RoleContext;
 use crate::roles::sync::{
-    LearnerHandler as Observer, LearnerStage, SyncSource, push_effect, send_packets,
+    ConfirmationRequest, LearnerHandler as Observer, LearnerStage, SyncSource, push_effect,
+    send_packets,
 };
 use crate::session::tracker::SessionOwner;
 use crate::{LearnerPort, LearnerStatus, QuorumEffect, QuorumInput, QuorumLink};
@@ -31,6 +32,8 @@ use crate::{LearnerPort, LearnerStatus, QuorumEffect, QuorumInput, QuorumLink};
 pub(super) struct ObserverMaster {
     epoch: u32,
     links: BTreeMap<QuorumLink, Observer>,
+    /// The newest link of each member, which may be closed.
+    last_links: BTreeMap<ServerId, QuorumLink>,
     /// INFORM packets of transactions that are committed and not sent yet.
     unsent_informs: BytesMut,
     /// When the follower next sends pings and closes silent links.
@@ -51,6 +54,7 @@ impl ObserverMaster {
         Self {
             epoch: ctx.member.current_epoch,
             links: BTreeMap::new(),
+            last_links: BTreeMap::new(),
             unsent_informs: BytesMut::new(),
             next_ping_at: ctx.now.monotonic + ctx.member.settings.tick / 2,
             session_owners: BTreeMap::new(),
@@ -160,6 +164,27 @@ impl ObserverMaster {
         match self.session_owners.insert(session, to)? {
             SessionOwner::Learner(link) if to != SessionOwner::Learner(link) => Some(link),
             SessionOwner::Learner(_) | SessionOwner::ThisServer => None,
+        }
+    }
+
+    /// Passes the sessions of a member with clients from its previous link to `link`. Closes the
+    /// previous link, so that no write arrives there which the member repeats.
+    fn replace_link(&mut self, replica: &mut Replica, server: ServerId, link: QuorumLink) {
+        let previous = self.last_links.insert(server, link);
+        let has_clients = self
+            .links
+            .get(&link)
+            .is_some_and(|observer| observer.has_clients);
+        let Some(previous) = previous.filter(|_| has_clients) else {
+            return;
+        };
+        if self.links.remove(&previous).is_some() {
+            push_effect(replica, QuorumEffect::Close(previous));
+        }
+        for owner in self.session_owners.values_mut() {
+            if *owner == SessionOwner::Learner(previous) {
+                *owner = SessionOwner::Learner(link);
+            }
         }
     }
 
@@ -316,13 +341,16 @@ impl ServingPhase {
                     info: Some(info), ..
                 },
             ) if ctx.member.accepts_learner(&info) => {
-                let LearnerInfo {
-                    server, history, ..
-                } = info;
-                observer.history = history.map(|report| report.status);
+                let server = info.server;
                 observer.server = Some(server);
+                observer.record_info(info);
                 observer.is_observer = true;
                 observer.stage = LearnerStage::EpochSent;
+                if let Some(observers) = &mut self.observers
+                    && ctx.member.membership.is_member(server)
+                {
+                    observers.replace_link(ctx.replica, server, link);
+                }
                 let packet = FromLeader::LeaderInfo {
                     without_vote: false,
                     has_extensions: self.has_extensions,
@@ -425,6 +453,9 @@ impl ServingPhase {
                 self.failing_request(session, xid)
             }
             FromLearner::Request { .. } => packet,
+            FromLearner::Confirm => {
+                return self.request_confirmation(ctx, ConfirmationRequest::Learner(link));
+            }
             FromLearner::FollowerInfo { .. }
             | FromLearner::ObserverInfo { .. }
             | FromLearner::AckEpoch { .. }

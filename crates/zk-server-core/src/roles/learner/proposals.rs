@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{EnsembleConfig, FromLeader, FromLearner};
-use zk_proto::{OpCode, Record as _, ServerId, Txn, Zxid};
+use zk_proto::{Record as _, ServerId, Zxid};
 
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::membership::MembershipEvent;
@@ -60,7 +60,7 @@ pub(super) struct CommittedTxn {
 impl CommittedTxn {
     /// The membership that the transaction activates. `None` if it is no reconfig.
     pub(super) fn config(&self) -> Option<EnsembleConfig> {
-        self.leader.and_then(|_| parse_reconfig(&self.txn))
+        self.leader.and_then(|_| self.txn.reconfig())
     }
 }
 
@@ -129,7 +129,7 @@ impl PendingProposals {
             if !is_observer {
                 self.unacked.push_back(zxid);
             }
-            let is_reconfig = parse_reconfig(&txn).is_some();
+            let is_reconfig = txn.reconfig().is_some();
             let active = ctx.member.membership.quorums().active();
             if is_reconfig && !active.can_lead(ctx.member.id) {
                 self.deferred = Some(DeferredProposals {
@@ -182,7 +182,7 @@ impl PendingProposals {
             return Err(LeaveReason::ZxidGap { after, seen: zxid });
         }
         // The membership must be on disk before this server acknowledges the reconfig.
-        ctx.on_membership_event(match parse_reconfig(&txn) {
+        ctx.on_membership_event(match txn.reconfig() {
             Some(config) => MembershipEvent::ReconfigLogged(config),
             None => MembershipEvent::TxnLogged(zxid),
         });
@@ -230,16 +230,6 @@ impl PendingProposals {
     pub(super) fn into_unapplied(mut self) -> VecDeque<UnappliedTxn> {
         self.drop_txns_in_snapshot();
         self.proposed
-    }
-}
-
-/// The membership in a reconfig's transaction. `None` for other transactions.
-fn parse_reconfig(txn: &UnappliedTxn) -> Option<EnsembleConfig> {
-    match &txn.txn {
-        Txn::SetData {
-            data: Some(data), ..
-        } if txn.header.op == OpCode::RECONFIG => core::str::from_utf8(data).ok()?.parse().ok(),
-        _ => None,
     }
 }
 

@@ -16,6 +16,7 @@ use crate::history::unapplied_txn::UnappliedTxn;
 use crate::replica::{AppliedTxn, Replica};
 use crate::roles::context::RoleContext;
 use crate::roles::member_state::RoleResult;
+use crate::roles::sync::ConfirmationRequest;
 use crate::session::ConnSlot;
 use crate::session::request_kind::RequestKind;
 use crate::session::tracker::SessionOwner;
@@ -39,9 +40,8 @@ pub(crate) struct ServingPhase {
     /// Sessions whose clients sent something since the last ping, with their timeouts in ms. A
     /// negative value is the disconnect timeout of a client that has disconnected.
     pub(super) touched_sessions: BTreeMap<SessionId, i32>,
-    /// When this learner sends `touched_sessions` without a ping of the leader. Pings can be
-    /// delayed behind transactions that a slow disk has not taken yet.
-    next_report_at: Duration,
+    /// The requests for a confirmation that the leader has not answered yet.
+    confirmations: VecDeque<ConfirmationRequest>,
     /// Syncs that the leader has not answered yet.
     pub(super) syncs: VecDeque<PendingSync>,
     /// The REVALIDATEs that the leader has not answered, in the order in which they were sent.
@@ -60,6 +60,8 @@ pub(super) enum PendingSync {
     },
     /// This server sent the sync. After the answer, the client of this session may continue.
     SessionResume(SessionId),
+    /// This server sent the sync, because it has returned to the same epoch with its clients.
+    EarlierWrites,
     /// An observer that is connected to this server sent the sync.
     Observer(QuorumLink),
 }
@@ -91,12 +93,16 @@ impl ServingPhase {
             proposals,
             digest_mismatch_at: None,
             touched_sessions: BTreeMap::new(),
-            next_report_at: ctx.now.monotonic + settings.tick,
+            confirmations: VecDeque::new(),
             syncs: VecDeque::new(),
             revalidations: VecDeque::new(),
             observers: accepts_observers.then(|| ObserverMaster::new(ctx)),
         };
         serving.on_flushed(ctx);
+        let change = ctx.replica.leader_change;
+        if change.is_some_and(|change| change.epoch == ctx.member.current_epoch) {
+            serving.send_sync(ctx.replica, SessionId(0), PendingSync::EarlierWrites);
+        }
         serving
     }
 
@@ -112,24 +118,51 @@ impl ServingPhase {
         self.observers.iter().flat_map(ObserverMaster::statuses)
     }
 
-    pub(super) fn next_deadline(&self) -> Duration {
-        let observers = self.observers.as_ref().map(ObserverMaster::next_deadline);
-        observers.map_or(self.next_report_at, |at| at.min(self.next_report_at))
+    pub(super) fn next_deadline(&self) -> Option<Duration> {
+        self.observers.as_ref().map(ObserverMaster::next_deadline)
     }
 
     pub(super) fn on_tick(&mut self, ctx: &mut RoleContext<'_>) {
         if let Some(observers) = &mut self.observers {
             observers.on_tick(ctx);
         }
-        if ctx.now.monotonic >= self.next_report_at {
-            self.send_touched_sessions(ctx, UNSOLICITED_PING_ZXID);
+    }
+
+    /// Reports the active sessions, and requests a confirmation of that. Apache's leader confirms
+    /// nothing, so its learners keep their clients for as long as their role.
+    pub(in crate::roles) fn request_confirmation(
+        &mut self,
+        ctx: &mut RoleContext<'_>,
+        request: ConfirmationRequest,
+    ) {
+        self.send_touched_sessions(ctx, UNSOLICITED_PING_ZXID);
+        if self.has_extensions {
+            self.confirmations.push_back(request);
+            self.uplink.send(ctx.replica, &FromLearner::Confirm);
+        } else {
+            ctx.member.confirmed_at = ctx.now.monotonic;
         }
+    }
+
+    fn on_confirmed(&mut self, ctx: &mut RoleContext<'_>) -> RoleResult {
+        match (self.confirmations.pop_front(), &mut self.observers) {
+            (Some(ConfirmationRequest::Own(time)), _) => ctx.member.confirmed_at = time,
+            (Some(ConfirmationRequest::Learner(link)), Some(observers)) => {
+                observers.send_answer(ctx, link, &FromLeader::Confirmed);
+            }
+            _ => return Err(LeaveReason::UnexpectedPacket),
+        }
+        Ok(())
+    }
+
+    /// Whether the leader may still commit writes that this server forwarded on its previous link.
+    pub(in crate::roles) fn awaits_earlier_writes(&self) -> bool {
+        matches!(self.syncs.front(), Some(PendingSync::EarlierWrites))
     }
 
     /// Reports to the leader which clients sent something. This answers the ping with this zxid,
     /// unless the zxid is [`UNSOLICITED_PING_ZXID`].
     pub(super) fn send_touched_sessions(&mut self, ctx: &mut RoleContext<'_>, zxid: Zxid) {
-        self.next_report_at = ctx.now.monotonic + ctx.member.settings.tick;
         let touched: Vec<_> = core::mem::take(&mut self.touched_sessions)
             .into_iter()
             .collect();
@@ -163,6 +196,7 @@ impl ServingPhase {
             PacketOutcome::Unhandled(FromLeader::Revalidated { session, valid }) => {
                 self.on_revalidated(ctx, session, valid);
             }
+            PacketOutcome::Unhandled(FromLeader::Confirmed) => return self.on_confirmed(ctx),
             PacketOutcome::Unhandled(FromLeader::Sync) => return self.on_sync(ctx),
             PacketOutcome::Unhandled(_) => return Err(LeaveReason::UnexpectedPacket),
         }
@@ -237,6 +271,7 @@ impl ServingPhase {
                     ctx.replica.resume_session(session, true);
                 }
             }
+            (Some(PendingSync::EarlierWrites), _) => {}
             (Some(PendingSync::Observer(link)), Some(observers)) => {
                 observers.send_answer(ctx, link, &FromLeader::Sync);
             }
@@ -319,19 +354,24 @@ impl ServingPhase {
         };
         self.uplink.send(replica, &packet);
         if self.role.is_observer {
-            self.syncs.push_back(PendingSync::SessionResume(session));
-            let sync = Request::Sync {
-                path: String::new(),
-            };
-            let packet = FromLearner::Request {
-                session,
-                xid: Xid(0),
-                op: sync.op(),
-                content: self.uplink.buffer.encode(|out| sync.encode(out)),
-                who: Vec::new(),
-            };
-            self.uplink.send(replica, &packet);
+            self.send_sync(replica, session, PendingSync::SessionResume(session));
         }
+    }
+
+    /// Sends a sync that no client has requested.
+    fn send_sync(&mut self, replica: &mut Replica, session: SessionId, pending: PendingSync) {
+        self.syncs.push_back(pending);
+        let sync = Request::Sync {
+            path: String::new(),
+        };
+        let packet = FromLearner::Request {
+            session,
+            xid: Xid(0),
+            op: sync.op(),
+            content: self.uplink.buffer.encode(|out| sync.encode(out)),
+            who: Vec::new(),
+        };
+        self.uplink.send(replica, &packet);
     }
 
     pub(super) fn on_session_moved(&mut self, session: SessionId, new_owner: SessionOwner) {

@@ -50,7 +50,7 @@ enum SyncStage {
         /// Whether this learner reported an empty history, so that the leader sends a snapshot.
         requests_snapshot: bool,
     },
-    /// Storage has the tree, and truncates the log (TRUNC) or receives a snapshot (SNAP).
+    /// Storage truncates the log (TRUNC) or receives a snapshot (SNAP).
     Reloading {
         /// The header of the last transaction that both servers should have, as the leader sent it.
         last_common_txn: Option<TxnHeader>,
@@ -106,7 +106,7 @@ impl SyncPhase {
             let last_zxid = if requests_snapshot {
                 Zxid(-1)
             } else {
-                ctx.replica.tree.last_zxid()
+                ctx.member.appended_zxid
             };
             syncing.acknowledge_epoch(ctx, last_zxid, None);
             syncing.stage = SyncStage::AwaitingSyncMode { requests_snapshot };
@@ -166,8 +166,12 @@ impl SyncPhase {
                     buffered_packets,
                 };
                 ctx.member.snapshot_tag = None;
-                let tree = ctx.replica.take_tree();
-                ctx.push_effect(QuorumEffect::Truncate { target: zxid, tree });
+                if ctx.replica.can_truncate_tail(zxid) {
+                    ctx.member.truncate_tail(ctx.replica, zxid);
+                } else {
+                    let tree = ctx.replica.take_tree();
+                    ctx.push_effect(QuorumEffect::Truncate { target: zxid, tree });
+                }
             }
             (SyncStage::AwaitingSyncMode { .. }, FromLeader::Snap { zxid, .. }) => {
                 let (common, buffered_packets) = (None, Vec::new());
@@ -215,8 +219,9 @@ impl SyncPhase {
         common: Option<TxnHeader>,
     ) -> SyncProgress {
         self.stage = SyncStage::ReceivingTxns;
-        if let Some(header) = common.filter(|&header| !ctx.replica.history.ends_with(header)) {
-            let own = ctx.replica.history.header_of(header.zxid);
+        let last = ctx.replica.header_of(ctx.member.appended_zxid);
+        if let Some(header) = common.filter(|&header| last != Some(header)) {
+            let own = ctx.replica.header_of(header.zxid);
             if own.is_some_and(|own| own != header) && header.zxid <= ctx.member.committed_zxid {
                 ctx.member.lost_zxid = Some(header.zxid);
             }
@@ -240,8 +245,8 @@ impl SyncPhase {
             PacketOutcome::NothingCommitted => {}
             PacketOutcome::Committed(committed) => {
                 // If the role ends, the deferred proposals are dropped. None was acknowledged.
-                self.on_committed(ctx, &committed)?;
                 let zxid = committed.txn.header.zxid;
+                self.on_committed(ctx, committed)?;
                 self.proposals.log_deferred(ctx, zxid, is_observer)?;
             }
             PacketOutcome::Unhandled(FromLeader::NewLeader { zxid, config })
@@ -251,7 +256,7 @@ impl SyncPhase {
                 if let Ok(config) = config.parse() {
                     ctx.on_membership_event(MembershipEvent::NewLeader {
                         config,
-                        in_history: ctx.replica.tree.config(),
+                        in_history: ctx.replica.logged_config(),
                         epoch: self.epoch,
                     });
                 }
@@ -260,19 +265,20 @@ impl SyncPhase {
                 self.on_flushed(ctx);
             }
             PacketOutcome::Unhandled(FromLeader::UpToDate) if self.is_synced() => {
+                ctx.replica.apply_tail();
                 return Ok(SyncProgress::UpToDate);
             }
             // The leader would take an answer for the acknowledgement of NEWLEADER. Apache's
             // learners do not answer pings before UPTODATE either.
             PacketOutcome::Unhandled(FromLeader::Ping { .. }) => {}
-            // This concerns a client of this server, and there are none yet.
+            // This concerns a handshake, and the server accepts none yet.
             PacketOutcome::Unhandled(FromLeader::Revalidated { .. }) => {}
             PacketOutcome::Unhandled(_) => return Err(LeaveReason::UnexpectedPacket),
         }
         Ok(SyncProgress::InProgress)
     }
 
-    fn on_committed(&mut self, ctx: &mut RoleContext<'_>, committed: &CommittedTxn) -> RoleResult {
+    fn on_committed(&mut self, ctx: &mut RoleContext<'_>, committed: CommittedTxn) -> RoleResult {
         let zxid = committed.txn.header.zxid;
         // The acknowledgement of NEWLEADER also acknowledges all transactions that are committed
         // before it.
@@ -281,7 +287,12 @@ impl SyncPhase {
         }
         let config = committed.config();
         if !self.proposals.is_in_snapshot(zxid) {
-            ctx.replica.replay_txn(&committed.txn);
+            ctx.replica.push_to_tail(committed.txn);
+        }
+        // A new leader sends COMMIT for its history before a quorum has it. It makes transactions
+        // of its own epoch only afterwards.
+        if zxid.epoch() == self.epoch {
+            ctx.replica.apply_tail();
         }
         match committed.leader {
             Some(leader) => self.role.activate_config(ctx, config, leader),
@@ -306,7 +317,8 @@ impl SyncPhase {
     pub(super) fn on_epoch_persisted(&mut self, ctx: &mut RoleContext<'_>) {
         match self.stage {
             SyncStage::WritingAcceptedEpoch => {
-                let (last_zxid, current) = (ctx.replica.tree.last_zxid(), ctx.member.current_epoch);
+                let last_zxid = ctx.member.appended_zxid;
+                let current = ctx.member.current_epoch;
                 // Without a current epoch, Apache's leaders do not count the answer either.
                 let current = (!ctx.member.history.is_incomplete).then_some(current);
                 self.acknowledge_epoch(ctx, last_zxid, current);

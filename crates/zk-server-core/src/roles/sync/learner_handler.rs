@@ -5,9 +5,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::quorum::{EnsembleServer, HistoryStatus};
+use zk_proto::quorum::{EnsembleServer, HistoryStatus, LearnerInfo};
 use zk_proto::{ServerId, Zxid};
 
+use super::plan::LearnerLog;
 use crate::roles::learner::UNSOLICITED_PING_ZXID;
 use crate::roles::member_state::MemberState;
 use crate::{InputTime, LearnerStatus, QuorumLink};
@@ -48,6 +49,10 @@ pub(in crate::roles) struct LearnerHandler {
     pub(in crate::roles) config_version: Zxid,
     /// The last transaction of its log when it connected.
     pub(in crate::roles) last_zxid: Zxid,
+    /// The newest transaction that it knew as committed when it connected.
+    committed_zxid: Zxid,
+    /// Whether a snapshot would disconnect its clients.
+    pub(in crate::roles) has_clients: bool,
     /// The link is closed if no packet has arrived until this time.
     pub(in crate::roles) deadline: Duration,
     /// The oldest proposal that it has not acknowledged, and until when it must acknowledge that.
@@ -82,6 +87,8 @@ impl LearnerHandler {
             accepted_epoch: 0,
             config_version: Zxid::ZERO,
             last_zxid: Zxid::ZERO,
+            committed_zxid: Zxid::ZERO,
+            has_clients: false,
             deadline: now.monotonic + member.settings.transfer_timeout(),
             oldest_unacked: None,
             early_ack: None,
@@ -91,6 +98,24 @@ impl LearnerHandler {
             buffered_packets: Vec::new(),
             log_read_end: Zxid::ZERO,
             txns_from_memory: Vec::new(),
+        }
+    }
+
+    /// Stores the content of the learner's first packet, except for its id.
+    pub(in crate::roles) fn record_info(&mut self, info: LearnerInfo) {
+        self.config_version = info.config_version;
+        self.has_clients = info.has_clients;
+        self.own_line = info.own_line.map(|line| *line);
+        if let Some(report) = info.history {
+            self.history = Some(report.status);
+            self.committed_zxid = report.committed_zxid;
+        }
+    }
+
+    pub(super) const fn log(&self) -> LearnerLog {
+        LearnerLog {
+            last: self.last_zxid,
+            committed: self.committed_zxid,
         }
     }
 

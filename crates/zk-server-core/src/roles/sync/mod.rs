@@ -19,6 +19,7 @@ mod learner_handler;
 mod plan;
 
 use alloc::string::ToString as _;
+use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{FromLeader, HistoryStage, put_proposal};
@@ -30,6 +31,15 @@ use crate::sequencer::TxnSequencer;
 use crate::{Effect, QuorumEffect, QuorumLink};
 pub(super) use learner_handler::{LearnerHandler, LearnerStage};
 use plan::{SyncPlan, choose_log_start, choose_plan};
+
+/// The server that waits for a confirmation (`docs/adr/0025-fast-failover.md`).
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ConfirmationRequest {
+    /// This server, which has reported the activity of its clients before this time.
+    Own(Duration),
+    /// The learner on this link.
+    Learner(QuorumLink),
+}
 
 /// The server that synchronizes learners.
 #[derive(Debug, Clone, Copy)]
@@ -49,46 +59,72 @@ impl SyncSource<'_> {
         link: QuorumLink,
     ) {
         let peer = learner.last_zxid;
-        let last = ctx.replica.tree.last_zxid();
+        let last = ctx.replica.tail_end();
         // A crash can leave half of a DIFF, but not half of a snapshot. Without an established
         // history, nothing would keep empty servers from electing the one that has the half.
         let stage = ctx.member.history.stage();
         let is_first_copy =
             peer == Zxid::ZERO && last.counter() != 0 && stage != Some(HistoryStage::Established);
+        let history = ctx.replica.history_with_tail();
         let plan = if is_first_copy || ctx.member.settings.force_snapshot_sync {
             SyncPlan::Snapshot
         } else {
-            choose_plan(peer, last, &ctx.replica.history.recent)
+            choose_plan(learner.log(), last, &history.recent)
         };
+        // The learner checks with the header that it has the same transaction. A zxid with counter
+        // 0 is no transaction.
+        let has_header = |zxid: Zxid| zxid.counter() == 0 || ctx.replica.header_of(zxid).is_some();
         match plan {
-            SyncPlan::Diff => send_diff_from_memory(ctx, learner, link, peer),
-            SyncPlan::Trunc(to) => send_diff_from_memory(ctx, learner, link, to),
+            SyncPlan::Diff if has_header(peer) => send_diff_from_memory(ctx, learner, link, peer),
+            SyncPlan::Trunc(to) if has_header(to) => send_diff_from_memory(ctx, learner, link, to),
             // The log on disk may lack the newest committed transactions. They must be in memory
             // then.
             SyncPlan::DiffFromLog
-                if !ctx
-                    .replica
-                    .history
-                    .recent
-                    .has_all_after(ctx.member.flushed_zxid, last) =>
+                if history.recent.has_all_after(ctx.member.flushed_zxid, last) =>
             {
-                send_snapshot(ctx, learner, link);
-            }
-            SyncPlan::DiffFromLog => {
                 let to = last.min(ctx.member.flushed_zxid);
                 learner.stage = LearnerStage::ReadingLog;
-                learner.txns_from_memory =
-                    ctx.replica.history.recent.txns_after(to).cloned().collect();
+                learner.txns_from_memory = history.recent.txns_after(to).cloned().collect();
                 learner.log_read_end = to;
+                let snapshot_bytes = if learner.has_clients || must_delay_snapshot(ctx.replica) {
+                    u64::MAX
+                } else {
+                    ctx.replica.tree.snapshot_bytes()
+                };
                 ctx.push_effect(QuorumEffect::ReadLog {
                     link,
                     after: peer,
                     to,
-                    snapshot_bytes: ctx.replica.tree.snapshot_bytes(),
+                    snapshot_bytes,
                 });
             }
-            SyncPlan::Snapshot => send_snapshot(ctx, learner, link),
+            _ => return self.send_snapshot(ctx, learner, link),
         }
+        self.send_new_leader(ctx, learner, link);
+    }
+
+    /// Sends a snapshot and NEWLEADER. The snapshot must contain the tail, or it would remove
+    /// acknowledged transactions from the learner. So a new leader with clients lets the learner
+    /// wait: other learners may commit the tail.
+    fn send_snapshot(
+        self,
+        ctx: &mut RoleContext<'_>,
+        learner: &mut LearnerHandler,
+        link: QuorumLink,
+    ) {
+        if must_delay_snapshot(ctx.replica) {
+            learner.stage = LearnerStage::EpochAcked;
+            return;
+        }
+        ctx.replica.apply_tail();
+        send_history_tag(ctx, learner, link);
+        let view = ctx.replica.snapshot_view();
+        let packet = FromLeader::Snap {
+            zxid: view.zxid,
+            active_config: ctx.member.membership.text_for_learners(),
+        };
+        send_packets(ctx.replica, link, packet.to_bytes());
+        ctx.push_effect(QuorumEffect::SendSnapshot { link, view });
         self.send_new_leader(ctx, learner, link);
     }
 
@@ -138,13 +174,12 @@ impl SyncSource<'_> {
         let from_memory = core::mem::take(&mut learner.txns_from_memory);
         let held = learner.take_buffered_packets();
         learner.stage = LearnerStage::Syncing;
-        let start = choose_log_start(learner.last_zxid, common.map(|header| header.zxid));
+        let start = choose_log_start(learner.log(), common.map(|header| header.zxid));
         let Some(after) = start.filter(|_| has_diff) else {
             // The snapshot contains the transactions that were held back, or they follow it. So no
             // acknowledgement of them is due yet.
             learner.oldest_unacked = None;
-            send_snapshot(ctx, learner, link);
-            return self.send_new_leader(ctx, learner, link);
+            return self.send_snapshot(ctx, learner, link);
         };
         let to = learner.log_read_end;
         let last = from_memory.last().map_or(to, |&(zxid, _)| zxid);
@@ -162,22 +197,19 @@ impl SyncSource<'_> {
     }
 }
 
-/// Sends the recent transactions that follow `after`. The learner needs this server's header of
-/// `after`, to check that it has the same transaction. Without that header, this sends a snapshot.
-/// A zxid with counter 0 is no transaction, and needs no header.
+/// Sends the recent transactions that follow `after`.
 fn send_diff_from_memory(
     ctx: &mut RoleContext<'_>,
     learner: &LearnerHandler,
     link: QuorumLink,
     after: Zxid,
 ) {
-    let common = ctx.replica.history.header_of(after);
-    if common.is_none() && after.counter() != 0 {
-        return send_snapshot(ctx, learner, link);
-    }
-    let last = ctx.replica.tree.last_zxid();
+    let common = ctx.replica.header_of(after);
+
+    let last = ctx.replica.tail_end();
     let first = begin_diff(ctx, learner, link, after, common, last);
-    let packets = encode_txns(first, ctx.replica.history.recent.txns_after(after));
+    let history = ctx.replica.history_with_tail();
+    let packets = encode_txns(first, history.recent.txns_after(after));
     send_packets(ctx.replica, link, packets);
 }
 
@@ -231,20 +263,9 @@ fn send_history_tag(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: Q
     }
 }
 
-fn send_snapshot(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: QuorumLink) {
-    send_history_tag(ctx, learner, link);
-    let view = ctx.replica.snapshot_view();
-    let (zxid, active_config) = (view.zxid, ctx.member.membership.text_for_learners());
-    send_packets(
-        ctx.replica,
-        link,
-        FromLeader::Snap {
-            zxid,
-            active_config,
-        }
-        .to_bytes(),
-    );
-    ctx.push_effect(QuorumEffect::SendSnapshot { link, view });
+/// Whether a snapshot would show uncommitted transactions to this server's clients.
+pub(super) fn must_delay_snapshot(replica: &Replica) -> bool {
+    replica.is_awaiting_leader() && !replica.tail.is_empty()
 }
 
 pub(super) fn push_effect(replica: &mut Replica, effect: QuorumEffect) {

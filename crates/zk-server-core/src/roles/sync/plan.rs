@@ -19,15 +19,25 @@ pub(super) enum SyncPlan {
     Snapshot,
 }
 
-/// Chooses the plan for a learner whose last transaction is `peer`. The leader's is `last`.
+/// The end of a learner's log.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LearnerLog {
+    pub(super) last: Zxid,
+    /// The newest transaction that the learner knows as committed. Apache's learners report none.
+    pub(super) committed: Zxid,
+}
+
+/// Chooses the plan for a learner. The leader's last transaction is `last`.
 ///
 /// The learner removes transactions only if the leader has an earlier transaction of the same
 /// epoch. Two logs that share a transaction of an epoch share all earlier ones of that epoch. If
 /// the epochs differ, the histories may have diverged anywhere, so the learner receives a snapshot.
+/// The exception is a transaction that the learner knows as committed: both logs have it.
 ///
 /// A zxid with counter 0 is not a transaction. It stands for the history with which a leader began
 /// its epoch. A quorum had this history, so every later history contains it.
-pub(super) fn choose_plan(peer: Zxid, last: Zxid, recent: &RecentTxns) -> SyncPlan {
+pub(super) fn choose_plan(learner: LearnerLog, last: Zxid, recent: &RecentTxns) -> SyncPlan {
+    let peer = learner.last;
     if peer == last || peer > last && peer.counter() == 0 {
         return SyncPlan::Diff;
     }
@@ -36,7 +46,7 @@ pub(super) fn choose_plan(peer: Zxid, last: Zxid, recent: &RecentTxns) -> SyncPl
         return SyncPlan::Snapshot;
     }
     if peer > last {
-        return trunc_or_snapshot(peer, last);
+        return trunc_or_snapshot(learner, last);
     }
     match recent.first_zxid() {
         Some(first) if peer >= first => {
@@ -44,7 +54,7 @@ pub(super) fn choose_plan(peer: Zxid, last: Zxid, recent: &RecentTxns) -> SyncPl
                 SyncPlan::Diff
             } else {
                 let before = recent.last_before(peer).unwrap_or(first);
-                trunc_or_snapshot(peer, before)
+                trunc_or_snapshot(learner, before)
             }
         }
         Some(first) if peer.next() == first && peer.counter() == 0 => SyncPlan::Diff,
@@ -53,25 +63,28 @@ pub(super) fn choose_plan(peer: Zxid, last: Zxid, recent: &RecentTxns) -> SyncPl
 }
 
 /// Chooses the zxid after which a learner receives the log, by the rules of [`choose_plan`].
-/// `common` is the newest transaction in the log that is not after `peer`. A result before `peer`
-/// means TRUNC, and `None` means a snapshot.
-pub(super) fn choose_log_start(peer: Zxid, common: Option<Zxid>) -> Option<Zxid> {
-    if peer.counter() == 0 {
-        return Some(peer);
+/// `common` is the newest transaction in the log that is not after the learner's last one. An
+/// earlier result than that one means TRUNC, and `None` means a snapshot.
+pub(super) fn choose_log_start(learner: LearnerLog, common: Option<Zxid>) -> Option<Zxid> {
+    if learner.last.counter() == 0 {
+        return Some(learner.last);
     }
-    common.filter(|&common| is_txn_of_same_epoch(peer, common))
+    common.filter(|&common| learner.contains(common))
 }
 
-fn trunc_or_snapshot(peer: Zxid, to: Zxid) -> SyncPlan {
-    if is_txn_of_same_epoch(peer, to) {
+fn trunc_or_snapshot(learner: LearnerLog, to: Zxid) -> SyncPlan {
+    if learner.contains(to) {
         SyncPlan::Trunc(to)
     } else {
         SyncPlan::Snapshot
     }
 }
 
-fn is_txn_of_same_epoch(peer: Zxid, zxid: Zxid) -> bool {
-    zxid.epoch() == peer.epoch() && zxid.counter() > 0
+impl LearnerLog {
+    /// Whether the log certainly has a transaction of the leader that is not after its end.
+    fn contains(self, zxid: Zxid) -> bool {
+        (zxid.epoch() == self.last.epoch() || zxid == self.committed) && zxid.counter() > 0
+    }
 }
 
 #[cfg(test)]
@@ -83,6 +96,13 @@ mod tests {
         Zxid(Zxid::of_epoch(epoch).0 + counter)
     }
 
+    fn log_up_to(last: Zxid) -> LearnerLog {
+        LearnerLog {
+            last,
+            committed: Zxid::ZERO,
+        }
+    }
+
     /// The history 3.1 … 3.5, 5.1, 5.2, of which the last four are in memory.
     fn plan_for(peer: Zxid) -> SyncPlan {
         let mut recent = RecentTxns::new(4);
@@ -90,7 +110,7 @@ mod tests {
         for txn in history.chain([zxid(5, 1), zxid(5, 2)]) {
             recent.push(txn, &Bytes::new());
         }
-        choose_plan(peer, zxid(5, 2), &recent)
+        choose_plan(log_up_to(peer), zxid(5, 2), &recent)
     }
 
     #[test]
@@ -134,7 +154,7 @@ mod tests {
         assert_eq!(plan_for(Zxid::ZERO), SyncPlan::DiffFromLog);
         assert_eq!(plan_for(Zxid(-1)), SyncPlan::Snapshot);
         assert_eq!(
-            choose_plan(zxid(1, 1), zxid(1, 2), &RecentTxns::new(5)),
+            choose_plan(log_up_to(zxid(1, 1)), zxid(1, 2), &RecentTxns::new(5)),
             SyncPlan::DiffFromLog
         );
     }
@@ -149,7 +169,7 @@ mod tests {
             (zxid(4, 0), Some(zxid(3, 5)), Some(zxid(4, 0))),
             (Zxid::ZERO, None, Some(Zxid::ZERO)),
         ] {
-            assert_eq!(choose_log_start(peer, common), start, "{peer}");
+            assert_eq!(choose_log_start(log_up_to(peer), common), start, "{peer}");
         }
     }
 
@@ -157,7 +177,7 @@ mod tests {
     fn a_learner_is_never_truncated_to_a_zxid_without_a_transaction() {
         let recent = RecentTxns::new(5);
         assert_eq!(
-            choose_plan(zxid(2, 1), zxid(2, 0), &recent),
+            choose_plan(log_up_to(zxid(2, 1)), zxid(2, 0), &recent),
             SyncPlan::Snapshot
         );
     }

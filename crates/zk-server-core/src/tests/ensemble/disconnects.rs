@@ -145,8 +145,7 @@ fn an_abandoned_handshake_starts_no_disconnect_timeout() {
 #[test]
 fn sessions_keep_their_session_timeout_when_a_server_is_lost() {
     for loses_leader in [false, true] {
-        let mut ensemble =
-            CoreEnsemble::with_settings(3, 1, |settings| settings.holds_clients = false);
+        let mut ensemble = CoreEnsemble::with_leader(3, 1);
         let (leader, follower) = (ensemble.leader(), ensemble.followers()[0]);
         let mut owners = BTreeMap::new();
         for id in ensemble.ids() {
@@ -158,12 +157,7 @@ fn sessions_keep_their_session_timeout_when_a_server_is_lost() {
         for (id, client) in owners {
             let path = format!("/e{id}");
             assert!(ensemble.leader_has_node(&path), "{path} without {lost}");
-            // Servers that have lost their leader close all connections, and announce that to the
-            // clients.
-            let is_announced = ensemble.servers[&id]
-                .cancelled_disconnect_timeouts
-                .contains(&client.conn);
-            assert_eq!(is_announced, loses_leader && id != lost, "{id}");
+            assert!(id == lost || !ensemble.is_closed(&client));
         }
     }
 }

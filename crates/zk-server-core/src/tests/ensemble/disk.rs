@@ -55,6 +55,9 @@ impl FakeDisk {
 
     pub(super) fn recover(&self) -> RecoveredState {
         let mut replay = LogReplay::empty(TreeOptions::default());
+        if self.committed_zxid != Zxid::ZERO {
+            replay.keep_tail_after(self.committed_zxid);
+        }
         for (zxid, record) in self.history() {
             replay
                 .replay(&TxnRecord::decode(&mut Reader::new(&record)).unwrap())
@@ -137,13 +140,20 @@ impl CoreEnsemble {
         self.handle_quorum_input(id, QuorumInput::EpochPersisted);
     }
 
+    pub(super) fn truncate_tail(&mut self, id: ServerId, to: Zxid) {
+        if !self.faults.hanging_truncations {
+            self.disk_mut(id).log.retain(|(zxid, _)| *zxid <= to);
+            self.handle_quorum_input(id, QuorumInput::TailTruncated(to));
+        }
+    }
+
     pub(super) fn truncate(&mut self, id: ServerId, to: Zxid, tree: Box<Tree>) {
         if self.faults.hanging_truncations {
             return;
         }
         let disk = self.disk_mut(id);
         if disk.snapshot.is_some() && !disk.has_txn(to) {
-            self.handle_quorum_input(id, QuorumInput::TruncateRefused(tree));
+            self.handle_quorum_input(id, QuorumInput::TruncateRefused(Some(tree)));
             return;
         }
         assert!(disk.has_txn(to), "{to} is in the log");

@@ -58,7 +58,7 @@ impl CoreEnsemble {
             QuorumEffect::Heartbeat { to, heartbeat, .. } => {
                 (self.votes).push_back((id, to, ElectionMessage::Heartbeat(heartbeat)));
             }
-            QuorumEffect::ClientsDisconnected { cause, .. } => {
+            QuorumEffect::DisconnectingClients(cause) => {
                 let server = self.servers.get_mut(&id).unwrap();
                 server.disconnect_causes.push(cause);
             }
@@ -74,6 +74,7 @@ impl CoreEnsemble {
                 status.tag = update.tag.or(status.tag.take());
                 status.is_incomplete |= update.is_incomplete;
             }
+            QuorumEffect::TruncateTail(target) => self.truncate_tail(id, target),
             QuorumEffect::Truncate { target, tree } => self.truncate(id, target, tree),
             QuorumEffect::ReadLog { link, after, .. } => self.read_log(id, link, after),
             QuorumEffect::SendLog { link, after, to } => self.send_log(id, link, after, to),

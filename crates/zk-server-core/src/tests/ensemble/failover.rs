@@ -1,13 +1,9 @@
-//! Heartbeats: a useless leader is replaced quickly, a working one never, and a server that cannot
-//! serve its clients disconnects them.
-
-use zk_proto::quorum::{Heartbeat, HeartbeatEcho};
+//! Heartbeats: a useless leader is replaced quickly, and only if an election helps.
 
 use super::*;
 
 pub(super) const FAILOVER_TIMEOUT: Duration = Duration::from_millis(500);
-/// A quarter of the shortest session timeout.
-pub(super) const GRACE_PERIOD: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// The timeout, and the interval at which a server checks it.
 pub(super) const FAILOVER_TIME: Duration = Duration::from_millis(610);
 
@@ -19,6 +15,7 @@ impl CoreEnsemble {
         ensemble.settings.tick = tick;
         ensemble.core_config.tick = tick;
         ensemble.core_config.session_timeout_min = tick * 2;
+        ensemble.core_config.session_timeout_max = tick * 20;
         ensemble.restart_and_settle();
         ensemble
     }
@@ -29,13 +26,13 @@ impl CoreEnsemble {
         self.roles_left.clear();
     }
 
-    fn freeze_for(&mut self, ids: &[ServerId], time: Duration) {
+    pub(super) fn freeze_for(&mut self, ids: &[ServerId], time: Duration) {
         ids.iter().for_each(|&id| self.freeze(id));
         self.run_for(time);
         ids.iter().for_each(|&id| self.thaw(id));
     }
 
-    fn lose_data_between(&mut self, senders: &[ServerId], receivers: &[ServerId]) {
+    pub(super) fn lose_data_between(&mut self, senders: &[ServerId], receivers: &[ServerId]) {
         for &from in senders {
             let routes = receivers.iter().map(|&to| (from, to));
             self.faults.lossy_routes.extend(routes);
@@ -55,7 +52,7 @@ impl CoreEnsemble {
     }
 
     #[track_caller]
-    fn assert_no_election(&self) {
+    pub(super) fn assert_no_election(&self) {
         assert_eq!(self.roles_left, []);
     }
 }
@@ -108,60 +105,17 @@ fn a_new_leader_whose_quorum_port_is_blocked_is_replaced_as_quickly() {
 }
 
 #[test]
-fn the_next_leader_gets_more_time_if_every_connection_is_slow() {
-    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    ensemble.faults.drops_dials = Some(ServerId(3));
-    ensemble.restart_all();
-    ensemble.run_for(FAILOVER_TIMEOUT / 2);
-    ensemble.faults.drops_dials = Some(ServerId(2));
-    ensemble.run_for(FAILOVER_TIME);
-    assert_eq!(ensemble.core(ServerId(1)).leader(), Some(ServerId(2)));
-    ensemble.roles_left.clear();
-    ensemble.run_for(Duration::from_secs(5));
-    ensemble.assert_no_election();
-}
-
-#[test]
-fn a_minority_that_misses_the_leader_only_disconnects_its_clients() {
+fn a_minority_that_suspects_the_leader_only_refuses_new_clients() {
     let mut ensemble = CoreEnsemble::with_default_times(5, 0);
     let leader = ensemble.leader();
     let minority = ensemble.followers()[..2].to_vec();
-    let client = ensemble.connect(minority[0]);
     ensemble.lose_data_between(&[leader], &minority);
-    ensemble.run_for(FAILOVER_TIME + GRACE_PERIOD);
-    assert!(ensemble.is_closed(&client));
-    ensemble.connect(minority[0]).assert_no_session("cut off");
+    ensemble.run_for(SECOND * 4);
+    ensemble.connect(minority[0]).assert_no_session("isolated");
     ensemble.assert_no_election();
-    ensemble.faults.lossy_routes.clear();
+    ensemble.heal_routes();
     ensemble.run_for(FAILOVER_TIMEOUT);
     assert!(ensemble.core(minority[0]).is_serving());
-}
-
-#[test]
-fn a_follower_whose_packets_are_stuck_disconnects_its_clients_before_a_session_can_expire() {
-    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    let [stuck, other] = ensemble.follower_array();
-    let clients = [stuck, other].map(|id| ensemble.connect(id));
-    ensemble.faults.stuck_sender = Some(stuck);
-    ensemble.run_for(FAILOVER_TIME + GRACE_PERIOD + FAILOVER_TIMEOUT / 5);
-    assert!(ensemble.is_closed(&clients[0]));
-    assert!(!ensemble.is_closed(&clients[1]));
-    ensemble.faults.stuck_sender = None;
-    ensemble.run_for(FAILOVER_TIMEOUT);
-    assert!(ensemble.core(stuck).is_serving());
-    ensemble.assert_no_election();
-}
-
-#[test]
-fn a_leader_and_its_minority_disconnect_their_clients_before_a_session_can_expire() {
-    let mut ensemble = CoreEnsemble::with_default_times(5, 0);
-    let followers = ensemble.followers();
-    let (minority, majority) = ([ensemble.leader(), followers[0]], &followers[1..]);
-    let clients = minority.map(|id| ensemble.connect(id));
-    ensemble.lose_data_between(&minority, majority);
-    ensemble.lose_data_between(majority, &minority);
-    ensemble.run_for(FAILOVER_TIME + GRACE_PERIOD);
-    assert!(clients.iter().all(|client| ensemble.is_closed(client)));
 }
 
 #[test]
@@ -184,31 +138,11 @@ fn a_server_does_not_count_its_own_pause() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
     let client = ensemble.connect_with_request(ensemble.leader(), connect_request(20_000));
     ensemble.freeze_for(&ensemble.ids(), Duration::from_secs(3));
-    ensemble.run_for(GRACE_PERIOD * 2);
-    ensemble.freeze_for(&ensemble.followers(), GRACE_PERIOD);
-    ensemble.run_for(GRACE_PERIOD * 2);
+    ensemble.run_for(SECOND * 2);
+    ensemble.freeze_for(&ensemble.followers(), SECOND);
+    ensemble.run_for(SECOND * 2);
     ensemble.assert_no_election();
     assert!(!ensemble.is_closed(&client));
-}
-
-#[test]
-fn the_limit_doubles_after_a_false_alarm_and_returns_later() {
-    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    let (leader, followers) = (ensemble.leader(), ensemble.followers());
-    let pause = Duration::from_millis(750);
-    // Each follower alone is no quorum, so these alarms cause no election.
-    for &follower in &followers {
-        ensemble.lose_data_between(&[leader], &[follower]);
-        ensemble.run_for(pause);
-        ensemble.faults.lossy_routes.clear();
-        ensemble.run_for(pause);
-    }
-    ensemble.freeze_for(&[leader], pause);
-    ensemble.run_for(Duration::from_secs(61));
-    ensemble.assert_no_election();
-    ensemble.freeze(leader);
-    ensemble.run_for(FAILOVER_TIME);
-    ensemble.assert_replaced(leader);
 }
 
 #[test]
@@ -224,25 +158,11 @@ fn a_broken_election_port_alone_ends_no_service() {
 }
 
 #[test]
-fn a_follower_with_a_hanging_disk_disconnects_its_clients() {
-    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    let follower = ensemble.followers()[0];
-    let client = ensemble.connect(follower);
-    ensemble.faults.hanging_log = Some(follower);
-    ensemble.connect_and_create(ensemble.leader(), "/a");
-    ensemble.run_for(FAILOVER_TIME + GRACE_PERIOD + FAILOVER_TIMEOUT / 5);
-    assert!(ensemble.is_closed(&client));
-    let causes = &ensemble.servers[&follower].disconnect_causes;
-    assert_eq!(*causes, [DisconnectCause::Lagging]);
-    ensemble.assert_no_election();
-}
-
-#[test]
 fn slow_disks_on_all_servers_cause_no_election_and_no_disconnect() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
     let mut client = ensemble.connect(ensemble.followers()[0]);
     ensemble.send_with_slow_disks(&mut client, create_request("/a"));
-    ensemble.run_for(GRACE_PERIOD * 3);
+    ensemble.run_for(SECOND * 3);
     ensemble.assert_no_election();
     assert!(!ensemble.is_closed(&client));
 }
@@ -290,52 +210,107 @@ fn a_voter_that_waits_for_its_disk_does_not_count_against_the_leader() {
     ensemble.break_link(ensemble.link_of(stuck));
     ensemble.roles_left.clear();
     ensemble.lose_data_between(&[leader], &[other]);
-    ensemble.run_for(GRACE_PERIOD);
+    ensemble.run_for(SECOND);
     ensemble.assert_no_election();
 }
 
 #[test]
-fn a_follower_that_stays_behind_accepts_no_clients_between_its_flushes() {
+fn a_follower_whose_disk_hangs_does_not_count_towards_a_new_quorum() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    let (leader, follower) = (ensemble.leader(), ensemble.followers()[0]);
-    let mut client = ensemble.connect_with_request(leader, connect_request(20_000));
-    ensemble.faults.hanging_log = Some(follower);
+    ensemble.faults.hanging_log = Some(ensemble.followers()[0]);
+    let (leader, mut client) = ensemble.connect_to_leader();
+    ensemble.freeze_for(&[leader], SECOND);
     ensemble.create(&mut client, "/a");
-    let first = ensemble.core(leader).last_zxid();
-    ensemble.run_for(GRACE_PERIOD * 2);
-    ensemble.create(&mut client, "/b");
-    ensemble.run_for(FAILOVER_TIMEOUT / 2);
-    ensemble.handle_input(follower, Input::Flushed { zxid: first });
-    ensemble.run_for(FAILOVER_TIMEOUT / 2);
-    assert!(!ensemble.core(follower).is_serving());
-    ensemble.faults.hanging_log = None;
-    ensemble.run_for(FAILOVER_TIMEOUT / 2);
-    assert!(ensemble.core(follower).is_serving());
+    ensemble.assert_no_election();
 }
 
 #[test]
-fn a_follower_does_not_wait_for_a_commit_from_an_earlier_run_of_its_leader() {
+fn a_new_leader_whose_idle_disk_hangs_resigns() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    let follower = ensemble.followers()[0];
-    let client = ensemble.connect_with_request(follower, connect_request(20_000));
-    let heartbeat = Heartbeat {
-        sent_at: Duration::ZERO,
-        timeout: FAILOVER_TIMEOUT,
-        committed_zxid: Zxid::of_epoch(99).next(),
-        sent_bytes: 0,
-        is_cut_off: false,
-        leader: None,
-        echo: Some(HeartbeatEcho {
-            sent_at: Duration::ZERO,
-            age: Duration::ZERO,
-        }),
+    ensemble.faults.hanging_disk = Some(ServerId(2));
+    ensemble.freeze_for(&[ServerId(3)], SECOND);
+    ensemble.run_for(SECOND * 2);
+    ensemble.assert_replaced(ServerId(2));
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_resigns_only_before_its_buffers_fill() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let leader = ensemble.leader();
+    let mut client =
+        ensemble.connect_with_request(ensemble.followers()[0], connect_request(20_000));
+    ensemble.faults.hanging_log = Some(leader);
+    ensemble.create(&mut client, "/a");
+    ensemble.run_for(SECOND * 12);
+    ensemble.assert_no_election();
+    let write = Request::SetData {
+        path: "/a".into(),
+        data: Some(vec![0; 1_000_000].into()),
+        version: -1,
     };
-    let input = Input::Heartbeat {
-        from: ensemble.leader(),
-        heartbeat,
-        received_bytes: None,
-    };
-    ensemble.handle_input(follower, input);
-    ensemble.run_for((FAILOVER_TIME + GRACE_PERIOD) * 2);
-    assert!(!ensemble.is_closed(&client));
+    for _ in 0..34 {
+        ensemble.call_ok(&mut client, write.clone());
+    }
+    ensemble.run_for(FAILOVER_TIME);
+    ensemble.assert_replaced(leader);
+    ensemble.create(&mut client, "/b");
+}
+
+#[test]
+fn the_leader_gets_one_more_timeout_after_the_network_returns() {
+    for does_leader_return in [true, false] {
+        let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+        let leader = ensemble.leader();
+        ensemble.lose_data_between(&ensemble.ids(), &ensemble.ids());
+        ensemble.run_for(SECOND * 2);
+        ensemble
+            .faults
+            .lossy_routes
+            .retain(|&(from, to)| from == leader || to == leader);
+        ensemble.run_for(FAILOVER_TIMEOUT / 2);
+        if does_leader_return {
+            ensemble.heal_routes();
+        }
+        ensemble.run_for(FAILOVER_TIME);
+        assert_eq!(ensemble.roles_left.is_empty(), does_leader_return);
+    }
+}
+
+#[test]
+fn repeated_failovers_slow_down_until_a_leader_lasts() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    for (calm_seconds, is_replaced) in [(1, true), (1, true), (1, false), (12, true)] {
+        ensemble.run_for(SECOND * calm_seconds);
+        ensemble.roles_left.clear();
+        ensemble.freeze_for(&[ensemble.leader()], FAILOVER_TIME);
+        assert_eq!(!ensemble.roles_left.is_empty(), is_replaced);
+    }
+}
+
+#[test]
+fn a_dead_client_loses_its_lock_within_three_timeouts_although_each_leader_stalls() {
+    for calm_seconds in [1, 4, 13] {
+        let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+        let mut client = ensemble.connect_with_request(ensemble.leader(), connect_request(20_000));
+        ensemble.call_ok(&mut client, create_ephemeral_request("/lock"));
+        let deadline = ensemble.now.monotonic + SECOND * 60;
+        while ensemble.has_node(ensemble.leader(), "/lock") {
+            ensemble.freeze_for(&[ensemble.leader()], SECOND * 2);
+            ensemble.run_for(SECOND * calm_seconds);
+            assert!(ensemble.now.monotonic <= deadline, "{calm_seconds}");
+        }
+    }
+}
+
+#[test]
+fn a_living_holder_does_not_slow_down_the_next_failover() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let mut client = ensemble.connect_with_request(ServerId(1), connect_request(20_000));
+    ensemble.call_ok(&mut client, create_ephemeral_request("/lock"));
+    ensemble.freeze_for(&[ensemble.leader()], SECOND);
+    ensemble.run_for(SECOND);
+    let leader = ensemble.leader();
+    ensemble.freeze(leader);
+    ensemble.run_for(FAILOVER_TIME);
+    ensemble.assert_replaced(leader);
 }

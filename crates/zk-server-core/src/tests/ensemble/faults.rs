@@ -4,7 +4,7 @@ use super::*;
 
 /// Faults of the network and the disks. By default, all packets arrive, in order, and disks flush
 /// at once.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct InjectedFaults {
     /// These servers run, and reach no other server.
     pub(super) isolated: BTreeSet<ServerId>,
@@ -17,6 +17,8 @@ pub(super) struct InjectedFaults {
     pub(super) frozen: BTreeMap<ServerId, Vec<Input>>,
     /// All data from the first server to the second one is lost. The connections stay open.
     pub(super) lossy_routes: BTreeSet<(ServerId, ServerId)>,
+    /// The lost data of links. TCP sends it again when the network is healed.
+    pub(super) lost_data: Vec<(QuorumLink, ServerId, LinkData)>,
     /// No heartbeat arrives, although the quorum ports work.
     pub(super) drops_heartbeats: bool,
     /// Heartbeats report more bytes for the links of this server than have arrived.

@@ -198,19 +198,19 @@ fn a_local_session_expires_on_the_server_where_it_began() {
 }
 
 #[test]
-fn local_sessions_end_when_their_server_changes_its_role() {
+fn local_sessions_and_their_upgrades_outlast_an_election() {
     let mut ensemble = with_local_sessions(LocalSessions::WithUpgrade);
     let leader = ensemble.leader();
     let survivor = ensemble.followers()[0];
     let client = ensemble.connect(survivor);
     let mut upgraded = ensemble.connect(survivor);
-    ensemble.call_ok(&mut upgraded, create_ephemeral_request("/e"));
+    ensemble.freeze(leader);
+    ensemble.send(&mut upgraded, create_ephemeral_request("/e"));
     ensemble.kill(leader);
     ensemble.run_for(Duration::from_secs(1));
     ensemble.leader();
-    assert_eq!(ensemble.session_counts(survivor), (1, 0));
-    let resumed = ensemble.resume(survivor, &client);
-    assert_eq!(resumed.session, SessionId(0));
+    assert_eq!(ensemble.session_counts(survivor), (1, 1));
+    assert!(!ensemble.is_closed(&client) && ensemble.has_node(survivor, "/e"));
     let resumed = ensemble.resume(survivor, &upgraded);
     assert_eq!(resumed.session, upgraded.session);
 }
@@ -307,11 +307,7 @@ fn a_late_write_of_a_session_that_is_over_is_refused() {
     ensemble.run_for(Duration::from_millis(3_900));
     ensemble.faults.slow_disks = true;
     // The session expires, but the other servers do not know that yet.
-    let leader = ensemble.leader();
-    for _ in 0..5 {
-        ensemble.now.monotonic += Duration::from_millis(50);
-        ensemble.handle_input(leader, Input::Tick);
-    }
+    ensemble.run_for(Duration::from_millis(250));
     ensemble.send(&mut client, create_request("/late"));
     ensemble.resume_disks();
     ensemble.flush_and_deliver(ensemble.ids());

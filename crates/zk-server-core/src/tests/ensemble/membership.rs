@@ -30,6 +30,7 @@ fn server_line(id: ServerId, role: &str) -> String {
 pub(super) fn learner_info(server: ServerId) -> LearnerInfo {
     LearnerInfo {
         history: None,
+        has_clients: false,
         own_line: None,
         server,
         protocol_version: PROTOCOL_VERSION,

@@ -12,14 +12,15 @@ mod network;
 
 // The tests.
 mod broadcast;
+mod deadlines;
 mod disconnects;
 mod election;
 mod epochs;
 mod failover;
 mod future_voters;
-mod held_clients;
 mod histories;
 mod history_ids;
+mod leader_changes;
 mod local_sessions;
 mod next_voters;
 mod observer_masters;
@@ -154,7 +155,6 @@ impl CoreEnsemble {
                 leader_serves: true,
                 recent_txns: 500,
                 failover_timeout: Duration::from_millis(500),
-                holds_clients: true,
                 voters_min: 2,
                 has_observer_masters: false,
                 read_only_after: None,

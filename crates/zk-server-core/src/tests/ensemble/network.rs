@@ -186,6 +186,13 @@ impl CoreEnsemble {
         }
     }
 
+    /// Ends the loss of packets.
+    pub(super) fn heal_routes(&mut self) {
+        self.faults.lossy_routes.clear();
+        self.faults.stuck_sender = None;
+        self.in_flight.extend(self.faults.lost_data.drain(..));
+    }
+
     /// Delivers the next vote or packet. Returns whether there was one.
     pub(super) fn deliver_next(&mut self) -> bool {
         if let Some((from, to, message)) = self.votes.pop_front() {
@@ -207,7 +214,9 @@ impl CoreEnsemble {
             self.faults.lossy_routes.contains(&(from, to)) || self.faults.stuck_sender == Some(from)
         };
         match data {
-            _ if self.links.get(&link).is_some_and(is_lost) => {}
+            _ if self.links.get(&link).is_some_and(is_lost) => {
+                self.faults.lost_data.push((link, to, data))
+            }
             LinkData::Packets(bytes) => self.deliver(link, to, &bytes),
             LinkData::Snapshot(_) if self.faults.holds_snapshots => {
                 self.held_snapshots.push((link, to, data));

@@ -226,6 +226,9 @@ fn an_observer_whose_follower_is_gone_learns_from_another_and_then_from_the_lead
 #[test]
 fn an_observer_whose_follower_does_not_answer_reaches_the_leader_in_time() {
     let mut ensemble = with_observer_masters(1);
+    // After each restart, the observer first tries the same follower.
+    ensemble.restart(ServerId(4));
+    ensemble.run_for(TICK);
     let (observer, follower) = (ServerId(4), ensemble.observer_masters()[&ServerId(4)]);
     ensemble.faults.drops_dials = Some(follower);
     ensemble.restart(observer);

@@ -59,9 +59,8 @@ fn a_server_without_a_leader_serves_clients_that_accept_read_only() {
     ensemble.assert_converged();
 }
 
-/// A server without a leader shows everything that it has logged, even transactions that are never
-/// committed. A client that has read them must not have to wait until the ensemble reaches the same
-/// zxid.
+/// A server whose files record no commit shows everything that it has logged. A client that has
+/// read uncommitted transactions must not have to wait until the ensemble reaches the same zxid.
 #[test]
 fn a_client_that_has_read_uncommitted_data_is_served_in_the_next_epoch() {
     for by_leader in [true, false] {
@@ -71,6 +70,10 @@ fn a_client_that_has_read_uncommitted_data_is_served_in_the_next_epoch() {
         let (old, mut client) = ensemble.connect_to_leader();
         ensemble.isolate(old);
         ensemble.send(&mut client, create_request("/alone"));
+        ensemble.run_for(Duration::from_secs(2));
+        assert!(ensemble.core(old).is_read_only() && !ensemble.has_node(old, "/alone"));
+        ensemble.restart(old);
+        ensemble.isolate(old);
         ensemble.run_for(Duration::from_secs(2));
         let mut reader =
             ensemble.connect_with_request(old, with_read_only_flag(connect_request(4_000)));

@@ -25,7 +25,7 @@ fn a_follower_reports_its_sessions_even_without_a_ping_from_the_leader() {
     ensemble.now.monotonic += TICK;
     ensemble.send(&mut client, Request::Ping);
     ensemble.handle_input(follower, Input::Tick);
-    let Some((_, _, LinkData::Packets(bytes))) = ensemble.in_flight.pop_back() else {
+    let Some((_, _, LinkData::Packets(bytes))) = ensemble.in_flight.pop_front() else {
         panic!("nothing is sent");
     };
     let sent: Vec<FromLearner> = split_packets(&bytes);

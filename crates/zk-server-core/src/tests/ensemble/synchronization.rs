@@ -137,7 +137,7 @@ fn a_leader_with_a_slow_disk_synchronizes_learners_without_a_gap() {
 }
 
 #[test]
-fn a_learner_that_waits_for_its_disk_requests_ticks_only_for_heartbeats() {
+fn a_learner_that_waits_for_its_disk_requests_no_overdue_tick() {
     let mut ensemble = CoreEnsemble::with_leader(3, 0);
     let old = ensemble.leader();
     let mut client = ensemble.connect_and_create(old, "/kept");
@@ -156,8 +156,7 @@ fn a_learner_that_waits_for_its_disk_requests_ticks_only_for_heartbeats() {
     );
     ensemble.now.monotonic += Duration::from_secs(3_600);
     ensemble.handle_input(old, Input::Tick);
-    let next_heartbeat = ensemble.now.monotonic + ensemble.settings.failover_timeout / 5;
-    assert_eq!(ensemble.core(old).next_deadline(), Some(next_heartbeat));
+    assert!(ensemble.core(old).next_deadline() > Some(ensemble.now.monotonic));
 }
 
 #[test]

@@ -73,16 +73,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
          50. All members use the longest of their values. With 0, or while Apache's server is a \
          member, the timeout is `syncLimit`.",
     ),
-    ensemble_key("failover.holdClients", Extension, Bool).field(
-        |c| Switch(&mut c.quorum.holds_clients),
-        "Whether clients stay connected during an election, for at most a quarter of \
-         `minSessionTimeout`. With `false`, each election disconnects them, as in Apache \
-         ZooKeeper.",
-    ),
     ensemble_key("localSessionsEnabled", File, Bool).field(
         |c| Switch(&mut c.quorum.has_local_sessions),
         "Whether new sessions are local. Only the server that the client is connected to knows a \
-         local session. It costs no write, ends when the server changes its role, and cannot own \
+         local session. It costs no write, ends when that server restarts, and cannot own \
          ephemeral znodes.",
     ),
     ensemble_key("localSessionsUpgradingEnabled", File, Bool).field(

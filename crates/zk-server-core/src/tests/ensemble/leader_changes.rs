@@ -3,7 +3,7 @@
 
 use zk_proto::{AddWatch, AddWatchMode, DisconnectTimeout};
 
-use super::failover::{FAILOVER_TIME, GRACE_PERIOD};
+use super::failover::{FAILOVER_TIME, FAILOVER_TIMEOUT, SECOND};
 use super::*;
 
 fn request_with_disconnect_timeout() -> ConnectRequest {
@@ -83,26 +83,28 @@ fn a_logged_write_is_answered_once_and_only_after_the_next_leader_has_committed_
     ensemble.send_and_deliver(&mut writer, create_request("/b"));
     ensemble.kill_leader_with_slow_disks();
     ensemble.flush_and_deliver([one]);
-    assert!(ensemble.has_node(one, "/b"), "the tree has the whole log");
 
     ensemble.send(&mut watchers[0], Request::Ping);
     let read = ensemble.send(&mut watchers[0], get_data_request("/a", false));
     assert!(ensemble.find_reply(&watchers[0], Xid::PING).is_some());
-    assert_eq!(ensemble.find_reply(&watchers[0], read), None);
+    assert!(
+        ensemble
+            .replies_to(&watchers[0])
+            .contains(&(read, ErrorCode::NO_NODE))
+    );
     assert_eq!(ensemble.replies_to(&writer), []);
     assert!(ensemble.events_of(&watchers[0]).is_empty());
 
     ensemble.resume_disks();
     let expected = [1, 2, 3].map(|xid| (Xid(xid), ErrorCode::OK));
     assert_eq!(ensemble.replies_to(&writer), expected);
-    assert!(ensemble.find_reply(&watchers[0], read).is_some());
     for watcher in &watchers {
         assert_eq!(ensemble.events_of(watcher), ["/a", "/b"]);
     }
 }
 
 #[test]
-fn clients_see_nothing_of_a_transaction_that_the_next_leader_drops() {
+fn a_write_that_the_next_leader_drops_is_repeated_once() {
     let mut ensemble = CoreEnsemble::with_default_times(5, 0);
     let (leader, followers) = (ensemble.leader(), ensemble.followers());
     let (ahead, others) = (followers[0], &followers[1..]);
@@ -112,15 +114,12 @@ fn clients_see_nothing_of_a_transaction_that_the_next_leader_drops() {
     let xid = ensemble.send_and_deliver(&mut client, create_request("/lost"));
     ensemble.faults.lossy_routes = others.iter().map(|&id| (ahead, id)).collect();
     ensemble.kill(leader);
-    ensemble.run_for(GRACE_PERIOD / 3);
+    ensemble.run_for(SECOND / 3);
     ensemble.faults.lossy_routes.clear();
     ensemble.connect_election_links(ahead);
-    ensemble.run_for(GRACE_PERIOD / 3);
-    assert!(ensemble.core(ahead).is_serving() && !ensemble.has_node(ahead, "/lost"));
-    let causes = &ensemble.servers[&ahead].disconnect_causes;
-    assert_eq!(*causes, [DisconnectCause::TreeReplaced]);
-    assert_eq!(ensemble.find_reply(&client, xid), None);
-    assert!(ensemble.events_of(&client).is_empty());
+    ensemble.run_for(SECOND / 3);
+    assert!(ensemble.replies_to(&client).contains(&(xid, ErrorCode::OK)));
+    assert_eq!(ensemble.events_of(&client), ["/lost"]);
 }
 
 #[test]
@@ -133,36 +132,110 @@ fn an_old_connection_of_a_moved_session_is_not_resumed() {
     let mut moved = ensemble.resume(new, &abandoned);
     ensemble.call_ok(&mut moved, sync_request());
     ensemble.kill(leader);
-    ensemble.run_for(GRACE_PERIOD / 2);
+    ensemble.run_for(SECOND / 2);
     assert!(ensemble.core(old).is_serving() && ensemble.is_closed(&abandoned));
     assert!(!ensemble.has_node(new, "/late"));
     ensemble.create(&mut moved, "/next");
 }
 
 #[test]
-fn without_a_quorum_clients_are_disconnected_after_the_grace_period() {
-    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    let (leader, [last, other]) = (ensemble.leader(), ensemble.follower_array());
-    let client = ensemble.connect(last);
-    ensemble.kill_all([other, leader]);
-    ensemble.run_for(GRACE_PERIOD - TICK);
-    assert!(!ensemble.is_closed(&client));
-    ensemble.run_for(TICK);
-    assert!(ensemble.is_closed(&client));
+fn a_learner_that_returns_to_the_same_epoch_repeats_only_the_lost_write() {
+    for (learner, has_observer_masters) in [
+        (ServerId(1), false),
+        (ServerId(4), false),
+        (ServerId(4), true),
+    ] {
+        let mut ensemble = CoreEnsemble::with_default_times(3, 1);
+        ensemble.settings.has_observer_masters = has_observer_masters;
+        ensemble.restart_and_settle();
+        let mut client = ensemble.connect(learner);
+        ensemble.send_with_slow_disks(&mut client, create_request("/proposed"));
+        ensemble.faults.stuck_sender = Some(learner);
+        ensemble.send_and_deliver(&mut client, create_request("/lost"));
+        ensemble.faults.stuck_sender = None;
+        ensemble.break_link(ensemble.link_of(learner));
+        ensemble.flush_and_deliver([learner]);
+        ensemble.run_for(TICK);
+        ensemble.resume_disks();
+        let expected = [1, 2].map(|xid| (Xid(xid), ErrorCode::OK));
+        assert_eq!(ensemble.replies_to(&client), expected);
+        assert_eq!(ensemble.core(learner).last_zxid().counter(), 3);
+    }
+}
+
+/// With an idle epoch, the new leader has no transaction of the old leader's epoch.
+#[test]
+fn a_replaced_leader_keeps_its_tree_and_its_clients() {
+    for has_idle_epoch in [false, true] {
+        let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+        let mut clients: Vec<_> = ensemble
+            .ids()
+            .into_iter()
+            .map(|id| ensemble.connect_watcher(id))
+            .collect();
+        if has_idle_epoch {
+            ensemble.freeze_for(&[ensemble.leader()], FAILOVER_TIME);
+            ensemble.run_for(FAILOVER_TIMEOUT);
+        }
+        let old = ensemble.leader();
+        let client = clients
+            .iter_mut()
+            .find(|client| client.server == old)
+            .unwrap();
+        ensemble.lose_data_between(&[old], &ensemble.followers());
+        let xid = ensemble.send_and_deliver(client, create_request("/a"));
+        ensemble.freeze_for(&[old], FAILOVER_TIME);
+        ensemble.heal_routes();
+        ensemble.run_for(FAILOVER_TIMEOUT);
+        assert_ne!(ensemble.leader(), old);
+        assert!(ensemble.replies_to(client).contains(&(xid, ErrorCode::OK)));
+        for client in &clients {
+            assert_eq!(ensemble.events_of(client), ["/a"]);
+            assert!(!ensemble.is_closed(client));
+        }
+    }
 }
 
 #[test]
-fn a_follower_that_returns_to_the_same_epoch_disconnects_its_clients() {
+fn a_restarted_server_votes_with_its_log_and_applies_only_commits() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    let follower = ensemble.followers()[0];
-    let client = ensemble.connect(follower);
-    ensemble.break_link(ensemble.link_of(follower));
-    ensemble.run_for(TICK);
-    assert!(ensemble.core(follower).is_serving() && ensemble.is_closed(&client));
+    let [ahead, behind] = ensemble.follower_array();
+    let (leader, mut client) = ensemble.connect_to_leader();
+    ensemble.disk_mut(ahead).committed_zxid = ensemble.core(leader).last_zxid();
+    ensemble.kill(behind);
+    ensemble.create(&mut client, "/a");
+    ensemble.kill_all([ahead, leader]);
+    ensemble.start_and_run(ahead, SECOND);
+    assert!(!ensemble.has_node(ahead, "/a"));
+    ensemble.start_and_run(behind, SECOND);
+    assert!(ensemble.has_node(ahead, "/a") && ensemble.has_node(behind, "/a"));
 }
 
 #[test]
-fn the_disconnect_timeout_of_a_held_connection_applies_in_the_next_epoch() {
+fn a_new_leader_gives_up_its_clients_for_a_snapshot_only_if_the_quorum_needs_it() {
+    for (voters, is_needed) in [(3, true), (5, false)] {
+        let mut ensemble = CoreEnsemble::with_default_times(voters, 0);
+        ensemble.kill(ServerId(1));
+        let mut client =
+            ensemble.connect_with_request(ServerId(voters - 1), connect_request(20_000));
+        ensemble.faults.purged_logs = true;
+        ensemble.create_many(&mut client, "n", ensemble.settings.recent_txns);
+        ensemble.send_with_slow_disks(&mut client, create_request("/tail"));
+        ensemble.kill_leader_with_slow_disks();
+        ensemble.start(ServerId(1));
+        ensemble.resume_disks();
+        ensemble.run_for(SECOND * 2);
+        assert!(
+            ensemble.disk(ServerId(1)).log.is_empty(),
+            "the snapshot has the tail"
+        );
+        assert!(ensemble.has_node(ServerId(1), "/tail"));
+        assert_eq!(ensemble.is_closed(&client), is_needed);
+    }
+}
+
+#[test]
+fn the_disconnect_timeout_applies_in_the_next_epoch() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
     let followers = ensemble.follower_array::<2>();
     let mut clients =
@@ -181,7 +254,7 @@ fn the_disconnect_timeout_of_a_held_connection_applies_in_the_next_epoch() {
 }
 
 #[test]
-fn a_long_hold_cancels_the_disconnect_timeout_of_a_client_that_waits() {
+fn a_long_election_cancels_the_disconnect_timeout_of_a_client_that_waits() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
     let (leader, [last, other]) = (ensemble.leader(), ensemble.follower_array());
     let mut client = ensemble.connect_with_request(last, request_with_disconnect_timeout());
@@ -193,17 +266,7 @@ fn a_long_hold_cancels_the_disconnect_timeout_of_a_client_that_waits() {
 }
 
 #[test]
-fn the_setting_turns_the_hold_off() {
-    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-    ensemble.settings.holds_clients = false;
-    ensemble.restart_and_settle();
-    let client = ensemble.connect(ensemble.followers()[0]);
-    ensemble.kill(ensemble.leader());
-    assert!(ensemble.is_closed(&client));
-}
-
-#[test]
-fn a_leader_that_serves_no_clients_ends_its_hold_at_once() {
+fn a_leader_that_serves_no_clients_disconnects_them_at_once() {
     let mut ensemble = CoreEnsemble::with_default_times(3, 0);
     let followers: [_; 2] = ensemble.follower_array();
     ensemble.settings.leader_serves = false;
@@ -214,7 +277,7 @@ fn a_leader_that_serves_no_clients_ends_its_hold_at_once() {
     }
     let clients = followers.map(|id| ensemble.connect(id));
     ensemble.kill(ensemble.leader());
-    ensemble.run_for(GRACE_PERIOD / 2);
+    ensemble.run_for(SECOND / 2);
     let closed = clients.iter().filter(|client| ensemble.is_closed(client));
     assert_eq!(closed.count(), 1);
 }

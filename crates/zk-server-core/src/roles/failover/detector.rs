@@ -1,4 +1,4 @@
-//! Decides from heartbeats which members this server misses (`docs/adr/0025-fast-failover.md`).
+//! Decides from heartbeats which members this server suspects (`docs/adr/0025-fast-failover.md`).
 //!
 //! Each heartbeat echoes the last one that its sender has received. So a new echo proves that the
 //! peer runs, and that both directions work. The detector keeps two times for each peer:
@@ -7,8 +7,8 @@
 //! - The peer has last *supported* this server's leader: it named that leader, and its link on the
 //!   quorum port was connected and not stuck.
 //!
-//! The peer is *missing* if one of them is older than its limit. A peer that has never answered is
-//! never missing: it may be Apache's server.
+//! The peer is *suspected* if one of them is older than its limit. A peer that has never answered is
+//! never suspected: it may be Apache's server.
 //!
 //! All times here come from a clock that stands still while this process is paused. The detector
 //! knows no roles and no quorums.
@@ -17,17 +17,10 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use zk_proto::ServerId;
-use zk_proto::quorum::{Heartbeat, HeartbeatEcho};
+use zk_proto::quorum::{Heartbeat, HeartbeatEcho, Stance};
 
 /// A server sends this many heartbeats to each peer within the timeout.
 const HEARTBEATS_PER_TIMEOUT: u32 = 5;
-/// A peer that answers within this multiple of its limit was only slow. After a longer silence, a
-/// failover was the right reaction.
-const FALSE_ALARM_FACTOR: u32 = 3;
-/// Each false alarm doubles the limit, at most this many times.
-const FALSE_ALARMS_MAX: u32 = 4;
-/// The detector forgets one false alarm after this time without another.
-const FALSE_ALARM_MEMORY: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct FailureDetector {
@@ -35,8 +28,6 @@ pub(super) struct FailureDetector {
     own_timeout: Duration,
     /// The longest timeout that this server or a peer has announced. It is the shortest limit.
     timeout: Duration,
-    /// Round trips and false alarms do not raise a limit beyond this.
-    limit_max: Duration,
     /// The time for which this process has run, and the monotonic clock at that time.
     now: Duration,
     checked_at: Duration,
@@ -62,16 +53,15 @@ struct PeerHealth {
     received_bytes: Option<u64>,
     /// The smoothed round trip, as in TCP (RFC 6298).
     round_trip: Duration,
-    false_alarms: u32,
-    false_alarm_at: Duration,
+    /// When it has last answered after a silence of more than its limit.
+    returned_at: Option<Duration>,
 }
 
 impl FailureDetector {
-    pub(super) fn new(timeout: Duration, limit_max: Duration, now: Duration) -> Self {
+    pub(super) fn new(timeout: Duration, now: Duration) -> Self {
         Self {
             own_timeout: timeout,
             timeout,
-            limit_max,
             now: Duration::ZERO,
             checked_at: now,
             next_heartbeat_at: now,
@@ -141,7 +131,7 @@ impl FailureDetector {
         self.timeout = self.timeout.max(heartbeat.timeout);
         let (now, limit) = (self.now, self.limit(from));
         let peer = self.peers.entry(from).or_default();
-        // The clock of a peer begins again when it restarts. That is no false alarm.
+        // The clock of a peer begins again when it restarts.
         if (peer.last_heartbeat).is_some_and(|last| last.sent_at > heartbeat.sent_at) {
             *peer = PeerHealth::default();
         }
@@ -153,7 +143,7 @@ impl FailureDetector {
         // Heartbeats are short, so they pass a network that drops long packets.
         let is_stuck = received_bytes == peer.received_bytes
             && received_bytes.is_some_and(|received| received < heartbeat.sent_bytes);
-        let is_useless_leader = self.leader == Some(from) && heartbeat.is_cut_off;
+        let is_useless_leader = self.leader == Some(from) && heartbeat.stance == Stance::Opposes;
         if heartbeat.leader == self.leader && !is_stuck && !lacks_link && !is_useless_leader {
             peer.supported_at = now;
         }
@@ -188,8 +178,11 @@ impl FailureDetector {
         template: Heartbeat,
     ) -> impl Iterator<Item = (ServerId, Heartbeat)> + '_ {
         self.next_heartbeat_at = self.checked_at + self.interval();
-        let heartbeats = self.peers.values().filter_map(|peer| peer.last_heartbeat);
-        self.timeout = heartbeats.fold(template.timeout, |longest, it| longest.max(it.timeout));
+        let announced = self
+            .peers
+            .values()
+            .filter_map(|peer| peer.announced_timeout(self.now));
+        self.timeout = announced.fold(template.timeout, Duration::max);
         self.peers.iter().map(move |(&id, peer)| {
             let echo = peer.last_heartbeat.map(|last| HeartbeatEcho {
                 sent_at: last.sent_at,
@@ -200,7 +193,7 @@ impl FailureDetector {
     }
 
     /// Whether a peer has not answered, or has not supported this server's leader, for too long.
-    pub(super) fn is_missing(&self, id: ServerId) -> bool {
+    pub(super) fn suspects(&self, id: ServerId) -> bool {
         let Some(peer) = self.peers.get(&id) else {
             return false;
         };
@@ -218,13 +211,16 @@ impl FailureDetector {
         peer.last_heartbeat.as_ref().filter(|_| does_answer)
     }
 
+    /// Whether a peer has ended a silence less than its limit ago.
+    pub(super) fn has_just_returned(&self, id: ServerId) -> bool {
+        let returned_at = self.peers.get(&id).and_then(|peer| peer.returned_at);
+        returned_at.is_some_and(|time| self.now - time <= self.limit(id))
+    }
+
     /// How long a peer may be silent.
-    pub(super) fn limit(&self, id: ServerId) -> Duration {
-        let Some(peer) = self.peers.get(&id) else {
-            return self.timeout;
-        };
-        let grown = (self.timeout + peer.round_trip * 2) * (1 << peer.false_alarms);
-        grown.min(self.limit_max).max(self.timeout)
+    fn limit(&self, id: ServerId) -> Duration {
+        let round_trip = self.peers.get(&id).map(|peer| peer.round_trip);
+        self.timeout + round_trip.unwrap_or_default() * 2
     }
 
     fn interval(&self) -> Duration {
@@ -233,19 +229,20 @@ impl FailureDetector {
 }
 
 impl PeerHealth {
+    /// The timeout in its last heartbeat, until the peer has been silent for that time.
+    fn announced_timeout(&self, now: Duration) -> Option<Duration> {
+        let timeout = self.last_heartbeat?.timeout;
+        (now - self.received_at <= timeout).then_some(timeout)
+    }
+
     fn on_answer(&mut self, now: Duration, echo: HeartbeatEcho, limit: Duration) {
         let silence = now - self.answered_at.unwrap_or(now);
-        if silence > limit && silence <= limit * FALSE_ALARM_FACTOR {
-            self.false_alarms = (self.false_alarms + 1).min(FALSE_ALARMS_MAX);
-            self.false_alarm_at = now;
-        } else if self.false_alarms > 0 && now - self.false_alarm_at >= FALSE_ALARM_MEMORY {
-            self.false_alarms -= 1;
-            self.false_alarm_at = now;
-        }
         // The first echo after a pause of the peer measures the pause, and not the network.
         if silence <= limit {
             let sample = (now - echo.sent_at).saturating_sub(echo.age).min(limit);
             self.round_trip = (self.round_trip * 7 + sample) / 8;
+        } else {
+            self.returned_at = Some(now);
         }
         self.newest_echo = Some(echo.sent_at);
         self.answered_at = Some(now);
