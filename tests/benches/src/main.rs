@@ -21,6 +21,7 @@ mod results;
 mod scale;
 mod servers;
 mod stability;
+mod stalls;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -104,6 +105,7 @@ fn measure_and_report(options: &BenchOptions) -> Result<()> {
     recipes::measure_all(options, &mut results)?;
     servers::measure_all(options, &mut results);
     failover::measure_all(options, &mut results);
+    stalls::measure_all(options, &mut results);
     report::write_files(options, &results)?;
     results.ensure_no_failures()
 }

@@ -57,6 +57,16 @@ impl PacketFilter {
         ))
     }
 
+    /// Drops all packets between the members. Their clients still reach them.
+    pub(crate) fn separate_members(&self, ensemble: &Ensemble) -> Result<()> {
+        let table = &self.table;
+        let members = address_set(ensemble);
+        run_nft(&format!(
+            "add rule {table} input ip saddr {members} ct mark > {GROUP_ID_BASE} drop
+             add rule {table} input ip daddr {members} ct mark > {GROUP_ID_BASE} drop"
+        ))
+    }
+
     /// Lets all packets pass again.
     pub(crate) fn heal(&self) -> Result<()> {
         run_nft(&format!("flush chain {} input", self.table))

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use zk_testkit::raw::{RawClient, set_data};
 use zk_tests::{Ensemble, ServerKind};
 
 use super::tree::SNAPSHOT_ZXID;
@@ -109,6 +110,31 @@ pub(super) fn measure_killed_leader(
     };
     results.record_text("transfer", transfer.to_owned());
     Ok(())
+}
+
+/// Records the time from the end of a pause until the old leader answers a write. The write waits
+/// during the pause, like those of the load, so the old leader may log it without a quorum.
+pub(super) fn measure_paused_leader(
+    subject: &TreeSubject<'_>,
+    servers: &mut Deployment,
+    results: &mut BenchmarkResults,
+) -> Result<()> {
+    let ensemble = &mut servers.ensemble;
+    let leader = ensemble.wait_until_all_serve(STEP_TIMEOUT);
+    let mut client = RawClient::connect(ensemble.address(leader), STEP_TIMEOUT)?;
+    let load = WritingSessions::start(
+        connect_sessions(&ensemble.addresses())?,
+        WritePattern::LIGHT,
+    );
+    thread::sleep(subject.options.scale_seconds(1));
+    ensemble.pause(leader);
+    let writer = thread::spawn(move || client.call_ok(set_data("/", b"")));
+    thread::sleep(subject.options.scale_seconds(2));
+    ensemble.resume(leader);
+    let resumed_at = Instant::now();
+    writer.join().expect("the writer does not panic")?;
+    results.record_value("seconds", resumed_at.elapsed().as_secs_f64());
+    load.stop().map(drop)
 }
 
 /// A leader under load often has transactions in its log that no follower has received. To bring

@@ -102,6 +102,7 @@ impl TreeSubject<'_> {
         self.measure_deployment(("load", standalone::start_server), &alone, results);
         let replicated: [(_, MeasureFn); _] = [
             ("killed-leader", ensemble::measure_killed_leader),
+            ("paused-leader", ensemble::measure_paused_leader),
             ("snapshots", snapshots::measure_writes),
             ("creates-3", creates::measure_creates),
         ];
