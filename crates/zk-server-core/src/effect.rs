@@ -370,7 +370,7 @@ pub enum DisconnectCause {
     #[error("server {0} does not answer: check that server and the network")]
     Unreachable(ServerId),
     /// Deadline: heartbeats arrive, but the confirmations are late.
-    #[error("this server lags behind its leader: check the load and the quorum port")]
+    #[error("the leader's packets are late: check the load, and the network for packet loss")]
     Lagging,
     /// The member cannot repeat the unanswered writes.
     #[error("the link to the leader has ended, and the outcome of their writes is unknown")]

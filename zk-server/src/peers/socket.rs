@@ -170,9 +170,6 @@ pub(super) fn set_options(stream: &TcpStream, has_keep_alive: bool) {
         if has_keep_alive {
             SockRef::from(stream).set_tcp_keepalive(&TcpKeepalive::new())?;
         }
-        // Exponential backoff would double the time of a short packet loss, also on a quiet link.
-        #[cfg(target_os = "linux")]
-        SockRef::from(stream).set_tcp_thin_linear_timeouts(true)?;
         Ok::<_, io::Error>(())
     };
     if let Err(error) = set() {

@@ -40,8 +40,14 @@ impl ClientActivity {
 
     /// When the server closes the connection, unless another confirmation arrives.
     pub(crate) fn deadline(&self, confirmed_at: Duration) -> Duration {
-        let deadline = self.last_confirmed(confirmed_at) + self.timeout * 2 / 3;
-        deadline.max(confirmed_at + tolerated_stall(self.timeout))
+        let activity = self.last_confirmed(confirmed_at);
+        // TCP's backoff doubles the time of a packet loss, so confirmations count as missing only
+        // after half of the timeout. A client that is late with its ping cannot wait that long.
+        let missing_at = (activity + self.timeout * 5 / 6).clamp(
+            confirmed_at + tolerated_stall(self.timeout),
+            confirmed_at + self.timeout / 2,
+        );
+        missing_at.max(activity + self.timeout * 2 / 3)
     }
 
     /// Whether the client still sent its pings at `time`, or has sent something later.
@@ -57,7 +63,23 @@ impl ClientActivity {
     }
 }
 
-/// Confirmations count as missing for a session only after this time.
+/// No deadline is earlier than this time after the last confirmation.
 pub(crate) fn tolerated_stall(session_timeout: Duration) -> Duration {
     session_timeout * 3 / 8
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_deadline_depends_on_the_last_confirmed_request() {
+        let seconds = Duration::from_secs;
+        // The timeout is 24 s, and the last confirmed request was at second 0.
+        for (confirmed_at, deadline) in [(1, 16), (4, 16), (8, 20), (11, 20), (14, 23), (20, 29)] {
+            let mut activity = ClientActivity::new(seconds(24), Duration::ZERO);
+            activity.record(seconds(confirmed_at + 1), seconds(confirmed_at));
+            assert_eq!(activity.deadline(seconds(confirmed_at)), seconds(deadline));
+        }
+    }
 }

@@ -148,7 +148,7 @@ impl QuorumPeer {
         }
     }
 
-    /// A server that a reconfig has removed, or not added yet, can have clients too.
+    /// A server that a reconfig has removed, or not added yet, must notice a failed leader too.
     fn exchanges_heartbeats_with(&self, server: ServerId) -> bool {
         self.state.membership.is_member(server) || self.link_to(server).is_some()
     }
