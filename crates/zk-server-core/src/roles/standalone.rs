@@ -5,6 +5,7 @@ use zk_proto::Zxid;
 use crate::InputTime;
 use crate::replica::Replica;
 use crate::sequencer::{EncodedTxn, TxnSequencer};
+use crate::session::tracker::SessionTracker;
 
 #[derive(Debug)]
 pub(crate) struct StandaloneRole {
@@ -16,8 +17,9 @@ pub(crate) struct StandaloneRole {
 impl StandaloneRole {
     pub(crate) fn new(replica: &mut Replica, now: InputTime) -> Self {
         let flushed_zxid = replica.tree.last_zxid();
+        let tracker = SessionTracker::new(replica.config.tick, now.monotonic);
         Self {
-            sequencer: TxnSequencer::new(replica, flushed_zxid, now),
+            sequencer: TxnSequencer::new(replica, flushed_zxid, tracker, now),
             flushed_zxid,
         }
     }

@@ -135,10 +135,14 @@ pub(crate) struct EncodedTxn {
 
 impl TxnSequencer {
     /// Creates a sequencer on top of the replica's tree. The first transaction follows `after`.
-    /// Every session gets its whole timeout from `now` on.
-    pub(crate) fn new(replica: &mut Replica, after: Zxid, now: InputTime) -> Self {
+    /// Every session gets its whole timeout from `now` on, in the empty `tracker`.
+    pub(crate) fn new(
+        replica: &mut Replica,
+        after: Zxid,
+        mut tracker: SessionTracker,
+        now: InputTime,
+    ) -> Self {
         replica.finish_replay();
-        let mut tracker = SessionTracker::new(replica.config.tick, now.monotonic);
         for session in replica.sessions.iter().filter(|session| session.is_global) {
             tracker.track(
                 session.id,

@@ -70,6 +70,16 @@ impl SessionTracker {
         }
     }
 
+    /// Like [`new`](Self::new), with a bucket that ends just after `now`. A timeout of whole ticks
+    /// that begins now is then not rounded up.
+    pub(crate) fn aligned_to(tick: Duration, now: Duration) -> Self {
+        let running_time = tick.saturating_sub(Duration::from_millis(1));
+        Self {
+            running_time,
+            ..Self::new(tick, now)
+        }
+    }
+
     /// Begins to track a session, or touches it if it is tracked already. Its timeout begins at
     /// `now`.
     pub(crate) fn track(
@@ -279,6 +289,14 @@ mod tests {
         assert_eq!(tracker.expired_by(5_000), [SESSION_ID]);
         assert_eq!(tracker.next_deadline(), None);
         assert!(!tracker.is_open(SESSION_ID), "it is about to end");
+    }
+
+    #[test]
+    fn an_aligned_tracker_adds_nothing_to_its_first_timeouts() {
+        let mut tracker = SessionTracker::aligned_to(TICK, millis(100));
+        tracker.track(SESSION_ID, millis(4_000), None, millis(100));
+        assert_eq!(tracker.expired_by(4_100), []);
+        assert_eq!(tracker.expired_by(4_101), [SESSION_ID]);
     }
 
     #[test]

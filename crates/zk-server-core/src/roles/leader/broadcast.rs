@@ -30,7 +30,7 @@ use crate::roles::sync::ConfirmationRequest;
 use crate::scheduler::cost::{CHANGE_STEPS, request_steps};
 use crate::sequencer::requester::{Requester, WriteOrigin};
 use crate::sequencer::{EncodedTxn, TxnSequencer, WriteRequest};
-use crate::session::tracker::SessionOwner;
+use crate::session::tracker::{SessionOwner, SessionTracker};
 use crate::{LeaveReason, QuorumEffect, QuorumLink, QuorumWarning};
 
 /// The size of a PROPOSAL without its record.
@@ -59,8 +59,10 @@ pub(super) struct BroadcastState {
 
 impl BroadcastState {
     pub(super) fn new(ctx: &mut RoleContext<'_>, epoch: Zxid) -> Self {
+        // The election has already prolonged the sessions of dead clients.
+        let tracker = SessionTracker::aligned_to(ctx.replica.config.tick, ctx.now.monotonic);
         Self {
-            sequencer: TxnSequencer::new(ctx.replica, epoch, ctx.now),
+            sequencer: TxnSequencer::new(ctx.replica, epoch, tracker, ctx.now),
             acked: BTreeMap::new(),
             committed: epoch,
             reconfig: None,

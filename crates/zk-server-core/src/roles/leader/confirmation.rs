@@ -157,6 +157,7 @@ impl Leader {
         {
             broadcast.confirmations.pop_front();
             broadcast.quorum_answered_at = ctx.now.monotonic;
+            broadcast.is_expiry_paused = false;
             match request {
                 ConfirmationRequest::Own(time) => ctx.member.confirmed_at = time,
                 ConfirmationRequest::Learner(link) if self.learners.contains_key(&link) => {
