@@ -415,8 +415,8 @@ impl LogReplay {
         self.accepts_zxid_gaps = true;
     }
 
-    /// Keeps the transactions after `committed_zxid` out of the tree. They are still applied if only
-    /// their digests can verify the log, or if the tail is too long.
+    /// Keeps the transactions after `committed_zxid` out of the tree. They are still applied if
+    /// only their digests can verify the log, or if the tail is too long.
     pub const fn keep_tail_after(&mut self, committed_zxid: Zxid) {
         self.committed_zxid = Some(committed_zxid);
     }

@@ -7,8 +7,8 @@
 //! - The peer has last *supported* this server's leader: it named that leader, and its link on the
 //!   quorum port was connected and not stuck.
 //!
-//! The peer is *suspected* if one of them is older than its limit. A peer that has never answered is
-//! never suspected: it may be Apache's server.
+//! The peer is *suspected* if one of them is older than its limit. A peer that has never answered
+//! is never suspected: it may be Apache's server.
 //!
 //! All times here come from a clock that stands still while this process is paused. The detector
 //! knows no roles and no quorums.
