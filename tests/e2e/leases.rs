@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use zk_client::Client;
 use zk_recipes::{LossReason, Mutex};
-use zk_tests::{Ensemble, EnsembleSettings, ServerKind};
+use zk_tests::{Ensemble, EnsembleSettings, LoadSettings, ServerKind, WriteLoad, prepare_load};
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
@@ -82,6 +82,27 @@ fn every_holder_keeps_its_lock_when_the_leader_receives_nothing() {
             ensemble.links().block(other, leader);
         }
     });
+}
+
+#[test]
+fn a_leader_that_is_replaced_during_a_pause_keeps_its_writing_clients() {
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]).with_shipped_times();
+    let mut ensemble = Ensemble::start(&settings);
+    let leader = ensemble.wait_until_all_serve(WAIT_MAX);
+    let load = LoadSettings {
+        answer_timeout: WAIT_MAX,
+        ..LoadSettings::default()
+    };
+    let ledgers = prepare_load(ensemble.address(leader), &load).unwrap();
+    let load = WriteLoad::start(&ensemble.addresses(), &load, ledgers);
+    thread::sleep(HOLDER_INTERVAL);
+    ensemble.pause(leader);
+    ensemble.wait_until_serving(&ensemble.other_sids(leader), WAIT_MAX);
+    ensemble.resume(leader);
+    ensemble.wait_until_all_serve(WAIT_MAX);
+    let acked: u64 = load.stop().iter().map(|ledger| ledger.acked_writes).sum();
+    assert!(acked > 0);
+    assert_eq!(ensemble.logged_disconnects(), "");
 }
 
 /// Lets the leader fail for good, with holders on every member.
