@@ -145,7 +145,11 @@ pub(crate) fn kill_under_load(kills: usize) {
     let mut ledgers: Vec<_> = (0..WRITER_COUNT)
         .map(|_| WriterHistory::default())
         .collect();
-    for _ in 0..kills {
+    // A slow machine writes less between two kills, so it needs more of them.
+    for round in 0..kills * 10 {
+        if round >= kills && ledgers.iter().all(|ledger| ledger.created.len() > kills) {
+            break;
+        }
         let address = server.address();
         let writers: Vec<_> = ledgers
             .drain(..)
