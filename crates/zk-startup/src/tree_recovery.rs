@@ -29,7 +29,8 @@ impl RecoveryObserver for () {}
 pub struct TreeRecovery<O> {
     options: TreeOptions,
     accepts_holes: bool,
-    /// Whether the log may end with uncommitted transactions. That of a standalone server cannot.
+    /// Whether the log may end with uncommitted transactions. This is false for a standalone
+    /// server, which commits every transaction that it logs.
     is_member: bool,
     /// Collects the snapshot that recovery is reading.
     loader: ParallelLoader,
