@@ -175,7 +175,9 @@ impl SimServer {
         let directories = LockedDirectories::open(&config, file_system)?;
         let mut loaded = directories.load::<RecoveredHistory>(entropy)?;
         record_start_coverage(ctx, &loaded);
-        let is_checked = !self.has_wrong_volume() && !self.has_noticed_splice(&loaded);
+        let member = loaded.member.as_ref();
+        let is_incomplete = member.is_some_and(|member| member.settings.history.is_incomplete);
+        let is_checked = self.is_history_checked(&loaded.state, is_incomplete);
         if is_checked {
             ctx.checker.on_recovered(ctx.now, self.index, &loaded.state);
         }

@@ -716,9 +716,12 @@ impl SimServer {
                 QuorumInput::Reloaded(recovered) | QuorumInput::SnapshotAbandoned(recovered),
             ) => {
                 let read = done.reloaded.expect("the worker has read a history");
-                ctx.checker.on_recovered(ctx.now, self.index, recovered);
+                let is_checked = self.is_history_checked(recovered, self.is_incomplete());
+                if is_checked {
+                    ctx.checker.on_recovered(ctx.now, self.index, recovered);
+                }
                 self.check_volume_after_reload(ctx, &read);
-                if self.is_compared_with_ledger(ctx) {
+                if is_checked && self.is_compared_with_ledger(ctx) {
                     ctx.checker.on_history_reloaded(ctx.now, self.index, &read);
                 }
                 return self.on_history_reloaded(ctx, input);

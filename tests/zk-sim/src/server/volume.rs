@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use zk_proto::Zxid;
 use zk_proto::quorum::{HistoryStage, HistoryStatus};
-use zk_startup::LoadedServer;
+use zk_server_core::tree::RecoveredState;
 use zk_storage::SetAsideKind;
 use zk_storage::memory::{FaultRates, MemoryFileSystem};
 
@@ -70,12 +70,14 @@ impl SimServer {
         matches!(self.volume, VolumeState::Tampered { .. })
     }
 
-    /// Whether the operator has put parts of two histories together, and the server waits for a
-    /// leader's snapshot. It then shows these parts to no client and to no other server.
-    pub(super) fn has_noticed_splice(&self, loaded: &LoadedServer<RecoveredHistory>) -> bool {
-        let member = loaded.member.as_ref();
-        let is_incomplete = member.is_some_and(|member| member.settings.history.is_incomplete);
-        is_incomplete && loaded.state.lacks_txns && !self.has_intact_volume()
+    /// Whether the checks apply to a history that this server has read, at its start or later.
+    ///
+    /// They do not apply to a wrong volume. Nor do they apply if the operator has put parts of two
+    /// histories together, and the server is incomplete. It then waits for a leader's snapshot, and
+    /// shows these parts to no client and to no other server.
+    pub(super) fn is_history_checked(&self, state: &RecoveredState, is_incomplete: bool) -> bool {
+        let has_noticed_splice = is_incomplete && state.lacks_txns && !self.has_intact_volume();
+        !self.has_wrong_volume() && !has_noticed_splice
     }
 
     /// Follows the advice of a member that refuses its data.
