@@ -55,6 +55,9 @@ pub enum TargetedOutcome {
     Repaired,
     /// All members have stopped and kept their files. The first one has given this reason.
     Stopped(String),
+    /// A quorum has lost the history id, and serves all writes under another id. The member with
+    /// the old id has stopped (ADR 14).
+    OldIdStopped,
 }
 
 /// Runs the cases. Among the 4,050 with corrupt log entries on several members, it runs one in
@@ -122,10 +125,18 @@ impl FaultStudy {
     fn damage_files(&mut self, kind: &str, damage: FileDamage) -> StageResult {
         for subset in 1..1_usize << MEMBERS {
             let mut world = self.copy_ensemble();
-            for member in (0..MEMBERS).filter(|member| subset >> member & 1 == 1) {
-                world.damage_newest_file(member, kind, damage, None);
+            let is_damaged = |member: &ServerIndex| subset >> member & 1 == 1;
+            let damaged: BTreeSet<_> = (0..).take(MEMBERS).filter(is_damaged).collect();
+            for &member in &damaged {
+                world.damage_newest_file(member.into(), kind, damage, None);
             }
-            self.run_case(&format!("file {kind}"), &mut world, &BTreeSet::new())?;
+            // Members without an id take the id of a member that connects in time. The worse case
+            // is that they start alone.
+            let early = match (kind, damage) {
+                ("historyId", FileDamage::Missing) => damaged,
+                _ => BTreeSet::new(),
+            };
+            self.run_case(&format!("file {kind}"), &mut world, &early)?;
         }
         Ok(())
     }
@@ -241,6 +252,14 @@ impl World {
         if !self.is_settled() {
             let reason = self.server_mut(0).stop_reason.clone();
             return Ok(TargetedOutcome::Stopped(reason.expect("all have stopped")));
+        }
+        let servers = self.servers.iter();
+        let mut reasons = servers.filter_map(|server| server.stop_reason.as_ref());
+        if reasons.any(|reason| reason.contains("and this server has history")) {
+            let has_writes = |server| WRITES.iter().all(|write| write.is_in_tree_of(server));
+            let are_served = self.serving_servers().all(has_writes);
+            self.require(are_served, "the quorum serves all writes")?;
+            return Ok(TargetedOutcome::OldIdStopped);
         }
         self.check_full_recovery()?;
         self.crash_all();

@@ -20,6 +20,10 @@ fn one_damaged_member_recovers_and_more_recover_or_stop() {
         match &case.outcome {
             TargetedOutcome::Tolerated => *tolerated += 1,
             TargetedOutcome::Repaired => *repaired += 1,
+            TargetedOutcome::OldIdStopped => {
+                assert_eq!((case.damaged_members, &*case.group), (2, "file historyId"));
+                *stopped += 1;
+            }
             TargetedOutcome::Stopped(reason) => {
                 assert!(case.damaged_members > 1, "{case:?}");
                 assert!(reason.contains("is lost or damaged"), "{case:?}");

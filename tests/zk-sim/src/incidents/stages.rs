@@ -178,7 +178,7 @@ impl World {
         states.len() == 1 && !states.contains(&None) && self.serving_servers().next().is_some()
     }
 
-    pub(super) fn serving_servers(&self) -> impl Iterator<Item = &SimServer> {
+    pub(crate) fn serving_servers(&self) -> impl Iterator<Item = &SimServer> {
         self.servers.iter().filter(|server| {
             (server.core()).is_some_and(|core| core.is_serving() && !core.is_read_only())
         })
