@@ -12,7 +12,7 @@ use crate::packet_filter::PacketFilter;
 use crate::results::{BenchmarkResults, to_millis};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stall {
+enum StallTarget {
     Leader,
     Followers,
     /// One follower is down, and the other one pauses.
@@ -22,10 +22,10 @@ enum Stall {
 
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) {
     for (name, stall) in [
-        ("stall-leader", Stall::Leader),
-        ("stall-followers", Stall::Followers),
-        ("stall-last-follower", Stall::LastFollower),
-        ("stall-network", Stall::Network),
+        ("stall-leader", StallTarget::Leader),
+        ("stall-followers", StallTarget::Followers),
+        ("stall-last-follower", StallTarget::LastFollower),
+        ("stall-network", StallTarget::Network),
     ] {
         for (product, kind) in [
             ("zk-server", ServerKind::Ours),
@@ -41,7 +41,7 @@ pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults
 fn measure_stall(
     options: &BenchOptions,
     kind: ServerKind,
-    stall: Stall,
+    stall: StallTarget,
     results: &mut BenchmarkResults,
 ) -> Result<()> {
     let mut ensemble = Deployment::new(options, kind, 3, JAVA_OPTIONS_FOR_MEMORY).ensemble;
@@ -49,7 +49,7 @@ fn measure_stall(
     ensemble.spawn_each(&ensemble.sids());
     let leader = ensemble.wait_until_all_serve(SESSION_AND_START_TIMEOUT);
     let mut followers = ensemble.other_sids(leader);
-    if stall == Stall::LastFollower {
+    if stall == StallTarget::LastFollower {
         ensemble.kill(followers.pop().context("no follower")?);
     }
     let settings = LoadSettings {
@@ -68,9 +68,11 @@ fn measure_stall(
     thread::sleep(options.scale_seconds(3));
     let length = options.scale_seconds(2);
     match stall {
-        Stall::Leader => pause_for(&mut ensemble, &[leader], length),
-        Stall::Followers | Stall::LastFollower => pause_for(&mut ensemble, &followers, length),
-        Stall::Network => {
+        StallTarget::Leader => pause_for(&mut ensemble, &[leader], length),
+        StallTarget::Followers | StallTarget::LastFollower => {
+            pause_for(&mut ensemble, &followers, length)
+        }
+        StallTarget::Network => {
             filter.separate_members(&ensemble)?;
             thread::sleep(length);
             filter.heal()?;

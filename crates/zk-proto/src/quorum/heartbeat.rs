@@ -39,7 +39,7 @@ pub struct Heartbeat {
     /// The bytes that the sender has written to its link with the receiver on the quorum port.
     pub sent_bytes: u64,
     /// Whether the sender wants another leader.
-    pub stance: Stance,
+    pub stance: PreVoteStance,
     /// The sender's leader, which can be the sender.
     pub leader: Option<ServerId>,
     /// The last heartbeat of the receiver that has reached the sender.
@@ -48,7 +48,7 @@ pub struct Heartbeat {
 
 /// A member's position in the pre-vote about its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stance {
+pub enum PreVoteStance {
     /// The member reaches its leader. A leader reaches a quorum.
     Supports = 0,
     /// The member suspects its leader, or has none. A leader reaches no quorum.
@@ -96,9 +96,9 @@ impl Heartbeat {
             timeout: decode_duration(reader)?,
             sent_bytes: reader.i64()?.cast_unsigned(),
             stance: match reader.i32()? {
-                0 => Stance::Supports,
-                1 => Stance::Opposes,
-                _ => Stance::CannotVote,
+                0 => PreVoteStance::Supports,
+                1 => PreVoteStance::Opposes,
+                _ => PreVoteStance::CannotVote,
             },
             leader: None,
             echo: None,
@@ -151,7 +151,7 @@ mod tests {
             sent_at: Duration::from_micros(1),
             timeout: Duration::from_millis(500),
             sent_bytes: 4,
-            stance: Stance::Opposes,
+            stance: PreVoteStance::Opposes,
             leader: Some(ServerId(5)),
             echo: Some(HeartbeatEcho {
                 sent_at: Duration::from_micros(6),

@@ -33,7 +33,7 @@ pub use auth_packet::{AuthPacket, AuthStatus};
 pub use ensemble_config::{EnsembleConfig, EnsembleConfigError, GroupId, Hierarchy};
 pub use from_leader::{FromLeader, SNAPSHOT_SIGNATURE, put_inform, put_proposal};
 pub use from_learner::FromLearner;
-pub use heartbeat::{ElectionMessage, Heartbeat, HeartbeatEcho, Stance};
+pub use heartbeat::{ElectionMessage, Heartbeat, HeartbeatEcho, PreVoteStance};
 pub use history::{HistoryId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag};
 pub use initial_message::{
     INITIAL_TEXT_BYTES_MAX, InitialMessage, InitialMessageError, InitialMessageFormat,

@@ -1,8 +1,8 @@
 //! The bugs of [`PlantedBug`] in a server, except those of its disk and storage.
 
 use zk_proto::quorum::{
-    EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStage, HistoryTag, ServerState,
-    Stance,
+    EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStage, HistoryTag, PreVoteStance,
+    ServerState,
 };
 use zk_proto::{EventType, OpCode, Request, Xid, Zxid};
 use zk_server_core::tree::RecoveredState;
@@ -134,7 +134,7 @@ impl SimProcess {
                     from, heartbeat, ..
                 },
             ) if heartbeat.leader != Some(*from) => {
-                heartbeat.stance = Stance::Opposes;
+                heartbeat.stance = PreVoteStance::Opposes;
             }
             (PlantedBug::StuckLinkOverlooked, Input::Heartbeat { received_bytes, .. }) => {
                 *received_bytes = None;

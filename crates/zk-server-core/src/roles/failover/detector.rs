@@ -17,7 +17,7 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use zk_proto::ServerId;
-use zk_proto::quorum::{Heartbeat, HeartbeatEcho, Stance};
+use zk_proto::quorum::{Heartbeat, HeartbeatEcho, PreVoteStance};
 
 /// A server sends this many heartbeats to each peer within the timeout.
 const HEARTBEATS_PER_TIMEOUT: u32 = 5;
@@ -143,7 +143,8 @@ impl FailureDetector {
         // Heartbeats are short, so they pass a network that drops long packets.
         let is_stuck = received_bytes == peer.received_bytes
             && received_bytes.is_some_and(|received| received < heartbeat.sent_bytes);
-        let is_useless_leader = self.leader == Some(from) && heartbeat.stance == Stance::Opposes;
+        let is_useless_leader =
+            self.leader == Some(from) && heartbeat.stance == PreVoteStance::Opposes;
         if heartbeat.leader == self.leader && !is_stuck && !lacks_link && !is_useless_leader {
             peer.supported_at = now;
         }

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use zk_proto::ServerId;
-use zk_proto::quorum::{Heartbeat, Stance};
+use zk_proto::quorum::{Heartbeat, PreVoteStance};
 
 use super::context::RoleContext;
 use super::member::{MemberRole, QuorumPeer};
@@ -22,7 +22,7 @@ use super::sync::push_effect;
 use crate::replica::Replica;
 use crate::{DisconnectCause, InputTime, LeaveReason, QuorumEffect, QuorumInput, QuorumLink};
 use detector::FailureDetector;
-use pre_vote::{Complaint, VoterView, should_replace};
+use pre_vote::{FailoverReason, VoterView, should_replace};
 
 /// A leader resigns when this many bytes wait for its hanging disk. The server's backpressure
 /// begins at twice as many.
@@ -35,18 +35,18 @@ const BACKOFF_TIMEOUTS: u32 = 8;
 pub(super) struct FailoverState {
     detector: FailureDetector,
     /// The stance in the last heartbeats.
-    stance: Stance,
+    stance: PreVoteStance,
     /// Set if the pre-vote has succeeded. The role ends at its next tick.
-    decision: Option<Complaint>,
+    decision: Option<FailoverReason>,
     /// The leader that this server has left after a pre-vote, and that its election ignores.
     excluded_leader: Option<ServerId>,
-    last_failover: Option<Failover>,
+    last_failover: Option<PastFailover>,
     /// The number of completed writes of a busy disk, and since when it has not changed.
     disk_busy_since: Option<(u64, Duration)>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Failover {
+struct PastFailover {
     time: Duration,
     /// The epoch that it has ended.
     epoch: u32,
@@ -58,7 +58,7 @@ impl FailoverState {
     pub(super) fn new(settings: &MemberSettings, now: InputTime) -> Self {
         Self {
             detector: FailureDetector::new(settings.heartbeat_timeout(), now.monotonic),
-            stance: Stance::Opposes,
+            stance: PreVoteStance::Opposes,
             decision: None,
             excluded_leader: None,
             last_failover: None,
@@ -255,12 +255,12 @@ impl QuorumPeer {
         }
         if let Some(leader) = self.leader() {
             self.failover.decision = self
-                .complaint()
-                .filter(|&complaint| self.should_replace(leader, complaint));
+                .failover_reason()
+                .filter(|&reason| self.should_replace(leader, reason));
         }
         // The other voters may have reached the old leader again at the last moment.
         if let Some(old) = self.failover.excluded_leader
-            && (self.is_established() || !self.should_replace(old, Complaint::Suspicion))
+            && (self.is_established() || !self.should_replace(old, FailoverReason::Suspicion))
         {
             self.failover.excluded_leader = None;
             self.election.end_exclusion(now.monotonic, old);
@@ -269,14 +269,14 @@ impl QuorumPeer {
 
     /// Ends the role if the pre-vote has succeeded.
     pub(super) fn check_pre_vote(&mut self) -> RoleResult {
-        let Some(complaint) = self.failover.decision else {
+        let Some(reason) = self.failover.decision else {
             return Ok(());
         };
         self.record_failover();
         self.failover.excluded_leader = self.leader().filter(|&leader| leader != self.state.id);
-        Err(match complaint {
-            Complaint::Suspicion => LeaveReason::LeaderAbandoned,
-            Complaint::StalledDisk => LeaveReason::DiskStalled,
+        Err(match reason {
+            FailoverReason::Suspicion => LeaveReason::LeaderAbandoned,
+            FailoverReason::StalledDisk => LeaveReason::DiskStalled,
         })
     }
 
@@ -286,14 +286,14 @@ impl QuorumPeer {
             Some(previous) => settings.sync_timeout().min(previous * 2),
             None => settings.heartbeat_timeout(),
         };
-        self.failover.last_failover = Some(Failover {
+        self.failover.last_failover = Some(PastFailover {
             time: self.failover.detector.running_time(),
             epoch: self.state.accepted_epoch,
             timeout,
         });
     }
 
-    fn should_replace(&self, leader: ServerId, complaint: Complaint) -> bool {
+    fn should_replace(&self, leader: ServerId, reason: FailoverReason) -> bool {
         let detector = &self.failover.detector;
         let view_of = |id| {
             let (leader, stance) = if id == self.state.id {
@@ -308,21 +308,21 @@ impl QuorumPeer {
                 has_just_returned: detector.has_just_returned(id),
             })
         };
-        should_replace(leader, complaint, self.state.membership.quorums(), view_of)
+        should_replace(leader, reason, self.state.membership.quorums(), view_of)
     }
 
-    fn stance(&self, replica: &Replica) -> Stance {
+    fn stance(&self, replica: &Replica) -> PreVoteStance {
         let lacks_data = !replica.has_tree || self.state.history.is_incomplete;
         if !self.is_leading() && (lacks_data || self.is_disk_stalled()) {
-            Stance::CannotVote
+            PreVoteStance::CannotVote
         } else if self.has_suspicion() {
-            Stance::Opposes
+            PreVoteStance::Opposes
         } else {
-            Stance::Supports
+            PreVoteStance::Supports
         }
     }
 
-    fn complaint(&self) -> Option<Complaint> {
+    fn failover_reason(&self) -> Option<FailoverReason> {
         let stall_max = match &self.role {
             // A quorum commits without this disk, until too much waits for it.
             MemberRole::Leading(leader) if leader.is_serving() => {
@@ -334,9 +334,9 @@ impl QuorumPeer {
             _ => None,
         };
         if stall_max.is_some_and(|limit| self.failover.disk_stall() >= limit) {
-            return Some(Complaint::StalledDisk);
+            return Some(FailoverReason::StalledDisk);
         }
-        self.has_suspicion().then_some(Complaint::Suspicion)
+        self.has_suspicion().then_some(FailoverReason::Suspicion)
     }
 
     fn has_suspicion(&self) -> bool {
@@ -373,7 +373,7 @@ impl QuorumPeer {
         let is_opposing = |id| {
             detector
                 .current_heartbeat(id)
-                .is_some_and(|heartbeat| heartbeat.stance == Stance::Opposes)
+                .is_some_and(|heartbeat| heartbeat.stance == PreVoteStance::Opposes)
         };
         match (self.leader(), self.master()) {
             _ if self.is_leading() && self.is_established() => DisconnectCause::NoQuorum,

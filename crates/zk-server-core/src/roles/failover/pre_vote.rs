@@ -1,7 +1,7 @@
 //! Decides whether to replace the leader, as in Raft's pre-vote (Ongaro, 2014, section 9.6). The
 //! decision is a pure function: it knows no clock, and sends nothing.
 //!
-//! The leader is replaced if this server has a [complaint](Complaint), and the voters that would
+//! The leader is replaced if this server has a [reason](FailoverReason), and the voters that would
 //! elect another leader are a quorum. The first row that applies to a voter decides:
 //!
 //! | Row | The voter | Counts |
@@ -15,13 +15,13 @@
 //! | 7 | supports the leader | no |
 
 use zk_proto::ServerId;
-use zk_proto::quorum::Stance;
+use zk_proto::quorum::PreVoteStance;
 
 use crate::quorum::Quorums;
 
 /// This server's reason to want another leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Complaint {
+pub(super) enum FailoverReason {
     /// This learner suspects its leader, or this leader reaches no quorum.
     Suspicion,
     /// This leader resigns, because it cannot continue without its disk.
@@ -32,34 +32,38 @@ pub(super) enum Complaint {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct VoterView {
     pub(super) leader: Option<ServerId>,
-    pub(super) stance: Stance,
+    pub(super) stance: PreVoteStance,
     pub(super) has_just_returned: bool,
 }
 
 /// Applies the table of the [module](self). `view_of` covers this server too.
 pub(super) fn should_replace(
     leader: ServerId,
-    complaint: Complaint,
+    reason: FailoverReason,
     quorums: &Quorums,
     view_of: impl Fn(ServerId) -> Option<VoterView>,
 ) -> bool {
     quorums.is_joint_quorum_by(|id| match view_of(id).filter(|_| id != leader) {
         None => false,
-        Some(voter) if voter.stance == Stance::CannotVote => false,
+        Some(voter) if voter.stance == PreVoteStance::CannotVote => false,
         Some(voter) if voter.leader != Some(leader) => true,
-        Some(_) if complaint == Complaint::StalledDisk => true,
+        Some(_) if reason == FailoverReason::StalledDisk => true,
         Some(voter) if voter.has_just_returned => false,
-        Some(voter) => voter.stance == Stance::Opposes,
+        Some(voter) => voter.stance == PreVoteStance::Opposes,
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Complaint::{StalledDisk, Suspicion};
-    use super::Stance::{CannotVote, Opposes, Supports};
+    use super::FailoverReason::{StalledDisk, Suspicion};
+    use super::PreVoteStance::{CannotVote, Opposes, Supports};
     use super::*;
 
-    fn view(leader: Option<i64>, stance: Stance, has_just_returned: bool) -> Option<VoterView> {
+    fn view(
+        leader: Option<i64>,
+        stance: PreVoteStance,
+        has_just_returned: bool,
+    ) -> Option<VoterView> {
         Some(VoterView {
             leader: leader.map(ServerId),
             stance,
@@ -74,7 +78,7 @@ mod tests {
             .parse()
             .unwrap();
         let quorums = Quorums::new(&config, None);
-        for (row, complaint, third, expected) in [
+        for (row, reason, third, expected) in [
             (1, StalledDisk, None, false),
             (2, StalledDisk, view(None, CannotVote, false), false),
             (3, Suspicion, view(Some(2), Supports, true), true),
@@ -88,7 +92,7 @@ mod tests {
                 ServerId(3) => third,
                 _ => view(Some(1), Opposes, false),
             };
-            let decision = should_replace(ServerId(1), complaint, &quorums, view_of);
+            let decision = should_replace(ServerId(1), reason, &quorums, view_of);
             assert_eq!(decision, expected, "row {row}");
         }
     }
