@@ -55,13 +55,18 @@ fn a_server_is_added_removed_and_replaced() {
     add_remove_and_replace(ensemble, read_page(), give_files_to);
 }
 
-/// Apache's server before 3.10 has no secure ports in its membership.
+/// The page for an ensemble whose lines have client ports.
+pub(super) fn read_page_with_client_ports() -> GuidePage {
+    let page = read_page().replace(":3888'", ":3888;zk4:2181'");
+    page.replace(":observer'", ":observer;zk4:2181'")
+}
+
 pub(crate) fn change_servers_of_apache() {
     let mut ensemble = Ensemble::start(&three_of_four(ServerKind::Apache));
     ensemble.spawn(4);
     assert_typos_are_refused(&mut ensemble, ServerKind::Apache);
     ensemble.kill(4);
-    let mut page = read_page().replace(";;zk4:2281", ";zk4:2181");
+    let mut page = read_page_with_client_ports();
     page.run(
         "export ZK_SERVER=zk1,zk2,zk3 ZK_AUTH_FILE=super.auth",
         &mut ensemble,

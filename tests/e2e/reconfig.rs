@@ -319,6 +319,30 @@ fn the_leader_moves_to_other_ports_and_is_found_there() {
 }
 
 #[test]
+fn the_voters_of_a_quorum_can_get_only_names_that_resolve_to_their_addresses() {
+    let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
+    let mut ensemble = Ensemble::start(&settings);
+    let leader = ensemble.wait_until_all_serve(WAIT_MAX);
+    let followers = ensemble.other_sids(leader);
+    // The resolver of the system accepts an address as one number.
+    let mut rename = |offset: u32| {
+        let mut lines = Vec::new();
+        for &sid in &followers {
+            let host = ensemble.address(sid).ip().to_string();
+            let number = host.parse::<std::net::Ipv4Addr>().unwrap().to_bits() + offset;
+            let line = ensemble.reconfig_line(sid, PeerType::Participant);
+            lines.push(line.replacen(&host, &number.to_string(), 1));
+        }
+        send_reconfig(&ensemble, followers[0], incremental_reconfig(&lines, &[]))
+    };
+    assert_eq!(rename(8), Err(ErrorCode::NEW_CONFIG_NO_QUORUM));
+    let renamed = rename(0).unwrap();
+    wait_for_membership(&mut ensemble, &[1, 2, 3], &renamed);
+    ensemble.kill(leader);
+    ensemble.wait_until_serving(&followers, WAIT_MAX);
+}
+
+#[test]
 fn a_server_that_cannot_listen_on_its_new_port_can_return_to_the_old_one() {
     let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
     let mut ensemble = Ensemble::start(&settings.set("electionPortBindRetry", "0"));

@@ -126,7 +126,7 @@ fn a_running_ensemble_is_secured_without_losing_a_session_and_then_grows() {
 
     ensemble.install_package(4);
     give_files_to(&mut ensemble, 4);
-    let mut changing_servers = GuidePage::read("docs/operators/changing-servers.md");
+    let mut changing_servers = super::changing_servers::read_page_with_client_ports();
     let printed = changing_servers.follow("Add a server", &mut ensemble);
     assert!(
         printed.contains("without loss of the quorum: 1"),
@@ -162,36 +162,6 @@ EOF"#;
         &mut ensemble,
     );
     assert!(TcpStream::connect(ensemble.address(1)).is_err());
-}
-
-/// The line names no address, so `secureClientPortAddress` applies.
-#[test]
-fn the_secure_port_can_take_the_place_of_the_plain_port_and_keeps_its_address() {
-    let (mut page, mut ensemble) = prepare();
-    follow_at(1, "Round 1: accept", &mut page, &mut ensemble);
-    ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
-    let reconfig = "zk --server zk2 --auth-file super.auth reconfig -add";
-    page.run(
-        &format!("{reconfig} 'server.1=zk1:2888:3888;;2181'"),
-        &mut ensemble,
-    );
-    let get = "zk --server zk1:2181 --tls-ca ca.pem --tls-cert admin.crt --tls-key admin.key \
-               --waitforconnection sync /";
-    page.run(get, &mut ensemble);
-    let elsewhere = (ensemble.address(4).ip(), ensemble.address(1).port());
-    assert!(TcpStream::connect(elsewhere).is_err());
-
-    ensemble.stop(1);
-    let report = page.run(
-        "ssh zk1 zk-server check /etc/zk-server/zoo.cfg",
-        &mut ensemble,
-    );
-    let secure = format!(
-        "the secure client port 2181 on {}:",
-        ensemble.address(1).ip()
-    );
-    assert!(report.contains(&secure), "{report}");
-    assert!(!report.contains("access to the client port"), "{report}");
 }
 
 #[test]

@@ -80,7 +80,8 @@ pub struct ClientConfig {
     /// moves to another server as soon as one accepts writes. Default: `false`.
     pub read_only: bool,
     /// Whether the client also uses servers that join the ensemble later. It follows
-    /// `/zookeeper/config`, which lists them with their client ports. Default: `false`.
+    /// `/zookeeper/config`, which lists them with their client ports. It lists no TLS ports, so a
+    /// client with TLS uses the port that all its configured servers share. Default: `false`.
     pub follow_members: bool,
     /// Whether the client uses the further requests of `zk-server` where a server has them. Turn it
     /// off for ClickHouse Keeper, which refuses such a handshake. Default: `true`.

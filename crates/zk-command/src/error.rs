@@ -304,8 +304,8 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
             "set reconfigEnabled=true on the servers".to_owned()
         }
         ErrorKind::Server(ErrorCode::NEW_CONFIG_NO_QUORUM) => {
-            "each new voter must run with exactly its line, a voter keeps its hosts, and a quorum \
-             must follow the leader; the leader's log has the reason"
+            "a quorum of the new voters must follow the leader and keep its hosts; the leader's \
+             log names the others"
                 .to_owned()
         }
         ErrorKind::RequestTooLong { .. } => {

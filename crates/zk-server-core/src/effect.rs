@@ -2,13 +2,14 @@
 
 use alloc::borrow::ToOwned as _;
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString as _};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use zk_proto::quorum::{
-    EnsembleConfig, EnsembleServer, Heartbeat, HistoryStatus, HistoryTag, Notification, ServerState,
+    EnsembleConfig, Heartbeat, HistoryStatus, HistoryTag, Host, Notification, ServerState,
 };
 use zk_proto::{
     ConnectResponse, ErrorCode, EventType, Id, ReplyHeader, Response, ServerId, SessionId,
@@ -336,6 +337,14 @@ pub enum QuorumEffect {
         /// A newer membership that the leader has proposed and that may soon be active.
         proposed: Option<EnsembleConfig>,
     },
+    /// Resolve the hosts of a reconfig, and answer with [`Input::HostsResolved`](crate::Input).
+    /// All writes wait for the answer, so limit the time.
+    ResolveHosts {
+        /// The zxid of the reconfig.
+        zxid: Zxid,
+        /// Names and IP addresses.
+        hosts: BTreeSet<Host>,
+    },
     /// Log a warning for the operator. Anybody who reaches the quorum port can cause it, so limit
     /// the rate.
     Warn(QuorumWarning),
@@ -530,51 +539,13 @@ pub enum QuorumWarning {
         /// The leader's epoch.
         ours: u32,
     },
-    /// As a leader: a client has requested a membership that may not work.
-    #[error("refusing a reconfig: {0}")]
-    ReconfigRefused(ReconfigRefusal),
-}
-
-/// Why the leader does not trust the voters of a requested membership.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ReconfigRefusal {
-    /// A new voter is not synchronized with the leader.
+    /// As a leader: a requested membership has no quorum without the voters with these ids.
     #[error(
-        "server {server} would become a voter, but does not follow this leader: start it, check \
-         its myid, and wait until it serves"
+        "refusing a reconfig: its quorum needs some of the servers {0:?}, which do not follow this \
+         leader, or have other addresses than the requested ones: start them, compare their lines \
+         with the request, and give a new host to one voter at a time"
     )]
-    NotConnected {
-        /// The new voter.
-        server: ServerId,
-    },
-    /// A new voter has started with other addresses than the requested ones, or with a wildcard.
-    #[error(
-        "server {server} has started with the line {own_line}, and becomes a voter only under \
-         this line and without a wildcard as its host: correct the request, or restart the server \
-         with the right line"
-    )]
-    OtherLine {
-        /// The new voter.
-        server: ServerId,
-        /// The line with which it has started.
-        own_line: Box<EnsembleServer>,
-    },
-    /// A voter would get a host on which it has not opened a port yet.
-    #[error(
-        "the line of voter {server} would name another host: correct the request, or remove the \
-         server, start it with the new line, and add it again"
-    )]
-    HostChanges {
-        /// The voter.
-        server: ServerId,
-    },
-    /// Too few voters are synchronized and keep their ports.
-    #[error(
-        "the voters that follow this leader and keep their ports would be no quorum: start the \
-         others, and change the ports of one voter at a time"
-    )]
-    NoQuorum,
+    ReconfigRefused(Vec<i64>),
 }
 
 /// An epoch to be written to disk.

@@ -1,13 +1,14 @@
 //! The inputs of the core. The caller passes each [`Input`] with the time.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::quorum::{FromLeader, FromLearner, Heartbeat, Notification};
+use zk_proto::quorum::{FromLeader, FromLearner, Heartbeat, Host, Notification};
 use zk_proto::{
     ConnectRequest, DecodeError, ErrorCode, Request, RequestHeader, ServerId, TxnHeader, Zxid,
 };
@@ -109,6 +110,8 @@ pub enum Input {
     /// Whether the writes of this server's clients have to wait, for example because the disk is
     /// far behind. Reads continue.
     HoldWrites(bool),
+    /// The answer to [`QuorumEffect::ResolveHosts`]. Pass it also while inputs are postponed.
+    HostsResolved(ResolvedHosts),
     /// The connection is closed. This input also follows [`Effect::Close`].
     Disconnected {
         /// The connection.
@@ -228,4 +231,29 @@ pub enum QuorumInput {
         /// requested transactions follow it without a gap. `None` if the log begins later.
         common: Option<TxnHeader>,
     },
+}
+
+/// The IP addresses of the hosts in a reconfig.
+#[derive(Debug, Clone)]
+pub struct ResolvedHosts {
+    /// The zxid in [`QuorumEffect::ResolveHosts`].
+    pub zxid: Zxid,
+    /// The address on which a server would listen. A host is missing if its look-up has failed.
+    pub addresses: BTreeMap<Host, IpAddr>,
+}
+
+impl ResolvedHosts {
+    /// The result if no host has an address.
+    #[must_use]
+    pub const fn none(zxid: Zxid) -> Self {
+        Self {
+            zxid,
+            addresses: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn are_same(&self, first: &Host, second: &Host) -> bool {
+        let address = self.addresses.get(first);
+        first == second || address.is_some() && address == self.addresses.get(second)
+    }
 }

@@ -39,14 +39,13 @@ pub use auth::{ACL_ENTRIES_MAX, AUTH_BYTES_MAX};
 pub use config::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, LocalSessions, ReaperConfig};
 pub use effect::{
     CloseReason, DisconnectCause, Effect, EpochUpdate, HaltReason, LeaveReason, Limit,
-    QuorumEffect, QuorumWarning, QuotaExceeded, QuotaResource, ReconfigRefusal, SnapshotView,
-    WatchNotification,
+    QuorumEffect, QuorumWarning, QuotaExceeded, QuotaResource, SnapshotView, WatchNotification,
 };
 pub use election::history_guard::HistoryConflict;
 pub use history::snapshot_schedule::RecoverySize;
 pub use input::{
     ConnId, IncomingRequest, Input, InputTime, LearnerPort, PreparedAnswer, QuorumInput,
-    QuorumLink, SaslOutcome,
+    QuorumLink, ResolvedHosts, SaslOutcome,
 };
 pub use roles::MemberSettings;
 pub use scheduler::rates::{RateLimit, RateLimits};

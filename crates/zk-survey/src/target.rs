@@ -25,16 +25,17 @@ impl SurveyTarget {
         }
     }
 
-    /// All members. If a line has no client port, or none for TLS, this assumes `default_port`.
+    /// All members. With TLS, or if a line has no client port, this assumes `default_port`.
     #[must_use]
     pub fn list_members(
         membership: &EnsembleConfig,
         default_port: u16,
         uses_tls: bool,
     ) -> Vec<Self> {
-        let addresses = membership.servers().iter().filter_map(|(&id, server)| {
-            Some((id, find_client_address(server, default_port, uses_tls)?))
-        });
+        let addresses = membership
+            .servers()
+            .iter()
+            .map(|(&id, server)| (id, find_client_address(server, default_port, uses_tls)));
         let addresses: Vec<_> = addresses.collect();
         let targets = addresses.iter().map(|(id, address)| Self {
             id: Some(*id),
@@ -46,20 +47,10 @@ impl SurveyTarget {
     }
 }
 
-fn find_client_address(
-    server: &EnsembleServer,
-    default_port: u16,
-    uses_tls: bool,
-) -> Option<Address> {
-    // The ordinary port of a line may have no TLS, and may listen only on loopback.
-    let in_line = server.reachable_client_address(uses_tls);
-    match in_line.filter(|_| !uses_tls || server.secure_client_address().is_some()) {
-        Some(address) => Some(address),
-        None => Some(Address {
-            host: server.addresses().first()?.host.clone(),
-            port: default_port,
-        }),
-    }
+fn find_client_address(server: &EnsembleServer, default_port: u16, uses_tls: bool) -> Address {
+    // The port of a line may have no TLS, and may listen only on loopback.
+    let in_line = server.reachable_client_address().filter(|_| !uses_tls);
+    in_line.unwrap_or_else(|| server.address_with_port(default_port))
 }
 
 #[cfg(test)]
@@ -74,14 +65,14 @@ mod tests {
 
     #[test]
     fn words_go_to_the_client_port_in_the_line_or_else_to_the_default_port() {
-        let lines = "server.1=a:2888:3888;0.0.0.0:2181;2281\nserver.2=b:2888:3888;10.0.0.2:2182\n\
+        let lines = "server.1=a:2888:3888;0.0.0.0:2181\nserver.2=b:2888:3888;10.0.0.2:2182\n\
                      server.3=[::3]:2888:3888:observer";
         let third = "[0:0:0:0:0:0:0:3]:9";
         assert_eq!(
             list_addresses(lines, false),
             ["a:2181", "10.0.0.2:2182", third]
         );
-        assert_eq!(list_addresses(lines, true), ["a:2281", "b:9", third]);
+        assert_eq!(list_addresses(lines, true), ["a:9", "b:9", third]);
     }
 
     #[test]

@@ -12,12 +12,13 @@ use super::{Ensemble, EnsembleSettings};
 use crate::{GuidePage, ServerKind};
 
 const SHIPPED_CONFIG: &str = include_str!("../../../deploy/zoo.cfg");
-const MEMBER_LINES: &str = "server.1=zk1:2888:3888;;zk1:2281
-server.2=zk2:2888:3888;;zk2:2281
-server.3=zk3:2888:3888;;zk3:2281
+const MEMBER_LINES: &str = "server.1=zk1:2888:3888
+server.2=zk2:2888:3888
+server.3=zk3:2888:3888
 reconfigEnabled=true
 ";
-const SECURE_PORT_LINES: &str = "secureClientPort=2281\nsecureClientPortAddress=$host\n";
+/// The members share one machine, so none may listen on all interfaces.
+const SECURE_ADDRESS_LINE: &str = "secureClientPortAddress=$host\n";
 
 impl Ensemble {
     /// Installs all members, and secures those that do not join later. Starts no member.
@@ -115,22 +116,16 @@ impl Ensemble {
     }
 }
 
-/// Apache's server before 3.10 accepts no secure port in a `server.N` line.
 fn member_lines(settings: &EnsembleSettings, has_apache: bool) -> String {
+    let mut lines = SECURE_ADDRESS_LINE.to_owned();
     if settings.is_standalone {
-        return SECURE_PORT_LINES.to_owned();
+        return lines;
     }
-    let mut lines = String::new();
     for sid in settings.initial_sids() {
-        lines += &format!("server.{sid}=zk{sid}:2888:3888");
-        if !has_apache {
-            lines += &format!(";;zk{sid}:2281");
-        }
-        lines += "\n";
+        lines += &format!("server.{sid}=zk{sid}:2888:3888\n");
     }
-    if has_apache {
-        lines + SECURE_PORT_LINES
-    } else {
-        lines + "reconfigEnabled=true\n"
+    if !has_apache {
+        lines += "reconfigEnabled=true\n";
     }
+    lines
 }

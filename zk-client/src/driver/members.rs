@@ -24,9 +24,10 @@ pub(crate) enum MembershipUpdate {
     Unavailable,
 }
 
-/// The request for the members, and the future of its reply.
+/// The request for the members, and the future of its reply. A membership contains no TLS ports, so
+/// all members are expected at `tls_port`, if there is one.
 pub(crate) fn membership_request(
-    uses_tls: bool,
+    tls_port: Option<u16>,
 ) -> (DriverCommand, BoxFuture<'static, MembershipUpdate>) {
     let (result_sender, reply) = oneshot::channel();
     let (event_sender, event) = oneshot::channel();
@@ -53,7 +54,7 @@ pub(crate) fn membership_request(
     });
     let update = async move {
         let members = match reply.await {
-            Ok(Ok(reply)) => parse_members(reply, uses_tls),
+            Ok(Ok(reply)) => parse_members(reply, tls_port),
             Ok(Err(error)) if error.kind() != ErrorKind::Closed => Err(error.to_string()),
             Ok(Err(_)) | Err(_) => return MembershipUpdate::Unavailable,
         };
@@ -72,7 +73,7 @@ pub(crate) fn membership_request(
 }
 
 /// Returns the client ports of all members. The error is a text for the operator.
-fn parse_members(reply: Reply, uses_tls: bool) -> Result<Vec<HostPort>, String> {
+fn parse_members(reply: Reply, tls_port: Option<u16>) -> Result<Vec<HostPort>, String> {
     let Response::Data(Some(data), _) = reply.response else {
         return Err("the znode has no data".to_owned());
     };
@@ -81,7 +82,7 @@ fn parse_members(reply: Reply, uses_tls: bool) -> Result<Vec<HostPort>, String> 
 
     let mut members = Vec::new();
     for (id, server) in config.servers() {
-        match client_address(server, uses_tls) {
+        match client_address(server, tls_port) {
             Some(address) => members.push(address),
             None => return Err(format!("server.{id} lists no port for this client")),
         }
@@ -89,8 +90,11 @@ fn parse_members(reply: Reply, uses_tls: bool) -> Result<Vec<HostPort>, String> 
     Ok(members)
 }
 
-fn client_address(server: &EnsembleServer, uses_tls: bool) -> Option<HostPort> {
-    let client = server.reachable_client_address(uses_tls)?;
+fn client_address(server: &EnsembleServer, tls_port: Option<u16>) -> Option<HostPort> {
+    let client = match tls_port {
+        Some(port) => server.address_with_port(port),
+        None => server.reachable_client_address()?,
+    };
     Some(HostPort {
         host: client.host.as_str().trim_matches(['[', ']']).to_owned(),
         port: client.port,
@@ -103,13 +107,13 @@ mod tests {
 
     use super::*;
 
-    fn parse_server_list(text: &'static str) -> Option<Vec<String>> {
+    fn parse_server_list(text: &'static str, tls_port: Option<u16>) -> Option<Vec<String>> {
         let reply = Reply {
             response: Response::Data(Some(text.into()), Stat::default()),
             xid: Xid(1),
             zxid: Zxid(1),
         };
-        let servers = parse_members(reply, false).ok()?;
+        let servers = parse_members(reply, tls_port).ok()?;
         Some(servers.iter().map(ToString::to_string).collect())
     }
 
@@ -118,8 +122,12 @@ mod tests {
         let text = "server.1=a:2888:3888:participant;0.0.0.0:2181\n\
                     server.2=[::2]:2888:3888:observer;[::3]:2182\nversion=100000000";
         let expected = ["a:2181", "[0:0:0:0:0:0:0:3]:2182"].map(str::to_owned);
-        assert_eq!(parse_server_list(text), Some(expected.to_vec()));
+        assert_eq!(parse_server_list(text, None), Some(expected.to_vec()));
         let without_port = "server.1=a:2888:3888:participant\nversion=0";
-        assert_eq!(parse_server_list(without_port), None);
+        assert_eq!(parse_server_list(without_port, None), None);
+        assert_eq!(
+            parse_server_list(without_port, Some(2281)).unwrap(),
+            ["a:2281"]
+        );
     }
 }

@@ -601,7 +601,8 @@ impl Driver {
     }
 
     fn read_membership(&mut self, now: Duration) -> BoxFuture<'static, MembershipUpdate> {
-        let (request, members) = members::membership_request(self.dialer.has_tls());
+        let tls_port = self.hosts.common_port().filter(|_| self.dialer.has_tls());
+        let (request, members) = members::membership_request(tls_port);
         self.on_command(now, request);
         members
     }

@@ -84,6 +84,15 @@ impl HostList {
         self.current = 0;
     }
 
+    /// The port of the configured names, if they all have the same.
+    pub(crate) fn common_port(&self) -> Option<u16> {
+        let port = self.configured.first()?.port;
+        self.configured
+            .iter()
+            .all(|name| name.port == port)
+            .then_some(port)
+    }
+
     pub(crate) fn names(&self) -> Vec<HostPort> {
         self.hosts.iter().map(|(name, _)| name.clone()).collect()
     }

@@ -162,6 +162,9 @@ impl EffectDispatcher {
                 heartbeat.sent_bytes = traffic.map_or(0, LinkTraffic::sent_bytes);
                 (ensemble.election).send(to, &ElectionMessage::Heartbeat(heartbeat));
             }
+            QuorumEffect::ResolveHosts { zxid, hosts } => {
+                ensemble.peers.resolve_reconfig_hosts(zxid, hosts)
+            }
             QuorumEffect::Dial { to, port, attempt } => ensemble.dial(to, port, attempt),
             QuorumEffect::Send { link, packets } => ensemble.send(link, ToPeer::Packets(packets)),
             QuorumEffect::SendSnapshot { link, view } => {

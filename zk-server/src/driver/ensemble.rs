@@ -23,7 +23,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The links to other servers, and what this iteration has for them.
 pub(super) struct EnsembleLinks {
-    peers: Arc<PeerContext>,
+    pub(super) peers: Arc<PeerContext>,
     pub(super) election: ElectionConnections,
     links: HashMap<QuorumLink, PeerLink>,
     /// The links that receive something at the end of this iteration.

@@ -360,6 +360,7 @@ impl LoopState {
                 let input = ensemble.on_quorum_event(event);
                 self.handle_input(now, Input::Quorum(input));
             }
+            FromPeer::HostsResolved(hosts) => self.handle_input(now, Input::HostsResolved(hosts)),
             FromPeer::PortFailed(error) => return Err(error),
         }
         Ok(())

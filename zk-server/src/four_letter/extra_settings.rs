@@ -45,6 +45,9 @@ pub(super) async fn render(server: &ServerContext, history: Option<HistoryStatus
         lines.add("historyId", tag.id);
     }
     let config = &server.config;
+    if let Some(membership) = &config.membership {
+        lines.add("lineAtStart", membership.own_server());
+    }
     // Without these lines, `zk doctor` reports that it could not make the check.
     if let Some([data, log]) = server.disk_monitor.file_system_kinds() {
         lines.add("dataDirFileSystem", data);

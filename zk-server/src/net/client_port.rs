@@ -1,6 +1,6 @@
-//! The two ports for clients. A reconfig can move and close them.
+//! The two ports for clients. A reconfig can move and close the plain one.
 //!
-//! [`PortSettings`] decides where they listen. This module makes the sockets and the connections
+//! [`PortSettings`] decides where it listens. This module makes the sockets and the connections
 //! follow that decision.
 
 use std::net::{IpAddr, SocketAddr};
@@ -26,7 +26,9 @@ use crate::security::PortTls;
 #[derive(Debug)]
 pub(crate) struct ClientPorts {
     settings: Mutex<PortSettings>,
-    wanted: watch::Sender<[ClientEndpoint; 2]>,
+    /// Where the plain port is to listen.
+    wanted: watch::Sender<ClientEndpoint>,
+    secure: ClientEndpoint,
     /// The addresses of the listening sockets, while the ports are open.
     local_addrs: Mutex<[Option<SocketAddr>; 2]>,
     backlog: Option<NonZeroU32>,
@@ -34,9 +36,11 @@ pub(crate) struct ClientPorts {
 
 impl ClientPorts {
     pub(crate) fn new(config: &ClientPortConfig) -> Self {
+        let [plain, secure] = config.endpoints();
         Self {
             settings: Mutex::new(config.port_settings.clone()),
-            wanted: watch::Sender::new(config.endpoints()),
+            wanted: watch::Sender::new(plain),
+            secure,
             local_addrs: Mutex::default(),
             backlog: config.backlog,
         }
@@ -53,7 +57,7 @@ impl ClientPorts {
 
     /// Makes `config` describe the open ports, with the numbers that the system has chosen.
     pub(crate) fn update_config(&self, config: &mut ClientPortConfig) {
-        let mut endpoints = self.wanted.borrow().clone();
+        let mut endpoints = self.endpoints();
         for (endpoint, number) in endpoints.iter_mut().zip(self.numbers()) {
             match number {
                 Some(number) => endpoint.1 = number,
@@ -66,29 +70,25 @@ impl ClientPorts {
 
     /// Opens both ports.
     pub(crate) async fn bind(&self) -> Result<[BoundClientPort; 2], ServerError> {
-        let [ordinary, secure] = self.wanted.borrow().clone();
+        let [ordinary, secure] = self.endpoints();
         let ports = [self.bind_at(ordinary).await?, self.bind_at(secure).await?];
         *lock(&self.local_addrs) = ports.each_ref().map(BoundClientPort::local_addr);
         Ok(ports)
     }
 
-    /// Moves, opens or closes each port that the change of this server's line affects. A program
-    /// that embeds the server may have chosen another address for the other port.
+    /// Moves, opens or closes the plain port, if the change of this server's line affects it.
     pub(crate) fn follow_server_line(&self, old: &EnsembleServer, new: &EnsembleServer) {
         let mut settings = lock(&self.settings);
-        let before = settings.endpoints(Some(old));
+        let before = settings.plain_endpoint(Some(old));
         settings.remove_replaced([old, new]);
-        let changes = before.into_iter().zip(settings.endpoints(Some(new)));
-        self.wanted.send_if_modified(|wanted| {
-            let mut is_modified = false;
-            for (wanted, (before, after)) in wanted.iter_mut().zip(changes) {
-                if before != after {
-                    *wanted = after;
-                    is_modified = true;
-                }
-            }
-            is_modified
-        });
+        let after = settings.plain_endpoint(Some(new));
+        if before != after {
+            self.wanted.send_replace(after);
+        }
+    }
+
+    fn endpoints(&self) -> [ClientEndpoint; 2] {
+        [self.wanted.borrow().clone(), self.secure.clone()]
     }
 
     async fn bind_at(&self, endpoint: ClientEndpoint) -> Result<BoundClientPort, ServerError> {
@@ -145,12 +145,12 @@ pub(crate) async fn accept_clients(
         acceptor.start(port);
     }
     let mut wanted = server.client_ports.wanted.subscribe();
+    let [ordinary, secure] = &mut acceptors;
     loop {
-        let endpoints = wanted.borrow_and_update().clone();
-        if let Err(error) = move_ports(&mut acceptors, endpoints).await {
+        let endpoint = wanted.borrow_and_update().clone();
+        if let Err(error) = ordinary.move_plain_port(endpoint).await {
             return error;
         }
-        let [ordinary, secure] = &mut acceptors;
         tokio::select! {
             // A closed port has no tasks.
             Some(_) = ordinary.tasks.join_next() => break,
@@ -159,22 +159,6 @@ pub(crate) async fn accept_clients(
         }
     }
     ServerError::UnexpectedExit("the acceptor")
-}
-
-/// Closes all old sockets first, because a new one may need the same number.
-async fn move_ports(
-    acceptors: &mut [PortAcceptor; 2],
-    endpoints: [ClientEndpoint; 2],
-) -> Result<(), ServerError> {
-    let mut moves = Vec::from_iter(acceptors.iter_mut().zip(endpoints));
-    moves.retain(|(acceptor, endpoint)| acceptor.endpoint != *endpoint);
-    for (acceptor, _) in &mut moves {
-        acceptor.tasks.shutdown().await;
-    }
-    for (acceptor, endpoint) in moves {
-        acceptor.reopen(endpoint).await?;
-    }
-    Ok(())
 }
 
 /// The tasks that accept the clients of one port.
@@ -200,11 +184,12 @@ impl PortAcceptor {
 
     /// Listens at `endpoint`, or else at the old address. Closes each connection to an address on
     /// which the port no longer listens. A change of the port's number alone keeps the connections.
-    async fn reopen(&mut self, endpoint: ClientEndpoint) -> Result<(), ServerError> {
-        if self.is_secure && self.tls().is_none() {
-            error!("the new server.N line has a secure client port: restart the server to open it");
+    async fn move_plain_port(&mut self, endpoint: ClientEndpoint) -> Result<(), ServerError> {
+        if self.endpoint == endpoint {
             return Ok(());
         }
+        // The new socket may need the same number.
+        self.tasks.shutdown().await;
         let ports = &self.server.client_ports;
         let port = match ports.bind_at(endpoint.clone()).await {
             Ok(port) => port,
@@ -215,19 +200,19 @@ impl PortAcceptor {
                 );
                 ports.wanted.send_modify(|wanted| {
                     // Another reconfig may have corrected the line in the meantime.
-                    if *self.select(wanted) == endpoint {
-                        self.select(wanted).clone_from(&self.endpoint);
+                    if *wanted == endpoint {
+                        wanted.clone_from(&self.endpoint);
                     }
                 });
                 ports.bind_at(self.endpoint.clone()).await?
             }
         };
-        *self.select(&mut lock(&ports.local_addrs)) = port.local_addr();
+        let [_, secure] = ports.local_addrs();
+        *lock(&ports.local_addrs) = [port.local_addr(), secure];
         let mut excluded = self.server.registry.handles();
         excluded.retain(|handle| {
             let is_gone = |&dialled: &IpAddr| !port.listens_on(dialled);
-            handle.is_on_secure_port() == self.is_secure
-                && handle.dialled.get().is_some_and(is_gone)
+            !handle.is_on_secure_port() && handle.dialled.get().is_some_and(is_gone)
         });
         let (address, number) = port.endpoint.clone();
         let old_number = self.endpoint.1;
@@ -242,10 +227,6 @@ impl PortAcceptor {
             info!(%address, port = number, closed_sessions, "listening for clients on a new port");
         }
         Ok(())
-    }
-
-    const fn select<'a, T>(&self, [ordinary, secure]: &'a mut [T; 2]) -> &'a mut T {
-        if self.is_secure { secure } else { ordinary }
     }
 
     fn tls(&self) -> Option<PortTls> {

@@ -167,6 +167,12 @@ impl PeerContext {
         result.inspect_err(|error| warn_limited!(host, %error, "cannot log in at another server"))
     }
 
+    /// Whether a member must prove the very name in its `server.N` line.
+    pub(super) fn authenticates_host_names(&self) -> bool {
+        let has_kerberos = matches!(self.sasl.peers, Some(ServerLogin::Kerberos { .. }));
+        has_kerberos || self.security.peers.is_some() && self.config.tls.files.verifies_host_name
+    }
+
     fn is_member_host(&self, matches: impl Fn(&str) -> bool) -> bool {
         let is_wildcard = |host: &str| {
             host.parse()

@@ -8,6 +8,7 @@ use futures::future::join_all;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tracing::warn;
+use zk_proto::quorum::Address;
 use zk_proto::{ServerId, Zxid};
 use zk_survey::ServerMode;
 use zk_tls::TlsContext;
@@ -52,10 +53,9 @@ pub(crate) async fn find_standalone_voter(
     let default_port = secure.map_or(own.port, |secure| secure.port);
     let others = (membership.ensemble.participants()).filter(|&(id, _)| id != membership.id);
     let probes = others.map(async |(id, server)| {
-        let (host, port) = match server.reachable_client_address(tls.is_some()) {
-            Some(address) => (address.host, address.port),
-            None => (server.addresses().first()?.host.clone(), default_port),
-        };
+        let in_line = server.reachable_client_address();
+        let Address { host, port } =
+            in_line.unwrap_or_else(|| server.address_with_port(default_port));
         let status = query_status(host.as_str(), port, tls.as_ref()).await.ok()?;
         (status.mode == ServerMode::Standalone && status.zxid != Zxid::ZERO).then_some(id)
     });

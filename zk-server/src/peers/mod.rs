@@ -15,6 +15,7 @@ mod authentication;
 mod election;
 pub(crate) mod growth;
 mod quorum;
+mod reconfig_hosts;
 mod resolver;
 mod send_queue;
 mod socket;
@@ -36,8 +37,8 @@ use tokio_util::task::TaskTracker;
 use tracing::info;
 use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer, ServerAddress, ServerRole};
 use zk_proto::{ServerId, Zxid};
-use zk_server_core::LearnerPort;
 use zk_server_core::membership::KnownMemberships;
+use zk_server_core::{LearnerPort, ResolvedHosts};
 
 use crate::clock::ServerClock;
 use crate::config::{Config, Membership, QuorumConfig, SaslConfig};
@@ -110,6 +111,8 @@ pub(crate) enum FromPeer {
     Election(ElectionEvent),
     /// An event of a link of the quorum port.
     Quorum(QuorumEvent),
+    /// The addresses of the hosts in a reconfig.
+    HostsResolved(ResolvedHosts),
     /// The membership has moved a port of this server, and the new port cannot be opened.
     PortFailed(ServerError),
 }

@@ -1,7 +1,6 @@
 //! A change of the membership, and the reasons to refuse it. This module does no I/O.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::str::FromStr;
 
 use anyhow::{Result, bail, ensure};
@@ -19,22 +18,14 @@ impl FromStr for JoiningServer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        const EXPECTED: &str =
-            "expected a line with a client port, in quotes: 'server.4=zk4:2888:3888;2181'";
+        const EXPECTED: &str = "expected a line in quotes: 'server.4=zk4:2888:3888;2181'";
         let (key, line) = text.split_once('=').ok_or(EXPECTED)?;
         let id = key.strip_prefix("server.").and_then(|id| id.parse().ok());
         let line = EnsembleServer::from_str(line).map_err(|error| error.to_string())?;
-        line.reachable_client_address(true).ok_or(EXPECTED)?;
         Ok(Self {
             id: ServerId(id.ok_or(EXPECTED)?),
             line,
         })
-    }
-}
-
-impl fmt::Display for JoiningServer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "server.{}={}", self.id, self.line)
     }
 }
 
@@ -57,6 +48,12 @@ impl MemberChange<'_> {
         ensure!(
             config.hierarchy().is_none(),
             "the ensemble has groups: send the whole membership with zk reconfig -members"
+        );
+        let has_port = |line: &EnsembleServer| line.client_address().is_some();
+        let lacks_port = self.joining.is_some_and(|joining| !has_port(&joining.line));
+        ensure!(
+            !(lacks_port && servers.values().any(has_port)),
+            "expected a line with a client port, in quotes: 'server.4=zk4:2888:3888;2181'"
         );
         if let Some(JoiningServer { id, line, .. }) = self.joining
             && let Some(old) = servers.insert(*id, line.clone())
@@ -146,15 +143,23 @@ mod tests {
     fn a_client_port_without_a_host_is_on_the_host_of_the_server() {
         let joining: JoiningServer = "server.4=zk4:2888:3888;2181".parse().unwrap();
         assert_eq!(
-            joining
-                .line
-                .reachable_client_address(false)
-                .unwrap()
-                .to_string(),
+            joining.line.reachable_client_address().unwrap().to_string(),
             "zk4:2181"
         );
-        let error = JoiningServer::from_str("server.4=zk4:2888:3888").unwrap_err();
-        assert!(error.contains("client port"), "{error}");
+    }
+
+    #[test]
+    fn a_line_needs_a_client_port_only_if_another_member_has_one() {
+        let joining = "server.4=zk4:2888:3888".parse().unwrap();
+        let change = MemberChange {
+            joining: Some(&joining),
+            leaving: None,
+        };
+        change.apply_to(&"server.1=a:1:2".parse().unwrap()).unwrap();
+        let error = change
+            .apply_to(&"server.1=a:1:2;3".parse().unwrap())
+            .unwrap_err();
+        assert!(error.to_string().contains("client port"), "{error}");
     }
 
     #[test]

@@ -7,9 +7,6 @@
 //!
 //! The reconfig requires the version that was read first, so the checks apply to the membership
 //! that it changes. The command uses only requests that Apache's server also answers.
-//!
-//! Our leader compares the line of a new voter with the line that the voter reports. Apache's
-//! servers neither compare nor report it, so the command then tries the election port itself.
 
 mod change;
 mod readiness;
@@ -23,7 +20,6 @@ use tokio::sync::mpsc;
 use zk_client::{Client, ErrorCode, Outcome, RetryPolicy};
 use zk_proto::ServerId;
 use zk_proto::quorum::EnsembleConfig;
-use zk_survey::ServerMode;
 
 use crate::args::{GlobalOptions, parse_duration};
 use crate::error::{CliError, Result};
@@ -93,27 +89,14 @@ async fn change_membership(options: &GlobalOptions, zk: &Client, verb: &MemberVe
             )
             .into());
         }
+        readiness::check_line(options, line).await?;
     }
     let before = query_voters(options, &next).await?;
-    if let Some(joining) = joining {
-        let current_voters = query_voters(options, &current).await?;
-        if !can_leader_compare_line(&current_voters, &before, joining.id) {
-            readiness::check_election_port(joining).await?;
-        }
-    }
     let outages = find_outages(&before, joining.map(|server| server.id));
     count_spare_voters(&next, &outages)?;
-    let committed = send_reconfig(zk, &change, &next).await?;
+    let committed = send_reconfig(zk, &next).await?;
     let serving = before.into_keys().filter(|id| !outages.contains_key(id));
     report_result(options, &committed, &serving.collect::<Vec<_>>()).await
-}
-
-/// Whether the leader and the joining server are both known to be ours.
-fn can_leader_compare_line(current: &VoterStates, next: &VoterStates, joining: ServerId) -> bool {
-    let mut serving = current.values().flatten();
-    let is_leader_ours =
-        serving.any(|server| server.mode == ServerMode::Leader && server.is_zk_server());
-    is_leader_ours && matches!(next.get(&joining), Some(Ok(server)) if server.is_zk_server())
 }
 
 /// Checks that the `expected` voters serve under the committed membership, and prints the answers.
@@ -136,18 +119,16 @@ async fn report_result(
 }
 
 /// Returns the committed membership. `next` has the version that the reconfig requires.
-async fn send_reconfig(
-    zk: &Client,
-    change: &MemberChange<'_>,
-    next: &EnsembleConfig,
-) -> Result<EnsembleConfig> {
-    let mut reconfig = zk.reconfig().from_config(next.version().0);
-    if let Some(server) = change.joining {
-        reconfig = reconfig.joining(server.to_string());
-    }
-    if let Some(id) = change.leaving {
-        reconfig = reconfig.leaving(id.to_string());
-    }
+async fn send_reconfig(zk: &Client, next: &EnsembleConfig) -> Result<EnsembleConfig> {
+    // Apache's leader accepts a line without a client port only in a whole membership.
+    let servers = next.servers().iter();
+    let lines: Vec<_> = servers
+        .map(|(id, line)| format!("server.{id}={line}"))
+        .collect();
+    let reconfig = zk
+        .reconfig()
+        .members(lines.join(","))
+        .from_config(next.version().0);
     match reconfig.await {
         Ok(node) => parse_membership(&node.data),
         // A reconfig that causes an election can close the connection before the reply.
@@ -165,9 +146,7 @@ fn explain_refusal(error: zk_client::Error) -> CliError {
             "another client has changed the membership; check it with zk config, and try again"
         }
         ErrorCode::NEW_CONFIG_NO_QUORUM => {
-            "the new server has started with another line than this one, or too few of the new \
-             voters follow the leader; compare the line with the server's zoo.cfg, and read the \
-             leader's log"
+            "too few of the new voters follow the leader; read the leader's log"
         }
         ErrorCode::BAD_ARGUMENTS => {
             "two servers would share an address, or only one voter would remain without \

@@ -12,12 +12,12 @@ use tokio::time::{Instant, sleep, timeout};
 use zk_client::HostPort;
 use zk_proto::ServerId;
 use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer};
-use zk_survey::{ServerMode, ServerStatus};
+use zk_survey::{ReportedValues, ServerMode, ServerStatus};
 
 use super::change::JoiningServer;
 use super::read_membership;
 use crate::args::GlobalOptions;
-use crate::ensemble::{QUERY_TIMEOUT_MAX, query_serving_server};
+use crate::ensemble::{EnsembleAccess, QUERY_TIMEOUT_MAX, query_serving_server};
 use crate::error::{Result, print_notice};
 use crate::output::start_spinner;
 use crate::session::CliSession;
@@ -36,9 +36,7 @@ pub(super) async fn wait_until_caught_up(
     joining: &JoiningServer,
     wait_max: Duration,
 ) -> Result<EnsembleConfig> {
-    let address = (joining.line).reachable_client_address(options.connector()?.has_tls());
-    let missing = || anyhow!("the line has only a secure client port: connect with --tls-ca");
-    let (id, address) = (joining.id, &address.ok_or_else(missing)?);
+    let (id, address) = (joining.id, &find_client_address(options, &joining.line)?);
     let Ok(server) = timeout(wait_max, wait_until_serving(options, id, address)).await else {
         return Err(anyhow!(
             "server {id} at {address} has not caught up within {}, so the membership is \
@@ -99,9 +97,44 @@ async fn wait_until_serving(
     }
 }
 
+/// Checks that a joining server has started with the requested line. Apache's server does not
+/// report its line, and neither does a server without `conf` in its whitelist.
+pub(super) async fn check_line(options: &GlobalOptions, joining: &JoiningServer) -> Result {
+    let JoiningServer { id, line } = joining;
+    if line
+        .addresses()
+        .iter()
+        .any(|address| address.host.is_wildcard())
+    {
+        return Err(anyhow!(
+            "the other servers cannot reach server {id} at a wildcard: name its host"
+        )
+        .into());
+    }
+    let address = find_client_address(options, line)?;
+    let answer = EnsembleAccess::new(options)?
+        .send_word_to(&address, "conf")
+        .await;
+    let settings = answer.map(|answer| ReportedValues::parse_conf(&answer));
+    let own_line = settings.and_then(|settings| settings.value::<EnsembleServer>("lineAtStart"));
+    let Ok(own_line) = own_line else {
+        return check_election_port(joining).await;
+    };
+    // A client port that the server's own line lacks comes from its other settings.
+    let own_port = own_line.client_address().or(line.client_address());
+    if own_line.addresses() != line.addresses() || own_port != line.client_address() {
+        return Err(anyhow!(
+            "server {id} has started with another line, {own_line}; correct the command, or \
+             restart the server with the right line"
+        )
+        .into());
+    }
+    Ok(())
+}
+
 /// Checks that a server accepts connections at the election addresses of a line. Apache's server
 /// opens its quorum port only while it leads, so that port proves nothing.
-pub(super) async fn check_election_port(joining: &JoiningServer) -> Result {
+async fn check_election_port(joining: &JoiningServer) -> Result {
     for address in joining.line.addresses() {
         let address = address.election_address();
         let connecting = TcpStream::connect((address.host.as_str(), address.port));
@@ -159,30 +192,42 @@ pub(super) async fn query_voters(
     options: &GlobalOptions,
     config: &EnsembleConfig,
 ) -> Result<VoterStates> {
-    let listed = options.servers()?;
-    let has_tls = options.connector()?.has_tls();
-    let queries = config.participants().map(async |(id, server)| {
-        let in_line = server.reachable_client_address(has_tls);
-        let listed = listed_address(server, listed.hosts());
-        // The ordinary port of a line may have no TLS.
-        let address = match server.secure_client_address() {
-            None if has_tls => listed.or(in_line),
-            _ => in_line.or(listed),
-        };
-        let Some(address) = address else {
-            let reason = "its line has no client port; list the server in --server";
-            return (id, Err(reason.to_owned()));
-        };
-        let state = query_serving_server(options, &address).await;
-        (id, state.map_err(|reason| format!("{address}: {reason}")))
+    let mut addresses = Vec::new();
+    for (id, server) in config.participants() {
+        addresses.push((id, find_client_address(options, server)?));
+    }
+    let queries = addresses.iter().map(async |(id, address)| {
+        if addresses
+            .iter()
+            .any(|other| other.0 != *id && other.1 == *address)
+        {
+            return (
+                *id,
+                Err(format!("{address} may be the client port of another voter")),
+            );
+        }
+        let state = query_serving_server(options, address).await;
+        (*id, state.map_err(|reason| format!("{address}: {reason}")))
     });
     Ok(join_all(queries).await.into_iter().collect())
 }
 
-/// The address in `--server` that has the host of `server`, if there is exactly one.
-fn listed_address(server: &EnsembleServer, listed: &[HostPort]) -> Option<Address> {
-    let host = server.addresses().first()?.host.clone();
-    let mut matching = listed.iter().filter(|it| it.host == host.as_str());
-    let port = matching.next()?.port;
-    matching.next().is_none().then_some(Address { host, port })
+/// The client port of a member. A line contains no TLS port, and may contain no port at all. The
+/// port is then that of the member's host in `--server`, or that of the first server there.
+fn find_client_address(options: &GlobalOptions, server: &EnsembleServer) -> Result<Address> {
+    let servers = options.servers()?;
+    let listed = servers.hosts();
+    let has_tls = options.connector()?.has_tls();
+    if let Some(address) = server.reachable_client_address()
+        && (!has_tls || listed.iter().any(|entry| entry.port == address.port))
+    {
+        return Ok(address);
+    }
+    let is_member = |entry: &&HostPort| {
+        let mut addresses = server.addresses().iter();
+        addresses.any(|address| address.host.as_str() == entry.host)
+    };
+    let entry = listed.iter().find(is_member).or(listed.first());
+    let entry = entry.ok_or_else(|| anyhow!("--server lists no host"))?;
+    Ok(server.address_with_port(entry.port))
 }

@@ -1,13 +1,12 @@
 //! The value of a `server.N` line (`QuorumPeer.QuorumServer`, 3.9.5).
 //!
 //! ```text
-//! line    = address { "|" address } [ ";" client | ";" [ client ] ";" secure client ]
+//! line    = address { "|" address } [ ";" client ]
 //! client  = [ host ":" ] port
 //! address = host ":" quorum port ":" election port [ ":" ( "participant" | "observer" ) ]
 //! ```
 //!
-//! An IPv6 address has brackets. Apache's server accepts a secure client port only since 3.10. The
-//! written form contains the role once, after the last address.
+//! An IPv6 address has brackets. The written form contains the role once, after the last address.
 
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeSet;
@@ -22,6 +21,7 @@ use super::{Address, Host};
 const EXPECTED_FORM: &str = "host:port:port[:participant|observer][|…][;[host:]port]";
 const EXPECTED_PORT: &str = "a port from 0 to 65535";
 const EXPECTED_UNIQUE_ADDRESSES: &str = "every host and port only once";
+const EXPECTED_ONE_CLIENT_PORT: &str = "one client port, and the TLS port in secureClientPort";
 const EXPECTED_HOST: &str = "a host name or an IP address";
 const WILDCARD_CLIENT_HOST: &str = "0.0.0.0";
 
@@ -119,7 +119,6 @@ pub struct EnsembleServer {
     addresses: Vec<ServerAddress>,
     role: ServerRole,
     client: Option<Address>,
-    secure_client: Option<Address>,
 }
 
 impl EnsembleServer {
@@ -149,7 +148,6 @@ impl EnsembleServer {
             addresses,
             role,
             client,
-            secure_client: None,
         })
     }
 
@@ -173,22 +171,21 @@ impl EnsembleServer {
         self.client.as_ref()
     }
 
-    /// The address for clients with TLS, if the text contains one.
+    /// The address for clients. A wildcard becomes the host of the member.
     #[must_use]
-    pub fn secure_client_address(&self) -> Option<&Address> {
-        self.secure_client.as_ref()
+    pub fn reachable_client_address(&self) -> Option<Address> {
+        let address = self.client_address()?;
+        if address.host.is_wildcard() {
+            return Some(self.address_with_port(address.port));
+        }
+        Some(address.clone())
     }
 
-    /// The address for clients. With `uses_tls`, it is the secure one. A line without a secure one
-    /// gives the other one, which may accept TLS too. A wildcard becomes the host of the member.
+    /// The member's first host, with a port that no line contains, such as its `secureClientPort`.
     #[must_use]
-    pub fn reachable_client_address(&self, uses_tls: bool) -> Option<Address> {
-        let secure = self.secure_client_address().filter(|_| uses_tls);
-        let mut address = secure.or(self.client_address())?.clone();
-        if address.host.is_wildcard() {
-            address.host = self.addresses.first()?.host.clone();
-        }
-        Some(address)
+    pub fn address_with_port(&self, port: u16) -> Address {
+        let first = self.addresses.first().expect("a member has an address");
+        first.with_port(port)
     }
 }
 
@@ -197,10 +194,13 @@ impl FromStr for EnsembleServer {
     type Err = ServerLineError;
 
     fn from_str(text: &str) -> Result<Self, ServerLineError> {
-        let mut parts = text.splitn(3, ';');
-        let (servers, client, secure) = (parts.next().unwrap_or(text), parts.next(), parts.next());
-        let client = client.filter(|client| !client.is_empty() || secure.is_none());
-        let client = client.map(parse_client_address).transpose()?;
+        let (servers, client) = match text.split_once(';') {
+            Some((_, client)) if client.contains(';') => {
+                return Err(ServerLineError::new(client, EXPECTED_ONE_CLIENT_PORT));
+            }
+            Some((servers, client)) => (servers, Some(parse_client_address(client)?)),
+            None => (text, None),
+        };
         let mut addresses = Vec::new();
         let mut role = None;
         for part in servers.split('|') {
@@ -214,10 +214,7 @@ impl FromStr for EnsembleServer {
             role = role.or(named);
             addresses.push(address);
         }
-        Ok(Self {
-            secure_client: secure.map(parse_client_address).transpose()?,
-            ..Self::new(addresses, role.unwrap_or(ServerRole::Participant), client)?
-        })
+        Self::new(addresses, role.unwrap_or(ServerRole::Participant), client)
     }
 }
 
@@ -271,11 +268,9 @@ impl fmt::Display for EnsembleServer {
             write!(f, "{separator}{address}")?;
         }
         write!(f, ":{}", self.role.as_str())?;
-        match (&self.client, &self.secure_client) {
-            (Some(client), Some(secure)) => write!(f, ";{client};{secure}"),
-            (Some(client), None) => write!(f, ";{client}"),
-            (None, Some(secure)) => write!(f, ";;{secure}"),
-            (None, None) => Ok(()),
+        match &self.client {
+            Some(client) => write!(f, ";{client}"),
+            None => Ok(()),
         }
     }
 }
@@ -295,8 +290,6 @@ mod tests {
         for (text, expected) in [
             ("zk1:2888:3888", "zk1:2888:3888:participant"),
             ("a:1:2:Observer;2181", "a:1:2:observer;0.0.0.0:2181"),
-            ("a:1:2;3;b:4", "a:1:2:participant;0.0.0.0:3;b:4"),
-            ("a:1:2;;4", "a:1:2:participant;;0.0.0.0:4"),
             ("a:1:2;zk1:2181", "a:1:2:participant;zk1:2181"),
             (
                 "[::2]:1:2;[::1]:2181",
@@ -330,7 +323,8 @@ mod tests {
             ("a:1:2;", "", EXPECTED_PORT),
             ("a:1:2;x:", "", EXPECTED_PORT),
             ("a b:1:2", "a b", EXPECTED_HOST),
-            ("a:1:2;3;4;5", "4;5", EXPECTED_PORT),
+            ("a:1:2;3;4", "3;4", EXPECTED_ONE_CLIENT_PORT),
+            ("a:1:2;;b:4", ";b:4", EXPECTED_ONE_CLIENT_PORT),
         ] {
             let error = text.parse::<EnsembleServer>().unwrap_err();
             assert_eq!(error, ServerLineError::new(seen, expected), "{text}");

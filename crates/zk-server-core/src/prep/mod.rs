@@ -243,32 +243,37 @@ impl PrepProcessor {
         self.assign_zxid(session, xid, time_ms, OpCode::ERROR, Txn::Error(code))
     }
 
-    /// Makes the transaction that changes the membership. It is an error transaction if the client
-    /// may not do that.
-    pub(crate) fn prepare_reconfig(
+    /// Checks that the client may change the membership.
+    pub(crate) fn authorize_reconfig(
         &mut self,
         context: &WriteContext<'_>,
-        config: &str,
+    ) -> Result<(), ErrorCode> {
+        let node = self.pending_node(context.tree, CONFIG_PATH)?;
+        context.check_permission(&node.acl, Perms::WRITE)
+    }
+
+    /// Makes the transaction that changes the membership. No other transaction may have been made
+    /// since [`authorize_reconfig`](Self::authorize_reconfig).
+    pub(crate) fn prepare_reconfig(
+        &mut self,
+        tree: &Tree,
+        session: SessionId,
+        xid: Xid,
+        time_ms: i64,
+        config: String,
     ) -> PreparedTxn {
-        let zxid = self.last_zxid.next();
-        let result = self
-            .pending_node(context.tree, CONFIG_PATH)
-            .and_then(|node| {
-                context.check_permission(&node.acl, Perms::WRITE)?;
-                let data = Some(bytes::Bytes::copy_from_slice(config.as_bytes()));
-                let when = (zxid, context.time_ms);
-                (self.outstanding).set_data(when, CONFIG_PATH, node, data.as_ref(), -1);
-                Ok(Txn::SetData {
-                    path: CONFIG_PATH.into(),
-                    data,
-                    version: -1,
-                })
-            });
-        let (op, txn) = match result {
-            Ok(txn) => (OpCode::RECONFIG, txn),
-            Err(code) => (OpCode::ERROR, Txn::Error(code)),
+        let node = self.pending_node(tree, CONFIG_PATH);
+        let node = node.expect("the authorization has found the znode");
+        let data = Some(bytes::Bytes::from(config));
+        let when = (self.last_zxid.next(), time_ms);
+        self.outstanding
+            .set_data(when, CONFIG_PATH, node, data.as_ref(), -1);
+        let txn = Txn::SetData {
+            path: CONFIG_PATH.into(),
+            data,
+            version: -1,
         };
-        self.assign_zxid(context.session, context.xid, context.time_ms, op, txn)
+        self.assign_zxid(session, xid, time_ms, OpCode::RECONFIG, txn)
     }
 
     /// Makes the transaction that opens a session.

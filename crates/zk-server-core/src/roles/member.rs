@@ -38,7 +38,7 @@ use crate::sequencer::TxnSequencer;
 use crate::tree::RecoveredState;
 use crate::{
     Effect, HaltReason, HistoryConflict, InputTime, LearnerPort, LearnerStatus, LeaveReason,
-    QuorumEffect, QuorumInput, QuorumLink, QuorumWarning,
+    QuorumEffect, QuorumInput, QuorumLink, QuorumWarning, ResolvedHosts,
 };
 
 /// The most learners that may wait for this server to become the leader. Further ones are
@@ -247,6 +247,22 @@ impl QuorumPeer {
     pub(crate) fn propose(&mut self, replica: &mut Replica, now: InputTime) {
         if let MemberRole::Leading(leader) = &mut self.role {
             leader.propose(&mut RoleContext::new(&mut self.state, replica, now));
+        }
+    }
+
+    pub(crate) fn awaits_hosts(&self) -> bool {
+        matches!(&self.role, MemberRole::Leading(leader) if leader.unchecked_reconfig().is_some())
+    }
+
+    pub(crate) fn on_hosts_resolved(
+        &mut self,
+        replica: &mut Replica,
+        hosts: &ResolvedHosts,
+        now: InputTime,
+    ) {
+        if let MemberRole::Leading(leader) = &mut self.role {
+            let ctx = &mut RoleContext::new(&mut self.state, replica, now);
+            leader.finish_reconfig_check(ctx, hosts);
         }
     }
 

@@ -14,13 +14,15 @@
 mod reaper;
 pub(crate) mod requester;
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::{ErrorCode, OpCode, Record as _, Request, SessionId, Txn, TxnDigest, Xid, Zxid};
+use zk_proto::quorum::EnsembleConfig;
+use zk_proto::{ErrorCode, Record as _, Request, SessionId, Txn, TxnDigest, Xid, Zxid};
 
 use crate::auth::Identities;
 use crate::history::unapplied_txn::UnappliedTxn;
@@ -77,8 +79,14 @@ enum LongTxnStage {
     PreparingMulti(MultiContext),
     /// The sequencer prepares the closeSession of a session with many ephemerals.
     ClosingSession,
-    /// The sequencer has paused between many sessions that end.
-    BetweenSessions,
+    /// The leader checks the membership of an authorized reconfig. It may wait for DNS.
+    CheckingReconfig {
+        session: SessionId,
+        xid: Xid,
+        config: Box<EnsembleConfig>,
+    },
+    /// The sequencer has paused after a reconfig, or between many sessions that end.
+    BetweenTxns,
     /// The transaction is applied, and the sequencer removes its outstanding changes.
     RemovingChanges(Zxid),
 }
@@ -111,8 +119,8 @@ pub(crate) enum WriteRequest {
         timeout_ms: i32,
     },
     CloseSession,
-    /// A reconfig, with the text of the membership that it results in.
-    Reconfig(String),
+    /// A reconfig, with the membership that it results in.
+    Reconfig(Box<EnsembleConfig>),
     /// Any other write.
     Request(Request),
 }
@@ -332,14 +340,25 @@ impl TxnSequencer {
             }
             Ok((scope, WriteRequest::Reconfig(config))) => {
                 let context = from.write_context(replica, scope, now);
-                let prepared = self.prep.prepare_reconfig(&context, &config);
-                self.enqueue_txn(prepared);
+                let Requester { session, xid, .. } = from;
+                match self.prep.authorize_reconfig(&context) {
+                    Ok(()) => {
+                        self.long_txn = Some(LongTxnStage::CheckingReconfig {
+                            session,
+                            xid,
+                            config,
+                        });
+                    }
+                    Err(code) => self.refuse_write(session, xid, code, now),
+                }
             }
-            Err(code) => {
-                let refused = (self.prep).prepare_error(from.session, from.xid, now.wall_ms, code);
-                self.enqueue_txn(refused);
-            }
+            Err(code) => self.refuse_write(from.session, from.xid, code, now),
         }
+    }
+
+    fn refuse_write(&mut self, session: SessionId, xid: Xid, code: ErrorCode, now: InputTime) {
+        let refused = self.prep.prepare_error(session, xid, now.wall_ms, code);
+        self.enqueue_txn(refused);
     }
 
     /// Makes the transaction of a write. A long one is only begun: see
@@ -380,7 +399,8 @@ impl TxnSequencer {
                 let is_done = self.prep.on_applied(zxid);
                 self.long_txn = self.long_txn.take().filter(|_| !is_done);
             }
-            Some(LongTxnStage::BetweenSessions) | None => self.long_txn = None,
+            Some(LongTxnStage::CheckingReconfig { .. }) => {}
+            Some(LongTxnStage::BetweenTxns) | None => self.long_txn = None,
         }
         self.prepare_pending_closes(replica);
     }
@@ -407,10 +427,36 @@ impl TxnSequencer {
         }
     }
 
-    /// Whether the newest transaction changes the membership.
-    pub(crate) fn is_last_reconfig(&self) -> bool {
-        let last = self.unapplied.back();
-        last.is_some_and(|txn| txn.header.op == OpCode::RECONFIG)
+    /// The membership of the reconfig that waits for [`finish_reconfig`](Self::finish_reconfig).
+    pub(crate) fn unchecked_reconfig(&self) -> Option<&EnsembleConfig> {
+        match &self.long_txn {
+            Some(LongTxnStage::CheckingReconfig { config, .. }) => Some(config),
+            _ => None,
+        }
+    }
+
+    /// Makes the transaction of the waiting reconfig, from the text of its membership.
+    pub(crate) fn finish_reconfig(
+        &mut self,
+        replica: &Replica,
+        config: Result<String, ErrorCode>,
+        now: InputTime,
+    ) {
+        let Some(LongTxnStage::CheckingReconfig { session, xid, .. }) = self.long_txn.take() else {
+            panic!("no reconfig waits");
+        };
+        match config {
+            Ok(config) => {
+                let tree = &replica.tree;
+                let prepared = self
+                    .prep
+                    .prepare_reconfig(tree, session, xid, now.wall_ms, config);
+                self.enqueue_txn(prepared);
+            }
+            Err(code) => self.refuse_write(session, xid, code, now),
+        }
+        // The next turn wakes the writes that have waited.
+        self.long_txn = Some(LongTxnStage::BetweenTxns);
     }
 
     /// Makes the createSession of a new session, or of a local session that becomes global. The
@@ -473,7 +519,7 @@ impl TxnSequencer {
             }
             steps += CHANGE_STEPS + ephemeral_steps(&replica.tree, session);
             if steps >= replica.scheduler.chunk_steps() && !self.pending_closes.is_empty() {
-                self.long_txn.get_or_insert(LongTxnStage::BetweenSessions);
+                self.long_txn.get_or_insert(LongTxnStage::BetweenTxns);
             }
         }
     }

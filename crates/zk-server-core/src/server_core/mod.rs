@@ -121,6 +121,11 @@ impl Core {
                 replica.scheduler.holds_writes = holds;
                 replica.scheduler.wake_txn_waiters(&mut replica.conns);
             }
+            Input::HostsResolved(hosts) => {
+                if let CoreMode::Member(member) = &mut self.mode {
+                    member.on_hosts_resolved(replica, &hosts, now);
+                }
+            }
             Input::Tick => self.run_turn(now),
             Input::Heartbeat {
                 from,
@@ -156,6 +161,7 @@ impl Core {
             Input::Requests { .. }
             | Input::Written(_)
             | Input::HoldWrites(_)
+            | Input::HostsResolved(_)
             | Input::Heartbeat { .. } => {
                 unreachable!("these inputs never wait")
             }
@@ -217,15 +223,22 @@ impl Core {
     /// turn. Each tick does a limited amount, so the caller should pass other inputs between two.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Duration> {
-        let turn = self.replica.scheduler.next_deadline();
-        if turn == Some(Duration::ZERO) || self.has_long_txn() {
-            return Some(Duration::ZERO);
-        }
+        let scheduler = &self.replica.scheduler;
+        let (turn, role) = match scheduler.next_deadline() {
+            _ if self.awaits_hosts() => (
+                (scheduler.ready_count() > 0).then_some(Duration::ZERO),
+                None,
+            ),
+            turn if turn == Some(Duration::ZERO) || self.has_long_txn() => {
+                return Some(Duration::ZERO);
+            }
+            turn => (turn, self.role_deadline()),
+        };
         let heartbeat = self.member().and_then(QuorumPeer::next_heartbeat_at);
         let clients = self
             .member()
             .map(|member| member.next_client_check_at(&self.replica));
-        let deadlines = [self.role_deadline(), turn, heartbeat, clients];
+        let deadlines = [role, turn, heartbeat, clients];
         deadlines.into_iter().flatten().min()
     }
 

@@ -28,6 +28,11 @@ impl Core {
             }
     }
 
+    /// Whether all transactions wait for [`Input::HostsResolved`].
+    pub(super) fn awaits_hosts(&self) -> bool {
+        matches!(&self.mode, CoreMode::Member(member) if member.awaits_hosts())
+    }
+
     /// Whether inputs wait for earlier transactions. The caller should not read packets from other
     /// servers then, because they would only fill the memory.
     #[must_use]
@@ -64,7 +69,7 @@ impl Core {
 
     fn advance_txns(&mut self, now: InputTime) {
         let mut is_tick_due = self.role_deadline().is_some_and(|at| at <= now.monotonic);
-        while !self.replica.is_txn_budget_spent() {
+        while !self.replica.is_txn_budget_spent() && !self.awaits_hosts() {
             if self.has_long_txn() {
                 let was_applying = self.replica.is_applying_long_txn();
                 let has_waiters = self.replica.scheduler.has_txn_waiters();

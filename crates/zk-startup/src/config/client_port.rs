@@ -22,7 +22,7 @@ pub struct ClientPortConfig {
     pub four_letter_words: FourLetterWords,
     /// A further port, which accepts only TLS.
     pub secure: Option<SecurePortConfig>,
-    /// The settings with which a reconfig computes both ports again.
+    /// The settings with which a reconfig computes the plain port again.
     pub port_settings: PortSettings,
     /// Whether the port at `address` also accepts TLS.
     pub accepts_tls: bool,

@@ -1,5 +1,5 @@
-//! The one rule for the addresses of both client ports. A start, `zk-server check`, a reconfig and
-//! the rewrite of `zoo.cfg` use it. So a running server has the ports that a restart would open.
+//! The one rule for the address of the plain client port. A start, `zk-server check`, a reconfig
+//! and the rewrite of `zoo.cfg` use it. So a running server has the port that a restart would open.
 //!
 //! `--set` wins over this server's `server.N` line, and the line wins over all other settings. Once
 //! the line has named a port, the server deletes the settings of this port from `zoo.cfg`. Source:
@@ -15,31 +15,11 @@ use super::settings::Setting;
 /// The address and the number of a client port. A closed port is at [`ListenAddress::Nowhere`].
 pub type ClientEndpoint = (ListenAddress, u16);
 
-/// The keys of a client port, and its part of a `server.N` line.
-pub(super) struct PortKeys {
-    pub(super) port: &'static str,
-    pub(super) address: &'static str,
-    pub(super) in_line: fn(&EnsembleServer) -> Option<&Address>,
-    /// Whether the address key narrows a line that names all interfaces. Otherwise the line
-    /// replaces this key too, because Apache's server refuses the key without the port key.
-    pub(super) keeps_address: bool,
-}
+/// The keys of a port's number and of its address.
+type PortKeys = [&'static str; 2];
 
-/// The ordinary client port and the secure one.
-pub(super) const PORT_KEYS: [PortKeys; 2] = [
-    PortKeys {
-        port: "clientPort",
-        address: "clientPortAddress",
-        in_line: EnsembleServer::client_address,
-        keeps_address: false,
-    },
-    PortKeys {
-        port: "secureClientPort",
-        address: "secureClientPortAddress",
-        in_line: EnsembleServer::secure_client_address,
-        keeps_address: true,
-    },
-];
+const PLAIN_KEYS: PortKeys = ["clientPort", "clientPortAddress"];
+const SECURE_KEYS: PortKeys = ["secureClientPort", "secureClientPortAddress"];
 
 /// The settings that decide, together with this server's `server.N` line, where clients connect.
 #[derive(Debug, Clone, Default)]
@@ -50,7 +30,7 @@ pub struct PortSettings {
 
 impl PortSettings {
     pub(super) fn new(all: &[Setting], is_ipv4_only: bool) -> Self {
-        let keys = PORT_KEYS.map(|keys| [keys.port, keys.address]);
+        let keys = [PLAIN_KEYS, SECURE_KEYS];
         let is_for_port = |setting: &&Setting| keys.as_flattened().contains(&&*setting.name);
         Self {
             settings: all.iter().filter(is_for_port).cloned().collect(),
@@ -58,10 +38,14 @@ impl PortSettings {
         }
     }
 
-    /// The ordinary client port and the secure one of a server with this line.
+    /// The plain client port of a server with this line.
     #[must_use]
-    pub fn endpoints(&self, line: Option<&EnsembleServer>) -> [ClientEndpoint; 2] {
-        PORT_KEYS.map(|keys| self.endpoint(&keys, line.and_then(keys.in_line)))
+    pub fn plain_endpoint(&self, line: Option<&EnsembleServer>) -> ClientEndpoint {
+        self.endpoint(PLAIN_KEYS, line.and_then(EnsembleServer::client_address))
+    }
+
+    pub(super) fn secure_endpoint(&self) -> ClientEndpoint {
+        self.endpoint(SECURE_KEYS, None)
     }
 
     /// Drops the settings that the server deletes from `zoo.cfg` when its line changes.
@@ -72,16 +56,19 @@ impl PortSettings {
         });
     }
 
-    fn endpoint(&self, keys: &PortKeys, in_line: Option<&Address>) -> ClientEndpoint {
+    fn endpoint(
+        &self,
+        [port_key, address_key]: PortKeys,
+        in_line: Option<&Address>,
+    ) -> ClientEndpoint {
         let get = |name: &str| self.settings.iter().find(|setting| setting.name == name);
         let wins =
             |setting: &&Setting| in_line.is_none() || setting.origin == SettingOrigin::CommandLine;
-        let set_port = get(keys.port).filter(wins).map(|port| port.value.number());
+        let set_port = get(port_key).filter(wins).map(|port| port.value.number());
         let Some(port) = set_port.or(in_line.map(|address| address.port)) else {
             return (ListenAddress::Nowhere, 0);
         };
-        let narrows = keys.keeps_address && in_line.is_some_and(|line| line.host.is_wildcard());
-        let set_address = get(keys.address).filter(|address| narrows || wins(address));
+        let set_address = get(address_key).filter(wins);
         let address = match set_address.map(|address| &address.value) {
             Some(SettingValue::Host(address)) => address.clone(),
             _ => in_line.map_or(ListenAddress::Any, |line| ListenAddress::from(&line.host)),
@@ -96,9 +83,6 @@ impl PortSettings {
 
 /// Whether the server deletes `key` from `zoo.cfg` when its line changes.
 pub(super) fn is_replaced(key: &str, old_and_new: [&EnsembleServer; 2]) -> bool {
-    PORT_KEYS.iter().any(|keys| {
-        let is_own_key = key == keys.port || (key == keys.address && !keys.keeps_address);
-        let has_port = |line| (keys.in_line)(line).is_some();
-        is_own_key && old_and_new.into_iter().any(has_port)
-    })
+    let has_port = |line: &EnsembleServer| line.client_address().is_some();
+    PLAIN_KEYS.contains(&key) && old_and_new.into_iter().any(has_port)
 }

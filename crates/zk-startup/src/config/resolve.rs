@@ -7,7 +7,7 @@ use super::key::KeySupport;
 use super::load::{ConfigSources, LoadedConfig};
 use super::membership_files::{own_line_path, proposed_file_path};
 use super::origin::SettingOrigin;
-use super::port_settings::{PORT_KEYS, PortSettings};
+use super::port_settings::PortSettings;
 use super::settings::{self, Setting};
 use super::table;
 use super::{Config, ListenAddress, Membership, ServerId};
@@ -372,25 +372,28 @@ impl SettingsResolver<'_> {
     ) -> Result<(), ConfigError> {
         let settings = PortSettings::new(&self.list, self.is_on("java.net.preferIPv4Stack"));
         if let Some((id, line)) = own_line {
-            self.compare_ports_with_line(&settings, *id, line, warnings)?;
+            self.compare_port_with_line(&settings, *id, line, warnings)?;
         }
         let ports = &mut config.client_port;
-        ports.set_endpoints(settings.endpoints(own_line.map(|(_, line)| line)));
+        let plain = settings.plain_endpoint(own_line.map(|(_, line)| line));
+        ports.set_endpoints([plain, settings.secure_endpoint()]);
         ports.port_settings = settings;
         let has_secure_port = ports.secure.is_some();
-        // A reconfig can remove a port and leave the setting of its address.
-        let may_have_lone_address = config.membership.is_some() && config.core.reconfig_enabled;
-        let lone_address = |key| self.get(key).filter(|_| !may_have_lone_address);
         if ports.address == ListenAddress::Nowhere {
             let may_lack_port = config.membership.is_some() || has_secure_port;
-            if !may_lack_port || lone_address("clientPortAddress").is_some() {
+            // A reconfig can remove the port and leave its address on the command line.
+            let can_lose_port = config.membership.is_some() && config.core.reconfig_enabled;
+            if !may_lack_port || self.get("clientPortAddress").is_some() && !can_lose_port {
                 self.require("clientPort", "the port that clients connect to")?;
             }
             let warning = "clientPort is not set: this member votes and can lead, and clients \
                            cannot connect to it";
             warnings.extend((!has_secure_port).then(|| warning.to_owned()));
         }
-        match lone_address("secureClientPortAddress").filter(|_| !has_secure_port) {
+        match self
+            .get("secureClientPortAddress")
+            .filter(|_| !has_secure_port)
+        {
             Some(address) => Err(address.conflict("expected a secureClientPort")),
             None => Ok(()),
         }
@@ -398,45 +401,43 @@ impl SettingsResolver<'_> {
 
     /// Refuses a port in the file that contradicts this server's line. Warns of other settings that
     /// the line replaces with another value.
-    fn compare_ports_with_line(
+    fn compare_port_with_line(
         &self,
         settings: &PortSettings,
         id: ServerId,
         line: &EnsembleServer,
         warnings: &mut Vec<String>,
     ) -> Result<(), ConfigError> {
-        let endpoints = settings.endpoints(None).into_iter();
-        for (keys, (set_address, set_port)) in PORT_KEYS.iter().zip(endpoints) {
-            let Some(in_line) = (keys.in_line)(line) else {
-                continue;
-            };
-            let address = ListenAddress::from(&in_line.host);
-            let port = in_line.port;
-            let is_everywhere = matches!(set_address, ListenAddress::Any | ListenAddress::AnyIpv4);
-            let fits_address = keys.keeps_address || is_everywhere || set_address == address;
-            let replaced = match self.get(keys.port) {
-                Some(setting) => Some(setting).filter(|_| set_port != port || !fits_address),
-                None if keys.keeps_address || address != ListenAddress::Any => None,
-                None => self.get(keys.address).filter(|setting| {
-                    ListenAddress::parse(&setting.text) != Some(ListenAddress::Any)
-                }),
-            };
-            let Some(Setting { name, origin, .. }) = replaced else {
-                continue;
-            };
-            if name == keys.port && matches!(origin, SettingOrigin::File { .. }) {
-                let message = format!(
-                    "its client part {address}:{port} differs from {name} \
+        let Some(in_line) = line.client_address() else {
+            return Ok(());
+        };
+        let (set_address, set_port) = settings.plain_endpoint(None);
+        let address = ListenAddress::from(&in_line.host);
+        let port = in_line.port;
+        let is_everywhere = matches!(set_address, ListenAddress::Any | ListenAddress::AnyIpv4);
+        let fits_address = is_everywhere || set_address == address;
+        let replaced = match self.get("clientPort") {
+            Some(setting) => Some(setting).filter(|_| set_port != port || !fits_address),
+            None if address != ListenAddress::Any => None,
+            None => self
+                .get("clientPortAddress")
+                .filter(|setting| ListenAddress::parse(&setting.text) != Some(ListenAddress::Any)),
+        };
+        let Some(Setting { name, origin, .. }) = replaced else {
+            return Ok(());
+        };
+        if name == "clientPort" && matches!(origin, SettingOrigin::File { .. }) {
+            let message = format!(
+                "its client part {address}:{port} differs from {name} \
                      {set_address}:{set_port} at {origin}"
-                );
-                return Err(self.server_conflict(id, line, &message));
-            }
-            if *origin != SettingOrigin::CommandLine {
-                let line_origin = self.server_origin(id);
-                warnings.push(format!(
-                    "{origin}: {name} has no effect: {line_origin} replaces it"
-                ));
-            }
+            );
+            return Err(self.server_conflict(id, line, &message));
+        }
+        if *origin != SettingOrigin::CommandLine {
+            let line_origin = self.server_origin(id);
+            warnings.push(format!(
+                "{origin}: {name} has no effect: {line_origin} replaces it"
+            ));
         }
         Ok(())
     }

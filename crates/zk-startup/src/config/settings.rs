@@ -96,8 +96,32 @@ pub(super) fn collect_settings(
             }
         }
     }
+    remove_tls_ports(&mut given, warnings);
     let winners = select_by_precedence(&given, warnings);
     winners.iter().map(|it| it.validate(warnings)).collect()
+}
+
+/// Removes the TLS port that Apache's 3.10 allows at the end of a `server.N` line, because 3.9 and
+/// Curator cannot read a membership with it. Without `secureClientPort`, the line stays invalid.
+fn remove_tls_ports(given: &mut [RawSetting], warnings: &mut Vec<String>) {
+    if !given
+        .iter()
+        .any(|setting| setting.name == "secureClientPort")
+    {
+        return;
+    }
+    for setting in given {
+        if setting.key.format == ValueFormat::Server
+            && let Some((line, port)) = setting.text.rsplit_once(';')
+            && line.contains(';')
+        {
+            warnings.push(format!(
+                "{}: the TLS port {port} of {} has no effect: secureClientPort replaces it",
+                setting.origin, setting.name
+            ));
+            setting.text = line.trim_end_matches(';').to_owned();
+        }
+    }
 }
 
 /// Reads every key and value of every source. The file comes first, then the environment, then the

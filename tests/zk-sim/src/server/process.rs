@@ -329,6 +329,7 @@ impl SimServer {
                 ctx.trace_server(no, || format!("  disconnects clients: {cause:?}"));
                 ctx.checker.on_clients_disconnected(no, cause);
             }
+            QuorumEffect::ResolveHosts { .. } => unreachable!("a simulated server has one name"),
             QuorumEffect::Dial { to, port, attempt } => {
                 ctx.trace_server(no, || format!("  dials {to} at {port:?}"));
                 let machine = usize::try_from(to.0 - 1).expect("an id of the ensemble");
@@ -887,7 +888,7 @@ pub(super) fn describe_input(input: &Input) -> String {
         Input::Disconnected { conn, .. } => format!("disconnected {}", conn.0),
         Input::Flushed { zxid } => format!("flushed {zxid}"),
         Input::SnapshotWritten { zxid, .. } => format!("snapshot written {zxid}"),
-        Input::Written(_) | Input::HoldWrites(_) => format!("{input:?}"),
+        Input::Written(_) | Input::HoldWrites(_) | Input::HostsResolved(_) => format!("{input:?}"),
         Input::Heartbeat {
             from, heartbeat, ..
         } => {

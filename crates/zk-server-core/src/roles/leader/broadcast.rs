@@ -5,7 +5,6 @@
 //! on disk, the leader commits it.
 
 use alloc::collections::{BTreeMap, VecDeque};
-use alloc::string::ToString as _;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -31,7 +30,7 @@ use crate::scheduler::cost::{CHANGE_STEPS, request_steps};
 use crate::sequencer::requester::{Requester, WriteOrigin};
 use crate::sequencer::{EncodedTxn, TxnSequencer, WriteRequest};
 use crate::session::tracker::{SessionOwner, SessionTracker};
-use crate::{LeaveReason, QuorumEffect, QuorumLink, QuorumWarning};
+use crate::{LeaveReason, QuorumLink};
 
 /// The size of a PROPOSAL without its record.
 const PROPOSAL_OVERHEAD_BYTES: usize = 20;
@@ -44,7 +43,7 @@ pub(super) struct BroadcastState {
     acked: BTreeMap<ServerId, Zxid>,
     pub(super) committed: Zxid,
     /// The membership of a reconfig that is proposed but not committed, with its zxid.
-    reconfig: Option<(Zxid, EnsembleConfig)>,
+    pub(super) reconfig: Option<(Zxid, EnsembleConfig)>,
     /// The syncs that are not answered yet, in the order in which they arrived.
     pub(super) syncs: VecDeque<WaitingSync>,
     /// The unanswered requests for a confirmation, each with the round of pings that it needs.
@@ -288,35 +287,26 @@ impl Leader {
         from: Requester<'_>,
         write: Result<WriteRequest, ErrorCode>,
     ) {
-        let config = match &write {
+        let write = match write {
             Ok(WriteRequest::Request(Request::Reconfig(request))) => {
-                Some(self.next_config(ctx, request))
+                let config = self.next_config(ctx, &request);
+                config.map(|config| WriteRequest::Reconfig(config.into()))
             }
-            _ => None,
+            write => write,
         };
-        let LeaderStage::Broadcast(broadcast) = &mut self.stage else {
-            unreachable!("clients are served only in Broadcast");
-        };
-        let sequencer = &mut broadcast.sequencer;
-        let Some(config) = config else {
-            sequencer.submit_write(ctx.replica, from, write, ctx.now);
-            return;
-        };
-        let write = config
-            .as_ref()
-            .map(|config| WriteRequest::Reconfig(config.to_string()));
-        sequencer.submit_write(ctx.replica, from, write.map_err(|&code| code), ctx.now);
-        if let Ok(config) = config
-            && sequencer.is_last_reconfig()
-        {
-            broadcast.reconfig = Some((sequencer.last_zxid(), config));
+        let is_reconfig = matches!(write, Ok(WriteRequest::Reconfig(_)));
+        let sequencer = self.sequencer_mut();
+        let sequencer = sequencer.expect("clients are served only in Broadcast");
+        sequencer.submit_write(ctx.replica, from, write, ctx.now);
+        if is_reconfig {
+            self.check_reconfig(ctx);
         }
     }
 
     /// The membership that a client's reconfig results in.
     fn next_config(
         &self,
-        ctx: &mut RoleContext<'_>,
+        ctx: &RoleContext<'_>,
         request: &Reconfig,
     ) -> Result<EnsembleConfig, ErrorCode> {
         let LeaderStage::Broadcast(broadcast) = &self.stage else {
@@ -330,13 +320,7 @@ impl Leader {
         }
         let zxid = broadcast.sequencer.last_zxid().next();
         let voters_min = ctx.member.settings.voters_min;
-        let config = next_config(ctx.member.membership.latest(), request, zxid, voters_min)?;
-        if let Err(refusal) = self.check_next_voters(ctx.member, &config) {
-            // A reply has only a code, so the reason goes to the log.
-            ctx.push_effect(QuorumEffect::Warn(QuorumWarning::ReconfigRefused(refusal)));
-            return Err(ErrorCode::NEW_CONFIG_NO_QUORUM);
-        }
-        Ok(config)
+        next_config(ctx.member.membership.latest(), request, zxid, voters_min)
     }
 
     /// Sends a ping to every learner that has received NEWLEADER.

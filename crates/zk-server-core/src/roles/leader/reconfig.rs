@@ -45,6 +45,11 @@ fn apply_incremental(
         return Err(ErrorCode::BAD_ARGUMENTS);
     }
     let mut servers = latest_config.servers().clone();
+    // A shell cuts a line without quotes before its client port. But the lines of an ensemble that
+    // serves only TLS have no such port.
+    let has_client_ports = servers
+        .values()
+        .any(|server| server.client_address().is_some());
     for leaving in split_list(request.leaving.as_ref()) {
         servers.remove(&ServerId(leaving.parse().map_err(bad_arguments)?));
     }
@@ -53,7 +58,7 @@ fn apply_incremental(
         let id = key.rsplit('.').next().unwrap_or(key).trim();
         let id = ServerId(id.parse().map_err(bad_arguments)?);
         let server: EnsembleServer = line.trim().parse().map_err(bad_arguments)?;
-        if server.reachable_client_address(true).is_none() {
+        if has_client_ports && server.client_address().is_none() {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
         servers.insert(id, server);
@@ -91,8 +96,8 @@ fn has_address_conflict(latest_config: &EnsembleConfig, next: &EnsembleConfig) -
 fn exclusive_addresses(server: &EnsembleServer) -> impl Iterator<Item = (String, u16)> + '_ {
     let peers = (server.addresses().iter())
         .flat_map(|address| [address.quorum_address(), address.election_address()]);
-    let client = (server.client_address().into_iter())
-        .chain(server.secure_client_address())
+    let client = server
+        .client_address()
         .filter(|address| !is_loopback(&address.host));
     let all = peers.chain(client.cloned());
     all.filter(|address: &Address| !address.host.is_wildcard())

@@ -3,7 +3,7 @@
 use zk_proto::KeeperState;
 
 use super::*;
-use crate::{Effect, HaltReason, QuorumEffect};
+use crate::{Effect, HaltReason, QuorumEffect, ResolvedHosts};
 
 impl CoreEnsemble {
     pub(super) fn perform_effects(&mut self, id: ServerId) {
@@ -61,6 +61,16 @@ impl CoreEnsemble {
             QuorumEffect::DisconnectingClients(cause) => {
                 let server = self.servers.get_mut(&id).unwrap();
                 server.disconnect_causes.push(cause);
+            }
+            QuorumEffect::ResolveHosts { zxid, hosts } => {
+                let mut resolved = ResolvedHosts::none(zxid);
+                for host in hosts {
+                    let address = host.as_str().replace("localhost", "127.0.0.1").parse().ok();
+                    resolved
+                        .addresses
+                        .extend(address.map(|address| (host, address)));
+                }
+                self.handle_input(id, Input::HostsResolved(resolved));
             }
             QuorumEffect::Dial { to, port, attempt } => self.dial(id, to, port, attempt),
             QuorumEffect::Send { link, packets } => {

@@ -1,7 +1,6 @@
-//! The leader commits no membership with a voter that may not work under its line.
+//! The leader commits a membership only if a quorum is known to work under its lines.
 
 use super::*;
-use crate::ReconfigRefusal;
 
 const JOINING: ServerId = ServerId(2);
 
@@ -23,9 +22,9 @@ fn members_request(lines: &[String]) -> Request {
     })
 }
 
-/// Checks that the leader refuses the line in both forms of a reconfig, and logs this reason.
+/// Checks that the leader refuses the line in both forms of a reconfig, and logs this server.
 #[track_caller]
-fn assert_refused(ensemble: &mut CoreEnsemble, line: &str, reason: &ReconfigRefusal) {
+fn assert_refused(ensemble: &mut CoreEnsemble, line: &str, server: ServerId) {
     let (leader, mut client) = ensemble.connect_to_leader();
     let before = ensemble.disk(leader).config.clone().unwrap();
     let (key, _) = line.split_once('=').unwrap();
@@ -39,14 +38,14 @@ fn assert_refused(ensemble: &mut CoreEnsemble, line: &str, reason: &ReconfigRefu
         ensemble.warnings.clear();
         let reply = ensemble.call(&mut client, request);
         assert_eq!(reply, Err(ErrorCode::NEW_CONFIG_NO_QUORUM), "{line}");
-        let warning = QuorumWarning::ReconfigRefused(reason.clone());
+        let warning = QuorumWarning::ReconfigRefused([server.0].into());
         assert_eq!(ensemble.warnings, [(leader, warning)], "{line}");
     }
     assert_eq!(ensemble.disk(leader).config, Some(before));
 }
 
 #[test]
-fn a_server_becomes_a_voter_only_under_the_line_with_which_it_has_started() {
+fn a_new_voter_counts_only_with_the_host_with_which_it_has_started() {
     for is_observer in [true, false] {
         let mut ensemble = with_one_voter();
         if !is_observer {
@@ -55,56 +54,57 @@ fn a_server_becomes_a_voter_only_under_the_line_with_which_it_has_started() {
             ensemble.restart_all();
             ensemble.assert_state(JOINING, ServerState::Following);
         }
-        let reason = ReconfigRefusal::OtherLine {
-            server: JOINING,
-            own_line: own_line(JOINING).into(),
-        };
-        for (right, wrong) in [
-            ("127.0.0.1", "127.0.0.8"),
-            (":2002:", ":2008:"),
-            (":3002:", ":3008:"),
-            (";4002", ";4008"),
-            (";4002", ";typo:4002"),
-        ] {
-            let line = participant_line(JOINING).replace(right, wrong);
-            assert_refused(&mut ensemble, &line, &reason);
+        for host in ["127.0.0.8", "typo", "0.0.0.0"] {
+            let line = participant_line(JOINING).replace("127.0.0.1", host);
+            assert_refused(&mut ensemble, &line, JOINING);
         }
     }
 }
 
 #[test]
-fn a_server_that_is_not_connected_becomes_no_voter_even_if_the_others_are_a_quorum() {
-    let mut ensemble = with_reconfig_enabled(3, 1);
-    ensemble.kill(ServerId(4));
-    ensemble.run_until_idle();
-    for server in [ServerId(4), ServerId(5)] {
-        let reason = ReconfigRefusal::NotConnected { server };
-        assert_refused(&mut ensemble, &participant_line(server), &reason);
-    }
+fn an_observer_that_the_quorum_needs_keeps_its_ports() {
+    let line = participant_line(JOINING).replace(":3002:", ":3008:");
+    assert_refused(&mut with_one_voter(), &line, JOINING);
 }
 
 #[test]
-fn a_voter_gets_no_other_host() {
-    let mut ensemble = with_reconfig_enabled(3, 0);
-    for server in ensemble.ids() {
-        for (right, wrong) in [("127.0.0.1", "typo"), (";", ";typo:")] {
-            let line = participant_line(server).replace(right, wrong);
-            assert_refused(
-                &mut ensemble,
-                &line,
-                &ReconfigRefusal::HostChanges { server },
-            );
-        }
-    }
-}
-
-#[test]
-fn a_voter_that_the_quorum_needs_gets_no_other_ports() {
+fn a_voter_that_the_quorum_needs_gets_no_other_host() {
     let mut ensemble = with_reconfig_enabled(2, 0);
     for server in ensemble.ids() {
-        let line = participant_line(server).replace(":300", ":390");
-        assert_refused(&mut ensemble, &line, &ReconfigRefusal::NoQuorum);
+        let line = participant_line(server).replace("127.0.0.1", "typo");
+        assert_refused(&mut ensemble, &line, server);
     }
+}
+
+#[test]
+fn a_voter_that_the_quorum_does_not_need_can_be_absent_or_get_another_host() {
+    let mut ensemble = with_reconfig_enabled(3, 0);
+    let [follower, _] = ensemble.follower_array();
+    let (_, mut client) = ensemble.connect_to_leader();
+    let moved = participant_line(follower).replace("127.0.0.1", "elsewhere");
+    ensemble.call_ok(&mut client, reconfig_request(Some(&moved), None));
+    ensemble.call_ok(&mut client, add_voter_request(ServerId(4)));
+}
+
+#[test]
+fn a_voter_that_the_quorum_needs_can_get_other_ports_and_another_name_of_its_host() {
+    for (old, new) in [("127.0.0.1", "localhost"), (":300", ":390")] {
+        let mut ensemble = with_reconfig_enabled(2, 0);
+        let [follower] = ensemble.follower_array();
+        let (_, mut client) = ensemble.connect_to_leader();
+        let line = participant_line(follower).replace(old, new);
+        ensemble.call_ok(&mut client, reconfig_request(Some(&line), None));
+        ensemble.create(&mut client, "/after");
+    }
+}
+
+#[test]
+fn a_line_with_a_secure_client_port_is_refused() {
+    let mut ensemble = with_reconfig_enabled(3, 0);
+    let (leader, mut client) = ensemble.connect_to_leader();
+    let line = participant_line(leader) + ";2281";
+    let reply = ensemble.call(&mut client, reconfig_request(Some(&line), None));
+    assert_eq!(reply, Err(ErrorCode::BAD_ARGUMENTS));
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn each_written_file_has_the_mode_of_the_configuration_file() {
 /// A running server computes its ports from the settings of its start.
 #[test]
 fn after_any_reconfigs_a_start_opens_the_ports_of_the_running_server() {
-    let client_parts = [";2181", ";b:2182", ";2181;2281", ";;2282", ";;b:2281", ""];
+    let client_parts = [";2181", ";b:2182", ""];
     let pairs = client_parts.map(|first| client_parts.map(|second| [first, second]));
     for settings in [
         "clientPort=2181\nclientPortAddress=::1",
@@ -163,9 +163,9 @@ fn after_any_reconfigs_a_start_opens_the_ports_of_the_running_server() {
                 let restarted = home.load().config;
                 let new = restarted.membership.unwrap().own_server().clone();
                 running.remove_replaced([&old, &new]);
-                let expected = restarted.client_port.endpoints();
-                let endpoints = running.endpoints(Some(&new));
-                assert_eq!(endpoints, expected, "{changes:?} after {settings}");
+                let [expected, _] = restarted.client_port.endpoints();
+                let endpoint = running.plain_endpoint(Some(&new));
+                assert_eq!(endpoint, expected, "{changes:?} after {settings}");
                 old = new;
             }
         }

@@ -54,8 +54,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("secureClientPort", File, PORT).combined(
         None,
-        "A port for clients that accepts only TLS, beside `clientPort` or instead of it. A \
-         `server.N` line can name it after a second `;`.",
+        "A port for clients that accepts only TLS, beside `clientPort` or instead of it.",
     ),
     key("secureClientPortAddress", File, Host).combined(
         None,

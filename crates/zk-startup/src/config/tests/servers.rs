@@ -286,11 +286,12 @@ fn a_server_line_can_restrict_the_client_port_to_one_address() {
 }
 
 #[test]
-fn the_address_of_the_secure_port_narrows_a_line_that_names_all_interfaces() {
-    for port in ["", "secureClientPort=2281"] {
-        let lines = format!("server.1=a:1:2;;2281\nsecureClientPortAddress=::1\n{port}");
-        let [_, secure] = config(&lines).client_port.endpoints();
-        assert_eq!(secure, (ListenAddress::Host("::1".into()), 2281));
+fn a_tls_port_in_a_server_line_gives_way_to_the_secure_client_port() {
+    for line in ["a:1:2;;2282", "a:1:2;2181;a:2282"] {
+        let file = format!("dataDir=/data\nserver.1={line}\nsecureClientPort=2281");
+        let loaded = TestSources::new(&file).load().unwrap();
+        assert_eq!(loaded.config.client_port.secure.unwrap().port, 2281);
+        assert!(loaded.warnings[0].contains("2282 of server.1 has no effect"));
     }
 }
 
@@ -311,7 +312,8 @@ fn errors_name_the_invalid_part_of_a_server_line() {
         ),
         (
             "server.1=a:1:2;2181;x",
-            "zoo.cfg:3: server.1=a:1:2;2181;x: expected a port from 0 to 65535, not \"x\"",
+            "zoo.cfg:3: server.1=a:1:2;2181;x: expected one client port, and the TLS port in \
+             secureClientPort, not \"2181;x\"",
         ),
     ] {
         assert_eq!(load_error(line), expected);
