@@ -3,6 +3,7 @@
 //! A process can write to a file that was removed, or whose directory was moved. All calls succeed,
 //! but the data is gone after a restart.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use crate::error::IoContext;
@@ -35,4 +36,12 @@ pub(crate) fn is_file_at_path(
 /// The id of an open file.
 pub(crate) fn read_file_id(file: &dyn File, path: &Path) -> Result<FileId, IoError> {
     file.id().context(IoOp::Length, path)
+}
+
+/// Whether the error of a check shows that the file is gone.
+pub(crate) fn proves_loss(error: &IoError) -> bool {
+    matches!(
+        error.source.kind(),
+        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::StaleNetworkFileHandle
+    )
 }

@@ -156,7 +156,7 @@ pub(crate) fn find_snapshot_before(
 }
 
 /// The files that a purge removes, oldest first.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ObsoleteFiles {
     snap_dir: PathBuf,
     log_dir: PathBuf,

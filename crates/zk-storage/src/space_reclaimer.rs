@@ -99,10 +99,10 @@ pub(crate) fn purged_files(dirs: &DataDirectories) -> Result<Vec<(PathBuf, u64)>
     Ok(files)
 }
 
-/// Frees the space of all purged files at once, and returns whether there were any. The caller
-/// holds [`DataDirectories::space_deletions`].
-pub(crate) fn delete_purged_files(dirs: &DataDirectories) -> Result<bool, IoError> {
-    let has_files = !purged_files(dirs)?.is_empty();
+/// Frees the space of all purged files at once, and returns their paths. The caller holds
+/// [`DataDirectories::space_deletions`].
+pub(crate) fn delete_purged_files(dirs: &DataDirectories) -> Result<Vec<PathBuf>, IoError> {
+    let files = purged_files(dirs)?;
     while let Some(purged) = open_next_purged_file(dirs)? {
         // A file without a name keeps its space while the reclaimer has it open.
         if !has_log_readers(dirs) {
@@ -110,7 +110,7 @@ pub(crate) fn delete_purged_files(dirs: &DataDirectories) -> Result<bool, IoErro
         }
         dirs.remove_file(&purged.path)?;
     }
-    Ok(has_files)
+    Ok(files.into_iter().map(|(path, _)| path).collect())
 }
 
 /// Readers that start after this call do not find the purged files.
@@ -121,7 +121,7 @@ fn has_log_readers(dirs: &DataDirectories) -> bool {
 fn open_next_purged_file(dirs: &DataDirectories) -> Result<Option<ShrinkingFile>, IoError> {
     for (path, bytes) in purged_files(dirs)? {
         match dirs.fs.open(&path, OpenMode::Write) {
-            // The file belongs to another user and cannot be cut.
+            // The file has another name, or belongs to another user.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 dirs.remove_file(&path)?;
             }
@@ -156,6 +156,9 @@ impl ShrinkingFile {
     }
 
     fn truncate_to(&self, end: u64) -> Result<(), IoError> {
+        if self.file.has_other_name() {
+            return Ok(());
+        }
         let cut = self.file.set_len(end);
         cut.context(IoOp::SetLength, &self.path)
     }

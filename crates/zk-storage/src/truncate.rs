@@ -3,6 +3,7 @@
 use zk_proto::{LogHeader, Record, Zxid, encode_entry};
 
 use crate::directories::DataDirectories;
+use crate::disk_space::create_copy;
 use crate::error::IoContext;
 use crate::intent::{self, ChangeIntent, HistoryChange, LastKeptLog, Truncation};
 use crate::log::flushed_mark::read_committed_zxid;
@@ -173,10 +174,7 @@ fn set_log_aside(
 ) -> Result<(), IoError> {
     let text = format!("the leader has this server's history only up to {target}");
     let reason = SetAsideReason::new(SetAsideKind::Truncated, text);
-    let dir = dirs
-        .set_aside_store()
-        .create(&reason)?
-        .files_in(&dirs.log_dir);
+    let dir = create_copy(dirs, &reason)?.files_in(&dirs.log_dir);
     dirs.fs
         .create_dir_all(&dir)
         .context(IoOp::CreateDir, &dir)?;

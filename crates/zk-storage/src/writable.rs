@@ -1,7 +1,7 @@
-//! Making files writable that another user owns.
+//! Replaces a file by a copy, if the server must change it and may not.
 //!
-//! Apache's server may have run as another user, so that this server can read its files but not
-//! write them. It can write to the directory, so it replaces such a file by a copy.
+//! Such a file belongs to another user, as whom Apache's server has run. Or it has another name,
+//! which may be part of a backup.
 
 use std::io;
 use std::path::Path;
@@ -48,7 +48,7 @@ fn replace_by_copy(fs: &dyn FileSystem, path: &Path) -> Result<(), IoError> {
         fs.sync_dir(dir).context(IoOp::SyncDir, dir)?;
     }
     tracing::info!(
-        "replaced {} by a copy, because it belongs to another user and is read-only here",
+        "replaced {} by a copy, because it has another name or belongs to another user",
         path.display()
     );
     Ok(())

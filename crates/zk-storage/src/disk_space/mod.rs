@@ -11,8 +11,11 @@
 //! | a start finds the volume almost full | none | [`make_room_for_start`] |
 //!
 //! A failed write also covers a quota, which the volume does not report.
+//!
+//! [`policy::choose_deletions`] decides what to delete, and [`FileInventory::delete_for`] deletes.
 
-mod spare_files;
+mod inventory;
+mod policy;
 mod volumes;
 
 use std::io;
@@ -22,16 +25,13 @@ use std::path::{Path, PathBuf};
 use zk_proto::Zxid;
 
 use crate::directories::DataDirectories;
-use crate::log::next_log::remove_next_log;
 use crate::purge::find_intact_snapshot;
 use crate::recover::remove_partial_snapshots;
-use crate::space_reclaimer::{delete_purged_files, purged_files};
+use crate::set_aside::{CopyId, SetAsideReason};
 use crate::{IoError, IoOp, names};
-use spare_files::SpareFiles;
-use volumes::{VolumeBytes, Volumes};
+pub(crate) use inventory::FileInventory;
+pub(crate) use policy::SpaceNeed;
 
-/// Spare files take at most one part in this many of the space that would be free without them.
-const SPARE_SHARE_DIVISOR: u64 = 4;
 /// A volume is low on space if less than one part in this many would be free without spare files.
 const LOW_SPACE_DIVISOR: u64 = 5;
 /// A start, and the installation of a complete snapshot, write less than this.
@@ -74,19 +74,9 @@ impl SpaceUser {
 /// Removes the spare files that exceed their share. The history must not change meanwhile.
 pub(crate) fn limit_spare_files(dirs: &DataDirectories) -> Result<Vec<VolumeReport>, IoError> {
     let mut deletions = dirs.space_deletions();
-    let volumes = Volumes::measure(dirs)?;
-    let retained = dirs.config.retained_snapshots;
-    let mut spare = SpareFiles::find(dirs, retained, verified_zxid(dirs))?;
-    let purged = purged_files(dirs)?;
-    let purged = purged.iter().map(|(path, bytes)| (&**path, *bytes));
-    let available = volumes.free() + volumes.sum(purged.chain(spare.files()));
-
-    spare.exclude_those_within(dirs, &volumes, available.divide(SPARE_SHARE_DIVISOR));
-    if !spare.is_empty() {
-        *deletions += 1;
-        spare.remove(dirs)?;
-    }
-
+    let kept = dirs.config.retained_snapshots.zip(verified_zxid(dirs));
+    let inventory = FileInventory::list(dirs, kept)?;
+    let (volumes, available) = (&inventory.volumes, inventory.usage.available());
     let snapshot_bytes = dirs.recovery_files.snapshot().map_or(0, |file| file.bytes);
     // The server takes a snapshot when the log is as long as the last one.
     let needed = volumes.sum([&dirs.snap_dir, &dirs.log_dir].map(|dir| (&**dir, snapshot_bytes)));
@@ -98,7 +88,10 @@ pub(crate) fn limit_spare_files(dirs: &DataDirectories) -> Result<Vec<VolumeRepo
             is_low: available.on(volume) < needed.on(volume).max(size / LOW_SPACE_DIVISOR),
         }
     });
-    Ok(reports.collect())
+    let reports = reports.collect();
+    let deleted = inventory.delete_for(SpaceNeed::SpareShare)?;
+    *deletions += u64::from(!deleted.is_empty());
+    Ok(reports)
 }
 
 /// Calls `write`, and calls it again as long as it finds a volume full and space can be freed
@@ -108,7 +101,7 @@ pub(crate) fn retry_if_full<T>(
     user: SpaceUser,
     mut write: impl FnMut() -> Result<T, IoError>,
 ) -> Result<T, IoError> {
-    let mut seen_deletions = None;
+    let mut seen_deletions = 0;
     loop {
         let error = match write() {
             // After a failed sync, it is unknown what is on disk.
@@ -119,7 +112,7 @@ pub(crate) fn retry_if_full<T>(
         match free_volume(dirs, &error.path, user, verified_zxid(dirs)) {
             Ok(true) => *deletions += 1,
             // Another thread may have deleted files after the write failed.
-            Ok(false) if seen_deletions.unwrap_or(0) != *deletions => {}
+            Ok(false) if seen_deletions != *deletions => {}
             Ok(false) => {
                 tracing::error!(
                     path = %error.path.display(),
@@ -133,8 +126,17 @@ pub(crate) fn retry_if_full<T>(
                 return Err(error);
             }
         }
-        seen_deletions = Some(*deletions);
+        seen_deletions = *deletions;
     }
+}
+
+/// Creates the directories of a set-aside copy, in place of the copies that exceed the limit.
+pub(crate) fn create_copy(
+    dirs: &DataDirectories,
+    reason: &SetAsideReason,
+) -> Result<CopyId, IoError> {
+    FileInventory::list(dirs, None)?.delete_for(SpaceNeed::Copy(reason.kind))?;
+    dirs.set_aside_store().create(reason)
 }
 
 /// Frees space for the small files that complete the installation of a leader's snapshot.
@@ -206,19 +208,13 @@ fn free_volume(
     user: SpaceUser,
     verified_zxid: Option<Zxid>,
 ) -> Result<bool, IoError> {
-    if delete_purged_files(dirs)? || remove_next_log(dirs)? {
-        return Ok(true);
-    }
-    let volumes = Volumes::measure(dirs)?;
-    let budget = VolumeBytes::unlimited_except(volumes.volume_of(path));
     let retained = dirs.config.retained_snapshots;
     for retained in [retained, retained.map(|count| user.snapshots_min(count))] {
-        let mut spare = SpareFiles::find(dirs, retained, verified_zxid)?;
-        spare.exclude_those_within(dirs, &volumes, budget);
-        if !spare.is_empty() {
+        let inventory = FileInventory::list(dirs, retained.zip(verified_zxid))?;
+        let need = SpaceNeed::FullVolume(inventory.volumes.volume_of(path));
+        let deleted = inventory.delete_for(need)?;
+        if !deleted.is_empty() {
             tracing::warn!(path = %path.display(), "the disk is full; deleting spare files");
-            spare.remove(dirs)?;
-            delete_purged_files(dirs)?;
             return Ok(true);
         }
     }

@@ -8,7 +8,7 @@ use crate::error::IoContext;
 use crate::{DiskSpace, IoError, IoOp};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Volume {
+pub(crate) enum Volume {
     /// The volume of the snapshots. It usually has the logs too.
     Data,
     /// The volume of the logs, if it is another one.
@@ -67,8 +67,8 @@ impl Volumes {
 /// A number of bytes for each volume.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct VolumeBytes {
-    data: u64,
-    logs: u64,
+    pub(super) data: u64,
+    pub(super) logs: u64,
 }
 
 impl VolumeBytes {

@@ -19,7 +19,8 @@ pub const SECTOR_BYTES: usize = 512;
 pub enum OpenMode {
     /// For reading. The file must exist.
     Read,
-    /// For reading and writing. The file must exist.
+    /// For reading and writing. The file must exist. A symbolic link, or a file with a second hard
+    /// link, may be part of a backup: it fails with [`io::ErrorKind::PermissionDenied`].
     Write,
     /// For reading and writing. The file must not exist and is created empty.
     CreateNew,
@@ -162,6 +163,11 @@ pub trait File: Send + Sync + fmt::Debug {
     /// # Errors
     /// The error of the operating system.
     fn id(&self) -> io::Result<FileId>;
+
+    /// Whether the file is known to have a second hard link. The server must then not change it.
+    fn has_other_name(&self) -> bool {
+        false
+    }
 
     /// Whether the file has no bytes.
     ///

@@ -139,7 +139,12 @@ impl FileSystem for RealFileSystem {
         if mode == OpenMode::CreateNew {
             _ = rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::NOATIME);
         }
-        Ok(Box::new(RealFile(file)))
+        let file = RealFile(file);
+        if mode == OpenMode::Write && (path.is_symlink() || file.has_other_name()) {
+            let reason = "the file has another name";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
+        }
+        Ok(Box::new(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -263,6 +268,19 @@ impl File for RealFile {
 
     fn id(&self) -> io::Result<FileId> {
         Ok(id_from_metadata(&self.0.metadata()?))
+    }
+
+    fn has_other_name(&self) -> bool {
+        // Like `read_id`, this avoids a query of the modification time.
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{AtFlags, StatxFlags, statx};
+
+            if let Ok(found) = statx(&self.0, c"", AtFlags::EMPTY_PATH, StatxFlags::NLINK) {
+                return found.stx_nlink > 1;
+            }
+        }
+        self.0.metadata().is_ok_and(|metadata| metadata.nlink() > 1)
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {

@@ -250,8 +250,8 @@ impl Record for ListedFiles {
 /// this, it writes the last byte again. A sync alone is not enough: after a failed sync, Linux
 /// marks the pages as clean and does not write them.
 ///
-/// Returns [`ANY_FILE_LENGTH`] for a file of another user, and for a file with an unreadable end.
-/// The change removes the file, so neither matters.
+/// Returns [`ANY_FILE_LENGTH`] for a file that the server may not change, and for a file with an
+/// unreadable end. The change removes the file, so neither matters.
 fn sync_length(dirs: &DataDirectories, file: &DataFile) -> Result<u64, IoError> {
     let DataFile { path, bytes, .. } = file;
     let file = match dirs.fs.open(path, OpenMode::Write) {

@@ -197,6 +197,21 @@ impl MarkFile {
         is_file_at_path(fs, &self.path, self.id, &written, 0)
     }
 
+    pub(crate) fn has_other_name(&self) -> bool {
+        self.file.as_ref().is_some_and(|file| file.has_other_name())
+    }
+
+    /// Continues in a copy of the file, which has no other name.
+    pub(crate) fn move_to_copy(&mut self, fs: &dyn FileSystem) -> Result<(), IoError> {
+        let file = open_writable(fs, &self.path)?;
+        self.id = read_file_id(&*file, &self.path)?;
+        self.file = Some(file);
+        if let Some(mark) = self.newest_mark {
+            self.write(mark)?;
+        }
+        self.sync()
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

@@ -51,7 +51,8 @@ impl LogPreparer {
         };
         // The count lets another write try again, if it has failed because of these zeros.
         let mut deletions = self.dirs.space_deletions();
-        *deletions += u64::from(remove_next_log(&self.dirs)?);
+        *deletions += 1;
+        remove_next_log(&self.dirs)?;
         if is_out_of_space(&error.source) {
             Ok(())
         } else {
@@ -64,7 +65,7 @@ impl LogPreparer {
     /// # Errors
     /// [`IoError`]. The next start removes the file.
     pub fn close(self) -> Result<(), IoError> {
-        remove_next_log(&self.dirs).map(drop)
+        remove_next_log(&self.dirs)
     }
 }
 
@@ -105,7 +106,7 @@ impl<'a> ReadyLog<'a> {
     /// Gives the file the name of a log, and hands it over. Returns `None` if the name is in use or
     /// the rename fails, for example because an operator has deleted the file.
     pub(super) fn rename_to(mut self, path: &Path) -> Option<ZeroedFile> {
-        let zeroed = self.slot.take()?;
+        let zeroed = take_unshared(&mut self.slot)?;
         if self.dirs.fs.exists(path).ok()? {
             return None;
         }
@@ -114,8 +115,8 @@ impl<'a> ReadyLog<'a> {
     }
 }
 
-/// Removes the file, also that of an earlier process. Returns whether there was one.
-pub(crate) fn remove_next_log(dirs: &DataDirectories) -> Result<bool, IoError> {
+/// Removes the file, also that of an earlier process.
+pub(crate) fn remove_next_log(dirs: &DataDirectories) -> Result<(), IoError> {
     let mut slot = dirs.next_log.lock();
     *slot = None;
     let has_file = atomic::remove_if_exists(&*dirs.fs, &next_log_path(dirs))?;
@@ -123,12 +124,13 @@ pub(crate) fn remove_next_log(dirs: &DataDirectories) -> Result<bool, IoError> {
         // A file system reuses the space only when the removal is durable.
         dirs.sync_log_dir()?;
     }
-    Ok(has_file)
+    Ok(())
 }
 
 fn append_chunk(dirs: &DataDirectories, slot: &mut Option<ZeroedFile>) -> Result<(), IoError> {
     let path = next_log_path(dirs);
     let chunk_bytes = dirs.config.zero_chunk_bytes.get();
+    *slot = take_unshared(slot);
     let start = slot.as_ref().map_or(0, |zeroed| zeroed.bytes);
     let end = start + chunk_bytes;
     let space = dirs.fs.disk_space(&dirs.log_dir);
@@ -155,6 +157,11 @@ fn append_chunk(dirs: &DataDirectories, slot: &mut Option<ZeroedFile>) -> Result
     Ok(())
 }
 
-fn next_log_path(dirs: &DataDirectories) -> PathBuf {
+/// Takes the file, unless a backup has linked it.
+fn take_unshared(slot: &mut Option<ZeroedFile>) -> Option<ZeroedFile> {
+    slot.take().filter(|zeroed| !zeroed.file.has_other_name())
+}
+
+pub(crate) fn next_log_path(dirs: &DataDirectories) -> PathBuf {
     dirs.log_dir.join(names::NEXT_LOG_FILE)
 }

@@ -13,7 +13,7 @@ use super::{BATCH_BYTES_MAX, is_successor};
 use crate::directories::DataDirectories;
 use crate::disk_space::{SpaceUser, is_out_of_space, retry_if_full};
 use crate::error::IoContext;
-use crate::file_identity::{is_file_at_path, read_file_id};
+use crate::file_identity::{is_file_at_path, proves_loss, read_file_id};
 use crate::{File, FileId, FileSystem, IoError, IoOp, LogError, OpenMode, names};
 
 /// A log file grows when less than this is left of its allocated space, as in Apache's server
@@ -68,6 +68,8 @@ pub struct LogWriter {
     earned_zero_bytes: u64,
     /// Whether a log has ended since the last [`SpaceJob::Reclaim`].
     has_ended_log: bool,
+    /// Whether a check of the files has failed since the last complete one.
+    has_warned_of_check: bool,
 }
 
 /// Entries that one write call writes.
@@ -114,6 +116,7 @@ impl LogWriter {
             spare_buffer: Vec::new(),
             earned_zero_bytes: 0,
             has_ended_log: false,
+            has_warned_of_check: false,
         }
     }
 
@@ -188,14 +191,26 @@ impl LogWriter {
     /// [`LogError`], which is final.
     pub fn check_recovery_files(&mut self) -> Result<(), LogError> {
         self.run_unless_poisoned(|log| {
-            if !log.has_its_directories()? {
-                return Ok(());
+            let checked = log.check_all_files();
+            log.has_warned_of_check &= checked.is_err();
+            log.tolerate_failed_check(checked)?;
+            // A backup may link the logs without the mark.
+            let current = log.current_file.as_ref();
+            if !log.has_warned_of_check && current.is_some_and(|log| log.file.has_other_name()) {
+                log.finish_current_file()?;
             }
-            if let Some(current) = &log.current_file {
-                current.check(&*log.dirs.fs)?;
-            }
-            log.dirs.recovery_files.check(&*log.dirs.fs)
+            Ok(())
         })
+    }
+
+    fn check_all_files(&self) -> Result<(), LogError> {
+        if !self.has_its_directories()? {
+            return Ok(());
+        }
+        if let Some(current) = &self.current_file {
+            current.check(&*self.dirs.fs)?;
+        }
+        self.dirs.recovery_files.check(&*self.dirs.fs)
     }
 
     /// Whether the directories are still those that recovery has read.
@@ -316,9 +331,39 @@ impl LogWriter {
         }
         // If `work` fails, the writer stays poisoned.
         self.is_poisoned = true;
+        self.leave_linked_files()?;
         work(self)?;
         self.is_poisoned = false;
         Ok(())
+    }
+
+    /// Continues in other files if a backup has linked the flushed mark. A backup links its files
+    /// one by one. If a link ended the log at once, the backup could get the mark of a later log.
+    fn leave_linked_files(&mut self) -> Result<(), LogError> {
+        let fs = &*self.dirs.fs;
+        if !self.mark.has_other_name() || !matches!(self.mark.is_at_its_path(fs), Ok(true)) {
+            return Ok(());
+        }
+        retry_if_full(&self.dirs, SpaceUser::Other, || self.mark.move_to_copy(fs))?;
+        self.check_and_finish_current_file()
+    }
+
+    /// Turns a check of the files that had no result into a warning. For example, the server may
+    /// have lost the permission to read its directory. Its open log is still good then.
+    fn tolerate_failed_check(&mut self, result: Result<(), LogError>) -> Result<(), LogError> {
+        match result {
+            Err(LogError::Io(error)) if !proves_loss(&error) => {
+                if !std::mem::replace(&mut self.has_warned_of_check, true) {
+                    tracing::warn!(
+                        %error,
+                        "cannot check the data files, and a restart may fail: check their owner \
+                         and permissions"
+                    );
+                }
+                Ok(())
+            }
+            result => result,
+        }
     }
 
     fn write_batches(&mut self) -> Result<(), LogError> {
@@ -361,7 +406,8 @@ impl LogWriter {
                 self.dirs.sync_log_dir()?;
             }
         }
-        self.check_files_at_paths(&current, bytes, offset, is_created)?;
+        let checked = self.check_files_at_paths(&current, bytes, offset, is_created);
+        self.tolerate_failed_check(checked)?;
         // If the file was cut before this write, it now has zeros in front of the batch.
         current.check_tail()?;
         current.end_offset += bytes.len() as u64;
@@ -415,12 +461,18 @@ impl LogWriter {
         if let Some(current) = self.current_file.take_if(|_| ready.is_none()) {
             return Ok(current);
         }
-        self.check_and_finish_current_file()?;
         if batch.first_zxid.epoch() > self.flushed_zxid.epoch() && dirs.config.force_sync {
             // After a crash before the next mark, only this shows where the previous epoch ends.
             self.mark.write_milestones()?;
         }
-        Ok(self.create_file(batch.first_zxid, ready)?)
+        let path = dirs.log_dir.join(names::log_name(batch.first_zxid));
+        let zeroed = ready.and_then(|ready| ready.rename_to(&path));
+        // The prepared file only saves time, so a failed rename is no reason to end the log.
+        if let Some(current) = self.current_file.take_if(|_| zeroed.is_none()) {
+            return Ok(current);
+        }
+        self.check_and_finish_current_file()?;
+        Ok(self.create_file(path, batch.first_zxid, zeroed)?)
     }
 
     /// Checks, before the transactions are acknowledged, that a restart would find them.
@@ -453,11 +505,11 @@ impl LogWriter {
 
     fn create_file(
         &self,
+        path: PathBuf,
         first_zxid: Zxid,
-        ready: Option<ReadyLog<'_>>,
+        zeroed: Option<ZeroedFile>,
     ) -> Result<CurrentFile, IoError> {
-        let path = self.dirs.log_dir.join(names::log_name(first_zxid));
-        let (file, zeroed_bytes) = match ready.and_then(|ready| ready.rename_to(&path)) {
+        let (file, zeroed_bytes) = match zeroed {
             Some(ZeroedFile { file, bytes }) => (file, bytes),
             None => retry_if_full(&self.dirs, SpaceUser::Other, || {
                 let created = self.dirs.fs.open(&path, OpenMode::CreateNew);

@@ -5,10 +5,11 @@ use zk_proto::quorum::HistoryStatus;
 
 use super::READ_ATTEMPTS;
 use crate::directories::DataDirectories;
+use crate::disk_space::{FileInventory, SpaceNeed};
 use crate::epochs::read_epoch_file;
 use crate::intent::{self, MemberFiles};
 use crate::set_aside::SetAsideReason;
-use crate::{EpochError, IoError, RecoverError, SetAsideKind, history_files, names};
+use crate::{EpochError, RecoverError, SetAsideKind, history_files, names};
 
 /// The content of the directories after the repair.
 #[derive(Debug)]
@@ -44,7 +45,8 @@ impl PendingRepair {
         let snapshot = self
             .first_snapshot
             .expect("a server without data writes a snapshot before its first job");
-        make_room_for_copy(dirs)?;
+        let is_repeated = dirs.exists(&dirs.snap_dir.join(names::INCOMPLETE_FILE))?;
+        FileInventory::list(dirs, None)?.delete_for(SpaceNeed::Repair { is_repeated })?;
         let partial = names::partial_snapshot_name(Zxid::ZERO);
         dirs.replace_file(&dirs.snap_dir, &partial, &snapshot)?;
         let member_files = MemberFiles {
@@ -54,27 +56,6 @@ impl PendingRepair {
         };
         intent::install_snapshot(dirs, Zxid::ZERO, member_files, Some(&self.reason))?;
         Ok(())
-    }
-}
-
-/// Removes earlier damaged copies, but never the last complete history of this member: until a
-/// repair ends, that copy may be the only one with an acknowledged write. It leaves one slot free
-/// after that copy. Damage during the repair uses only this slot.
-fn make_room_for_copy(dirs: &DataDirectories) -> Result<(), IoError> {
-    let (store, copies_max) = (dirs.set_aside_store(), SetAsideKind::Damaged.copies_max());
-    let mut copies = store.list()?;
-    copies.retain(|copy| copy.kind == SetAsideKind::Damaged);
-    if dirs.exists(&dirs.snap_dir.join(names::INCOMPLETE_FILE))? {
-        copies
-            .iter()
-            .skip(copies_max - 1)
-            .try_for_each(|copy| store.evict(copy))
-    } else {
-        copies
-            .iter()
-            .rev()
-            .skip(copies_max - 2)
-            .try_for_each(|copy| store.evict(copy))
     }
 }
 

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::{CopyId, SetAsideReason};
 use crate::directories::DataDirectories;
+use crate::disk_space::create_copy;
 use crate::error::IoContext;
 use crate::{IoError, IoOp, atomic, history_files, names};
 
@@ -57,7 +58,7 @@ pub(crate) fn create_history_copy(
     dirs: &DataDirectories,
     reason: &SetAsideReason,
 ) -> Result<CopyId, IoError> {
-    let id = dirs.set_aside_store().create(reason)?;
+    let id = create_copy(dirs, reason)?;
     copy_member_files(dirs, id)?;
     // This shows a reader that it has the right log directory, even if the history has no log.
     let log_dir = create_files_dir(dirs, id, &dirs.log_dir)?;

@@ -101,7 +101,7 @@ impl SetAsideStore {
         Ok(())
     }
 
-    /// Creates the directories of a copy, and removes the copies that exceed the limit.
+    /// Creates the directories of a copy, unless there are too many of its kind.
     pub(crate) fn create(&self, reason: &SetAsideReason) -> Result<CopyId, IoError> {
         let (kind, copies) = (reason.kind, self.list_with_empty()?);
         let number = copies
@@ -112,12 +112,11 @@ impl SetAsideStore {
         // A crash can leave a copy that never received its files.
         let (empty, mut older): (Vec<_>, _) = copies.iter().partition(|copy| copy.files.is_empty());
         older.retain(|copy| copy.kind == kind);
-        older.truncate((older.len() + 1).saturating_sub(kind.copies_max()));
-        if kind == SetAsideKind::Committed && !older.is_empty() {
+        if older.len() >= kind.copies_max() {
             return Err(limit_error(reason)).context(IoOp::CreateDir, &root);
         }
-        for copy in empty.into_iter().chain(older) {
-            self.evict(copy)?;
+        for copy in empty {
+            self.remove(copy)?;
         }
         self.fs
             .create_dir_all(&root)
@@ -126,12 +125,6 @@ impl SetAsideStore {
         atomic::replace_file(&*self.fs, &root, REASON_FILE, line.as_bytes())?;
         log_copy(reason, &root);
         Ok(id)
-    }
-
-    /// Deletes a copy to make room.
-    pub(crate) fn evict(&self, copy: &SetAsideCopy) -> Result<(), IoError> {
-        tracing::info!(path = %copy.data_dir.display(), "removing an earlier set-aside copy");
-        self.remove(copy)
     }
 
     /// Removes the files of a copy that a recovery from the snapshot `base` does not read. They

@@ -10,9 +10,9 @@ use zk_proto::{Acl, Record, SnapshotHeader, SnapshotNode, SnapshotSession, TxnDi
 
 use super::{SnapshotReadError, SnapshotTrailer, body, encode_snapshot_file};
 use crate::directories::DataDirectories;
-use crate::disk_space::{self, SpaceUser, retry_if_full};
+use crate::disk_space::{self, FileInventory, SpaceNeed, SpaceUser, retry_if_full};
 use crate::error::IoContext;
-use crate::purge::{ObsoleteFiles, find_snapshot_before};
+use crate::purge::find_snapshot_before;
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::{
     File, FileSystem, IoError, IoOp, OpenMode, SnapshotError, VolumeReport, atomic, names,
@@ -186,9 +186,7 @@ impl SnapshotStore {
             let base = find_snapshot_before(fs, &dirs.snap_dir, &dirs.log_dir, time_ms)?;
             kept_zxid = kept_zxid.min(base);
         }
-        let files = ObsoleteFiles::find(fs, &dirs.snap_dir, &dirs.log_dir, kept_zxid, retain)?;
-        files.remove_with(fs, |path| dirs.remove_file_lazily(path))?;
-        Ok(files.iter().map(|file| file.path.clone()).collect())
+        FileInventory::list(dirs, Some((retain, kept_zxid)))?.delete_for(SpaceNeed::Purge)
     }
 
     /// Removes unprotected set-aside copies, and snapshots and logs before the
