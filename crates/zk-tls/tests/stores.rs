@@ -17,6 +17,7 @@ async fn each_key_store_shows_a_valid_chain() {
         "aes-256.p12",
         "aes-128.p12",
         "legacy.p12",
+        "rc2-128.p12",
         "mac-sha224.p12",
         "mac-sha384.p12",
         "mac-sha512.p12",
@@ -45,6 +46,15 @@ async fn each_key_store_shows_a_valid_chain() {
     for keys in named.map(store).into_iter().chain(others) {
         let shown = config("server").key_store(keys);
         assert_both_sides(shown, config("server"), ACCEPTED).await;
+    }
+}
+
+/// These tools derive their keys with up to 600,000 iterations.
+#[test]
+#[ignore = "long: cargo xtask test slow"]
+fn key_stores_in_ber_load() {
+    for name in ["nss.p12", "bouncy-castle.p12"] {
+        load(config("server").key_store(store(name)));
     }
 }
 

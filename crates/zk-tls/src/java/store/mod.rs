@@ -2,6 +2,7 @@
 //!
 //! The name of a file says nothing: `keytool` writes PKCS12 also into files that end in `.jks`.
 
+mod ber;
 mod jks;
 mod password;
 mod pem;

@@ -14,10 +14,12 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use sha1::Sha1;
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 
+use super::ber::to_der;
 use crate::java::der::{DerError, DerReader, OCTET_STRING, SEQUENCE};
 
 const PBES2: &str = "1.2.840.113549.1.5.13";
 const SHA1_WITH_3DES: &str = "1.2.840.113549.1.12.1.3";
+const SHA1_WITH_RC2_128: &str = "1.2.840.113549.1.12.1.5";
 const SHA1_WITH_RC2_40: &str = "1.2.840.113549.1.12.1.6";
 
 /// Limits for deriving one key. A damaged file could otherwise take hours, or all memory.
@@ -89,7 +91,7 @@ impl StorePassword<'_> {
         Ok(PrivatePkcs8KeyDer::from(key).into())
     }
 
-    /// Decrypts a DER sequence. `algorithm` has the type of the cipher, and its parameters.
+    /// Decrypts a sequence into DER. `algorithm` has the type of the cipher, and its parameters.
     pub(super) fn decrypt(
         &self,
         mut algorithm: DerReader<'_>,
@@ -102,6 +104,10 @@ impl StorePassword<'_> {
                 let keys = KeyDerivation::read(algorithm.enter(SEQUENCE)?, &self.utf16)?;
                 keys.decrypt::<des::TdesEde3>(24, encrypted)?
             }
+            SHA1_WITH_RC2_128 => {
+                let keys = KeyDerivation::read(algorithm.enter(SEQUENCE)?, &self.utf16)?;
+                keys.decrypt::<rc2::Rc2>(16, encrypted)?
+            }
             SHA1_WITH_RC2_40 => {
                 let keys = KeyDerivation::read(algorithm.enter(SEQUENCE)?, &self.utf16)?;
                 keys.decrypt::<rc2::Rc2>(5, encrypted)?
@@ -110,10 +116,9 @@ impl StorePassword<'_> {
         };
 
         // One in 256 wrong passwords gives a valid padding.
-        match DerReader(&plain_text).read(SEQUENCE) {
-            Ok(_) => Ok(plain_text),
-            Err(DerError) => Err(StoreError::WrongPassword),
-        }
+        let der = to_der(&plain_text).ok();
+        der.filter(|der| der.first() == Some(&SEQUENCE))
+            .ok_or(StoreError::WrongPassword)
     }
 
     fn decrypt_pbes2(&self, parameters: &[u8], encrypted: &[u8]) -> Result<Vec<u8>, StoreError> {

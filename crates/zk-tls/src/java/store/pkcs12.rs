@@ -11,6 +11,7 @@
 
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
+use super::ber::to_der;
 use super::password::{StoreError, StorePassword, try_password};
 use super::{CONVERT_ADVICE, CertificateRole, StoreEntries, WRONG_PASSWORD};
 use crate::java::der::{DerReader, EXPLICIT_0, IMPLICIT_0, OCTET_STRING, SEQUENCE, SET};
@@ -50,7 +51,8 @@ pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> R
 }
 
 fn read_file(content: &[u8], password: &StorePassword<'_>) -> Result<Vec<Bag>, StoreError> {
-    let mut file = DerReader(content).enter(SEQUENCE)?;
+    let content = to_der(content)?;
+    let mut file = DerReader(&content).enter(SEQUENCE)?;
     let version = file.read_u32()?;
     if version != 3 {
         return Err(StoreError::Unsupported(format!("version {version}")));
@@ -61,7 +63,8 @@ fn read_file(content: &[u8], password: &StorePassword<'_>) -> Result<Vec<Bag>, S
     }
 
     let mut entries = Vec::new();
-    let mut safes = DerReader(body).enter(SEQUENCE)?;
+    let body = to_der(body)?;
+    let mut safes = DerReader(&body).enter(SEQUENCE)?;
     while !safes.is_empty() {
         let plain_text = open_safe(safes.enter(SEQUENCE)?, password)?;
         let mut bags = DerReader(&plain_text).enter(SEQUENCE)?;
@@ -78,17 +81,29 @@ fn open_safe(mut safe: DerReader<'_>, password: &StorePassword<'_>) -> Result<Ve
     let safe_type = safe.read_oid()?;
     let mut value = safe.enter(EXPLICIT_0)?;
     match safe_type.as_str() {
-        DATA => Ok(value.read(OCTET_STRING)?.to_vec()),
+        DATA => Ok(to_der(value.read(OCTET_STRING)?)?),
         ENCRYPTED_DATA => {
             let mut envelope = value.enter(SEQUENCE)?;
             let _version = envelope.read_u32()?;
             let mut content = envelope.enter(SEQUENCE)?;
             let _type = content.read_oid()?;
             let algorithm = content.enter(SEQUENCE)?;
-            password.decrypt(algorithm, content.read(IMPLICIT_0)?)
+            password.decrypt(algorithm, &read_encrypted_bytes(content)?)
         }
         other => Err(StoreError::Unsupported(format!("content {other}"))),
     }
+}
+
+/// Reads `[0] encrypted bags`. In BER, they can consist of pieces.
+fn read_encrypted_bytes(mut content: DerReader<'_>) -> Result<Vec<u8>, StoreError> {
+    let Ok(mut pieces) = content.enter(EXPLICIT_0) else {
+        return Ok(content.read(IMPLICIT_0)?.to_vec());
+    };
+    let mut bytes = Vec::new();
+    while !pieces.is_empty() {
+        bytes.extend(pieces.read(OCTET_STRING)?);
+    }
+    Ok(bytes)
 }
 
 /// Returns `None` for an entry that TLS does not need, such as a secret key.
