@@ -67,7 +67,7 @@ fn a_link_to_an_item_leads_to_the_file_that_defines_it() {
 
 #[test]
 fn the_compatibility_page_names_tests_that_exist() {
-    let path = repository_root().join("docs/operators/compatibility.md");
+    let path = repository_root().join("docs/contributors/apache-differences.md");
     let page = fs::read_to_string(path).unwrap();
     let (behaviours, _) = page.split_once("### Names of metrics").unwrap();
     // A macro defines some tests, so not every name follows `fn`.

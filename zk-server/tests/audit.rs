@@ -128,7 +128,7 @@ async fn the_audit_lines_are_the_same_as_those_of_apache() {
     let mut ours: Vec<_> = lines.map(|line| comparable_fields(&line)).collect();
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/audit.txt");
     let golden = std::fs::read_to_string(golden).unwrap();
-    // Three differences are intended. docs/operators/compatibility.md explains them.
+    // Three differences are intended. docs/contributors/apache-differences.md explains them.
     let golden = golden
         .replace("b\tob", "b\\tob")
         .replace(":hash:", ":x:")

@@ -106,6 +106,11 @@ fn add_protections(config: &Config, lines: &mut SettingLines) {
         "hasSuperUser",
         auth.super_digest.is_some() || !auth.super_users.is_empty(),
     );
+    let ignored = Some(config.ignored_protections.join(","));
+    lines.add_or_none(
+        "ignoredProtections",
+        ignored.filter(|keys| !keys.is_empty()),
+    );
     lines.add("acceptsSasl", config.sasl.clients.is_some());
     let session_passwords = match config.effective_session_passwords() {
         SessionPasswords::APACHE | SessionPasswords::APACHE_FOR_ALL => "apache",

@@ -132,4 +132,6 @@ pub struct Config {
     /// The settings that were given, as names and texts, without secrets. The admin server shows
     /// them.
     pub explicit_settings: Vec<(String, String)>,
+    /// The keys that would protect something, and that this server ignores like Apache's.
+    pub ignored_protections: Vec<&'static str>,
 }

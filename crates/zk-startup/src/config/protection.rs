@@ -6,8 +6,10 @@ use zk_server_core::SessionPasswords;
 use zk_tls::ClientAuth;
 
 use super::error::{ConfigError, invalid};
+use super::key::KeySupport;
 use super::resolve::SettingsResolver;
-use super::table::{ENSEMBLE_PROVIDER, SASL_PROVIDER, X509_PROVIDER};
+use super::settings::Setting;
+use super::table::{ENSEMBLE_PROVIDER, SASL_PROVIDER, X509_PROVIDER, is_tls_key};
 use super::{Config, SecurePortConfig, TlsConfig};
 
 impl Config {
@@ -54,12 +56,41 @@ impl SettingsResolver<'_> {
         config: &mut Config,
         warnings: &mut Vec<String>,
     ) -> Result<(), ConfigError> {
+        self.check_refused_keys(config, warnings)?;
         self.apply_providers(config);
         self.apply_sasl(config, warnings)?;
         self.apply_enforced_auth(config)?;
         self.check_tls(config)?;
         self.warn_of_unused_protections(config, warnings);
         warn_of_open_ensemble(config, warnings);
+        Ok(())
+    }
+
+    fn check_refused_keys(
+        &self,
+        config: &Config,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), ConfigError> {
+        for Setting {
+            key,
+            name,
+            text,
+            value,
+            origin,
+        } in &self.list
+        {
+            if !matches!(key.status, KeySupport::Refused(_)) || key.matches_fixed_behavior(value) {
+                continue;
+            }
+            if uses_tls(config) || !is_tls_key(key) {
+                let reason = key.description;
+                return Err(invalid(
+                    origin,
+                    format!("{name}={text} is refused: {reason}"),
+                ));
+            }
+            warnings.push(format!("{origin}: {name} has no effect: no port uses TLS"));
+        }
         Ok(())
     }
 
@@ -124,12 +155,14 @@ impl SettingsResolver<'_> {
         for prefix in ["ssl.", "ssl.quorum."] {
             let location = format!("{prefix}crl.location");
             let checks = self.switched_on(&format!("{prefix}crl"));
-            if let Some(checks) = checks.filter(|_| self.get(&location).is_none()) {
+            if let Some(checks) =
+                checks.filter(|_| uses_tls(config) && self.get(&location).is_none())
+            {
                 let message = format!("this server downloads no lists: name a file in {location}");
                 return Err(checks.conflict(&message));
             }
         }
-        if config.admin.needs_client_auth && !config.admin.forces_https {
+        if config.admin.is_enabled && config.admin.needs_client_auth && !config.admin.forces_https {
             let message = "admin.needClientAuth=true needs admin.forceHttps=true, because a \
                            client without TLS shows no certificate";
             return Err(invalid(self.origin("admin.needClientAuth"), message));
@@ -200,6 +233,12 @@ impl SettingsResolver<'_> {
             }
         }
     }
+}
+
+fn uses_tls(config: &Config) -> bool {
+    let has_quorum_tls = config.quorum.dials_tls || config.quorum.accepts_tls_and_plain;
+    let has_https = config.admin.has_tls() || config.metrics.https_port.is_some();
+    config.client_port.has_tls() || has_quorum_tls || has_https
 }
 
 /// Warns if the members have TLS or SASL, and still accept strangers.

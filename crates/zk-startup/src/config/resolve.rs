@@ -32,12 +32,14 @@ pub(super) fn resolve(
     read_file: FileReader<'_>,
 ) -> Result<LoadedConfig, ConfigError> {
     let mut warnings = Vec::new();
+    let collected = settings::collect_settings(sources, &mut warnings)?;
     let settings = SettingsResolver {
         sources,
         read_file,
-        list: settings::collect_settings(sources, &mut warnings)?,
+        list: collected.effective,
     };
     let mut config = settings.to_config();
+    config.ignored_protections = collected.ignored_protections.into_iter().collect();
     settings.require("dataDir", "the directory of snapshots")?;
     config.my_id = settings.read_my_id(&config.data_dir)?;
     let ensemble = settings.read_ensemble()?;

@@ -6,12 +6,12 @@
 use super::error::{ConfigError, invalid};
 use super::format::{ANY_INT, SettingValue, ValueFormat};
 use super::jvm_flags::{JvmFlags, hide_value_in_key};
-use super::key::{ConfigKey, KeySupport, PROPERTY_PREFIX};
+use super::key::{ConfigKey, KeySource, KeySupport, PROPERTY_PREFIX};
 use super::load::ConfigSources;
 use super::origin::SettingOrigin;
 use super::properties;
 use super::table;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -42,6 +42,7 @@ impl Setting {
             SettingValue::Bool(is_on) if matches!(self.key.format, ValueFormat::YesNo { .. }) => {
                 if is_on { "yes" } else { "no" }.to_owned()
             }
+            SettingValue::Bool(is_on) => is_on.to_string(),
             _ => self.text.clone(),
         }
     }
@@ -77,15 +78,23 @@ pub(super) fn system_property(sources: &ConfigSources<'_>, name: &str) -> Option
     last.map(|(_, value, _)| value)
 }
 
-/// Collects the effective settings, in the order of the sources. It adds a warning for each setting
-/// without effect.
+/// The result of [`collect_settings`].
+pub(super) struct CollectedSettings {
+    /// In the order of the sources.
+    pub(super) effective: Vec<Setting>,
+    /// See [`Config::ignored_protections`](super::Config::ignored_protections).
+    pub(super) ignored_protections: BTreeSet<&'static str>,
+}
+
+/// Collects the effective settings. It adds a warning for each setting without effect.
 pub(super) fn collect_settings(
     sources: &ConfigSources<'_>,
     warnings: &mut Vec<String>,
-) -> Result<Vec<Setting>, ConfigError> {
-    let mut given = Vec::new();
+) -> Result<CollectedSettings, ConfigError> {
+    let (mut given, mut misplaced) = (Vec::new(), Vec::new());
     for (spelling, text, origin) in read_sources(sources, warnings)? {
         match RawSetting::new(&spelling, &text, &origin) {
+            Some(setting) if setting.is_misplaced() => misplaced.push(setting),
             Some(setting) => given.push(setting),
             None => {
                 let hint = table::find_similar(&spelling);
@@ -97,8 +106,31 @@ pub(super) fn collect_settings(
         }
     }
     remove_tls_ports(&mut given, warnings);
-    let winners = select_by_precedence(&given, warnings);
-    winners.iter().map(|it| it.validate(warnings)).collect()
+    let mut ignored_protections = BTreeSet::new();
+    for setting in misplaced {
+        let (origin, spelling) = (&setting.origin, &setting.spelling);
+        let place = setting.key.describe_apache_source(&setting.name);
+        let mut result = "has no effect";
+        if table::is_protection(setting.key) && given.iter().all(|other| other.name != setting.name)
+        {
+            ignored_protections.insert(setting.key.name);
+            result = "has no effect and protects nothing";
+        }
+        warnings.push(format!(
+            "{origin}: {spelling} {result}, as with Apache's server: write {place}"
+        ));
+    }
+    let mut effective = Vec::new();
+    for winner in select_by_precedence(&given, warnings) {
+        effective.extend(winner.validate(warnings)?);
+        if winner.name == table::IGNORED_AUTH_KEY {
+            ignored_protections.insert(winner.key.name);
+        }
+    }
+    Ok(CollectedSettings {
+        effective,
+        ignored_protections,
+    })
 }
 
 /// Removes the TLS port that Apache's 3.10 allows at the end of a `server.N` line, because 3.9 and
@@ -220,6 +252,18 @@ impl RawSetting {
         })
     }
 
+    /// Whether the setting is in a place where Apache's server ignores it. A supported flag of the
+    /// JVM also counts in the file, so that a server without a JVM needs no variables.
+    fn is_misplaced(&self) -> bool {
+        let is_read = self.key.is_read_by_apache(&self.origin, self.has_prefix);
+        let is_flag = self.key.source == KeySource::Flag && !self.has_prefix;
+        match self.key.status {
+            KeySupport::Supported | KeySupport::EnsembleOnly => !is_read && !is_flag,
+            KeySupport::Refused(_) => !is_read,
+            KeySupport::NoEffect(_) => false,
+        }
+    }
+
     /// The precedence of this setting. The highest rank wins. If two ranks are equal, the later
     /// setting wins. The last two parts matter only if Apache ZooKeeper reads both settings.
     fn precedence(&self) -> (bool, bool, bool, bool) {
@@ -232,41 +276,51 @@ impl RawSetting {
         )
     }
 
-    /// Reads the value and treats it according to the key's status.
-    fn validate(&self, warnings: &mut Vec<String>) -> Result<Setting, ConfigError> {
+    /// Reads the value. `None` if it is invalid, and the key keeps its default.
+    fn validate(&self, warnings: &mut Vec<String>) -> Result<Option<Setting>, ConfigError> {
         let (key, origin, spelling) = (self.key, &self.origin, &self.spelling);
-        let is_secret = key.is_secret(&self.name);
-        let text = if is_secret { HIDDEN_VALUE } else { &self.text };
-        let Some(value) = key.parse_value(&self.text) else {
-            let expected = key.format.describe_expected(&self.text);
-            return Err(invalid(
-                origin,
-                format!("{spelling}={text}: expected {expected}"),
-            ));
-        };
-        let reason = key.description;
-        match key.status {
-            KeySupport::Supported | KeySupport::EnsembleOnly => {
-                self.warn_of_unexpected_effects(warnings);
-            }
-            _ if key.matches_fixed_behavior(&value) => {}
-            KeySupport::Refused(_) => {
-                return Err(invalid(
-                    origin,
-                    format!("{spelling}={text} is refused: {reason}"),
-                ));
-            }
-            KeySupport::NoEffect(_) => {
+        let mut value = key.parse_value(&self.text);
+        if let KeySupport::NoEffect(_) = key.status {
+            if !value
+                .as_ref()
+                .is_some_and(|value| key.matches_fixed_behavior(value))
+            {
+                let reason = key.description;
                 warnings.push(format!("{origin}: {spelling} has no effect: {reason}"));
             }
+        } else if value.is_some() {
+            self.warn_of_unexpected_effects(warnings);
+        } else {
+            value = self.replace_invalid_value(warnings)?;
         }
-        Ok(Setting {
+        Ok(value.map(|value| Setting {
             key,
             value,
             name: self.name.clone(),
             text: self.text.clone(),
             origin: origin.clone(),
-        })
+        }))
+    }
+
+    /// Java reads an invalid system property as `false`, or uses its default. So does this server,
+    /// unless the key protects something.
+    fn replace_invalid_value(
+        &self,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<SettingValue>, ConfigError> {
+        let (key, origin, spelling) = (self.key, &self.origin, &self.spelling);
+        let is_secret = key.is_secret(&self.name);
+        let text = if is_secret { HIDDEN_VALUE } else { &self.text };
+        let expected = key.format.describe_expected(&self.text);
+        let message = format!("{spelling}={text}: expected {expected}");
+        let is_property = !matches!(key.source, KeySource::File | KeySource::Extension);
+        if !is_property || table::is_protection(key) || *origin == SettingOrigin::CommandLine {
+            return Err(invalid(origin, message));
+        }
+        let is_switch = key.format == ValueFormat::Bool;
+        let used = if is_switch { "false" } else { "the default" };
+        warnings.push(format!("{origin}: {message}; using {used}"));
+        Ok(is_switch.then_some(SettingValue::Bool(false)))
     }
 
     /// Warns about a setting that has an effect, but not the one that the operator may expect.

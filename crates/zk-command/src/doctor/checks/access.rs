@@ -14,6 +14,17 @@ use crate::doctor::finding::FindingSeverity::{Problem, Skipped, Warning};
 /// The words that list paths, whatever their ACLs are.
 const PATH_WORDS: [&str; 3] = ["dump", "wchc", "wchp"];
 
+pub(super) fn check_ignored_keys(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
+    let read = |server: &ServerSurvey| server.setting::<String>("ignoredProtections");
+    for (server, keys) in outcome.read_all(&examination.survey, read) {
+        if keys != "none" {
+            let found = format!("these settings are ignored, and protect nothing: {keys}");
+            let advice = "Follow the warnings at the start of the server's log.";
+            outcome.add_at(server, Warning, &found, advice);
+        }
+    }
+}
+
 pub(super) fn check_acls(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     for (server, is_skipped) in outcome.read_all(&examination.survey, skips_acls) {
         if is_skipped {

@@ -81,6 +81,7 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     check("directories", service::check_directories, READ_SETTINGS),
     check("metrics", service::check_metrics, READ_SETTINGS),
     // What lets strangers in?
+    check("ignored_keys", access::check_ignored_keys, READ_SETTINGS),
     check("acls", access::check_acls, READ_SETTINGS),
     check("reconfig", access::check_reconfig, READ_SETTINGS),
     check("root_acl", access::check_root_acl, READ_SETTINGS),

@@ -25,6 +25,7 @@ const EXTRA_CONF: &str = "historyId=a dataDirFileSystem=disk dataLogDirFileSyste
     readonlymode.enabled=false failover.timeoutMs=500 audit.enable=false exportsMetrics=true \
     skipACL=no enforce.auth.schemes=none DigestAuthenticationProvider.digestAlg=SHA1 \
     hasSuperUser=true acceptsSasl=true sessionPasswords=random ssl.clientAuth=need sslQuorum=true \
+    ignoredProtections=none \
     exposesAdminWithoutTls=false memoryBytesMax=100 timeMs=1 4lw.commands.whitelist=*";
 const APACHE_MNTR: &str = "avg_fsynctime=1.5 approximate_data_size=9 digest_mismatches_count=0 \
     open_file_descriptor_count=70 max_file_descriptor_count=100 synced_followers=4";
@@ -191,6 +192,7 @@ mntr | process_resident_memory_bytes=81 | Warning memory: zk3:1: it uses 81 B of
 conf | hasSuperUser=false | Warning super_user: zk3:1
 conf | timeMs=-3000 | Warning clocks: zk3:1: its clock differs from this machine's by -3 s
 conf | exportsMetrics=false | Warning metrics: zk3:1
+conf | ignoredProtections=sslQuorum | Warning ignored_keys: zk3:1
 conf | skipACL=yes | Problem acls: zk3:1: skipACL=yes
 conf | skipACL=yes | Problem reconfig: zk3:1
 conf | ssl.clientAuth=want | Warning root_acl

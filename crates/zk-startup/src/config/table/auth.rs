@@ -156,8 +156,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c, v| c.sasl.krb5_conf = Some(v.text().into()),
         "The configuration of Kerberos, instead of `/etc/krb5.conf`.",
     ),
-    key("java.security.krb5.realm", Flag, Text).refused(&[], KRB5_REASON),
-    key("java.security.krb5.kdc", Flag, Text).refused(&[], KRB5_REASON),
 ];
 
 #[rustfmt::skip]
@@ -167,7 +165,11 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
     ]),
     ("Apache's server ignores it too, and admits anonymous clients: set \
       sessionRequireClientSASLAuth=true", &[
-        ("requireClientAuthScheme", Property, Text, &[]),
+        (IGNORED_AUTH_KEY, Property, Text, &[]),
+    ]),
+    ("write it into a krb5.conf, and name that in java.security.krb5.conf", &[
+        ("java.security.krb5.realm", Flag, Text, &[]),
+        ("java.security.krb5.kdc", Flag, Text, &[]),
     ]),
     ("the system's Kerberos library renews tickets and follows krb5.conf", &[
         ("jaasLoginRenew", Property, Text, &[]),
@@ -181,4 +183,5 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
     ]),
 ];
 
-const KRB5_REASON: &str = "write it into a krb5.conf, and name that in java.security.krb5.conf";
+/// Many guides recommend this key, although no server has it.
+pub(in crate::config) const IGNORED_AUTH_KEY: &str = "requireClientAuthScheme";

@@ -16,7 +16,7 @@ mod storage;
 mod tls;
 mod tree;
 
-pub(super) use auth::{ENSEMBLE_PROVIDER, SASL_PROVIDER, X509_PROVIDER};
+pub(super) use auth::{ENSEMBLE_PROVIDER, IGNORED_AUTH_KEY, SASL_PROVIDER, X509_PROVIDER};
 
 use super::key::{ConfigKey, KeySupport, KeysWithoutEffect, PROPERTY_PREFIX, key};
 use std::sync::LazyLock;
@@ -52,6 +52,31 @@ fn rows(keys: &[ConfigKey], without_effect: &[KeysWithoutEffect]) -> Vec<ConfigK
 /// All rows, in the order in which the server applies them.
 pub(super) fn keys() -> impl Iterator<Item = &'static ConfigKey> {
     KEY_GROUPS.iter().flat_map(|(_, keys)| keys)
+}
+
+/// Whether the key decides who may connect, or what a caller may do.
+pub(super) fn is_protection(key: &ConfigKey) -> bool {
+    const PARTS: [&str; 7] = [
+        "quorum.auth.",
+        "ssl",
+        "secureClientPort",
+        "Address",
+        "httpHost",
+        "httpsPort",
+        "whitelist",
+    ];
+    let mut rows = auth::KEYS.iter().chain(admin::KEYS);
+    is_tls_key(key)
+        || rows.any(|row| row.name == key.name)
+        || PARTS.iter().any(|part| key.name.contains(part))
+}
+
+pub(super) fn is_tls_key(key: &ConfigKey) -> bool {
+    tls::KEYS
+        .iter()
+        .copied()
+        .flatten()
+        .any(|row| row.name == key.name)
 }
 
 /// Finds the row of `name`. Also returns whether `name` has the prefix of system properties.

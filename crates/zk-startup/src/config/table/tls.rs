@@ -38,10 +38,7 @@ macro_rules! store_keys {
                 "A file with that password. It replaces the other setting.",
             ),
             key(concat!($name, ".type"), $source, OneOf(&["", "PEM", "PKCS12", "JKS", "BCFKS"]))
-                .refused(
-                    &["", "PEM", "PKCS12", "JKS"],
-                    "convert the store to PKCS12 with keytool -importkeystore",
-                ),
+                .combined(None, "The content of the store decides. BCFKS does not load."),
         ]
     }};
 }

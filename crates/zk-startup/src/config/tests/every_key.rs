@@ -71,7 +71,7 @@ fn changes_nothing_if_it_has_its_documented_default() {
 }
 
 #[test]
-fn has_the_effect_of_its_status_from_every_source() {
+fn has_the_effect_of_its_status_from_each_of_its_sources() {
     // These keys are errors without another key or file, and have tests of their own.
     let dependent = [
         "secureClientPortAddress",
@@ -82,7 +82,7 @@ fn has_the_effect_of_its_status_from_every_source() {
         let (name, text) = (sample_key_name(key), sample_value(key));
         let dynamic_file = Some("server.1=localhost:2888:3888\n");
         let line = format!("{name}={text}");
-        let base = "dataDir=/data\nclientPort=2181\n";
+        let base = "dataDir=/data\nclientPort=2181\nsecureClientPort=2281\n";
         let required = base
             .lines()
             .filter(|required| required.split_once('=').unwrap().0 != name);
@@ -120,7 +120,14 @@ fn has_the_effect_of_its_status_from_every_source() {
                 },
             ),
         ] {
-            assert_key_handled(key, &name, &text, &origin, &given);
+            let is_misplaced = match (key.source, key.status) {
+                (KeySource::File, _) => origin == "SERVER_JVMFLAGS",
+                (KeySource::Flag, KeySupport::Refused(_)) => origin.starts_with("zoo.cfg"),
+                _ => false,
+            };
+            if !is_misplaced {
+                assert_key_handled(key, &name, &text, &origin, &given);
+            }
         }
     }
 }

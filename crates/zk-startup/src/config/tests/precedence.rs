@@ -53,23 +53,25 @@ fn the_environment_wins_for_keys_that_apache_reads_only_there() {
 }
 
 #[test]
-fn a_spelling_that_apache_ignores_counts_only_without_another_setting() {
-    let given = TestSources::new(
-        "dataDir=/data\nclientPort=2181\nzookeeper.snapCount=10\njute.maxbuffer=30",
-    )
-    .jvm_flags("-DtickTime=500 -Dzookeeper.snapCount=20");
+fn a_key_counts_only_where_apache_reads_it_except_for_a_flag_in_the_file() {
+    let file = "dataDir=/data\nclientPort=2181\nzookeeper.snapCount=10\njute.maxbuffer=30";
+    let given = TestSources::new(file).jvm_flags("-Dquorum.auth.enableSasl=true");
     let loaded = given.load().unwrap();
-    assert_eq!(loaded.config.core.snapshot_txns, 20);
-    assert_eq!(loaded.config.core.tick.as_millis(), 500);
+    assert_eq!(loaded.config.core.snapshot_txns, 100_000);
     assert_eq!(loaded.config.limits.frame_bytes_max.get(), 30);
+    assert_eq!(
+        loaded.config.ignored_protections,
+        ["quorum.auth.enableSasl"]
+    );
     assert_eq!(
         loaded.warnings,
         [
-            "zoo.cfg:3: zookeeper.snapCount has no effect: SERVER_JVMFLAGS replaces it",
+            "zoo.cfg:3: zookeeper.snapCount has no effect, as with Apache's server: write \
+             snapCount in the file or -Dzookeeper.snapCount",
+            "SERVER_JVMFLAGS: quorum.auth.enableSasl has no effect and protects nothing, as with \
+             Apache's server: write quorum.auth.enableSasl in the file",
             "zoo.cfg:4: jute.maxbuffer has an effect here, but Apache ZooKeeper reads it only as \
              -Djute.maxbuffer",
-            "SERVER_JVMFLAGS: tickTime has an effect here, but Apache ZooKeeper reads it only as \
-             tickTime in the file",
         ]
     );
 }

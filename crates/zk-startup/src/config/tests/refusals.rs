@@ -7,7 +7,7 @@ fn errors_contain_the_location_the_value_and_the_expected_form() {
     for (line, form) in [
         ("tickTime=0", "an integer from 1 to 2147483647"),
         ("tickTime=2s", "an integer from 1 to 2147483647"),
-        ("syncEnabled=yes", "true or false"),
+        ("sessionRequireClientSASLAuth=yes", "true or false"),
         ("electionAlg=0", "3"),
         ("peerType=leader", "participant or observer"),
         ("clientPortAddress=a:b", "a host name or an IP address"),
@@ -23,8 +23,8 @@ fn errors_contain_the_location_the_value_and_the_expected_form() {
     }
     for (lines, expected) in [
         (
-            "#\n\n zookeeper.snapCount : many",
-            "zoo.cfg:5: zookeeper.snapCount=many: expected an integer of at least 2",
+            "#\n\n tickTime : many",
+            "zoo.cfg:5: tickTime=many: expected an integer from 1 to 2147483647",
         ),
         (
             "DigestAuthenticationProvider.superDigest=word",
@@ -76,8 +76,8 @@ fn malformed_overrides_and_flags_are_rejected() {
     let given = TestSources::new(MINIMAL_CONFIG).jvm_flags("@options");
     let expected = "SERVER_JVMFLAGS: a file of options is not read: move its -D settings here";
     assert_eq!(given.load_error(), expected);
-    let given = TestSources::new(MINIMAL_CONFIG).jvm_flags("-Dzookeeper.enforceQuota=on");
-    let expected = "SERVER_JVMFLAGS: zookeeper.enforceQuota=on: expected true or false";
+    let given = TestSources::new(MINIMAL_CONFIG).jvm_flags("-Dzookeeper.audit.enable=on");
+    let expected = "SERVER_JVMFLAGS: zookeeper.audit.enable=on: expected true or false";
     assert_eq!(given.load_error(), expected);
 }
 
@@ -93,12 +93,6 @@ fn a_protection_that_cannot_work_is_rejected() {
             "Java classes cannot be loaded",
         ),
         ("secureClientPortAddress=::1", "expected a secureClientPort"),
-        ("ssl.ocsp=true", "use a file of revocation lists"),
-        (
-            "ssl.quorum.crl=true",
-            "name a file in ssl.quorum.crl.location",
-        ),
-        ("ssl.keyStore.type=BCFKS", "keytool -importkeystore"),
         (
             "java.security.auth.login.config=/etc/jaas.conf",
             "there is no such file",
@@ -161,4 +155,24 @@ fn quorum_sasl_needs_its_keys_in_their_order_and_both_sections() {
     let sasl = &loaded.config.sasl;
     assert!(sasl.peers.is_some() && sasl.own_login.is_some() && !sasl.requires_peer_login);
     assert!(!format!("{:?}", loaded.config).contains("secret"));
+}
+
+#[test]
+fn a_missing_feature_of_tls_is_rejected_only_if_a_port_uses_tls() {
+    for (line, remedy) in [
+        ("ssl.ocsp=true", "use a file of revocation lists"),
+        ("ssl.crl=true", "name a file in ssl.crl.location"),
+    ] {
+        load(line).unwrap();
+        let error = load_error(&format!("{line}\nsecureClientPort=2281"));
+        assert!(error.contains(remedy), "{error}");
+    }
+}
+
+#[test]
+fn an_invalid_system_property_counts_as_in_java() {
+    let loaded = load("snapCount=5 # few\ndigest.enabled=on\nflushDelay=1s").unwrap();
+    assert_eq!(loaded.config.core.snapshot_txns, 100_000);
+    assert_effective(&loaded, "digest.enabled", "false", "zoo.cfg:4");
+    assert_eq!(loaded.warnings.len(), 3, "{:?}", loaded.warnings);
 }

@@ -336,18 +336,6 @@ fn set_wins_over_the_client_part_of_a_server_line() {
 }
 
 #[test]
-fn the_client_part_of_a_server_line_wins_over_the_environment() {
-    let given = TestSources::new("dataDir=/data\nserver.1=zk1:2888:3888;2182")
-        .jvm_flags("-Dzookeeper.clientPort=1 -Djava.net.preferIPv4Stack=true");
-    let loaded = given.load().unwrap();
-    assert_eq!(loaded.config.client_port.port, 2182);
-    assert_eq!(loaded.config.client_port.address, ListenAddress::AnyIpv4);
-    let warning = loaded.warnings.last().unwrap();
-    let expected = "SERVER_JVMFLAGS: clientPort has no effect: zoo.cfg:2 replaces it";
-    assert_eq!(warning, expected);
-}
-
-#[test]
 fn a_lone_observer_is_a_participant() {
     let messages = warnings("peerType=observer");
     let expected =
