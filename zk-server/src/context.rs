@@ -159,6 +159,12 @@ impl ServerContext {
         *lock(&self.counters_at_reset) = counters;
     }
 
+    pub(crate) fn reset_connection_stats(&self) {
+        for handle in self.registry.handles() {
+            *handle.stats() = crate::stats::ConnectionStats::default();
+        }
+    }
+
     /// The core's counters at the last reset.
     pub(crate) fn counters_at_reset(&self) -> CoreCounters {
         *lock(&self.counters_at_reset)

@@ -282,18 +282,28 @@ async fn long_lists_are_complete() {
 }
 
 #[tokio::test]
-async fn commands_that_change_the_server_are_rejected() {
+async fn commands_reset_the_statistics_and_set_the_trace_mask() {
     let (_dir, server) = start_temp_server(enable_admin_server).await;
-    for name in ["stat_reset", "crst", "orst", "stmk"] {
-        let answer = run_command(&server, name).await;
-        let error = answer["error"].as_str().unwrap();
-        assert!(error.contains("has no authentication"), "{name}: {error}");
+    let _client = open_session(server.local_addr()).await;
+    for (reset, report, counter) in [
+        ("srst", "srvr", "/server_stats/packets_received"),
+        ("crst", "cons", "/connections/0/packets_received"),
+    ] {
+        let read = async || {
+            json!(run_command(&server, report).await)
+                .pointer(counter)
+                .cloned()
+        };
+        assert_eq!(read().await.unwrap(), 1, "{reset}");
+        run_command(&server, reset).await;
+        assert_eq!(read().await.unwrap(), 0, "{reset}");
     }
+    assert!(run_command(&server, "orst").await["error"].is_null());
+    assert!(run_command(&server, "stmk").await["error"].is_string());
+    run_command(&server, "stmk?traceMask=7").await;
+    assert_eq!(run_command(&server, "gtmk").await["tracemask"], 7);
     let address = server.admin_addr().unwrap();
     assert_eq!(http_request(address, "POST /commands/ruok").await.0, 405);
-    let (status, text) = http_request(address, "POST /commands/srst").await;
-    assert_eq!(status, 501);
-    assert_contains(&text, "has no authentication");
     server.shutdown().await.unwrap();
 }
 

@@ -366,6 +366,118 @@ async fn a_server_stops_with_a_reason_if_its_data_is_deleted_or_moved() {
 }
 
 #[tokio::test]
+async fn a_server_keeps_serving_if_it_may_no_longer_read_its_directory() {
+    let dir = tempdir().unwrap();
+    let mut program = server_command();
+    if rustix::process::geteuid().is_root() {
+        program = Command::new("setpriv");
+        program.args(["--bounding-set=-all", env!("CARGO_BIN_EXE_zk-server")]);
+    }
+    let (mut child, address, log) = start_foreground_with(program, dir.path(), "");
+    let mut client = open_session(address).await;
+    for (mode, path) in [(0, "/a"), (0o700, "/b")] {
+        let permissions = std::fs::Permissions::from_mode(mode);
+        std::fs::set_permissions(dir.path().join("data"), permissions).unwrap();
+        client.call_ok(create_request(path, b"")).await.unwrap();
+    }
+    wait_for_log_line(&log, "cannot check the data files");
+    child.kill().unwrap();
+    child.wait().unwrap();
+}
+
+#[tokio::test]
+async fn a_linked_backup_of_a_running_server_stays_unchanged_and_starts() {
+    let [dir, backup] = [(); 2].map(|()| tempdir().unwrap());
+    let lines = "snapCount=4\npreAllocSize=8\nautopurge.purgeInterval=1\nautopurge.retainTime=0";
+    let (mut child, address, _) = start_foreground(dir.path(), "preAllocSize=8");
+    let mut client = open_session(address).await;
+    client.call_ok(create_request("/a", b"")).await.unwrap();
+    let [files, links] = [&dir, &backup].map(|dir| dir.path().join("data/version-2"));
+    std::fs::create_dir_all(&links).unwrap();
+    for name in ["log.1", "flushed"] {
+        std::fs::hard_link(files.join(name), links.join(name)).unwrap();
+    }
+    let [snapshot, archived] = [&files, &links].map(|dir| dir.join("snapshot.0"));
+    std::fs::copy(&snapshot, &archived).unwrap();
+    std::os::unix::fs::symlink(&archived, files.join("link")).unwrap();
+    std::fs::rename(files.join("link"), &snapshot).unwrap();
+    let read = || ["log.1", "snapshot.0"].map(|name| std::fs::read(links.join(name)).unwrap());
+    let before = read();
+    client.call_ok(create_request("/b", b"")).await.unwrap();
+
+    // Each start purges.
+    let has_file =
+        |name| files.join(name).exists() || files.join(format!("removed.{name}")).exists();
+    let deadline = Instant::now() + WAIT_MAX;
+    while has_file("log.1") || has_file("snapshot.0") {
+        assert!(Instant::now() < deadline, "nothing is purged");
+        child.kill().unwrap();
+        child.wait().unwrap();
+        let address;
+        (child, address, _) = start_foreground(dir.path(), lines);
+        for _ in 0..20 {
+            open_session(address).await;
+        }
+    }
+    child.kill().unwrap();
+    child.wait().unwrap();
+    assert!(read() == before, "the backup has changed");
+
+    let (mut child, address, _) = start_foreground(backup.path(), "");
+    let mut client = open_session(address).await;
+    client.call_ok(get_data("/a")).await.unwrap();
+    client.call_ok(create_request("/b", b"")).await.unwrap();
+    child.kill().unwrap();
+    child.wait().unwrap();
+}
+
+#[tokio::test]
+async fn the_deepest_tree_survives_snapshots_and_a_restart() {
+    let dir = tempdir().unwrap();
+    let deepest = "/a".repeat(1_000);
+    let (mut child, address, _) = start_foreground(dir.path(), "snapCount=100\nforceSync=no");
+    let mut client = open_session(address).await;
+    for depth in 1..=1_000 {
+        client
+            .call_ok(create_request(&"/a".repeat(depth), b""))
+            .await
+            .unwrap();
+    }
+    // Refused writes count towards the next snapshot too.
+    for _ in 0..200 {
+        let deeper = create_request(&format!("{deepest}/a"), b"");
+        assert_eq!(
+            reply_code(&mut client, deeper).await,
+            ErrorCode::BAD_ARGUMENTS
+        );
+    }
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    assert!(child.wait().unwrap().success());
+    let (mut child, address, _) = start_foreground(dir.path(), "");
+    open_session(address)
+        .await
+        .call_ok(get_data(&deepest))
+        .await
+        .unwrap();
+    child.kill().unwrap();
+    child.wait().unwrap();
+}
+
+#[tokio::test]
+async fn the_first_4096_bytes_of_mntr_have_apaches_classic_values() {
+    let dir = tempdir().unwrap();
+    let (mut child, address, _) = start_foreground(dir.path(), "4lw.commands.whitelist=mntr");
+    let ours = send_four_letter_word(address, "mntr").await;
+    child.kill().unwrap();
+    child.wait().unwrap();
+    let apaches = include_str!("../../tests/golden/fourletter/standalone/mntr.txt");
+    let names = apaches.lines().map(|line| line.split_once('\t').unwrap().0);
+    for name in names.take_while(|&name| name != "zk_proposal_count") {
+        assert_contains(&ours[..4096], &format!("{name}\t"));
+    }
+}
+
+#[tokio::test]
 async fn a_server_stops_with_a_reason_at_the_file_size_limit() {
     let dir = tempdir().unwrap();
     let shell = server_command_with_ulimit("-f 586"); // blocks of 512 bytes

@@ -1,12 +1,13 @@
 //! The commands, by the names that `Commands.java` (3.9.5) gives them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use axum::Extension;
-use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode, header};
+use axum::extract::{Query, Request, State};
+use axum::http::{Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{Html, IntoResponse as _, Response};
 use serde::Serialize;
@@ -73,16 +74,6 @@ const COMMANDS: [(&str, &[&str], Action); 29] = [
     ("zabstate", &[], Monitor("srvr")),
 ];
 
-/// Commands that change the server. They would need authentication.
-const REJECTED_COMMANDS: [&str; 4] = [
-    "connection_stat_reset",
-    "observer_connection_stat_reset",
-    "set_trace_mask",
-    "stat_reset",
-];
-const REJECTED_MESSAGE: &str =
-    "this command has no authentication: use the four-letter words srst, crst and stmk";
-
 /// The server, and the rate limit of its commands.
 pub(super) struct CommandHandler {
     server: Arc<ServerContext>,
@@ -125,14 +116,6 @@ pub(super) async fn handle_request(
     let command = table.find(|(full, others, _)| *full == name || others.contains(&name));
     let known = command.map(|(full, ..)| full);
     let is_read = request.method() == Method::GET || request.method() == Method::HEAD;
-    if let Some(name) = known.filter(|name| REJECTED_COMMANDS.contains(name)) {
-        let status = if is_read {
-            StatusCode::OK
-        } else {
-            StatusCode::NOT_IMPLEMENTED
-        };
-        return (status, error_response(name, REJECTED_MESSAGE)).into_response();
-    }
     if !is_read && !matches!(known, Some("restore" | "shed_connections")) {
         let text = "commands are read with GET\n";
         return (StatusCode::METHOD_NOT_ALLOWED, text).into_response();
@@ -156,6 +139,7 @@ pub(super) async fn handle_request(
     }
     let answer = match name {
         "snapshot" => snapshot::run(server, &caller, &head).await,
+        "set_trace_mask" => Ok(set_trace_mask(server, name, &head.uri)),
         "restore" => commands.restore.run(server, caller, &head, body).await,
         "shed_connections" => shed::run(server, &caller, &head, body).await,
         _ => {
@@ -164,6 +148,15 @@ pub(super) async fn handle_request(
         }
     };
     answer.unwrap_or_else(|refusal| refusal_response(name, refusal))
+}
+
+fn set_trace_mask(server: &ServerContext, name: &'static str, uri: &Uri) -> Response {
+    let query = Query::<BTreeMap<String, String>>::try_from_uri(uri).ok();
+    let Some(mask) = query.and_then(|query| query.get("traceMask")?.parse().ok()) else {
+        return error_response(name, "expected an integer in the parameter traceMask");
+    };
+    server.trace_mask.store(mask, Relaxed);
+    success_response(name, &json!({ "tracemask": mask }))
 }
 
 /// Applies the access policy. It waits for the core only if the result depends on the ACLs.
@@ -257,6 +250,21 @@ async fn run_short_command(
             let learners = query_if_serving(server, Core::learners).await?;
             let links = &server.stats.quorum.learner_links;
             success_response(name, &ObserversResponse::of(&learners, links))
+        }
+        "stat_reset" => {
+            server.reset_stats(query_if_serving(server, Core::counters).await?);
+            success_response(name, &())
+        }
+        "connection_stat_reset" => {
+            server.reset_connection_stats();
+            success_response(name, &())
+        }
+        "observer_connection_stat_reset" => {
+            let learners = query_if_serving(server, Core::learners).await?;
+            for observer in learners.iter().filter(|learner| learner.is_observer) {
+                server.stats.quorum.learner_links.reset(observer.link);
+            }
+            success_response(name, &())
         }
         "server_stats" => {
             let state = CoreStats::query(server).await?;

@@ -220,9 +220,7 @@ async fn try_answer(
         }
         FourLetterWord::Crst => {
             query_if_serving(server, |_| ()).await?;
-            for handle in server.registry.handles() {
-                *handle.stats() = crate::stats::ConnectionStats::default();
-            }
+            server.reset_connection_stats();
             "Connection stats reset.\n".to_owned()
         }
         FourLetterWord::Srst => {

@@ -8,6 +8,20 @@ use crate::context::ServerContext;
 use crate::metrics::{MetricsSnapshot, mntr_values};
 use crate::version::FULL_VERSION;
 
+/// Apache's server prints these values first, in this order. collectd reads only 4,096 bytes.
+#[rustfmt::skip]
+const CLASSIC_NAMES: &[&str] = &[
+    "ephemerals_count", "num_alive_connections", "avg_latency", "min_proposal_size",
+    "outstanding_requests", "znode_count", "global_sessions", "non_mtls_remote_conn_count",
+    "last_client_response_size", "packets_sent", "packets_received", "max_proposal_size",
+    "max_client_response_size", "synced_followers", "connection_drop_probability", "watch_count",
+    "synced_non_voting_followers", "synced_observers", "auth_failed_count", "min_latency",
+    "max_file_descriptor_count", "approximate_data_size", "open_file_descriptor_count",
+    "last_proposal_size", "pending_syncs", "leader_uptime", "local_sessions", "uptime",
+    "max_latency", "outstanding_tls_handshake", "learners", "min_client_response_size",
+    "non_mtls_local_conn_count", "quorum_size",
+];
+
 /// See [`MetricsSnapshot::of`] for `shows_names`.
 pub(crate) async fn render_mntr(
     server: &ServerContext,
@@ -27,7 +41,12 @@ pub(crate) async fn render_mntr(
     if let ServerMode::Observer { master } = mode {
         _ = writeln!(text, "zk_observer_master_id\t{master}");
     }
-    for (name, value) in mntr_values(&view) {
+    let mut values = mntr_values(&view);
+    values.sort_by_cached_key(|(name, _)| {
+        let position = CLASSIC_NAMES.iter().position(|classic| classic == name);
+        position.unwrap_or(usize::MAX)
+    });
+    for (name, value) in values {
         _ = writeln!(text, "zk_{name}\t{value}");
     }
     Ok(text)

@@ -27,6 +27,17 @@ impl LearnerStatsRegistry {
         Some(*learner.lock())
     }
 
+    /// Resets the counters of a link, unless it has closed.
+    pub(crate) fn reset(&self, link: QuorumLink) {
+        let Some(learner) = self.lock().get(&link).and_then(Weak::upgrade) else {
+            return;
+        };
+        let mut traffic = learner.lock();
+        traffic.packets_received = 0;
+        traffic.requests = 0;
+        traffic.sent = PacketCounts::default();
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<QuorumLink, Weak<LearnerStats>>> {
         lock(&self.0)
     }
