@@ -9,14 +9,16 @@ use tempfile::TempDir;
 use zk_client::Client;
 use zk_recipes::Mutex;
 use zk_tests::{
-    APACHE_CLASS_PATH, ServerKind, ServerProcess, ServerSettings, compile_java, java_command,
-    script_path,
+    APACHE_CLASS_PATH, Ensemble, EnsembleSettings, GuidePage, ServerKind, ServerProcess,
+    ServerSettings, compile_java, java_command, other_jars_folder, script_path,
 };
 
 use super::protection::{Deployment, Protection};
 use crate::common::{run_program, send_input, spawn_piped};
 
 const LOCK_ROUNDS: usize = 40;
+const TOUR_OUTPUT: &str = "first true\nagain true\nsecond false\nstill held true 1\n\
+    then second true\nleads true\nleader first false\nnext true second\n";
 
 #[test]
 fn curator_tours_either_server() {
@@ -32,13 +34,26 @@ fn curator_tours_either_server() {
         let mut tour = curator.command(deployment.address(&server), &["tour"]);
         tour.env("JDK_JAVA_OPTIONS", &deployment.java_flags);
         let (printed, errors) = run_program(&mut tour, "");
-        assert_eq!(
-            printed,
-            "first true\nagain true\nsecond false\nstill held true 1\nthen second true\n\
-             leads true\nleader first false\nnext true second\n",
-            "{kind:?}, {protection:?}: {errors}"
-        );
+        assert_eq!(printed, TOUR_OUTPUT, "{kind:?}, {protection:?}: {errors}");
     }
+}
+
+/// Curator parses `/zookeeper/config` by default.
+#[test]
+fn curator_tours_the_ensemble_of_the_guide_with_its_settings_for_java() {
+    let curator = CuratorProgram::compile("CuratorTour");
+    let mut ensemble = Ensemble::start_secured(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
+    GuidePage::read("docs/operators/tls-and-sasl.md").follow("Connect from Java", &mut ensemble);
+    let classes = curator.classes.path().display();
+    let logger = "/usr/share/java/slf4j-api.jar:/usr/share/java/slf4j-simple.jar";
+    let jars = other_jars_folder().map_or(APACHE_CLASS_PATH.into(), |dir| format!("{dir}/*"));
+    let server = format!("{}:2281", ensemble.address(1).ip());
+    let mut tour = java_command(&format!("{classes}:{logger}:{jars}"));
+    tour.args(["@java.options", "CuratorTour", &server, "tour"]);
+    let (printed, log) = run_program(tour.current_dir(ensemble.folder()), "");
+    assert_eq!(printed, TOUR_OUTPUT, "{log}");
+    assert!(log.contains("New config event received"), "{log}");
+    assert!(!log.contains(" ERROR "), "{log}");
 }
 
 #[test]

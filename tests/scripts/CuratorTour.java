@@ -23,6 +23,7 @@ public final class CuratorTour {
 
     private static CuratorFramework client(String server) throws Exception {
         CuratorFramework client = CuratorFrameworkFactory.newClient(server, 20000, 20000, new RetryOneTime(100));
+        client.getUnhandledErrorListenable().addListener((text, error) -> System.out.println("unhandled " + error));
         client.start();
         if (!client.blockUntilConnected(30, TimeUnit.SECONDS)) {
             throw new IllegalStateException("not connected");
