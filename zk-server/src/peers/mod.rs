@@ -145,6 +145,7 @@ pub(crate) struct PeerContext {
     queue_bytes_max: usize,
     last_link_id: AtomicU64,
     resolver: MemberResolver,
+    lookup_budget: Mutex<reconfig_hosts::LookupBudget>,
     /// The learners with foreign addresses that have been logged.
     logged_learners: Mutex<HashSet<(Option<ServerId>, IpAddr)>>,
     stats: Arc<ServerStats>,
@@ -232,6 +233,7 @@ impl PeerContext {
             sasl: config.sasl.clone(),
             security: Arc::clone(security),
             resolver: MemberResolver::default(),
+            lookup_budget: Mutex::default(),
             logged_learners: Mutex::default(),
             stats: Arc::clone(stats),
             clock,

@@ -20,6 +20,7 @@ use alloc::vec::Vec;
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer, Host, ServerAddress, ServerRole};
 use zk_proto::{ErrorCode, ServerId};
 
+use super::reconfig::is_loopback;
 use super::{Leader, LeaderStage, LearnerHandler};
 use crate::quorum::Membership;
 use crate::roles::context::RoleContext;
@@ -95,27 +96,32 @@ impl Leader {
     ) -> BTreeSet<ServerId> {
         let mut voters = BTreeSet::new();
         for (server, line) in next.participants() {
-            let Some(known) = self.working_addresses(member, server, line) else {
+            let Some(known) = self.working_hosts(member, server, line) else {
                 continue;
             };
-            let has_hosts = line.addresses().iter().all(|requested| {
-                let is_same = |known: &&&ServerAddress| is_same_host(&known.host, &requested.host);
-                known.iter().filter(is_same).count() > 0
+            let mut is_among = |known: &[&Host], requested: &Host| {
+                let same = known.iter().filter(|known| is_same_host(known, requested));
+                same.count() > 0
+            };
+            let keeps_peer_hosts = peer_hosts(line).all(|host| is_among(&known.for_peers, host));
+            // A server does not restart with a client port on a foreign host.
+            let keeps_client_host = client_host(line).is_none_or(|host| {
+                host.is_wildcard() || is_loopback(host) || is_among(&known.for_clients, host)
             });
-            if has_hosts {
+            if keeps_peer_hosts && keeps_client_host {
                 voters.insert(server);
             }
         }
         voters
     }
 
-    /// The addresses under which a server is known to work. `None` if it cannot count at all.
-    fn working_addresses<'a>(
+    /// The hosts on which a server is known to work. `None` if it cannot count at all.
+    fn working_hosts<'a>(
         &'a self,
         member: &'a MemberState,
         server: ServerId,
         requested: &'a EnsembleServer,
-    ) -> Option<Vec<&'a ServerAddress>> {
+    ) -> Option<WorkingHosts<'a>> {
         let listed = member.membership.active().servers().get(&server);
         let as_voter = listed.filter(|line| line.role() == ServerRole::Participant);
         let own_line = if server == member.id {
@@ -138,16 +144,34 @@ impl Leader {
             }
         };
         // Every machine can open a wildcard, so a start with one proves nothing.
-        let opened = own_line.into_iter().flat_map(EnsembleServer::addresses);
-        let opened = opened.filter(|address| !address.host.is_wildcard());
-        let in_use = as_voter.into_iter().flat_map(EnsembleServer::addresses);
-        Some(opened.chain(in_use).collect())
+        let opened = own_line.into_iter().flat_map(peer_hosts);
+        let mut for_peers: Vec<_> = opened.filter(|host| !host.is_wildcard()).collect();
+        for_peers.extend(as_voter.into_iter().flat_map(peer_hosts));
+        let mut for_clients = for_peers.clone();
+        for_clients.extend(own_line.into_iter().chain(as_voter).filter_map(client_host));
+        Some(WorkingHosts {
+            for_peers,
+            for_clients,
+        })
     }
 
     fn synced_learner(&self, server: ServerId) -> Option<&LearnerHandler> {
         let mut learners = self.learners.values();
         learners.find(|learner| learner.server == Some(server) && learner.is_synced())
     }
+}
+
+struct WorkingHosts<'a> {
+    for_peers: Vec<&'a Host>,
+    for_clients: Vec<&'a Host>,
+}
+
+fn peer_hosts(line: &EnsembleServer) -> impl Iterator<Item = &Host> {
+    line.addresses().iter().map(|address| &address.host)
+}
+
+fn client_host(line: &EnsembleServer) -> Option<&Host> {
+    line.client_address().map(|address| &address.host)
 }
 
 fn is_quorum(config: &EnsembleConfig, voters: &BTreeSet<ServerId>) -> bool {

@@ -104,7 +104,7 @@ fn exclusive_addresses(server: &EnsembleServer) -> impl Iterator<Item = (String,
         .map(|address| (address.host.as_str().into(), address.port))
 }
 
-fn is_loopback(host: &Host) -> bool {
+pub(super) fn is_loopback(host: &Host) -> bool {
     let is_address = host.ip().is_some_and(|address| address.is_loopback());
     is_address || host.as_str().eq_ignore_ascii_case("localhost")
 }

@@ -71,8 +71,10 @@ fn an_observer_that_the_quorum_needs_keeps_its_ports() {
 fn a_voter_that_the_quorum_needs_gets_no_other_host() {
     let mut ensemble = with_reconfig_enabled(2, 0);
     for server in ensemble.ids() {
-        let line = participant_line(server).replace("127.0.0.1", "typo");
-        assert_refused(&mut ensemble, &line, server);
+        for (right, wrong) in [("127.0.0.1", "typo"), (";", ";typo:")] {
+            let line = participant_line(server).replace(right, wrong);
+            assert_refused(&mut ensemble, &line, server);
+        }
     }
 }
 
