@@ -29,10 +29,9 @@ use zk_proto::{Reader, Writer, Zxid};
 use super::milestones::HistoryMilestones;
 use crate::error::IoContext;
 use crate::file_identity::{is_file_at_path, read_file_id};
-use crate::names;
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::writable::open_writable;
-use crate::{File, FileId, FileSystem, IoError, IoOp, OpenMode, SECTOR_BYTES};
+use crate::{File, FileId, FileSystem, IoError, IoOp, OpenMode, SECTOR_BYTES, atomic, names};
 
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKFL");
 const VERSION: i32 = 2;
@@ -202,7 +201,12 @@ impl MarkFile {
     }
 
     /// Continues in a copy of the file, which has no other name.
-    pub(crate) fn move_to_copy(&mut self, fs: &dyn FileSystem) -> Result<(), IoError> {
+    pub(crate) fn move_to_copy(&mut self, fs: &dyn FileSystem, dir: &Path) -> Result<(), IoError> {
+        // The open file stays readable if the backup has got another owner.
+        let mut content = [0; FILE_BYTES];
+        let read = self.file().read_at(&mut content, 0);
+        read.context(IoOp::Read, &self.path)?;
+        atomic::replace_file(fs, dir, names::FLUSHED_MARK_FILE, &content)?;
         let file = open_writable(fs, &self.path)?;
         self.id = read_file_id(&*file, &self.path)?;
         self.file = Some(file);

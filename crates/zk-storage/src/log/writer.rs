@@ -193,13 +193,7 @@ impl LogWriter {
         self.run_unless_poisoned(|log| {
             let checked = log.check_all_files();
             log.has_warned_of_check &= checked.is_err();
-            log.tolerate_failed_check(checked)?;
-            // A backup may link the logs without the mark.
-            let current = log.current_file.as_ref();
-            if !log.has_warned_of_check && current.is_some_and(|log| log.file.has_other_name()) {
-                log.finish_current_file()?;
-            }
-            Ok(())
+            log.tolerate_failed_check(checked)
         })
     }
 
@@ -344,8 +338,13 @@ impl LogWriter {
         if !self.mark.has_other_name() || !matches!(self.mark.is_at_its_path(fs), Ok(true)) {
             return Ok(());
         }
-        retry_if_full(&self.dirs, SpaceUser::Other, || self.mark.move_to_copy(fs))?;
-        self.check_and_finish_current_file()
+        let copy = || self.mark.move_to_copy(fs, &self.dirs.log_dir);
+        match retry_if_full(&self.dirs, SpaceUser::Other, copy) {
+            Ok(()) => self.check_and_finish_current_file(),
+            // The directory is read-only, and the open files still work.
+            Err(error) if error.op == IoOp::Create => self.tolerate_failed_check(Err(error.into())),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Turns a check of the files that had no result into a warning. For example, the server may
