@@ -21,7 +21,8 @@ use super::{Address, Host};
 const EXPECTED_FORM: &str = "host:port:port[:participant|observer][|…][;[host:]port]";
 const EXPECTED_PORT: &str = "a port from 0 to 65535";
 const EXPECTED_UNIQUE_ADDRESSES: &str = "every host and port only once";
-const EXPECTED_ONE_CLIENT_PORT: &str = "one client port, and the TLS port in secureClientPort";
+const EXPECTED_ONE_CLIENT_PORT: &str =
+    "one client port, and the TLS port in secureClientPort and secureClientPortAddress";
 const EXPECTED_HOST: &str = "a host name or an IP address";
 const WILDCARD_CLIENT_HOST: &str = "0.0.0.0";
 
@@ -194,6 +195,8 @@ impl FromStr for EnsembleServer {
     type Err = ServerLineError;
 
     fn from_str(text: &str) -> Result<Self, ServerLineError> {
+        // Java's `split` drops empty parts at the end.
+        let text = text.trim_end_matches(';');
         let (servers, client) = match text.split_once(';') {
             Some((_, client)) if client.contains(';') => {
                 return Err(ServerLineError::new(client, EXPECTED_ONE_CLIENT_PORT));
@@ -290,6 +293,7 @@ mod tests {
         for (text, expected) in [
             ("zk1:2888:3888", "zk1:2888:3888:participant"),
             ("a:1:2:Observer;2181", "a:1:2:observer;0.0.0.0:2181"),
+            ("a:1:2;3;", "a:1:2:participant;0.0.0.0:3"),
             ("a:1:2;zk1:2181", "a:1:2:participant;zk1:2181"),
             (
                 "[::2]:1:2;[::1]:2181",
@@ -320,7 +324,6 @@ mod tests {
                 "the role of the other addresses",
             ),
             ("a:1:70000", "70000", EXPECTED_PORT),
-            ("a:1:2;", "", EXPECTED_PORT),
             ("a:1:2;x:", "", EXPECTED_PORT),
             ("a b:1:2", "a b", EXPECTED_HOST),
             ("a:1:2;3;4", "3;4", EXPECTED_ONE_CLIENT_PORT),

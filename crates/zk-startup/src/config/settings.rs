@@ -106,13 +106,17 @@ pub(super) fn collect_settings(
         }
     }
     remove_tls_ports(&mut given, warnings);
+    let winners = select_by_precedence(&given, warnings);
     let mut ignored_protections = BTreeSet::new();
     for setting in misplaced {
         let (origin, spelling) = (&setting.origin, &setting.spelling);
         let place = setting.key.describe_apache_source(&setting.name);
         let mut result = "has no effect";
-        if table::is_protection(setting.key) && given.iter().all(|other| other.name != setting.name)
-        {
+        let used = winners.iter().find(|winner| winner.name == setting.name);
+        let used = used
+            .map(|winner| winner.text.clone())
+            .or(setting.key.default_text());
+        if table::is_protection(setting.key) && used.as_ref() != Some(&setting.text) {
             ignored_protections.insert(setting.key.name);
             result = "has no effect and protects nothing";
         }
@@ -121,7 +125,7 @@ pub(super) fn collect_settings(
         ));
     }
     let mut effective = Vec::new();
-    for winner in select_by_precedence(&given, warnings) {
+    for winner in winners {
         effective.extend(winner.validate(warnings)?);
         if winner.name == table::IGNORED_AUTH_KEY {
             ignored_protections.insert(winner.key.name);
@@ -134,18 +138,17 @@ pub(super) fn collect_settings(
 }
 
 /// Removes the TLS port that Apache's 3.10 allows at the end of a `server.N` line, because 3.9 and
-/// Curator cannot read a membership with it. Without `secureClientPort`, the line stays invalid.
+/// Curator cannot read a membership with it. The line stays invalid unless the keys of the secure
+/// port replace its number and its host.
 fn remove_tls_ports(given: &mut [RawSetting], warnings: &mut Vec<String>) {
-    if !given
-        .iter()
-        .any(|setting| setting.name == "secureClientPort")
-    {
-        return;
-    }
+    let is_set = |name| given.iter().any(|setting| setting.name == name);
+    let [has_port, has_address] = ["secureClientPort", "secureClientPortAddress"].map(is_set);
     for setting in given {
         if setting.key.format == ValueFormat::Server
             && let Some((line, port)) = setting.text.rsplit_once(';')
             && line.contains(';')
+            && has_port
+            && (has_address || !port.contains(':'))
         {
             warnings.push(format!(
                 "{}: the TLS port {port} of {} has no effect: secureClientPort replaces it",

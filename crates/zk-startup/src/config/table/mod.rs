@@ -56,18 +56,19 @@ pub(super) fn keys() -> impl Iterator<Item = &'static ConfigKey> {
 
 /// Whether the key decides who may connect, or what a caller may do.
 pub(super) fn is_protection(key: &ConfigKey) -> bool {
-    const PARTS: [&str; 7] = [
+    const PARTS: [&str; 8] = [
         "quorum.auth.",
         "ssl",
         "secureClientPort",
-        "Address",
+        "PortAddress",
+        "MemberAddresses",
         "httpHost",
         "httpsPort",
         "whitelist",
     ];
     let mut rows = auth::KEYS.iter().chain(admin::KEYS);
     is_tls_key(key)
-        || rows.any(|row| row.name == key.name)
+        || rows.any(|row| row.name == key.name && row.name != "admin.idleTimeout")
         || PARTS.iter().any(|part| key.name.contains(part))
 }
 

@@ -287,12 +287,14 @@ fn a_server_line_can_restrict_the_client_port_to_one_address() {
 
 #[test]
 fn a_tls_port_in_a_server_line_gives_way_to_the_secure_client_port() {
-    for line in ["a:1:2;;2282", "a:1:2;2181;a:2282"] {
+    for line in ["a:1:2;;2282", "a:1:2;2181;2282"] {
         let file = format!("dataDir=/data\nserver.1={line}\nsecureClientPort=2281");
         let loaded = TestSources::new(&file).load().unwrap();
         assert_eq!(loaded.config.client_port.secure.unwrap().port, 2281);
         assert!(loaded.warnings[0].contains("2282 of server.1 has no effect"));
     }
+    let error = load_error("server.1=a:1:2;;a:2281\nsecureClientPort=2281");
+    assert!(error.contains("secureClientPortAddress"), "{error}");
 }
 
 #[test]
@@ -313,7 +315,7 @@ fn errors_name_the_invalid_part_of_a_server_line() {
         (
             "server.1=a:1:2;2181;x",
             "zoo.cfg:3: server.1=a:1:2;2181;x: expected one client port, and the TLS port in \
-             secureClientPort, not \"2181;x\"",
+             secureClientPort and secureClientPortAddress, not \"2181;x\"",
         ),
     ] {
         assert_eq!(load_error(line), expected);
