@@ -75,7 +75,9 @@ fn assert_secured(page: &mut GuidePage, ensemble: &mut Ensemble) {
 
 #[test]
 fn a_new_ensemble_is_secured_and_its_certificates_are_renewed() {
-    let mut page = read_page();
+    // The members share one machine, so none may listen on all interfaces.
+    let port = "secureClientPort=2281\n";
+    let mut page = read_page().replace(port, &format!("{port}secureClientPortAddress=$host\n"));
     let mut ensemble = Ensemble::new(&EnsembleSettings::new(&[Ours; 3]).with_admin_server());
     for sid in ensemble.sids() {
         ensemble.install_package(sid);
