@@ -54,7 +54,7 @@ pub(super) fn keys() -> impl Iterator<Item = &'static ConfigKey> {
     KEY_GROUPS.iter().flat_map(|(_, keys)| keys)
 }
 
-/// Whether the key decides who may connect, or what a caller may do.
+/// Whether ignoring the key could admit more callers, or let them do more.
 pub(super) fn is_protection(key: &ConfigKey) -> bool {
     const PARTS: [&str; 8] = [
         "quorum.auth.",
@@ -66,9 +66,13 @@ pub(super) fn is_protection(key: &ConfigKey) -> bool {
         "httpsPort",
         "whitelist",
     ];
+    const HARMLESS: [&str; 2] = [
+        "admin.idleTimeout",
+        "DigestAuthenticationProvider.superDigest",
+    ];
     let mut rows = auth::KEYS.iter().chain(admin::KEYS);
     is_tls_key(key)
-        || rows.any(|row| row.name == key.name && row.name != "admin.idleTimeout")
+        || rows.any(|row| row.name == key.name && !HARMLESS.contains(&row.name))
         || PARTS.iter().any(|part| key.name.contains(part))
 }
 

@@ -27,10 +27,6 @@ fn errors_contain_the_location_the_value_and_the_expected_form() {
             "zoo.cfg:5: tickTime=many: expected an integer from 1 to 2147483647",
         ),
         (
-            "DigestAuthenticationProvider.superDigest=word",
-            "zoo.cfg:3: DigestAuthenticationProvider.superDigest=(hidden): expected user:hash",
-        ),
-        (
             "minSessionTimeout=9\nmaxSessionTimeout=8",
             "zoo.cfg:4: minSessionTimeout 9 ms is above maxSessionTimeout 8 ms: expected at most \
              that",
@@ -175,4 +171,13 @@ fn an_invalid_system_property_counts_as_in_java() {
     assert_eq!(loaded.config.core.snapshot_txns, 100_000);
     assert_effective(&loaded, "digest.enabled", "false", "zoo.cfg:4");
     assert_eq!(loaded.warnings.len(), 3, "{:?}", loaded.warnings);
+}
+
+#[test]
+fn an_invalid_super_digest_admits_nobody_and_stays_hidden() {
+    let loaded = load("DigestAuthenticationProvider.superDigest=word").unwrap();
+    assert!(loaded.config.core.auth.super_digest.is_none());
+    let expected = "zoo.cfg:3: DigestAuthenticationProvider.superDigest=(hidden): expected \
+                    user:hash; using the default";
+    assert_eq!(loaded.warnings, [expected]);
 }
