@@ -25,6 +25,7 @@ use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::builder::ClientBuilder;
 use crate::handle::lease::Lease;
 use crate::ops::retry::RetryPolicy;
+use crate::ops::shared_listing::SharedListings;
 use crate::random::RandomSource;
 use crate::session::WatcherId;
 use crate::session::token::SessionToken;
@@ -48,6 +49,7 @@ pub(crate) struct SharedClientState {
     /// The first and the longest wait between two attempts.
     pub(crate) backoff: (Duration, Duration),
     pub(crate) random: RandomSource,
+    pub(crate) listings: SharedListings,
     /// The runtime of the client's task.
     pub(crate) runtime: tokio::runtime::Handle,
 }
@@ -114,7 +116,9 @@ impl Handle {
         self.0.pinned_session.as_ref()
     }
 
-    pub(crate) fn acl(&self) -> &[Acl] {
+    /// The ACL that this handle gives to the znodes that it creates.
+    #[must_use]
+    pub fn acl(&self) -> &[Acl] {
         &self.0.acl
     }
 
@@ -403,6 +407,7 @@ impl Client {
             reply_bytes_max,
             backoff,
             random,
+            listings: SharedListings::default(),
             runtime: tokio::runtime::Handle::current(),
         };
         let handle = Handle(Arc::new(HandleInner {

@@ -2,7 +2,7 @@
 //! znode is gone, a server rejects the deletion for good, or the session that owns the znode has
 //! ended.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use zk_proto::path::{join, parent_of};
@@ -54,22 +54,6 @@ impl CleanupTarget {
             Self::FixedName { path, .. } => vec![Request::Exists { path, watch: false }],
         }
     }
-
-    /// The deletes that follow from a reply.
-    fn next_requests(&self, response: Response) -> Vec<Request> {
-        match (self, response) {
-            (Self::Prefix(prefix), Response::Children(names)) => names
-                .iter()
-                .map(|name| join(parent_of(prefix), name))
-                .filter(|path| path.starts_with(prefix))
-                .map(delete_request)
-                .collect(),
-            (Self::FixedName { path, czxid }, Response::Stat(stat)) if stat.czxid == *czxid => {
-                vec![delete_request(path.clone())]
-            }
-            _ => Vec::new(),
-        }
-    }
 }
 
 /// One deletion.
@@ -85,6 +69,60 @@ struct NodeCleanup<T> {
     requests_in_flight: usize,
     /// How often an ACL has refused the deletion.
     refusals: u32,
+    /// The prefixes for which the present try searches.
+    prefixes: BTreeSet<String>,
+    /// The prefixes for the next try. A list from the present try may lack their znodes.
+    next_prefixes: BTreeSet<String>,
+}
+
+impl<T> NodeCleanup<T> {
+    fn new(target: CleanupTarget, generation: Option<u64>, waiter: Option<T>) -> Self {
+        let next_prefixes = match &target {
+            CleanupTarget::Prefix(prefix) => [prefix.clone()].into(),
+            CleanupTarget::Path(_) | CleanupTarget::FixedName { .. } => BTreeSet::new(),
+        };
+        Self {
+            target,
+            generation,
+            waiter,
+            try_number: 0,
+            requests_in_flight: 0,
+            refusals: 0,
+            prefixes: BTreeSet::new(),
+            next_prefixes,
+        }
+    }
+
+    /// The session and the directory, if other deletions can share the search of this one.
+    fn search_key(&self) -> Option<(u64, String)> {
+        let CleanupTarget::Prefix(prefix) = &self.target else {
+            return None;
+        };
+        let generation = self.generation.filter(|_| self.waiter.is_none())?;
+        Some((generation, parent_of(prefix).to_owned()))
+    }
+
+    /// The deletes that follow from a reply.
+    fn next_requests(&self, response: Response) -> Vec<Request> {
+        let has_prefix = |path: &String| {
+            let nearest = self.prefixes.range::<String, _>(..=path).next_back();
+            nearest.is_some_and(|prefix| path.starts_with(prefix))
+        };
+        match (&self.target, response) {
+            (CleanupTarget::Prefix(prefix), Response::Children(names)) => names
+                .iter()
+                .map(|name| join(parent_of(prefix), name))
+                .filter(has_prefix)
+                .map(delete_request)
+                .collect(),
+            (CleanupTarget::FixedName { path, czxid }, Response::Stat(stat))
+                if stat.czxid == *czxid =>
+            {
+                vec![delete_request(path.clone())]
+            }
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// A request that belongs to a deletion.
@@ -102,6 +140,8 @@ pub(super) struct CleanupQueue<T> {
     ready_ids: VecDeque<u64>,
     /// Deletions that wait before their next try, and the end of the wait.
     delayed_retries: VecDeque<(Duration, u64)>,
+    /// The deletion that searches a directory, by its [key](NodeCleanup::search_key).
+    searches: BTreeMap<(u64, String), u64>,
     running_count: usize,
     next_id: u64,
 }
@@ -112,6 +152,7 @@ impl<T> Default for CleanupQueue<T> {
             by_id: BTreeMap::new(),
             ready_ids: VecDeque::new(),
             delayed_retries: VecDeque::new(),
+            searches: BTreeMap::new(),
             running_count: 0,
             next_id: 0,
         }
@@ -120,7 +161,30 @@ impl<T> Default for CleanupQueue<T> {
 
 impl<T> CleanupQueue<T> {
     pub(super) fn len(&self) -> usize {
-        self.by_id.len()
+        let count_prefixes =
+            |cleanup: &NodeCleanup<T>| cleanup.prefixes.len() + cleanup.next_prefixes.len();
+        self.by_id
+            .values()
+            .map(|cleanup| count_prefixes(cleanup).max(1))
+            .sum()
+    }
+
+    /// Adds a deletion, or lets it share the next search in its directory.
+    fn push(&mut self, cleanup: NodeCleanup<T>) {
+        if let Some(key) = cleanup.search_key() {
+            let search = self
+                .searches
+                .get(&key)
+                .and_then(|id| self.by_id.get_mut(id));
+            if let Some(search) = search.filter(|search| search.refusals == 0) {
+                search.next_prefixes.extend(cleanup.next_prefixes);
+                return;
+            }
+            self.searches.insert(key, self.next_id);
+        }
+        self.by_id.insert(self.next_id, cleanup);
+        self.ready_ids.push_back(self.next_id);
+        self.next_id += 1;
     }
 
     /// Whether a closing client should wait for a deletion.
@@ -151,21 +215,11 @@ impl<T> Session<T> {
         } else {
             None
         };
-        let cleanup = NodeCleanup {
-            target,
-            generation,
-            waiter,
-            try_number: 0,
-            requests_in_flight: 0,
-            refusals: 0,
-        };
+        let cleanup = NodeCleanup::new(target, generation, waiter);
         if let Some(kind) = refusal {
             return self.finish_cleanup(cleanup, Err(kind));
         }
-        let id = self.cleanups.next_id;
-        self.cleanups.next_id += 1;
-        self.cleanups.by_id.insert(id, cleanup);
-        self.cleanups.ready_ids.push_back(id);
+        self.cleanups.push(cleanup);
         self.start_cleanups(now);
     }
 
@@ -181,6 +235,7 @@ impl<T> Session<T> {
                 continue;
             };
             cleanup.try_number += 1;
+            cleanup.prefixes.append(&mut cleanup.next_prefixes);
             let request_id = CleanupRequestId {
                 id,
                 try_number: cleanup.try_number,
@@ -206,7 +261,7 @@ impl<T> Session<T> {
             return;
         }
         let requests = match result {
-            Ok(response) => cleanup.target.next_requests(response),
+            Ok(response) => cleanup.next_requests(response),
             Err(ErrorCode::NO_NODE) => Vec::new(),
             Err(code) => return self.on_cleanup_refused(now, request_id.id, code),
         };
@@ -270,6 +325,14 @@ impl<T> Session<T> {
     fn remove_cleanup(&mut self, now: Duration, id: u64, result: Result<(), ErrorKind>) {
         if let Some(cleanup) = self.cleanups.by_id.remove(&id) {
             self.cleanups.running_count -= 1;
+            if let Some(key) = cleanup.search_key() {
+                self.cleanups.searches.remove(&key);
+            }
+            for prefix in &cleanup.next_prefixes {
+                let target = CleanupTarget::Prefix(prefix.clone());
+                self.cleanups
+                    .push(NodeCleanup::new(target, cleanup.generation, None));
+            }
             self.finish_cleanup(cleanup, result);
         }
         self.start_cleanups(now);
@@ -324,6 +387,7 @@ impl<T> Session<T> {
         let (gone, kept) = std::mem::take(&mut self.cleanups.by_id)
             .into_iter()
             .partition::<BTreeMap<_, _>, _>(|(_, cleanup)| ended(cleanup));
+        self.cleanups.searches.retain(|_, id| kept.contains_key(id));
         self.cleanups.by_id = kept;
         for cleanup in gone.into_values() {
             let kind = match generation {
