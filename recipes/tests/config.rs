@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use zk_client::{Acl, Client, ErrorKind};
+use zk_client::{Acl, Client, ErrorKind, Id, Perms};
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::{Config, ConfigStore, Error, Mutex};
 use zk_testkit::OpCode;
@@ -415,4 +415,34 @@ async fn a_panic_of_the_check_refuses_only_that_value() {
     ));
     store.publish(&service_limits(1)).await.unwrap();
     wait_for_limit(&mut config, 1).await;
+}
+
+#[tokio::test]
+async fn revisions_and_staged_values_are_as_protected_as_the_value() {
+    let (server, unauthenticated) = start_with_client().await;
+    let zk = Client::builder()
+        .servers(server.address().to_string())
+        .auth("digest", "app:secret")
+        .connect()
+        .await
+        .unwrap();
+    let only_app = |perms| [Acl::new(perms, Id::new("auth", ""))];
+    zk.create("/c", "").acl(only_app(Perms::ALL)).await.unwrap();
+    let store = ConfigStore::new(&zk, "/c");
+    store.publish(&1).await.unwrap();
+    store.stage(&2, 0.5).await.unwrap();
+    for path in ["/c/history", "/c/history/v-0000000000", "/c/staged"] {
+        let read = unauthenticated.get(path).await.unwrap_err();
+        let write = unauthenticated.set(path, "3").await.unwrap_err();
+        assert_eq!(read.kind(), ErrorKind::NoAuth, "{path}");
+        assert_eq!(write.kind(), ErrorKind::NoAuth, "{path}");
+    }
+
+    // Without ADMIN, the publisher cannot read the hash in the ACL.
+    let perms = Perms::READ | Perms::WRITE | Perms::CREATE | Perms::DELETE;
+    zk.set_acl("/c", only_app(perms)).await.unwrap();
+    let error = store.publish(&4).await.unwrap_err();
+    assert!(error.to_string().contains("ADMIN"), "{error}");
+    assert_eq!(store.get().await.unwrap(), Some(1));
+    store.withdraw().await.unwrap();
 }

@@ -18,6 +18,7 @@ use zk_client::{Codec, ErrorKind, Handle, Json, Node, Txn};
 use super::{HISTORY_NODE, REVISION_PREFIX, STAGED_NODE, StagedValue};
 use crate::core::arguments::{check_path, check_share};
 use crate::core::attempts::RetryExt;
+use crate::core::derived_acl::with_acl_of;
 use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::{Result, is_applied};
 use crate::layout::child_path;
@@ -32,6 +33,8 @@ const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 /// values.
 ///
 /// A publisher needs the permissions READ, WRITE, CREATE and DELETE on the path and below it.
+/// Revisions and the staged value give nobody more than the ACL of the path does. If that ACL has
+/// `digest` entries, the publisher needs ADMIN to copy it.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -189,8 +192,9 @@ impl<T> ConfigStore<T> {
                 self.zk.txn().set(self.staged_path(), json.clone())
             } else {
                 // `withdraw` needs the history, and could not create it on a full quota.
-                self.zk.ensure(self.history_path()).await?;
-                self.zk.txn().create(self.staged_path(), json.clone())
+                self.ensure_history().await?;
+                let zk = with_acl_of(&self.zk, &self.path).await?;
+                zk.txn().create(self.staged_path(), json.clone())
             };
             let is_written = try_commit(txn).await?;
             if is_written {
@@ -212,7 +216,7 @@ impl<T> ConfigStore<T> {
             let node = self.zk.get(self.staged_path()).await?;
             let staged = serde_json::from_slice::<StagedValue<&RawValue>>(&node.data)?;
             let Some(history) = history else {
-                self.zk.ensure(self.history_path()).await?;
+                self.ensure_history().await?;
                 continue;
             };
 
@@ -266,13 +270,14 @@ impl<T> ConfigStore<T> {
         let Some((current, revisions)) = current.zip(revisions) else {
             // This persistent child also keeps the servers from deleting a path that is a
             // container.
-            self.zk.ensure(self.history_path()).await?;
+            self.ensure_history().await?;
             return Ok(false);
         };
 
         let is_inline = json.len() <= INLINE_REVISION_BYTES_MAX;
         let prefix = child_path(&self.history_path(), REVISION_PREFIX);
-        let revision = self.zk.create(prefix, if is_inline { json } else { &[] });
+        let zk = with_acl_of(&self.zk, &self.path).await?;
+        let revision = zk.create(prefix, if is_inline { json } else { &[] });
         txn = txn.op(self.zk.set(&*self.path, json).version(current.version));
         let excess = revisions.len().saturating_sub(REVISIONS_MAX - 1);
         for number in revisions.into_iter().take(excess.min(REVISIONS_MAX)) {
@@ -345,13 +350,21 @@ impl<T> ConfigStore<T> {
     async fn end_rollout(&self, txn: Txn) -> Result<Txn> {
         let txn = txn.delete(self.staged_path());
         // The history is missing if another program has staged the value.
-        match self.zk.ensure(self.history_path()).await {
+        match self.ensure_history().await {
             // A promotion cannot create the history either, so none is under way.
-            Err(error) if error.kind() == ErrorKind::QuotaExceeded => return Ok(txn),
+            Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => return Ok(txn),
             ensured => ensured?,
         }
         let history = self.zk.get(self.history_path()).await?;
         Ok(txn.set(self.history_path(), history.data))
+    }
+
+    async fn ensure_history(&self) -> Result<()> {
+        if self.zk.exists(self.history_path()).await?.is_none() {
+            let zk = with_acl_of(&self.zk, &self.path).await?;
+            zk.ensure(self.history_path()).await?;
+        }
+        Ok(())
     }
 
     async fn is_staged(&self) -> Result<bool> {
