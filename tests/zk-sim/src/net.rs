@@ -224,12 +224,11 @@ impl SimNetwork {
         }
     }
 
-    /// Ends the occasional long delays. Shortens the usual ones if clients with `session_timeout`
-    /// would often give up their connections because of them.
-    pub(crate) fn end_long_delays(&mut self, session_timeout: Duration) {
+    /// Ends the occasional long delays. Shortens the usual ones if they would often make a
+    /// connection exceed `timeout`.
+    pub(crate) fn end_long_delays(&mut self, timeout: Duration) {
         self.plan.delay_spike_per_mille = 0;
-        self.plan.jitter_mean =
-            (self.plan.jitter_mean).min(session_timeout / TIMEOUT_TO_DELAY_RATIO);
+        self.plan.jitter_mean = (self.plan.jitter_mean).min(timeout / TIMEOUT_TO_DELAY_RATIO);
     }
 
     pub(crate) fn machine_mut(&mut self, index: MachineIndex) -> &mut MachineState {

@@ -491,7 +491,9 @@ impl World {
         self.end_all_faults();
         self.ctx.plan.faults.break_links_per_mille = 0;
         let (ticks, _) = self.ctx.plan.workload.session_timeout_ticks;
-        let shortest_timeout = self.ctx.plan.tick * u32::try_from(ticks).expect("few ticks");
+        // A server also closes its clients if a confirmation takes longer than `syncLimit`.
+        let ticks = u32::try_from(ticks).expect("few ticks");
+        let shortest_timeout = self.ctx.plan.tick * ticks.min(self.ctx.plan.sync_limit);
         self.ctx.net.end_long_delays(shortest_timeout);
         for index in 0..self.servers.len() {
             let server = self.server_mut(index);
