@@ -283,7 +283,8 @@ impl RawSetting {
     fn validate(&self, warnings: &mut Vec<String>) -> Result<Option<Setting>, ConfigError> {
         let (key, origin, spelling) = (self.key, &self.origin, &self.spelling);
         let mut value = key.parse_value(&self.text);
-        if let KeySupport::NoEffect(_) = key.status {
+        let is_refused_by_apache = value.is_none() && key.source == KeySource::File;
+        if matches!(key.status, KeySupport::NoEffect(_)) && !is_refused_by_apache {
             if !value
                 .as_ref()
                 .is_some_and(|value| key.matches_fixed_behavior(value))
