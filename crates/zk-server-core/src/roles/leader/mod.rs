@@ -378,7 +378,9 @@ impl Leader {
         server: ServerId,
     ) -> Option<(QuorumLink, &LearnerHandler)> {
         let is_observer = (self.learners.get(&link)).is_some_and(|learner| learner.is_observer);
-        let may_share = is_observer && !member.membership.is_member(server);
+        // A removed observer still repeats its writes, so none may arrive on its earlier link.
+        let was_member = self.first_links.contains_key(&server);
+        let may_share = is_observer && !was_member && !member.membership.is_member(server);
         let learners = self.learners.iter().map(|(&link, learner)| (link, learner));
         { learners }.find(|(_, learner)| {
             learner.server == Some(server) && !(may_share && learner.is_observer)
