@@ -298,51 +298,29 @@ async fn private_markers_of_another_application_put_no_marker_into_a_queue() {
 }
 
 #[tokio::test]
-async fn many_locks_without_a_reply_share_the_search_for_their_znodes() {
+async fn many_abandoned_creates_share_the_search_for_their_znodes() {
     const CALLS: usize = 300;
-    for gives_up in [true, false] {
-        let (_server, zk, client) = start_direct_and_proxied().await;
-        zk.ensure(LOCK_DIR).await.unwrap();
-        let held = client.proxy.hold_frames(Direction::ToClient);
-        let create = |_| {
-            let create = client.zk.create(format!("{LOCK_DIR}/lock-"), "");
-            create
-                .ephemeral()
-                .sequential()
-                .protected()
-                .owned()
-                .into_future()
-        };
-        let creates: Vec<_> = (0..CALLS).map(create).collect();
-        let wait_for_count = async |count| {
-            while zk.children(LOCK_DIR).await.unwrap().names.len() != count {}
-        };
-        or_timeout(wait_for_count(CALLS)).await;
-        if gives_up {
-            drop(creates);
-            drop(held);
-        } else {
-            client.proxy.cut_connections();
-            drop(held);
-            or_timeout(try_join_all(creates)).await.unwrap();
-        }
-        or_timeout(wait_for_count(0)).await;
-        let ops = [OpCode::GET_CHILDREN, OpCode::GET_CHILDREN2];
-        let lists: usize = ops.map(|op| client.count_requests(op)).iter().sum();
-        assert!((1..20).contains(&lists), "{lists} lists");
-    }
-}
-
-#[tokio::test]
-async fn the_search_for_a_consumed_znode_stops_at_older_siblings() {
     let (_server, zk, client) = start_direct_and_proxied().await;
-    zk.ensure("/q").await.unwrap();
-    let create = || client.zk.create("/q/item-", "").sequential();
-    let older = (0..200).fold(client.zk.txn(), |txn, _| txn.op(create()));
-    older.commit_once().await.unwrap();
-    let fault = client.proxy.drop_reply(OpCode::MULTI);
-    let txn = client.zk.txn().op(create()).delete("/q/item-0000000200");
-    txn.commit_once().await.unwrap();
-    or_timeout(fault.wait_until_triggered()).await;
-    assert!(client.count_requests(OpCode::EXISTS) < 50);
+    zk.ensure(LOCK_DIR).await.unwrap();
+    let held = client.proxy.hold_frames(Direction::ToClient);
+    let create = |_| {
+        let create = client.zk.create(format!("{LOCK_DIR}/lock-"), "");
+        create
+            .ephemeral()
+            .sequential()
+            .protected()
+            .owned()
+            .into_future()
+    };
+    let creates: Vec<_> = (0..CALLS).map(create).collect();
+    let wait_for_count = async |count| {
+        while zk.children(LOCK_DIR).await.unwrap().names.len() != count {}
+    };
+    or_timeout(wait_for_count(CALLS)).await;
+    drop(creates);
+    drop(held);
+    or_timeout(wait_for_count(0)).await;
+    let ops = [OpCode::GET_CHILDREN, OpCode::GET_CHILDREN2];
+    let lists: usize = ops.map(|op| client.count_requests(op)).iter().sum();
+    assert!((1..20).contains(&lists), "{lists} lists");
 }

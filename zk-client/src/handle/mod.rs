@@ -25,7 +25,6 @@ use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::builder::ClientBuilder;
 use crate::handle::lease::Lease;
 use crate::ops::retry::RetryPolicy;
-use crate::ops::shared_listing::SharedListings;
 use crate::random::RandomSource;
 use crate::session::WatcherId;
 use crate::session::token::SessionToken;
@@ -49,7 +48,6 @@ pub(crate) struct SharedClientState {
     /// The first and the longest wait between two attempts.
     pub(crate) backoff: (Duration, Duration),
     pub(crate) random: RandomSource,
-    pub(crate) listings: SharedListings,
     /// The runtime of the client's task.
     pub(crate) runtime: tokio::runtime::Handle,
 }
@@ -407,7 +405,6 @@ impl Client {
             reply_bytes_max,
             backoff,
             random,
-            listings: SharedListings::default(),
             runtime: tokio::runtime::Handle::current(),
         };
         let handle = Handle(Arc::new(HandleInner {

@@ -20,7 +20,7 @@
 //! the write could then take effect twice, so the outcome remains unknown.
 
 use uuid::Uuid;
-use zk_proto::path::parent_of;
+use zk_proto::path::{join, parent_of};
 use zk_proto::{OpCode, Zxid};
 
 use super::create::{Create, Created, PreparedCreate};
@@ -28,7 +28,6 @@ use super::owned::{DeleteOnDrop, OwnedNode};
 use super::parents::MissingParents;
 use super::pending::{OverloadPolicy, Pending};
 use super::retry::Retry;
-use super::shared_listing::list_paths_with_prefix;
 use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
@@ -208,9 +207,9 @@ impl CreateLoop {
         let zk = self.handle().without_chroot().with_retry(policy);
 
         // The present server may be behind the one that received the create.
-        let (_, synced_zxid) = zk.sync(parent_of(requested_path)).with_zxid().await?;
+        zk.sync(parent_of(requested_path)).await?;
         let candidates = if self.create.is_sequential() {
-            list_paths_with_prefix(&zk, requested_path, synced_zxid).await?
+            list_paths_with_prefix(&zk, requested_path).await?
         } else {
             vec![requested_path.to_owned()]
         };
@@ -237,6 +236,15 @@ impl CreateLoop {
         }
         OwnedNode::new(created, self.session, self.delete_on_drop)
     }
+}
+
+async fn list_paths_with_prefix(zk: &Handle, prefix: &str) -> Result<Vec<String>> {
+    let parent = parent_of(prefix);
+    let Some(children) = zk.children(parent).optional().await? else {
+        return Ok(Vec::new());
+    };
+    let paths = children.names.iter().map(|name| join(parent, name));
+    Ok(paths.filter(|path| path.starts_with(prefix)).collect())
 }
 
 /// Sends the create as the last operation of a transaction. Servers return no Stat for it, so the

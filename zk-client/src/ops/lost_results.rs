@@ -109,8 +109,6 @@ async fn find_sequential_znodes(
         }
     }
 
-    let highest = candidates.last().map_or(0, |(number, _)| *number);
-    let has_overflowed = highest >= i32::MAX.cast_unsigned();
     // The znodes are among the newest ones, so the search begins there.
     let reads = stream::iter(candidates.into_iter().rev());
     let reads = reads.map(|(_, path)| async move { (zk.exists(&path).await, path) });
@@ -119,8 +117,6 @@ async fn find_sequential_znodes(
     while let Some((stat, path)) = reads.next().await {
         match stat {
             Ok(Some(stat)) if stat.czxid == zxid => paths.push(path),
-            // All lower numbers are older still.
-            Ok(Some(stat)) if stat.czxid < zxid && !has_overflowed => break,
             Err(error) if error.kind() != ErrorKind::NoAuth => return Err(error),
             // The znode is gone, or it belongs to another transaction or to another user.
             Ok(_) | Err(_) => {}

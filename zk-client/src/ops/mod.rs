@@ -14,7 +14,6 @@ mod parents;
 pub(crate) mod pending;
 mod read;
 pub(crate) mod retry;
-pub(crate) mod shared_listing;
 mod take;
 mod tree;
 mod txn;
