@@ -346,8 +346,10 @@ impl ServingPhase {
                 observer.record_info(info);
                 observer.is_observer = true;
                 observer.stage = LearnerStage::EpochSent;
+                // A removed observer still repeats its writes.
+                let is_member = ctx.member.membership.is_member(server);
                 if let Some(observers) = &mut self.observers
-                    && ctx.member.membership.is_member(server)
+                    && (is_member || observers.last_links.contains_key(&server))
                 {
                     observers.replace_link(ctx.replica, server, link);
                 }

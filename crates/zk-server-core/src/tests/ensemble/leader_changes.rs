@@ -163,6 +163,42 @@ fn a_learner_that_returns_to_the_same_epoch_repeats_only_the_lost_write() {
     }
 }
 
+#[test]
+fn a_write_that_a_removed_observer_repeats_is_applied_once() {
+    for has_observer_masters in [false, true] {
+        let observer = ServerId(4);
+        let mut ensemble = CoreEnsemble::with_default_times(3, 1);
+        ensemble.settings.has_observer_masters = has_observer_masters;
+        ensemble.core_config.reconfig_enabled = true;
+        ensemble.core_config.skip_acl = true;
+        ensemble.restart_and_settle();
+        let leader = ensemble.leader();
+        let mut admin = ensemble.connect_with_request(leader, connect_request(20_000));
+        let mut client = ensemble.connect_with_request(observer, connect_request(20_000));
+
+        // The write is delayed on the link, and the observer misses its removal.
+        let link = ensemble.link_of(observer);
+        let ends = [observer, ensemble.links[&link].1];
+        ensemble.lose_data_between(&ends, &ends[..1]);
+        ensemble.faults.stuck_sender = Some(observer);
+        let xid = ensemble.send_and_deliver(&mut client, create_request("/once"));
+        ensemble.send_and_deliver(&mut admin, remove_server_request(observer));
+        let removal = ensemble.core(leader).last_zxid();
+        let delayed: Vec<_> = ensemble.faults.lost_data.drain(..).collect();
+        ensemble.heal_routes();
+
+        // Only the observer sees the end of the link.
+        ensemble.handle_quorum_input(observer, QuorumInput::Closed(link));
+        ensemble.in_flight.retain(|(on, ..)| *on != link);
+        ensemble.run_for(SECOND * 4);
+        ensemble.in_flight.extend(delayed);
+        ensemble.run_for(TICK);
+        assert_eq!(ensemble.replies_to(&client), [(xid, ErrorCode::OK)]);
+        let last = ensemble.core(leader).last_zxid();
+        assert_eq!(last.counter(), removal.counter() + 1);
+    }
+}
+
 /// With an idle epoch, the new leader has no transaction of the old leader's epoch.
 #[test]
 fn a_replaced_leader_keeps_its_tree_and_its_clients() {
