@@ -661,6 +661,11 @@ fn replay_log<R: RecoverySink>(
             let (fs, later) = (&*dirs.fs, later.iter().chain(continuation));
             check_older_log_end(fs, log, later, last_here, unreadable, &mut scanner)?;
         }
+        // This log lies within an earlier one, and hides the rest of that log from the reader of a
+        // snapshot in between. The sink now applies the rest, so that no such snapshot is written.
+        if replay.txns > 0 && last_here < replay.history.last_zxid() {
+            replay.sink.on_possible_gap();
+        }
         if later.is_empty() {
             return check_newest_log_end(log, mark, unreadable, offset, &mut scanner);
         }

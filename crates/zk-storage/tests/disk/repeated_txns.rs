@@ -83,6 +83,15 @@ fn a_repeated_transaction_can_be_in_another_log() {
 }
 
 #[test]
+fn a_log_within_an_earlier_log_counts_as_a_possible_gap() {
+    let disk = disk_with_logs(0, &[&[1, 2, 3, 4, 5, 6], &[2, 3]]);
+    assert_eq!(
+        StorageServer::start(&disk).state.possible_gap_after,
+        Some(6)
+    );
+}
+
+#[test]
 fn a_repeated_transaction_is_sent_once() {
     let history = open_history(&disk_with_logs(1, &[&ZXID_RUNS_WITH_REPEATS.concat()]));
     for from in UNIQUE_ZXIDS {
