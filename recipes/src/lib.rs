@@ -22,6 +22,7 @@
 //! - [`lost`](Term::lost): a signal that the lock is lost, and [`is_held`](Term::is_held).
 //! - [`valid_until`](Term::valid_until): the time before which no other client can get the lock.
 //! - [`run`](Term::run): runs work that stops when the lock is lost.
+//! - [`cancellation_token`](Term::cancellation_token): stops spawned tasks.
 //! - [`fence`](Term::fence): a condition that makes transactions fail after the lock is lost.
 //!
 //! ```text
@@ -44,6 +45,8 @@
 //! | `zk_recipes_wait_seconds` | histogram | time until a client got a lock |
 //! | `zk_recipes_held_seconds` | histogram | time for which a client held a lock |
 //! | `zk_recipes_losses_total` | counter | locks, leaderships and other terms that were lost |
+//! | `zk_recipes_leader` | gauge | 1 while this process leads the election at `path` |
+//! | `zk_recipes_config_stale` | gauge | the number of stale [`Config`]s for `path` |
 //!
 //! The client handles sessions, lost replies and
 //! deletions. The recipes poll only for changes of ACLs, which fire no watch. Every wait ends when

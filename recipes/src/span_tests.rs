@@ -2,7 +2,6 @@
 //! test may take a lock.
 
 use tracing_subscriber::fmt::format::FmtSpan;
-use zk_client::Client;
 use zk_testkit::{OpCode, TestServer};
 
 use crate::Mutex;
@@ -45,7 +44,11 @@ async fn a_wait_and_a_term_are_spans() {
 /// twice.
 async fn wait_past_the_sequence_limit(server: &TestServer) {
     let proxy = server.proxy().await.unwrap();
-    let zk = Client::connect(proxy.connect_string()).await.unwrap();
+    let zk = zk_testkit::client_builder()
+        .servers(proxy.connect_string())
+        .connect()
+        .await
+        .unwrap();
     let holders = [i32::MIN, i32::MIN + 1].map(|seq| format!("/lock/lock-{seq}"));
     for holder in &holders {
         zk.ensure(holder).await.unwrap();

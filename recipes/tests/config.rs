@@ -190,7 +190,7 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
     drop(config);
 
     server.stop().await.unwrap();
-    let connect = Client::builder()
+    let connect = zk_testkit::client_builder()
         .servers(server.connect_string())
         .connect_timeout(Duration::from_millis(100));
     let offline = connect.connect_in_background().await.unwrap();
@@ -420,7 +420,7 @@ async fn a_panic_of_the_check_refuses_only_that_value() {
 #[tokio::test]
 async fn revisions_and_staged_values_are_as_protected_as_the_value() {
     let (server, unauthenticated) = start_with_client().await;
-    let zk = Client::builder()
+    let zk = zk_testkit::client_builder()
         .servers(server.address().to_string())
         .auth("digest", "app:secret")
         .connect()
@@ -445,4 +445,20 @@ async fn revisions_and_staged_values_are_as_protected_as_the_value() {
     assert!(error.to_string().contains("ADMIN"), "{error}");
     assert_eq!(store.get().await.unwrap(), Some(1));
     store.withdraw().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_codec_applies_to_values_rollouts_and_the_history() {
+    let (_server, zk) = start_with_client().await;
+    let store = ConfigStore::with_codec(&zk, "/text", zk_client::Utf8);
+    let mut values = Config::with_codec(&zk, "/text", zk_client::Utf8).values();
+    for text in ["limit = 1\n", "null", " 7 "].map(str::to_owned) {
+        store.stage(&text, 1.0).await.unwrap();
+        assert_eq!(*or_timeout(values.next()).await.unwrap().unwrap(), text);
+        store.promote().await.unwrap();
+        assert_eq!(store.get().await.unwrap(), Some(text));
+    }
+    store.rollback(0).await.unwrap();
+    assert_eq!(zk.get("/text").await.unwrap().data, "limit = 1\n");
+    store.publish(&String::new()).await.unwrap_err();
 }

@@ -403,6 +403,7 @@ async fn a_publication_with_a_lost_reply_does_not_undo_a_removal() {
 #[tokio::test]
 async fn a_tenant_of_one_service_creates_only_instances_in_it() {
     let (_server, zk) = start_with_client().await;
+    zk.ensure("/.zk-markers").await.unwrap();
     zk.ensure("/s/web").await.unwrap();
     for path in ["/s", "/"] {
         zk.set_acl(path, [Acl::new(Perms::ADMIN, Id::anyone())])

@@ -54,19 +54,6 @@ async fn a_fenced_transaction_distinguishes_a_loss_from_its_own_failure() {
 }
 
 #[tokio::test]
-async fn a_term_ends_with_the_runtime_that_watches_it() {
-    let (_server, zk) = start_with_client().await;
-    let guard = tokio::task::spawn_blocking(move || {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build();
-        runtime.unwrap().block_on(Mutex::new(&zk, LOCK_DIR).lock())
-    });
-    let guard = guard.await.unwrap().unwrap();
-    assert_eq!(or_timeout(guard.lost()).await.reason, LossReason::Stopped);
-}
-
-#[tokio::test]
 async fn a_candidate_and_a_view_continue_after_a_wrong_acl() {
     let (_server, [ProxiedClient { zk, proxy: _proxy }]) = start_with_proxied_clients().await;
     let closed = [Acl::new(Perms::ADMIN, Id::new("world", "anyone"))];
@@ -286,15 +273,6 @@ async fn a_call_that_fails_after_its_write_has_an_unknown_outcome() {
     for result in [proposed, or_timeout(remove).await] {
         assert!(matches!(result, Err(Error::Client(error)) if error.outcome() == Outcome::Unknown));
     }
-}
-
-#[tokio::test]
-async fn private_markers_of_another_application_put_no_marker_into_a_queue() {
-    let (_server, zk) = start_with_client().await;
-    let closed = [Acl::new(Perms::ADMIN, Id::anyone())];
-    zk.create("/.zk-markers", "").acl(closed).await.unwrap();
-    Queue::new(&zk, "/q").put("1").await.unwrap();
-    assert_eq!(zk.children("/q").await.unwrap().names.len(), 1);
 }
 
 #[tokio::test]

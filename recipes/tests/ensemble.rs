@@ -31,7 +31,7 @@ async fn start_ensemble() -> (Ensemble, Client, Client) {
 }
 
 async fn connect_client(servers: String) -> Client {
-    let builder = Client::builder()
+    let builder = zk_testkit::client_builder()
         .servers(servers)
         .session_timeout(LONG_SESSION_TIMEOUT);
     let builder = builder

@@ -17,7 +17,7 @@ use crate::common::{ProxiedClient, or_timeout};
 
 async fn connect(server: &TestServer, has_extensions: bool) -> (Client, FaultProxy) {
     let proxy = server.proxy().await.unwrap();
-    let builder = Client::builder()
+    let builder = zk_testkit::client_builder()
         .servers(proxy.connect_string())
         .extensions(has_extensions);
     let builder = builder
@@ -54,6 +54,13 @@ async fn create_children(zk: &Client, parent: &str, count: usize) {
 async fn an_increment_is_one_request_with_any_number_of_contenders() {
     let server = TestServer::start().await.unwrap();
     let clients = join_all((0..10).map(|_| connect(&server, true))).await;
+    server
+        .client()
+        .await
+        .unwrap()
+        .create("/n", [0; 8])
+        .await
+        .unwrap();
     for (zk, _) in &clients {
         AtomicLong::new(zk, "/n").add(1).await.unwrap();
     }

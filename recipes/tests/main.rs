@@ -18,5 +18,6 @@ mod queue;
 mod quota;
 mod retry;
 mod tasks;
+mod threads;
 mod value;
 mod warnings;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::Instant;
 use zk_client::layout::{Contender, Family, Layout, LockKind};
-use zk_client::{Client, ErrorKind, OwnedNode, Parents, SessionEnd};
+use zk_client::{ErrorKind, OwnedNode, Parents, SessionEnd};
 use zk_recipes::election::LeaderGuard;
 use zk_recipes::lock::MutexGuard;
 use zk_recipes::{Error, LockOptions, LossPolicy, LossReason, Mutex, RwLock, Term};
@@ -439,7 +439,7 @@ async fn a_disconnected_holder_stops_before_the_next_contender_holds() {
     let _frozen = freeze_clock();
     let server = start_server_on_real_clock().await;
     let proxy = server.proxy().await.unwrap();
-    let zk = Client::builder()
+    let zk = zk_testkit::client_builder()
         .servers(proxy.connect_string())
         .session_timeout(LONG_SESSION_TIMEOUT)
         .disconnect_timeout(Duration::from_millis(500));

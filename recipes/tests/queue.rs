@@ -742,7 +742,7 @@ async fn failed_items_come_back_alone_and_do_not_starve_the_others() {
 async fn a_reply_after_the_request_timeout_loses_no_item() {
     let server = start_server_on_real_clock().await;
     let (proxy, timeout) = (server.proxy().await.unwrap(), Duration::from_secs(600));
-    let builder = Client::builder().servers(proxy.connect_string());
+    let builder = zk_testkit::client_builder().servers(proxy.connect_string());
     let builder = builder
         .session_timeout(LONG_SESSION_TIMEOUT)
         .request_timeout(timeout);
@@ -790,7 +790,12 @@ async fn an_unreadable_item_does_not_stop_the_others() {
 #[tokio::test]
 async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
     let (server, admin) = start_with_client().await;
-    let zk = server.client().await.unwrap();
+    let builder = zk_testkit::client_builder().servers(server.connect_string());
+    let zk = builder
+        .marker_directory("/tenants/q/.zk-markers")
+        .connect()
+        .await
+        .unwrap();
     admin.add_auth("digest", "admin:secret").await.unwrap();
     admin.ensure("/tenants/q").await.unwrap();
     for path in ["/", "/tenants"] {
@@ -1052,4 +1057,18 @@ async fn each_item_of_a_znode_with_several_items_is_delivered() {
         delivery.ack().await.unwrap();
     }
     assert_eq!(queue.len().await, Ok(0));
+}
+
+#[tokio::test]
+async fn a_dead_item_is_as_protected_as_the_item() {
+    let (_server, zk) = start_with_client().await;
+    let acl = [Acl::new(Perms::ALL, Id::new("ip", "127.0.0.1"))];
+    zk.ensure("/q").await.unwrap();
+    Queue::new(&zk.with_acl(acl.clone()), "/q")
+        .put_all(["secret", "7"])
+        .await
+        .unwrap();
+    let mut numbers = Queue::<u32>::with_codec(&zk, "/q", Json).items();
+    assert_eq!(or_timeout(numbers.next()).await, Some(Ok(7)));
+    assert_eq!(zk.get_acl("/q-dead/queue-0000000000").await.unwrap().0, acl);
 }

@@ -24,6 +24,7 @@ mod rules;
 mod run;
 mod servers;
 mod situations;
+mod surroundings;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -48,9 +49,14 @@ type Rule = fn(&mut TableCell) -> Result<Verdict>;
 const RULES: &[(&str, Rule)] = &[
     ("lost", situations::lose_each_reply),
     ("late", situations::delay_each_reply),
+    ("hang", situations::hang_server_at_each_request),
     ("drop", situations::drop_future_at_each_await),
     ("expire", situations::expire_session_at_each_request),
     ("runtime", situations::end_runtime),
+    (
+        "thread",
+        surroundings::a_recipe_outlives_the_runtime_of_its_caller,
+    ),
     ("start", outages::a_recipe_starts_without_a_server),
     ("stale", outages::reads_work_on_a_read_only_server),
     ("tenant", situations::run_as_tenant),
@@ -65,6 +71,8 @@ const RULES: &[(&str, Rule)] = &[
     ("try", rules::a_try_never_waits),
     ("leave", rules::leaving_ends_with_the_session),
     ("acl", rules::the_acl_protects_every_znode),
+    ("source", surroundings::derived_znodes_follow_the_path),
+    ("burst", surroundings::abandoned_calls_share_their_search),
     ("foreign", rules::foreign_data_stays),
     ("pause", rules::failed_work_returns_after_a_pause),
     ("stall", large_directory::many_entries_block_no_thread),

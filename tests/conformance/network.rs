@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 use zk_client::{Connect, Transport, async_trait};
 use zk_proto::path::parent_of;
 use zk_proto::{
@@ -30,6 +30,8 @@ pub(super) const REPLY_DELAY: Duration = Duration::from_secs(3);
 pub(super) enum Fault {
     LostReply,
     LateReply,
+    /// The address of the connection never answers again.
+    HungServer,
     ExpiredSession,
 }
 
@@ -53,6 +55,9 @@ pub(super) struct NetworkState {
     /// The number of events that the requests of other clients have caused for the subject.
     pub(super) events: usize,
     pub(super) log: Vec<(Role, Request, ErrorCode)>,
+    /// The time from a [`Fault::HungServer`] to the next handshake.
+    pub(super) move_duration: Option<Duration>,
+    hung_since: Option<(SocketAddr, Instant)>,
     is_subject_offline: bool,
     connections: Vec<Connection>,
 }
@@ -117,7 +122,9 @@ impl NetworkState {
     }
 
     fn subject_index(&self) -> usize {
-        let is_subject = |connection: &Connection| connection.role == Role::Subject;
+        let is_subject = |connection: &Connection| {
+            connection.role == Role::Subject && connection.session.is_some()
+        };
         self.connections.iter().rposition(is_subject).unwrap()
     }
 
@@ -135,7 +142,9 @@ impl NetworkState {
     fn on_frame(&mut self, index: usize, frame: &Bytes) -> io::Result<()> {
         let connection = self.connection(index);
         let (Some(session), role) = (connection.session, connection.role) else {
-            return connection.forward_handshake(frame);
+            connection.forward_handshake(frame)?;
+            self.move_duration = self.hung_since.map(|(_, since)| since.elapsed());
+            return Ok(());
         };
         let mut reader = Reader::new(frame);
         let RequestHeader { xid, op } = RequestHeader::decode(&mut reader).unwrap();
@@ -176,6 +185,10 @@ impl NetworkState {
             Some((fault, requests @ 1..)) => self.fault = Some((fault, requests - 1)),
             Some((Fault::LateReply, _)) => {
                 self.connection(index).delay = Some(Box::pin(sleep(REPLY_DELAY)));
+            }
+            Some((Fault::HungServer, _)) => {
+                self.connection(index).delay = Some(Box::pin(sleep(Duration::MAX)));
+                self.hung_since = Some((self.connection(index).address, Instant::now()));
             }
             Some((Fault::LostReply, _)) => return Err(io::ErrorKind::ConnectionReset.into()),
             Some((Fault::ExpiredSession, _)) => {
@@ -308,6 +321,7 @@ fn sets_watch(request: &Request) -> bool {
 #[derive(Debug)]
 struct Connection {
     role: Role,
+    address: SocketAddr,
     /// `None` after a cut.
     socket: Option<TcpStream>,
     session: Option<SessionId>,
@@ -401,14 +415,19 @@ impl Connect for Connector {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let is_offline = role == Role::Subject && network.state().is_subject_offline;
-        if is_offline || network.state().is_flooded() {
+        let is_hung = network
+            .state()
+            .hung_since
+            .is_some_and(|(hung, _)| hung == server);
+        if is_offline || is_hung || network.state().is_flooded() {
             return std::future::pending().await;
         }
-        let socket = TcpStream::connect(server).unwrap();
+        let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, server.port())).unwrap();
         socket.set_read_timeout(Some(SERVER_HANG_TIMEOUT))?;
         let index = network.state().connections.len();
         network.state().connections.push(Connection {
             role,
+            address: server,
             socket: Some(socket),
             session: None,
             has_watches: false,
@@ -466,6 +485,10 @@ impl AsyncWrite for ClientStream {
             written,
         } = self.get_mut();
         let mut state = network.state();
+        if bytes == b"srvr" {
+            state.connection(*index).deliver(b"Zookeeper version");
+            return Poll::Ready(Ok(bytes.len()));
+        }
         written.extend_from_slice(bytes);
         while state.connection(*index).socket.is_some()
             && let Some(frame) = split_frame(written, FRAME_BYTES_MAX).unwrap()

@@ -63,6 +63,8 @@ async fn lose_term(
         async move { second.ended().await }.boxed(),
         async move { third.run(std::future::pending::<()>()).await.unwrap_err() }.boxed(),
     ];
+    let token = term.cancellation_token();
+    ensure!(!token.is_cancelled(), "the token is cancelled early");
     let waiters = try_join_all(waiters.map(tokio::spawn));
     sleep(SETTLE_TIME).await;
     let mut deadline = Instant::now();
@@ -77,6 +79,7 @@ async fn lose_term(
     }
     let losses = tokio::time::timeout_at(deadline + Duration::from_secs(1), waiters).await;
     let losses = losses.context("a waiter is not woken")??;
+    ensure!(token.is_cancelled(), "the token is not cancelled");
     let interrupted_work = Error::from(losses.last().unwrap().clone());
     ensure!(interrupted_work.outcome() == Outcome::Unknown);
     for lost in losses {

@@ -27,7 +27,9 @@ pub(super) type Describe = fn() -> Box<dyn Recipe>;
 pub(super) struct TableCell {
     pub(super) describe: Describe,
     pub(super) runs: usize,
-    server: SocketAddr,
+    pub(super) server: SocketAddr,
+    /// The setting of the clients in the next runs.
+    pub(super) marker_directory: &'static str,
     name: String,
     prints_requests: bool,
 }
@@ -42,6 +44,7 @@ impl TableCell {
         Self {
             describe,
             runs: 0,
+            marker_directory: "/.zk-markers",
             server,
             name: name.to_owned(),
             prints_requests,
@@ -73,8 +76,10 @@ impl TableCell {
         self.runs += 1;
         let seed = self.seed();
         let (network, root) = (Network::default(), format!("/{seed:016x}"));
-        let builder = Client::builder()
-            .servers(self.server.to_string())
+        let builder = Client::builder().runtime(tokio::runtime::Handle::current())
+            // The network leads both addresses to the same server.
+.servers(format!("{},127.0.0.2:{}", self.server, self.server.port()))
+            .marker_directory(self.marker_directory)
             .session_timeout(SESSION_TIMEOUT);
         let connect = |role| {
             builder

@@ -30,6 +30,11 @@ pub(super) fn delay_each_reply(cell: &mut TableCell) -> Result<Verdict> {
     })
 }
 
+/// No call fails, and another server serves the subject within two seconds.
+pub(super) fn hang_server_at_each_request(cell: &mut TableCell) -> Result<Verdict> {
+    inject_at_each_request(cell, Fault::HungServer, |_| false)
+}
+
 /// A call may fail with the true reason. The recipe works again in the next session.
 pub(super) fn expire_session_at_each_request(cell: &mut TableCell) -> Result<Verdict> {
     inject_at_each_request(cell, Fault::ExpiredSession, |error| {
@@ -61,6 +66,11 @@ fn inject_at_each_request(
                 }
             }
             let has_occurred = run.network.state().fault.take().is_none();
+            let moved = run.network.state().move_duration;
+            ensure!(
+                moved < Some(Duration::from_secs(2)),
+                "the move takes {moved:?}"
+            );
             run.check_no_ephemerals()?;
             run.check_no_watches().await?;
             Ok(has_occurred)
@@ -111,7 +121,8 @@ async fn recover(run: &mut TestRun) -> Result<()> {
         .context("in the next cycle")
 }
 
-/// The session is closed at once. Code in another runtime learns of that, and no call waits.
+/// The runtime of the client ends. Code in another runtime learns of that, and no call waits. The
+/// session is closed as soon as the application has no guard.
 pub(super) fn end_runtime(cell: &mut TableCell) -> Result<Verdict> {
     let (ending, other) = (VirtualRuntime::new(), VirtualRuntime::new());
     let mut run = ending.block_on(Box::pin(cell.begin_run()))?;
@@ -125,10 +136,16 @@ pub(super) fn end_runtime(cell: &mut TableCell) -> Result<Verdict> {
         sleep(SETTLE_TIME).await;
         Ok(waiter)
     }))?;
+    let term = run
+        .recipe
+        .term()
+        .filter(|_| !run.recipe.properties().outlives_session);
     drop(ending);
+    let network = run.network.clone();
+    let is_closed = || network.state().closed_sessions.contains(&session);
     ensure!(
-        run.network.state().closed_sessions.contains(&session),
-        "the session is open"
+        term.is_none() || !is_closed(),
+        "the session ends before its guard"
     );
     other.block_on(Box::pin(async move {
         if let Some(waiter) = waiter {
@@ -155,6 +172,8 @@ pub(super) fn end_runtime(cell: &mut TableCell) -> Result<Verdict> {
                 _ => {}
             }
         }
+        drop(run);
+        ensure!(is_closed(), "the session is open");
         Ok(Passed)
     }))
 }
@@ -162,6 +181,9 @@ pub(super) fn end_runtime(cell: &mut TableCell) -> Result<Verdict> {
 /// The clients have rights only in their chroot, and then only on the path of the recipe.
 pub(super) fn run_as_tenant(cell: &mut TableCell) -> Result<Verdict> {
     for owns_chroot in [true, false] {
+        if !owns_chroot {
+            cell.marker_directory = "/app/recipe/.zk-markers";
+        }
         let result = cell.run(async |mut run| {
             let (chroot, no_rights) = (
                 format!("{}/tenant", run.root),

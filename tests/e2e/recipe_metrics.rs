@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use metrics::{
@@ -12,9 +13,12 @@ use tokio::runtime::Builder;
 use zk_client::{GapCause, WatchEvent};
 use zk_testkit::TestServer;
 
-/// How often each metric was recorded, by name and labels.
+/// How often each metric was recorded, by name and labels, and the values of the gauges.
 #[derive(Debug, Clone, Default)]
-struct MetricCounts(Arc<Mutex<BTreeMap<String, usize>>>);
+struct MetricCounts(
+    Arc<Mutex<BTreeMap<String, usize>>>,
+    Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>,
+);
 
 impl MetricCounts {
     fn add(&self, key: &Key) {
@@ -23,6 +27,10 @@ impl MetricCounts {
             .map(|label| format!(" {}={}", label.key(), label.value()));
         let name = key.name().to_owned() + &labels.collect::<String>();
         *self.0.lock().unwrap().entry(name).or_default() += 1;
+    }
+
+    fn gauge(&self, name: &str) -> Arc<AtomicU64> {
+        Arc::clone(self.1.lock().unwrap().entry(name.to_owned()).or_default())
     }
 
     fn count(&self, name: &str) -> usize {
@@ -42,8 +50,7 @@ impl Recorder for MetricCounts {
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        self.add(key);
-        Gauge::noop()
+        Gauge::from_arc(self.gauge(key.name()))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
@@ -93,4 +100,31 @@ async fn lose_a_lock() {
         )
     };
     while !is_last(events.next().await) {}
+}
+
+#[test]
+fn gauges_show_the_leadership_and_a_stale_configuration() {
+    let seen = MetricCounts::default();
+    let gauges = || {
+        let names = ["zk_recipes_leader", "zk_recipes_config_stale"];
+        names.map(|name| f64::from_bits(seen.gauge(name).load(Ordering::Relaxed)))
+    };
+    let script = async {
+        let server = TestServer::start().await.unwrap();
+        let zk = server.client().await.unwrap();
+        zk.create("/limit", "invalid").await.unwrap();
+        let mut config = zk_recipes::Config::<u32>::new(&zk, "/limit");
+        config.ready().await.unwrap_err();
+        let latch = zk_recipes::LeaderLatch::new(&zk, "/election", "a");
+        let leader = latch.campaign().await.unwrap();
+        assert_eq!(gauges(), [1.0, 1.0]);
+
+        zk.set("/limit", "7").await.unwrap();
+        config.changed().await.unwrap();
+        zk.delete(leader.path()).await.unwrap();
+        leader.lost().await;
+        assert_eq!(gauges(), [0.0, 0.0]);
+    };
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    with_local_recorder(&seen, || runtime.block_on(script));
 }

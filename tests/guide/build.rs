@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `async fn name(zk: &Client)` | calls it with a client of a test server |
 //! | `async fn main()` | calls it, and replaces [`EXAMPLE_SERVERS`] with a test server |
-//! | `fn main()` | calls it |
+//! | `fn main()` | the same, on a thread that may block |
 //! | a test | is that function |
 //!
 //! An example in a block of the language `rust,no_run` is only compiled.
@@ -92,15 +92,17 @@ fn add_test(page: &str, code: &str) -> String {
 
     // A subscriber receives the logs of all tests, which should appear only after a failure.
     let mut code = code.replace("fmt().init()", "fmt().with_test_writer().init()");
-    let call = if code.contains("async fn main()") {
+    let call = if function == "main" {
         code = code.replace("#[tokio::main]", "");
         code = code.replace("fn main()", "fn main(test_server: &str)");
         for servers in EXAMPLE_SERVERS {
             code = code.replace(servers, "test_server");
         }
-        "async |_, address| main(address).await".to_owned()
-    } else if function == "main" {
-        "async |_, _| main()".to_owned()
+        if code.contains("async fn main(") {
+            "async |_, address| main(address).await".to_owned()
+        } else {
+            "async |_, address| tokio::task::block_in_place(|| main(address))".to_owned()
+        }
     } else {
         format!("async |zk, _| {function}(zk).await")
     };

@@ -10,6 +10,7 @@ use zk_client::{Client, ErrorKind};
 #[expect(
     dead_code,
     unused_variables,
+    clippy::disallowed_methods,
     clippy::print_stdout,
     clippy::indexing_slicing,
     reason = "examples omit their application"

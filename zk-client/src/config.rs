@@ -7,8 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use zk_proto::Acl;
 
+use crate::layout::MARKER_DIRECTORY;
 use crate::net::connect_string::ConnectString;
 use crate::net::dial::Dialer;
+use crate::runtimes::Runtimes;
 use crate::session::token::SessionToken;
 
 /// Settings of a client. In a configuration file, durations are written as `20s` or `500ms`.
@@ -86,6 +88,11 @@ pub struct ClientConfig {
     /// Whether the client uses the further requests of `zk-server` where a server has them. Turn it
     /// off for ClickHouse Keeper, which refuses such a handshake. Default: `true`.
     pub extensions: bool,
+    /// Where the session keeps its markers: the ephemeral znodes with which it finds out the
+    /// outcome of a write. The path is relative to the root of each handle. The client must be
+    /// allowed to create the directory, or to create and delete znodes in it. Default:
+    /// `/.zk-markers`.
+    pub marker_directory: String,
     /// Identities to prove on every connection. Default: none.
     pub auth: Vec<Credentials>,
     /// TLS with PEM files; see [`ClientBuilder::tls`](crate::ClientBuilder::tls). Default: `None`.
@@ -119,6 +126,7 @@ impl Default for ClientConfig {
             read_only: false,
             follow_members: false,
             extensions: true,
+            marker_directory: format!("/{MARKER_DIRECTORY}"),
             auth: Vec::new(),
             #[cfg(feature = "tls")]
             tls: None,
@@ -206,6 +214,18 @@ pub(crate) struct ValidatedConfig {
     pub(crate) default_acl: Vec<Acl>,
     pub(crate) resume: Option<SessionToken>,
     pub(crate) dialer: Dialer,
+    pub(crate) runtimes: Runtimes,
+}
+
+impl ValidatedConfig {
+    /// Whether the client presents anything that a server can authenticate.
+    pub(crate) fn has_credentials(&self) -> bool {
+        #[cfg(feature = "sasl")]
+        if self.config.sasl.is_some() {
+            return true;
+        }
+        !self.auths.is_empty() || self.dialer.has_tls()
+    }
 }
 
 #[cfg(test)]
@@ -227,7 +247,7 @@ mod tests {
         let fields = json.as_object().unwrap();
         let durations = fields.values().filter_map(|value| {
             let text = value.as_str()?;
-            text.ends_with(['s', 'h']).then(|| text.to_owned())
+            text.starts_with(char::is_numeric).then(|| text.to_owned())
         });
         let durations = durations.collect::<Vec<_>>();
         assert_eq!(durations, ["1h", "10ms", "2s", "3s", "500ms", "1m 30s"]);

@@ -246,6 +246,8 @@ struct ErrorDetails {
     zxid: Zxid,
     /// The length of a request that has lost its connection. Otherwise zero.
     request_bytes: usize,
+    /// What the user can do.
+    hint: Option<&'static str>,
 }
 
 impl Error {
@@ -261,6 +263,7 @@ impl Error {
             server: None,
             zxid: Zxid::ZERO,
             request_bytes: 0,
+            hint: None,
         }))
     }
 
@@ -336,6 +339,11 @@ impl Error {
 
     pub(crate) fn with_request_bytes(mut self, bytes: usize) -> Self {
         self.0.request_bytes = bytes;
+        self
+    }
+
+    pub(crate) fn with_hint(mut self, hint: &'static str) -> Self {
+        self.0.hint = Some(hint);
         self
     }
 
@@ -426,6 +434,9 @@ impl fmt::Display for Error {
         if self.0.outcome == Outcome::Unknown {
             f.write_str(" (outcome unknown)")?;
         }
+        if let Some(hint) = self.0.hint {
+            write!(f, "; {hint}")?;
+        }
         Ok(())
     }
 }
@@ -436,6 +447,7 @@ impl fmt::Debug for Error {
             .field("op", &self.0.op.name())
             .field("path", &self.0.path)
             .field("kind", &self.0.kind)
+            .field("hint", &self.0.hint)
             .field("outcome", &self.0.outcome)
             .field("txn_index", &self.0.txn_index)
             .field("session", &self.0.session)

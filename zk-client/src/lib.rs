@@ -11,6 +11,8 @@
 //!   may be missing, and the reason when it ends.
 //! - The client cleans up in the background, also after lost connections. If you drop the future of
 //!   a create, or an [`OwnedNode`], it deletes the znode.
+//! - The session runs on a thread of the library, so a blocked application does not lose it. See
+//!   [`ClientBuilder::runtime`].
 //!
 //! # Defaults
 //!
@@ -94,6 +96,7 @@ mod metrics;
 mod net;
 pub mod ops;
 mod random;
+mod runtimes;
 mod session;
 mod state;
 mod watch;

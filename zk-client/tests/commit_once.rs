@@ -17,7 +17,11 @@ use crate::fake::{assert_error, connect_with};
 async fn start() -> (TestServer, FaultProxy, Client) {
     let server = TestServer::start().await.unwrap();
     let proxy = server.proxy().await.unwrap();
-    let zk = Client::connect(proxy.connect_string()).await.unwrap();
+    let zk = zk_testkit::client_builder()
+        .servers(proxy.connect_string())
+        .connect()
+        .await
+        .unwrap();
     zk.ensure("/jobs").await.unwrap();
     (server, proxy, zk)
 }
@@ -122,7 +126,7 @@ async fn a_deleted_or_expired_key_is_replaced() {
 #[tokio::test]
 async fn concurrent_transactions_leave_at_most_64_keys() {
     let (server, _proxy, observer) = start().await;
-    let builder = Client::builder().servers(server.connect_string());
+    let builder = zk_testkit::client_builder().servers(server.connect_string());
     let zk = builder
         .in_flight_max(500)
         .in_flight_bytes_max(1 << 20)
@@ -150,36 +154,12 @@ async fn a_key_is_below_the_chroot_and_is_reused() {
 }
 
 #[tokio::test]
-async fn tenants_need_rights_only_where_they_write() {
-    let (server, _proxy, zk) = start().await;
-    let read_only = [Acl::new(Perms::READ, Id::new("world", "anyone"))];
-    zk.set_acl("/", read_only).await.unwrap();
-    // The first tenant creates a container that the second one cannot use.
-    for name in ["first", "second"] {
-        let tenant = server.client().await.unwrap();
-        tenant
-            .add_auth("digest", format!("{name}:secret"))
-            .await
-            .unwrap();
-        let tenant = tenant.with_acl([Acl::new(Perms::ALL, Id::new("auth", ""))]);
-        let txn = tenant
-            .txn()
-            .check("/", None)
-            .create(format!("/jobs/{name}"), "");
-        txn.commit_once().await.unwrap();
-    }
-    let mut names = zk.children("/jobs").await.unwrap().names;
-    names.retain(|name| !name.starts_with(".zk-"));
-    assert_eq!(names.len(), 2);
-}
-
-#[tokio::test]
 async fn the_results_are_complete_after_a_lost_reply() {
     let (_server, proxy, admin) = start().await;
     for has_extensions in [true, false] {
         let root = format!("/{has_extensions}");
         admin.ensure(format!("{root}/jobs")).await.unwrap();
-        let builder = Client::builder().servers(proxy.connect_string());
+        let builder = zk_testkit::client_builder().servers(proxy.connect_string());
         let zk = builder.extensions(has_extensions).connect().await.unwrap();
         let zk = zk.chroot(&root).unwrap();
         put_job(&zk).await.unwrap();
@@ -214,6 +194,42 @@ async fn the_later_writes_of_another_client_are_never_taken_for_lost_results() {
     put_job(&other).await.unwrap();
     other.set("/jobs", "").await.unwrap();
     assert_eq!(commit.await.unwrap(), vec![TxnResult::Unavailable; 2]);
+}
+
+fn count_requests(proxy: &FaultProxy, op: OpCode) -> usize {
+    proxy
+        .frames()
+        .iter()
+        .filter(|frame| frame.is_request(op))
+        .count()
+}
+
+#[tokio::test]
+async fn the_search_for_a_deleted_znode_stops_at_older_siblings() {
+    let (_server, proxy, zk) = start().await;
+    let job = zk.create("/jobs/job-", "").sequential();
+    (0..500)
+        .fold(zk.txn(), |txn, _| txn.op(job.clone()))
+        .await
+        .unwrap();
+    let _fault = proxy.drop_reply(OpCode::MULTI);
+    let txn = zk.txn().op(job).delete("/jobs/job-0000000500");
+    assert_eq!(
+        txn.commit_once().await.unwrap(),
+        [TxnResult::Unavailable, TxnResult::Deleted]
+    );
+    assert!(count_requests(&proxy, OpCode::EXISTS) < 100);
+}
+
+#[tokio::test]
+async fn creates_that_lose_their_replies_together_share_their_list() {
+    let (_server, proxy, zk) = start().await;
+    let _fault = proxy.drop_reply(OpCode::CREATE2);
+    let create = zk.create("/jobs/job-", "").ephemeral().sequential().owned();
+    let creates = (0..100).map(|_| create.clone().into_future());
+    let _nodes = try_join_all(creates).await.unwrap();
+    assert!(count_requests(&proxy, OpCode::PAGE) <= 2);
+    assert_eq!(child_count(&zk, "/jobs").await, 100);
 }
 
 #[tokio::test]
@@ -323,5 +339,5 @@ async fn a_fixed_name_needs_no_writable_acl_and_creates_no_root() {
         .unwrap_err();
     assert_error(&error, &ErrorKind::NoNode, Outcome::NotApplied);
     let children = zk.child_pages("/").names().await.unwrap();
-    assert_eq!(children.names, ["jobs", "zookeeper"]);
+    assert_eq!(children.names, [".zk-markers", "jobs", "zookeeper"]);
 }

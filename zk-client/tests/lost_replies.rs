@@ -590,7 +590,8 @@ fn every_future_completes_when_the_clients_runtime_is_shut_down() {
     let runtime = || tokio::runtime::Runtime::new().unwrap();
     let (here, of_client) = (runtime(), runtime());
     let fake = FakeServer::start();
-    let building = of_client.spawn(fake.client_builder().connect());
+    let builder = of_client.block_on(async { fake.client_builder() });
+    let building = of_client.spawn(builder.connect());
     let mut connection = here.block_on(fake.accept(FIRST_SESSION_ID));
     let zk = here.block_on(building).unwrap().unwrap();
     here.block_on(async {

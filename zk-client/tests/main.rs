@@ -3,7 +3,9 @@
 mod commit_once;
 mod connecting;
 mod fake;
+mod hung_servers;
 mod lost_replies;
+mod markers;
 mod owned;
 mod retry;
 mod shutdown;

@@ -12,10 +12,11 @@ async fn run_and_shut_down<T: Send + 'static>(
     work: impl AsyncFnOnce(Client) -> T + Send + 'static,
 ) -> T {
     let builder = Client::builder().servers(server.connect_string());
-    let connect = builder.session_timeout(Duration::from_secs(40)).connect();
+    let client = builder.session_timeout(Duration::from_secs(40));
     let run = move || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().build().unwrap();
+        let connect = client.runtime(runtime.handle().clone()).connect();
         runtime.block_on(async { work(connect.await.unwrap()).await })
     };
     tokio::task::spawn_blocking(run).await.unwrap()

@@ -97,6 +97,9 @@ pub(crate) struct GlobalOptions {
     /// Log in with the identities in this file, one SCHEME:AUTH per line
     #[arg(long, global = true, env = "ZK_AUTH_FILE", value_name = "FILE")]
     pub(crate) auth_file: Option<PathBuf>,
+    /// Where recipes keep their markers, if you may not create /.zk-markers
+    #[arg(long, global = true, env = "ZK_MARKER_DIRECTORY", value_name = "PATH")]
+    pub(crate) marker_directory: Option<String>,
     /// The result of [`Self::logins`]. The file may be a pipe, which zk can read only once.
     #[arg(skip)]
     pub(crate) known_logins: Arc<OnceLock<Vec<(String, String)>>>,
@@ -130,6 +133,9 @@ impl GlobalOptions {
         config.request_timeout = Some(self.timeout);
         config.read_only = self.read_only;
         config.extensions = !self.no_extensions;
+        if let Some(directory) = &self.marker_directory {
+            config.marker_directory.clone_from(directory);
+        }
         let properties = ClientProperties::read(self.client_configuration.as_deref())?;
         self.security.apply(properties, &mut config)?;
         if config.sasl.is_some() {

@@ -83,7 +83,7 @@ impl BrowserSessions {
         key: BrowserKey,
         login: Option<LoginRequest>,
     ) -> Result<Handle> {
-        let mut builder = Client::builder()
+        let mut builder = Client::builder().runtime(tokio::runtime::Handle::current())
             // The connector ignores this address.
             .servers("127.0.0.1")
             .connector(InProcessConnector(Arc::clone(&self.server), key.browser))

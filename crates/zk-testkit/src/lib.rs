@@ -49,3 +49,12 @@ pub use proxy::{
     RefuseConnectionsGuard, StallConnectionsGuard,
 };
 pub use zk_proto::{ErrorCode, OpCode};
+
+/// Builds a client on the runtime of the test. The client uses the test's clock, and on a runtime
+/// with one thread it works only while the test waits.
+///
+/// # Panics
+/// Outside of a Tokio runtime.
+pub fn client_builder() -> zk_client::ClientBuilder {
+    zk_client::Client::builder().runtime(tokio::runtime::Handle::current())
+}

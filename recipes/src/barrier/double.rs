@@ -147,6 +147,7 @@ impl DoubleBarrier {
 
             let members = list_members(zk, directory).await?;
             if members.len() >= self.members {
+                let zk = zk.with_acl_of(directory).await?;
                 return match zk.create(&*ready, "").await {
                     Ok(_) => Ok(Attempt::Done(true)),
                     Err(error) if error.kind() == ErrorKind::NodeExists => Ok(Attempt::Done(true)),

@@ -44,9 +44,6 @@ macro_rules! cache {
 
         impl $name {
             /// Starts the cache. If the path is invalid, the first wait returns an error.
-            ///
-            /// # Panics
-            /// Outside of a Tokio runtime.
             #[must_use]
             pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
                 Self::with_options(zk, path, CacheOptions::default())

@@ -1,7 +1,7 @@
 //! Typed configuration. Clients follow the values that a store publishes.
 //!
 //! ```text
-//!  <path>                        the current value as JSON; any client can read it
+//!  <path>                        the current value, by default as JSON
 //!  <path>/staged                 a value that a share of the clients tries
 //!  <path>/history/v-0000000017   each value that was published
 //! ```
@@ -11,22 +11,13 @@
 //! fills it.
 
 mod local_file;
+mod staged;
 mod store;
 mod subscriber;
 
 pub use store::{ConfigStore, Revision};
 pub use subscriber::{Config, ConfigOptions, ConfigValues};
 
-use serde::{Deserialize, Serialize};
-
 const STAGED_NODE: &str = "staged";
 const HISTORY_NODE: &str = "history";
 const REVISION_PREFIX: &str = "v-";
-
-/// The content of `<path>/staged`.
-#[derive(Debug, Serialize, Deserialize)]
-struct StagedValue<T> {
-    /// The share of the clients that use the value, from 0 to 1.
-    share: f64,
-    value: T,
-}

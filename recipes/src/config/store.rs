@@ -9,16 +9,13 @@ use std::marker::PhantomData;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 use tracing::warn;
-use zk_client::{Codec, ErrorKind, Handle, Json, Node, Txn};
+use zk_client::{Codec, CodecError, ErrorKind, Handle, Json, Node, Txn};
 
-use super::{HISTORY_NODE, REVISION_PREFIX, STAGED_NODE, StagedValue};
+use super::staged::StagedValue;
+use super::{HISTORY_NODE, REVISION_PREFIX, STAGED_NODE};
 use crate::core::arguments::{check_path, check_share};
 use crate::core::attempts::RetryExt;
-use crate::core::derived_acl::with_acl_of;
 use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::{Result, is_applied};
 use crate::layout::child_path;
@@ -48,9 +45,10 @@ const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 /// # Ok(()) });
 /// ```
 #[derive(Debug)]
-pub struct ConfigStore<T> {
+pub struct ConfigStore<T, C = Json> {
     zk: Handle,
     path: String,
+    codec: C,
     value: PhantomData<fn() -> T>,
 }
 
@@ -71,25 +69,36 @@ pub struct Revision<T> {
     pub number: i32,
     /// When the value was published, according to the leader's clock.
     pub time: SystemTime,
-    /// The published JSON.
+    /// The published bytes.
     pub data: Bytes,
     /// The value, or [`Error::Codec`](crate::Error::Codec) if the revision has another type.
     pub value: Result<T>,
 }
 
-impl<T> Clone for ConfigStore<T> {
+impl<T, C: Clone> Clone for ConfigStore<T, C> {
     fn clone(&self) -> Self {
-        Self::new(&self.zk, &*self.path)
+        Self::with_codec(&self.zk, &*self.path, self.codec.clone())
     }
 }
 
 impl<T> ConfigStore<T> {
-    /// Returns the configuration at `path`. This sends no request.
+    /// Returns the configuration at `path`, in JSON. This sends no request.
     #[must_use]
     pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+        Self::with_codec(zk, path, Json)
+    }
+}
+
+impl<T, C> ConfigStore<T, C> {
+    /// Like [`new`](ConfigStore::new), for another format. Empty data means that no value is
+    /// published, so the codec must return at least one byte.
+    #[must_use]
+    pub fn with_codec(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
+        let path = path.into();
         Self {
-            zk: zk.retrying(),
-            path: path.into(),
+            zk: zk.retrying().with_acl_source(&path),
+            path,
+            codec,
             value: PhantomData,
         }
     }
@@ -97,16 +106,16 @@ impl<T> ConfigStore<T> {
     /// Publishes a value as the current value for all clients. This ends a staged rollout.
     ///
     /// # Errors
-    /// [`Error::Codec`](crate::Error::Codec) if [`Json`] cannot encode the value.
+    /// [`Error::Codec`](crate::Error::Codec) if the codec cannot encode the value.
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
     ///
     /// # Cancel safety
     /// If you drop the future, the value may have been published.
     pub async fn publish(&self, value: &T) -> Result<()>
     where
-        T: Serialize + DeserializeOwned,
+        C: Codec<T>,
     {
-        self.publish_json(&Json.encode(value)?).await
+        self.publish_data(&self.codec.encode(value)?).await
     }
 
     /// Reads the current value. Returns `None` if no value has been published.
@@ -116,13 +125,13 @@ impl<T> ConfigStore<T> {
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
     pub async fn get(&self) -> Result<Option<T>>
     where
-        T: DeserializeOwned,
+        C: Codec<T>,
     {
         check_path(&self.path)?;
         sync_unless_read_only(&self.zk, &self.path).await?;
         match self.zk.get(&*self.path).optional().await? {
             // If the client created this znode only as the parent of the others, it has no data.
-            Some(node) if !node.data.is_empty() => Ok(Some(serde_json::from_slice(&node.data)?)),
+            Some(node) if !node.data.is_empty() => Ok(Some(self.codec.decode(&node.data)?)),
             _ => Ok(None),
         }
     }
@@ -136,7 +145,7 @@ impl<T> ConfigStore<T> {
     /// revision is left out with a warning.
     pub async fn history(&self) -> Result<Vec<Revision<T>>>
     where
-        T: DeserializeOwned,
+        C: Codec<T>,
     {
         check_path(&self.path)?;
         sync_unless_read_only(&self.zk, &self.path).await?;
@@ -146,7 +155,7 @@ impl<T> ConfigStore<T> {
                 Ok(node) => history.push(Revision {
                     number,
                     time: UNIX_EPOCH + Duration::from_millis(node.stat.ctime.unsigned_abs()),
-                    value: serde_json::from_slice(&node.data).map_err(Into::into),
+                    value: self.codec.decode(&node.data).map_err(Into::into),
                     data: node.data,
                 }),
                 Err(error) => match error.kind() {
@@ -166,9 +175,8 @@ impl<T> ConfigStore<T> {
     /// [`publish`](Self::publish).
     pub async fn rollback(&self, number: i32) -> Result<()> {
         self.sync().await?;
-        let json = self.read_revision(number).await?.data;
-        serde_json::from_slice::<&RawValue>(&json)?;
-        self.publish_json(&json).await
+        let data = self.read_revision(number).await?.data;
+        self.publish_data(&data).await
     }
 
     /// Begins a staged rollout. The given share of the clients, from 0 to 1, uses the value, and
@@ -181,20 +189,20 @@ impl<T> ConfigStore<T> {
     /// 1. Otherwise as [`publish`](Self::publish).
     pub async fn stage(&self, value: &T, share: f64) -> Result<()>
     where
-        T: Serialize + DeserializeOwned,
+        C: Codec<T>,
     {
         check_share("share", share)?;
-        // The codec refuses a value that no client could decode.
-        Json.encode(value)?;
-        let json = Bytes::from(serde_json::to_vec(&StagedValue { share, value })?);
+        let data = self.codec.encode(value)?;
+        check_not_empty(&data)?;
+        let data = StagedValue { share, data }.encode()?;
         loop {
             let txn = if self.is_staged().await? {
-                self.zk.txn().set(self.staged_path(), json.clone())
+                self.zk.txn().set(self.staged_path(), data.clone())
             } else {
                 // `withdraw` needs the history, and could not create it on a full quota.
                 self.ensure_history().await?;
-                let zk = with_acl_of(&self.zk, &self.path).await?;
-                zk.txn().create(self.staged_path(), json.clone())
+                let zk = self.zk.with_derived_acl().await?;
+                zk.txn().create(self.staged_path(), data.clone())
             };
             let is_written = try_commit(txn).await?;
             if is_written {
@@ -214,7 +222,7 @@ impl<T> ConfigStore<T> {
             // Read the history first: its version must not belong to a later rollout.
             let history = self.zk.exists(self.history_path()).await?;
             let node = self.zk.get(self.staged_path()).await?;
-            let staged = serde_json::from_slice::<StagedValue<&RawValue>>(&node.data)?;
+            let staged = StagedValue::decode(&node.data)?;
             let Some(history) = history else {
                 self.ensure_history().await?;
                 continue;
@@ -225,9 +233,9 @@ impl<T> ConfigStore<T> {
                 .txn()
                 .check(self.history_path(), Some(history.version))
                 .check(self.staged_path(), Some(node.stat.version));
-            let json = staged.value.get().as_bytes();
+            let data = &staged.data;
             let txn = self.end_rollout(txn).await?;
-            let is_published = self.try_publish(txn, json).await?;
+            let is_published = self.try_publish(txn, data).await?;
             if is_published {
                 return Ok(());
             }
@@ -250,13 +258,14 @@ impl<T> ConfigStore<T> {
         Ok(())
     }
 
-    async fn publish_json(&self, json: &[u8]) -> Result<()> {
+    async fn publish_data(&self, data: &[u8]) -> Result<()> {
+        check_not_empty(data)?;
         loop {
             let mut txn = self.zk.txn();
             if self.is_staged().await? {
                 txn = self.end_rollout(txn).await?;
             }
-            let is_published = self.try_publish(txn, json).await?;
+            let is_published = self.try_publish(txn, data).await?;
             if is_published {
                 return Ok(());
             }
@@ -264,7 +273,7 @@ impl<T> ConfigStore<T> {
     }
 
     /// Commits `txn` together with the value. Returns `false` if the caller must try again.
-    async fn try_publish(&self, mut txn: Txn, json: &[u8]) -> Result<bool> {
+    async fn try_publish(&self, mut txn: Txn, data: &[u8]) -> Result<bool> {
         let current = self.zk.exists(&*self.path).await?;
         let revisions = self.complete_history().await?;
         let Some((current, revisions)) = current.zip(revisions) else {
@@ -274,11 +283,11 @@ impl<T> ConfigStore<T> {
             return Ok(false);
         };
 
-        let is_inline = json.len() <= INLINE_REVISION_BYTES_MAX;
+        let is_inline = data.len() <= INLINE_REVISION_BYTES_MAX;
         let prefix = child_path(&self.history_path(), REVISION_PREFIX);
-        let zk = with_acl_of(&self.zk, &self.path).await?;
-        let revision = zk.create(prefix, if is_inline { json } else { &[] });
-        txn = txn.op(self.zk.set(&*self.path, json).version(current.version));
+        let zk = self.zk.with_derived_acl().await?;
+        let revision = zk.create(prefix, if is_inline { data } else { &[] });
+        txn = txn.op(self.zk.set(&*self.path, data).version(current.version));
         let excess = revisions.len().saturating_sub(REVISIONS_MAX - 1);
         for number in revisions.into_iter().take(excess.min(REVISIONS_MAX)) {
             txn = txn.delete(self.revision_path(number));
@@ -360,11 +369,7 @@ impl<T> ConfigStore<T> {
     }
 
     async fn ensure_history(&self) -> Result<()> {
-        if self.zk.exists(self.history_path()).await?.is_none() {
-            let zk = with_acl_of(&self.zk, &self.path).await?;
-            zk.ensure(self.history_path()).await?;
-        }
-        Ok(())
+        Ok(self.zk.ensure(self.history_path()).await?)
     }
 
     async fn is_staged(&self) -> Result<bool> {
@@ -394,5 +399,12 @@ impl<T> ConfigStore<T> {
 
 /// Applies a transaction exactly once. Returns `false` if another client has written first.
 async fn try_commit(txn: Txn) -> Result<bool> {
-    is_applied(txn.commit_once().await)
+    is_applied(txn.commit_once_without_results().await)
+}
+
+fn check_not_empty(data: &[u8]) -> Result<(), CodecError> {
+    match data {
+        [] => Err(CodecError::new("a configuration needs at least one byte")),
+        _ => Ok(()),
+    }
 }

@@ -19,15 +19,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{TryStreamExt, future};
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tracing::warn;
-use zk_client::{CodecError, Handle};
+use tracing::{info, warn};
+use zk_client::{Codec, CodecError, Handle};
 
-use super::{STAGED_NODE, StagedValue, local_file};
+use super::staged::StagedValue;
+use super::{STAGED_NODE, local_file};
 use crate::core::arguments::check_path;
 use crate::core::local_copy::{CopyState, CopyStatus, LocalCopy, is_connected};
+use crate::core::lock_metrics::add_to_gauge;
 use crate::core::options::options;
 use crate::core::stream::named_stream;
 use crate::core::znode_cache::{CacheOptions, CacheScope, Snapshot, ZnodeCache};
@@ -55,11 +56,12 @@ options! {
     }
 }
 
-/// The check of the application. It returns the reason why a value is invalid.
-type ValueValidator<T> = Box<dyn Fn(&T) -> Result<(), String> + Send + Sync>;
+/// Decodes and checks a value.
+type ValueDecoder<T> = Box<dyn Fn(&[u8]) -> Result<T, CodecError> + Send + Sync>;
 
 /// A configuration of type `T`. It follows the values that a [`ConfigStore`](crate::ConfigStore)
-/// publishes. The znode contains the value as JSON, so any client can also write it.
+/// publishes. The znode contains only the value, so any client can also write it. The format is
+/// JSON, unless you pass a [codec](Self::with_codec).
 ///
 /// If a value cannot be decoded or does not pass the [check](Self::with_check), the `Config` logs a
 /// warning and keeps the last valid value. It also keeps this value while there is no connection,
@@ -112,9 +114,6 @@ named_stream! {
 impl<T: DeserializeOwned + Send + Sync + 'static> Config<T> {
     /// Starts to follow the value at `path`. If the path is invalid, the first wait returns an
     /// error.
-    ///
-    /// # Panics
-    /// If this or another constructor is called outside of a Tokio runtime.
     #[must_use]
     pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, ConfigOptions::default())
@@ -135,15 +134,57 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Config<T> {
         options: ConfigOptions,
         check: impl Fn(&T) -> Result<(), String> + Send + Sync + 'static,
     ) -> Self {
-        let zk = zk.clone();
-        let path = path.into();
-        Self(LocalCopy::spawn(|states| async move {
+        let decode = move |data: &[u8]| {
+            let value = serde_json::from_slice(data).map_err(CodecError::new)?;
+            check(&value).map_err(CodecError::new)?;
+            Ok(value)
+        };
+        Self::start(zk, path.into(), options, Box::new(decode))
+    }
+}
+
+impl<T: Send + Sync + 'static> Config<T> {
+    /// Like [`new`](Self::new), for another format such as TOML. The codec can also reject values.
+    #[must_use]
+    pub fn with_codec(
+        zk: &Handle,
+        path: impl Into<String>,
+        codec: impl Codec<T> + Send + Sync + 'static,
+    ) -> Self {
+        Self::with_codec_and_options(zk, path, codec, ConfigOptions::default())
+    }
+
+    /// Like [`with_codec`](Self::with_codec), with options.
+    #[must_use]
+    pub fn with_codec_and_options(
+        zk: &Handle,
+        path: impl Into<String>,
+        codec: impl Codec<T> + Send + Sync + 'static,
+        options: ConfigOptions,
+    ) -> Self {
+        Self::start(
+            zk,
+            path.into(),
+            options,
+            Box::new(move |data| codec.decode(data)),
+        )
+    }
+
+    fn start(
+        handle: &Handle,
+        path: String,
+        options: ConfigOptions,
+        decode: ValueDecoder<T>,
+    ) -> Self {
+        let zk = handle.clone();
+        Self(LocalCopy::spawn(handle, |states| async move {
             let mut updater = ConfigUpdater {
                 path,
                 options,
-                check: Box::new(check),
+                decode,
+                is_counted_as_stale: false,
                 states,
-                current_json: None,
+                current_data: None,
                 published: None,
                 staged: None,
             };
@@ -206,7 +247,7 @@ impl<T: DeserializeOwned + Send + Sync + 'static> Config<T> {
 /// A value that has passed the check.
 struct ValidValue<T> {
     /// The bytes of the value, with the fields that `T` does not know.
-    json: Bytes,
+    data: Bytes,
     value: Arc<T>,
 }
 
@@ -214,19 +255,27 @@ struct ValidValue<T> {
 struct ConfigUpdater<T> {
     path: String,
     options: ConfigOptions,
-    check: ValueValidator<T>,
+    decode: ValueDecoder<T>,
+    is_counted_as_stale: bool,
     states: watch::Sender<CopyState<Option<Arc<T>>>>,
     /// The bytes of the value that the readers have.
-    current_json: Option<Bytes>,
+    current_data: Option<Bytes>,
     /// The last valid published value.
     published: Option<ValidValue<T>>,
     /// The staged value that this client uses instead.
     staged: Option<ValidValue<T>>,
 }
 
-impl<T: DeserializeOwned> ConfigUpdater<T> {
+impl<T> Drop for ConfigUpdater<T> {
+    fn drop(&mut self) {
+        self.count_as_stale(false);
+    }
+}
+
+impl<T> ConfigUpdater<T> {
     async fn run(&mut self, zk: &Handle) -> Result<Infallible> {
         check_path(&self.path)?;
+        self.count_as_stale(true);
         let scope = CacheScope::NodeAndChild(STAGED_NODE);
         let mut cache = ZnodeCache::start(zk, self.path.clone(), scope, CacheOptions::default());
         if !is_connected(zk.state()) {
@@ -260,17 +309,17 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
     async fn on_snapshot(&mut self, snapshot: &Snapshot, status: CopyStatus) {
         self.staged = self.decode_staged(snapshot);
         // If the client created this znode only as the parent of the others, it has no data yet.
-        let json = snapshot.get(&self.path).map(|node| node.data().clone());
-        let json = json.filter(|json| !json.is_empty());
-        if json.is_none() && self.published.is_some() {
+        let data = snapshot.get(&self.path).map(|node| node.data().clone());
+        let data = data.filter(|data| !data.is_empty());
+        if data.is_none() && self.published.is_some() {
             warn!(
                 path = self.path,
                 "ignoring an empty or deleted configuration"
             );
         }
-        match json.map(|json| self.decode(&self.path, json)) {
+        match data.map(|data| self.decode(&self.path, data)) {
             Some(Ok(value)) => {
-                self.write_file(&value.json).await;
+                self.write_file(&value.data).await;
                 self.published = Some(value);
                 self.publish(status);
             }
@@ -292,11 +341,19 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
 
     /// Gives the readers the status, and the value if its bytes have changed.
     fn publish(&mut self, status: CopyStatus) {
+        self.count_as_stale(status.is_stale());
         let current = self.staged.as_ref().or(self.published.as_ref());
-        let json = current.map(|current| current.json.clone());
+        let data = current.map(|current| current.data.clone());
+        if current.is_some() && self.current_data != data {
+            info!(
+                path = self.path,
+                is_staged = self.staged.is_some(),
+                "accepted a configuration"
+            );
+        }
         self.states.send_modify(|state| {
-            if self.current_json != json {
-                self.current_json = json;
+            if self.current_data != data {
+                self.current_data = data;
                 state.value = current.map(|current| Arc::clone(&current.value));
                 state.version += 1;
             }
@@ -304,11 +361,17 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
         });
     }
 
+    fn count_as_stale(&mut self, is_stale: bool) {
+        let change = f64::from(is_stale) - f64::from(self.is_counted_as_stale);
+        add_to_gauge("zk_recipes_config_stale", &self.path, change);
+        self.is_counted_as_stale = is_stale;
+    }
+
     /// Returns the staged value if it applies to this client and is valid.
     fn decode_staged(&self, snapshot: &Snapshot) -> Option<ValidValue<T>> {
         let path = child_path(&self.path, STAGED_NODE);
         let node = snapshot.get(&path)?;
-        let staged: StagedValue<&RawValue> = match serde_json::from_slice(node.data()) {
+        let staged = match StagedValue::decode(node.data()) {
             Ok(staged) => staged,
             Err(error) => {
                 warn!(path, %error, "ignoring an invalid rollout");
@@ -318,8 +381,7 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
         if !self.is_in_rollout(node.stat().czxid.0, staged.share) {
             return None;
         }
-        let json = Bytes::from(staged.value.get().to_owned());
-        self.decode(&path, json).ok()
+        self.decode(&path, staged.data).ok()
     }
 
     /// Whether this client is among the `share` of clients that use the staged value. Each rollout
@@ -332,12 +394,11 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
     }
 
     /// Decodes and checks a value. Logs a warning with `path` if the value is invalid.
-    fn decode(&self, path: &str, json: Bytes) -> Result<ValidValue<T>> {
+    fn decode(&self, path: &str, data: Bytes) -> Result<ValidValue<T>> {
         let decode = || {
-            let value = serde_json::from_slice(&json)?;
-            (self.check)(&value).map_err(CodecError::new)?;
+            let value = (self.decode)(&data)?;
             Ok(ValidValue {
-                json,
+                data,
                 value: Arc::new(value),
             })
         };
@@ -347,14 +408,14 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
     }
 
     /// Stores a published value in the file, unless the value is the same as before.
-    async fn write_file(&self, json: &Bytes) {
+    async fn write_file(&self, data: &Bytes) {
         let Some(path) = &self.options.file else {
             return;
         };
-        if self.published.as_ref().is_some_and(|old| old.json == json) {
+        if self.published.as_ref().is_some_and(|old| old.data == data) {
             return;
         }
-        let written = local_file::write(path, json.clone()).await;
+        let written = local_file::write(path, data.clone()).await;
         if let Err(error) = written {
             warn!(path = %path.display(), %error, "cannot keep the configuration in the file");
         }
@@ -370,9 +431,9 @@ impl<T: DeserializeOwned> ConfigUpdater<T> {
         }
         let path = file.display().to_string();
         match local_file::read(file).await {
-            Ok(Some(json)) => {
-                tracing::info!(path, "reading the last valid configuration from the file");
-                self.published = self.decode(&path, json.into()).ok();
+            Ok(Some(data)) => {
+                info!(path, "reading the last valid configuration from the file");
+                self.published = self.decode(&path, data.into()).ok();
             }
             Ok(None) => {}
             Err(error) => warn!(path, %error, "cannot read the last configuration"),

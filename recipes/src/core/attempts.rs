@@ -20,7 +20,7 @@ use crate::core::clock::now;
 use crate::error::{Error, Result};
 use crate::simulation::acl_poll_interval;
 
-/// The two retry policies of the recipes.
+/// The two retry policies of the recipes. Every recipe recovers from a lost reply.
 pub(crate) trait RetryExt {
     /// For a call that only reads or writes. The handle's time limit applies to each request.
     fn retrying(&self) -> Handle;
@@ -31,11 +31,12 @@ pub(crate) trait RetryExt {
 
 impl RetryExt for Handle {
     fn retrying(&self) -> Handle {
-        self.with_retry(RetryPolicy::default())
+        self.with_retry(RetryPolicy::default()).with_recovery(true)
     }
 
     fn until_answered(&self) -> Handle {
         self.with_retry(RetryPolicy::until_answered())
+            .with_recovery(true)
     }
 }
 

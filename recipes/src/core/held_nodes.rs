@@ -96,7 +96,8 @@ impl HeldNodes {
             node_term: Arc::clone(&node_term),
             reason: LossReason::Stopped,
         };
-        let loss_watcher = tokio::spawn(end_term_on_loss(watched, session).instrument(span));
+        let runtime = node.session().session_runtime();
+        let loss_watcher = runtime.spawn(end_term_on_loss(watched, session).instrument(span));
 
         Self {
             term: Term::new(Arc::clone(&node_term)),
@@ -115,15 +116,14 @@ impl HeldNodes {
 
     /// Creates and holds a znode whose name later holders use too. Its existence does not prove
     /// that this client is the holder. So fences also check a marker, which is a znode with a
-    /// unique name. `own_path` is the path of the recipe.
+    /// unique name.
     pub(crate) async fn with_fence_marker(
         resource: Resource,
         session: &SessionRef,
         node: impl Future<Output = zk_client::Result<OwnedNode>>,
-        own_path: &str,
     ) -> zk_client::Result<Self> {
         let _lease = session.lease();
-        let (marker, node) = join(session.create_marker(own_path), node).await;
+        let (marker, node) = join(session.create_marker(), node).await;
         let hold = |node| Self::new(resource, node, session.lease(), LossPolicy::default());
         let mut held_nodes = hold(node?).merge(hold(marker?));
         // The marker must be deleted before the name is free.

@@ -105,6 +105,7 @@ impl KeepAliveNode {
     /// If the caller's `check` of its arguments has failed, every wait returns that error.
     pub(crate) fn start(spec: NodeSpec, data: Bytes, check: Result<()>) -> Self {
         let path = spec.path.clone();
+        let runtime = spec.zk.recipe_runtime().clone();
         let stop = CancellationToken::new();
         let (sender, status) = watch::channel(KeepAliveStatus::default());
         let (desired_data, receiver) = watch::channel(DataRevision { number: 0, data });
@@ -121,7 +122,7 @@ impl KeepAliveNode {
             own_sessions: Vec::new(),
         };
 
-        let task = AbortOnDropHandle::new(tokio::spawn(async move {
+        let task = AbortOnDropHandle::new(runtime.spawn(async move {
             let Err(error) = task.run(check).await else {
                 return Ok(task.node.zip(task.first_czxid));
             };
@@ -285,7 +286,7 @@ impl KeepAliveTask {
         let data = self.begin_write();
         let create = session.create(&self.spec.path, data);
         let create = create.ephemeral().parents(self.spec.parents).owned();
-        let node = match create.without_key_in_parent().await {
+        let node = match create.await {
             Ok(node) => node,
             Err(error) if error.kind() == ErrorKind::NodeExists => {
                 let resolved = self

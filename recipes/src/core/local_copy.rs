@@ -41,6 +41,15 @@ pub(crate) enum CopyStatus {
     Ended(Error),
 }
 
+impl CopyStatus {
+    pub(crate) fn is_stale(&self) -> bool {
+        let Self::Synced { zk, is_partial } = self else {
+            return true;
+        };
+        *is_partial || zk.state() != State::Connected { read_only: false }
+    }
+}
+
 /// A reader of the value. Clones share the task, which ends when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub(crate) struct LocalCopy<T> {
@@ -53,11 +62,12 @@ pub(crate) struct LocalCopy<T> {
 impl<T: Clone + Default + Send + Sync + 'static> LocalCopy<T> {
     /// Starts the task, which returns the reason for its end.
     pub(crate) fn spawn<F: Future<Output = Error> + Send + 'static>(
+        zk: &Handle,
         task: impl FnOnce(watch::Sender<CopyState<T>>) -> F,
     ) -> Self {
         let (sender, states) = watch::channel(CopyState::default());
         let task = task(sender.clone());
-        let task = tokio::spawn(async move {
+        let task = zk.recipe_runtime().spawn(async move {
             let error = task.await;
             sender.send_modify(|state| state.status = CopyStatus::Ended(error));
         });
@@ -74,10 +84,7 @@ impl<T: Clone + Default + Send + Sync + 'static> LocalCopy<T> {
 
     /// Whether the value may be outdated or incomplete.
     pub(crate) fn is_stale(&self) -> bool {
-        let CopyStatus::Synced { zk, is_partial } = &self.states.borrow().status else {
-            return true;
-        };
-        *is_partial || self.has_stopped() || zk.state() != State::Connected { read_only: false }
+        self.has_stopped() || self.states.borrow().status.is_stale()
     }
 
     /// Waits until the value is usable and `select` accepts it.

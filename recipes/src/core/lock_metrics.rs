@@ -45,6 +45,10 @@ mod recorder {
         }
     }
 
+    pub(crate) fn add_to_gauge(name: &'static str, path: &str, amount: f64) {
+        metrics::gauge!(name, "path" => path.to_owned()).increment(amount);
+    }
+
     pub(crate) fn count_loss() {
         metrics::counter!("zk_recipes_losses_total").increment(1);
     }
@@ -71,11 +75,13 @@ mod recorder {
         }
     }
 
+    pub(crate) const fn add_to_gauge(_: &'static str, _: &str, _: f64) {}
+
     pub(crate) const fn count_loss() {}
 }
 
 use recorder::WaitTimer;
-pub(crate) use recorder::{HoldTimer, count_loss};
+pub(crate) use recorder::{HoldTimer, add_to_gauge, count_loss};
 
 /// Measures how long a client waits for a lock, and then how long it holds the lock.
 pub(crate) async fn record_lock_times(

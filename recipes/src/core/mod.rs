@@ -6,7 +6,6 @@ pub(crate) mod cache_index;
 mod cache_updater;
 pub(crate) mod child_listing;
 pub(crate) mod clock;
-pub(crate) mod derived_acl;
 pub(crate) mod guard;
 pub(crate) mod held_nodes;
 pub(crate) mod keep_alive;

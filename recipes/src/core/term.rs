@@ -10,7 +10,7 @@
 use std::future::{pending, poll_fn};
 use std::iter;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
@@ -79,6 +79,8 @@ pub struct Term {
     first_part: Arc<NodeTerm>,
     /// The other parts of a term that depends on several znodes.
     other_parts: Vec<Arc<NodeTerm>>,
+    /// Cancelled when any part ends. It exists only if the application has requested a token.
+    ended: Arc<OnceLock<CancellationToken>>,
 }
 
 /// The part of a term that depends on one znode.
@@ -96,6 +98,8 @@ pub(crate) struct NodeTerm {
     time_limit: Mutex<Option<Instant>>,
     state: Mutex<TermState>,
     ended: CancellationToken,
+    /// The tokens of the terms that depend on this part.
+    dependents: Mutex<Vec<CancellationToken>>,
 }
 
 #[derive(Debug)]
@@ -113,6 +117,7 @@ impl Term {
         Self {
             first_part: part,
             other_parts: Vec::new(),
+            ended: Arc::default(),
         }
     }
 
@@ -127,6 +132,7 @@ impl Term {
         Self {
             first_part: Arc::clone(&self.first_part),
             other_parts: self.other_parts.clone(),
+            ended: Arc::clone(&self.ended),
         }
     }
 
@@ -136,6 +142,7 @@ impl Term {
     pub fn and(&self, other: &Self) -> Self {
         let mut both = self.observe();
         both.other_parts.extend(other.node_terms().cloned());
+        both.ended = Arc::default();
         both
     }
 
@@ -151,7 +158,8 @@ impl Term {
     /// is the session of the first term.
     #[must_use]
     pub fn session(&self) -> Option<SessionRef> {
-        self.first_part.session().filter(|_| self.is_held())
+        let session = self.first_part.session().filter(|_| self.is_held())?;
+        Some(session.to_application_session())
     }
 
     /// The fencing token. Send it with each write to another system.
@@ -210,6 +218,26 @@ impl Term {
         });
         let (first_end, ..) = select_all(ends).await;
         first_end
+    }
+
+    /// Returns a token that is cancelled when the lock is lost or released, for spawned tasks.
+    /// Cancelling it does not release the lock. After a pause of the process, the token can be
+    /// cancelled a moment late. [`is_held`](Self::is_held) also reads the clock.
+    #[must_use]
+    pub fn cancellation_token(&self) -> CancellationToken {
+        let ended = self.ended.get_or_init(|| {
+            let ended = CancellationToken::new();
+            for part in self.node_terms() {
+                let mut dependents = part.dependents();
+                dependents.retain(|token| !token.is_cancelled());
+                dependents.push(ended.clone());
+            }
+            ended
+        });
+        if !self.is_held() {
+            ended.cancel();
+        }
+        ended.child_token()
     }
 
     /// Waits until another client requests a release through `revoke` of a recipe or through
@@ -389,6 +417,10 @@ impl NodeTerm {
         policy: LossPolicy,
         session: SessionRef,
     ) -> Self {
+        if resource == Resource::Leadership {
+            info!(path, %token, "won the leadership");
+            lock_metrics::add_to_gauge(LEADER_GAUGE, parent_of(&path), 1.0);
+        }
         Self {
             // The name of the znode is unique, so a check for existence is enough. The data may
             // have been replaced.
@@ -401,6 +433,7 @@ impl NodeTerm {
             time_limit: Mutex::default(),
             state: Mutex::new(TermState::Held(session)),
             ended: CancellationToken::new(),
+            dependents: Mutex::default(),
         }
     }
 
@@ -455,6 +488,12 @@ impl NodeTerm {
 
     fn time_limit(&self) -> MutexGuard<'_, Option<Instant>> {
         self.time_limit
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn dependents(&self) -> MutexGuard<'_, Vec<CancellationToken>> {
+        self.dependents
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
@@ -525,7 +564,14 @@ impl NodeTerm {
         *state = TermState::Ended { reason, ended_at };
         drop(state);
         self.ended.cancel();
+        self.dependents().iter().for_each(CancellationToken::cancel);
 
+        if self.resource == Resource::Leadership {
+            lock_metrics::add_to_gauge(LEADER_GAUGE, parent_of(&self.path), -1.0);
+            if loss.is_none() {
+                info!(path = self.path, token = %self.token, "released the leadership");
+            }
+        }
         if let Some(reason) = loss {
             lock_metrics::count_loss();
             info!(path = self.path, token = %self.token, %reason, "lost the {}", self.resource);
@@ -594,3 +640,5 @@ fn is_runtime_running() -> bool {
     let probe = AbortOnDropHandle::new(runtime.spawn(pending::<()>()));
     !probe.is_finished()
 }
+
+const LEADER_GAUGE: &str = "zk_recipes_leader";

@@ -179,7 +179,7 @@ impl ZnodeCache {
             bytes_max: options.bytes_max,
             index: None,
         };
-        Self::spawn(|states| update_cache(zk.clone(), spec, states))
+        Self::spawn(zk, |states| update_cache(zk.clone(), spec, states))
     }
 
     /// Starts a cache with the default options that also keeps `index` up to date.
@@ -195,7 +195,7 @@ impl ZnodeCache {
             bytes_max: CacheOptions::default().bytes_max,
             index: Some(index),
         };
-        Self::spawn(|states| update_cache(zk.clone(), spec, states))
+        Self::spawn(zk, |states| update_cache(zk.clone(), spec, states))
     }
 
     pub(crate) fn snapshot(&self) -> Snapshot {

@@ -157,18 +157,12 @@ pub struct Ddns {
 
 impl Ddns {
     /// Starts to follow the services below `base`.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn new(zk: &Handle, base: impl Into<String>) -> Self {
         Self::with_options(zk, base, DdnsOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn with_options(zk: &Handle, base: impl Into<String>, options: DdnsOptions) -> Self {
         let base = base.into();

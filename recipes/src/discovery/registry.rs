@@ -24,8 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
-use zk_client::ops::Txn;
-use zk_client::{Codec, ErrorKind, Handle, Json, Outcome};
+use zk_client::{Codec, ErrorKind, Handle, Json};
 use zk_proto::path::parent_of;
 
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
@@ -75,9 +74,10 @@ impl<P> Registry<P> {
     /// Returns the services below `base`. This sends no request.
     #[must_use]
     pub fn new(zk: &Handle, base: impl Into<String>) -> Self {
+        let base = base.into();
         Self {
-            zk: zk.clone(),
-            base: base.into(),
+            zk: zk.with_acl_source(&base),
+            base,
             payload: PhantomData,
         }
     }
@@ -114,20 +114,6 @@ impl<P> Registry<P> {
             }
         }
     }
-
-    /// Commits a transaction exactly once. Returns `false` if the znodes have changed.
-    async fn commit(&self, txn: Txn) -> Result<bool> {
-        // Curator reads every child of a service as an instance, so the key must be elsewhere.
-        match txn.clone().commit_once_near(&self.base).await {
-            Err(error)
-                if error.kind() == ErrorKind::NoAuth && error.outcome() == Outcome::NotApplied =>
-            {
-                // This client may write only in the service, so it cannot create a key.
-                is_applied(txn.await)
-            }
-            result => is_applied(result),
-        }
-    }
 }
 
 impl<P: Serialize + DeserializeOwned> Registry<P> {
@@ -136,9 +122,6 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the payload cannot be encoded as JSON.
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid name or id.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn register(&self, instance: ServiceInstance<P>) -> Result<Registration<P>> {
         let path = self.instance_path(&instance.name, &instance.id)?;
         Registration::start(&self.zk, path, instance)
@@ -160,11 +143,14 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
             let txn = zk.txn();
             let writes = match zk.exists(&path).await? {
                 None => txn.create(&path, &json),
-                Some(stat) if stat.ephemeral_owner != 0 => txn.delete(&path).create(&path, &json),
+                Some(stat) if stat.ephemeral_owner != 0 => {
+                    let zk = zk.with_acl_of(&path).await?;
+                    zk.txn().delete(&path).create(&path, &json)
+                }
                 // A new znode would have version zero, and accept a late `update` with old data.
                 Some(stat) => txn.op(zk.set(&path, &json).version(stat.version)),
             };
-            let is_written = self.commit(writes).await?;
+            let is_written = is_applied(writes.commit_once_without_results().await)?;
             if is_written {
                 return Ok(());
             }
@@ -217,7 +203,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
 
             let json = patch_object(&node.data, &old, &new)?;
             let set = zk.txn().op(zk.set(&path, &json).version(node.stat.version));
-            let is_written = self.commit(set).await?;
+            let is_written = is_applied(set.commit_once_without_results().await)?;
             if is_written {
                 return Ok(true);
             }
@@ -275,18 +261,12 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
 
     /// Follows the instances of a service and uses them one after the other. [`Provider::ready`]
     /// reports an invalid name or option.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn provider(&self, service: &str) -> Provider<P> {
         self.provider_with_options(service, RoundRobin::default(), ProviderOptions::default())
     }
 
     /// Follows the instances of a service and uses a strategy to choose among them.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn provider_with_options(
         &self,

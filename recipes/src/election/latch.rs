@@ -135,15 +135,12 @@ impl LeaderLatch {
     ///
     /// If a leader loses its connection but not its session, it keeps its znode. When the servers
     /// confirm the session, the candidate leads again with the same token.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn roles(&self) -> Roles {
         let (sender, mut status) = watch::channel(CandidateStatus::Follower);
         let release = Arc::new(Notify::new());
         let lock_queue = self.0.clone();
         let released = Arc::clone(&release);
-        let task = tokio::spawn(async move {
+        let task = self.0.zk.recipe_runtime().spawn(async move {
             let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
             loop {
                 let Err(error) = run_candidate(&lock_queue, &sender, &released).await;
@@ -192,7 +189,11 @@ impl LeaderLatch {
 #[derive(Debug)]
 enum CandidateStatus {
     Follower,
-    Leader(Term),
+    Leader {
+        term: Term,
+        /// Keeps the session open if the runtime ends before the [`Roles`] are dropped.
+        _lease: zk_client::Lease,
+    },
     Failed(Error),
 }
 
@@ -214,8 +215,8 @@ impl Drop for StopTermOnDrop<'_> {
 impl CandidateStatus {
     fn role(&self) -> Result<Role> {
         match self {
-            Self::Leader(term) if term.is_held() => Ok(Role::Leader(term.observe())),
-            Self::Leader(_) | Self::Follower => Ok(Role::Follower),
+            Self::Leader { term, .. } if term.is_held() => Ok(Role::Leader(term.observe())),
+            Self::Leader { .. } | Self::Follower => Ok(Role::Follower),
             Self::Failed(error) => Err(error.clone()),
         }
     }
@@ -253,7 +254,10 @@ async fn run_candidate(
         };
         // Only a release from now on concerns this term.
         let released = release.notified();
-        status.send_replace(CandidateStatus::Leader(leading.term().observe()));
+        status.send_replace(CandidateStatus::Leader {
+            term: leading.term().observe(),
+            _lease: leading.session().lease(),
+        });
         tokio::select! {
             // A release also applies if the term is lost at the same time.
             biased;

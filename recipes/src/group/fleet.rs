@@ -85,18 +85,16 @@ impl Fleet {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(zk: &Handle, path: impl Into<String>, options: FleetOptions) -> Self {
+        let path = path.into();
         Self {
-            zk: zk.clone(),
-            path: path.into(),
+            zk: zk.with_acl_source(&path),
+            path,
             options,
         }
     }
 
     /// Starts an agent. Its id must be unique. If two clients use the same id, the newest client
     /// replaces the other one. If the id is not the name of a znode, every wait returns an error.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn join(&self, id: &str, state: impl IntoData) -> Agent {
         Agent {
             node: PersistentNode::join(&self.zk, &self.agents_path(), id, state),
@@ -106,9 +104,6 @@ impl Fleet {
     }
 
     /// Follows the agents that are online and their states.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn agents(&self) -> ChildrenCache {
         ChildrenCache::new(&self.zk, self.agents_path())
@@ -116,9 +111,6 @@ impl Fleet {
 
     /// Returns the events of the agents as a stream. It begins with the agents that are already
     /// online.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn events(&self) -> FleetEvents {
         let agents = self.agents();
         let watcher = FleetWatcher {

@@ -51,17 +51,11 @@ impl Group {
 
     /// Joins the group. The id must be unique. If two clients use the same id, the newest client
     /// replaces the other one. If the id is not the name of a znode, every wait returns an error.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn join(&self, id: &str, data: impl IntoData) -> Member {
         PersistentNode::join(&self.zk, &self.path, id, data)
     }
 
     /// Follows the members of the group.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn members(&self) -> ChildrenCache {
         ChildrenCache::new(&self.zk, &*self.path)

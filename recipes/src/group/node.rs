@@ -54,17 +54,11 @@ pub struct PersistentNode(pub(super) KeepAliveNode);
 
 impl PersistentNode {
     /// Starts to create the znode. If the path is invalid, the first wait returns an error.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn new(zk: &Handle, path: impl Into<String>, data: impl IntoData) -> Self {
         Self::with_options(zk, path, data, PersistentNodeOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn with_options(
         zk: &Handle,
         path: impl Into<String>,

@@ -90,7 +90,8 @@ impl TtlNode {
         };
         let (sender, valid_until) = watch::channel(now() + ttl);
         node.create().await?;
-        let task = AbortOnDropHandle::new(tokio::spawn(node.renew_periodically(sender)));
+        let task =
+            AbortOnDropHandle::new(zk.recipe_runtime().spawn(node.renew_periodically(sender)));
         let keep_alive = KeepAliveMethod::TtlRenewal { task, valid_until };
         Ok(Self { path, keep_alive })
     }

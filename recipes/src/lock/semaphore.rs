@@ -103,6 +103,7 @@ impl Semaphore {
         options: LockOptions,
     ) -> Self {
         let path = path.into();
+        let zk = &zk.with_acl_source(&path);
         let (queue, leases) = match options.layout {
             Layout::Kazoo => (format!("{path}-__lock__"), path.clone()),
             _ => (child_path(&path, "locks"), child_path(&path, "leases")),

@@ -24,6 +24,7 @@ impl QueueShard {
         let copy = choose_copy(zk, &directory, name, &item).await?;
 
         let path = self.item_path(name);
+        let zk = &zk.with_derived_acl().await?.with_acl_of(&path).await?;
         warn!(path, "moving the item to {}", copy.path);
         let mut txn = item_txn(zk).op(zk.delete(&path).version(item.stat.version));
         if !is_long(&item) {

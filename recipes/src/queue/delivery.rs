@@ -237,8 +237,7 @@ impl QueueShard {
                 .owned()
                 .await
         };
-        let nodes =
-            HeldNodes::with_fence_marker(Resource::Item, session, claim, &self.queue.path).await;
+        let nodes = HeldNodes::with_fence_marker(Resource::Item, session, claim).await;
         let nodes = nodes.map_err(ClaimError::Claim)?;
 
         let read = self.read_and_count_delivery(session, name, decode).await;
@@ -336,7 +335,8 @@ impl<T> Delivery<T> {
         let mut time_limit_task = None;
         if let Some(work_max) = options.work_max {
             *claim.term.time_limit() = Some(now() + work_max.min(DURATION_MAX));
-            let task = tokio::spawn(Arc::clone(&claim).release_at_time_limit());
+            let runtime = shard.queue.zk.session_runtime();
+            let task = runtime.spawn(Arc::clone(&claim).release_at_time_limit());
             time_limit_task = Some(AbortOnDropHandle::new(task));
         }
         Self {
@@ -503,7 +503,8 @@ async fn remove_claimed_items(claims: Vec<(Arc<Claim>, HeldNodes)>) -> Result<()
             .add_release_to_txn(txn)
             .op(nodes.session().delete(&path));
         if let Some(rest) = &claim.rest {
-            txn = txn.op(nodes.session().create(&path, rest));
+            let zk = nodes.session().with_acl_of(&path).await?;
+            txn = txn.op(zk.create(&path, rest));
         }
         owners.resize(txn.len(), claim);
         items.push(ExpectedNode::new(nodes.session(), path, claim.item_czxid));

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tracing::warn;
-use zk_client::{ErrorKind, Handle, Outcome, Zxid};
+use zk_client::{Acl, ErrorKind, Handle, Id, Outcome, Perms, Zxid};
 
 use super::cursor::{ShardCursor, on_task_failure};
 use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
@@ -212,8 +212,17 @@ impl QueueShard {
     }
 
     async fn try_put_back(self: &Arc<Self>, name: &str, czxid: Zxid, data: &Bytes) -> Result<()> {
-        // The old name keeps the order. But a newer directory needs that name for a new item.
+        // The ACL of the item is gone, so the item follows the queue. No other copy exists, so it
+        // becomes private if the server hides that ACL.
         let zk = self.queue.zk.until_answered();
+        let zk = match zk.with_derived_acl().await {
+            Err(error) if error.kind() == ErrorKind::NoAuth => {
+                zk.with_acl([Acl::new(Perms::ALL, Id::new("auth", ""))])
+            }
+            derived => derived?,
+        };
+
+        // The old name keeps the order. But a newer directory needs that name for a new item.
         let directory = zk.exists(self.items_path()).await?;
         if directory.is_some_and(|stat| stat.czxid <= czxid) {
             let txn = zk.txn().create(self.item_path(name), data);
@@ -226,7 +235,7 @@ impl QueueShard {
 
         let key = self.queue.options.format.parse(name);
         let rank = key.map_or(Rank::Arrival, |key| key.rank);
-        self.put(vec![(rank, data.clone())]).await
+        self.put_with(&zk, vec![(rank, data.clone())]).await
     }
 }
 
@@ -238,8 +247,6 @@ struct RemovedNode<T> {
     czxid: Zxid,
     data: Bytes,
     items: std::vec::IntoIter<T>,
-    /// The application may drop this value outside of a runtime.
-    runtime: tokio::runtime::Handle,
 }
 
 impl<T> RemovedNode<T> {
@@ -251,7 +258,6 @@ impl<T> RemovedNode<T> {
             czxid: node.stat.czxid,
             data: node.data,
             items: items.into_iter(),
-            runtime: tokio::runtime::Handle::current(),
         }
     }
 }
@@ -275,7 +281,7 @@ impl<T> Drop for RemovedNode<T> {
         let czxid = self.czxid;
         let format = shard.queue.options.format;
         let data = format.keep_last_items(self.data.clone(), self.items.len());
-        self.runtime.spawn(async move {
+        self.shard.queue.zk.recipe_runtime().spawn(async move {
             let result = shard.put_back(&name, czxid, &data).await;
             if let Err(error) = result {
                 let path = shard.item_path(&name);

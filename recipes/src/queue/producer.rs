@@ -24,10 +24,18 @@ use crate::layout::Rank;
 impl QueueShard {
     /// Adds a znode for each entry, all in one transaction.
     pub(super) async fn put(self: &Arc<Self>, nodes: Vec<(Rank, Bytes)>) -> Result<()> {
+        self.put_with(&self.queue.zk.retrying(), nodes).await
+    }
+
+    /// Like [`put`](Self::put), with the ACL and the retry policy of `zk`.
+    pub(super) async fn put_with(
+        self: &Arc<Self>,
+        zk: &Handle,
+        nodes: Vec<(Rank, Bytes)>,
+    ) -> Result<()> {
         let options = &self.queue.options;
         options.check(&self.queue.path)?;
 
-        let zk = self.queue.zk.retrying();
         let count = nodes.len();
         let mut txn = zk.txn();
         for (rank, data) in nodes {
@@ -103,7 +111,7 @@ impl QueueShard {
     async fn add_items(&self, txn: Txn) -> Result<()> {
         let zk = self.queue.zk.retrying();
         loop {
-            match txn.clone().commit_once_near(&self.queue.path).await {
+            match txn.commit_once_without_results().await {
                 Ok(()) => return Ok(()),
                 Err(error) if is_missing(&error) => zk.ensure(self.items_path()).await?,
                 Err(error) => return Err(error.into()),

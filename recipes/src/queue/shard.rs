@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, OnceLock};
 use futures::future::try_join_all;
 use rand::RngExt;
 use tracing::debug;
-use zk_client::layout::MARKER_DIRECTORY;
 use zk_client::{ErrorKind, Handle, Node, Outcome};
 use zk_proto::path::parent_of;
 
@@ -39,8 +38,6 @@ pub(super) struct QueueState {
     pub(super) options: QueueOptions,
     /// The directory of the claims, as soon as it is known.
     claims_path: OnceLock<String>,
-    /// The parent of the waiting lines, as soon as it is known.
-    markers_path: OnceLock<String>,
 }
 
 /// One directory of items.
@@ -65,11 +62,10 @@ impl Shards {
         };
         let numbers = 0..options.shards.max(1);
         let queue = Arc::new(QueueState {
-            zk: zk.clone(),
+            zk: zk.with_acl_source(&path),
             path,
             options,
             claims_path,
-            markers_path: OnceLock::new(),
         });
 
         let shard = |number| {
@@ -157,6 +153,7 @@ impl QueueState {
     /// if the znode of the queue has changed.
     async fn create_claims(&self, zk: &Handle, queue: Node) -> zk_client::Result<()> {
         let path = &self.path;
+        let zk = zk.with_derived_acl().await?;
         if path != "/" {
             let txn = zk.txn().check(path, Some(queue.stat.version));
             match txn.create(outer_claims_path(path), "").await {
@@ -179,16 +176,15 @@ impl QueueState {
     /// all. A line only saves work: a client outside the line watches the items itself.
     pub(super) async fn wait_in_line(&self, name: &str) -> Option<HeldNodes> {
         let zk = self.zk.until_answered();
+        let name = format!("{name}{}", self.path.replace('/', "|"));
+        let line = LockQueue::new(
+            &zk,
+            child_path(zk.marker_directory(), &name),
+            LockOptions::default(),
+        );
         let wait = async {
-            let parent = self.locate_markers(&zk).await?;
-            // Among the znodes of the application, a line needs a reserved name.
-            let prefix = if parent.ends_with(MARKER_DIRECTORY) {
-                ""
-            } else {
-                ".zk-"
-            };
-            let name = format!("{prefix}{name}{}", self.path.replace('/', "|"));
-            let line = LockQueue::new(&zk, child_path(parent, &name), LockOptions::default());
+            // The parent belongs to the application, so it must not become a container.
+            zk.ensure(parent_of(zk.marker_directory())).await?;
             line.acquire(LockKind::Lock).await
         };
         match with_timeout(self.options.line_wait_max, wait).await {
@@ -198,16 +194,6 @@ impl QueueState {
                 None
             }
         }
-    }
-
-    /// Returns the parent of this client's markers, in which the ACLs also allow a line.
-    async fn locate_markers(&self, zk: &Handle) -> Result<&str> {
-        if let Some(parent) = self.markers_path.get() {
-            return Ok(parent);
-        }
-        let marker = zk.create_marker(&self.path).await?;
-        let parent = parent_of(marker.path());
-        Ok(self.markers_path.get_or_init(|| parent.to_owned()))
     }
 }
 
@@ -266,7 +252,8 @@ impl QueueShard {
         // encoding and the name of the marker.
         const ITEM_OVERHEAD_BYTES: usize = 128;
         let root = self.queue.zk.root().len();
-        let directories = 3 * root + 2 * self.items_path().len() + self.claims_path().len();
+        let markers = self.queue.zk.marker_directory().len();
+        let directories = 3 * root + markers + self.items_path().len() + self.claims_path().len();
         let item_bytes = directories + 2 * name_bytes + ITEM_OVERHEAD_BYTES;
         usize::max(BATCH_BYTES_MAX / item_bytes, 1)
     }

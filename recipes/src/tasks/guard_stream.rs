@@ -98,7 +98,8 @@ pub(super) fn spawn_member<M: Member>(
                 slots: slot_sender,
                 health,
             };
-            let member_task = AbortOnDropHandle::new(tokio::spawn(member.run(Arc::new(sender))));
+            let member_task =
+                AbortOnDropHandle::new(zk.recipe_runtime().spawn(member.run(Arc::new(sender))));
             Ok(GuardReceiver { slots, member_task })
         }
         Err(error) => Err(error),

@@ -157,9 +157,10 @@ impl TimeLease {
         id: impl Into<String>,
         options: TimeLeaseOptions,
     ) -> Self {
+        let path = path.into();
         Self {
-            zk: zk.clone(),
-            path: path.into(),
+            zk: zk.with_acl_source(&path),
+            path,
             id: id.into(),
             options,
         }
@@ -326,7 +327,7 @@ impl TimeLease {
 
         let mut txn = match &old {
             Some(old) => zk.txn().op(zk.set(path, &*json).version(old.stat.version)),
-            None => zk.txn().create(path, &*json),
+            None => zk.with_derived_acl().await?.txn().create(path, &*json),
         };
         if let Some(lock) = lock {
             txn = lock.fence(txn);
@@ -359,13 +360,13 @@ impl TimeLease {
         let term = Term::new(Arc::new(term));
         let lease = self.clone();
         let watched = term.observe();
-        let watcher = tokio::spawn(async move {
+        let watcher = self.zk.session_runtime().spawn(async move {
             let mut backoff = TaskBackoff::new(&lease.zk, watched.path());
             while let Ok(Err(error)) = watched.run(lease.watch_record(&watched, end)).await {
-                let paused = backoff.pause(error).await;
-                if paused.is_err() {
+                let paused = watched.run(backoff.pause(error)).await;
+                if let Ok(Err(_)) = paused {
                     // The client is closed. The lease still lasts until its end.
-                    return;
+                    watched.ended().await;
                 }
             }
         });

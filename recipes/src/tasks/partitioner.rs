@@ -77,9 +77,10 @@ impl Partitioner {
         items: impl IntoIterator<Item = I>,
         options: WorkOptions,
     ) -> Self {
+        let path = path.into();
         Self {
-            zk: zk.clone(),
-            path: path.into(),
+            zk: zk.with_acl_source(&path),
+            path,
             items: Arc::new(items.into_iter().map(I::into).collect()),
             options,
         }
@@ -88,9 +89,6 @@ impl Partitioner {
     /// Joins as a member until the returned value is dropped. The id must be unique. If two clients
     /// use the same id, the newest client replaces the other one. If the path, the id or an item is
     /// invalid, the stream returns an error.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn join(&self, id: &str) -> Partitions {
         let (guards, health) = spawn_member(&self.zk, self.start_member(id));
         Partitions::new(guards, health)

@@ -103,9 +103,10 @@ impl TaskPool {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(zk: &Handle, path: impl Into<String>, options: WorkOptions) -> Self {
+        let path = path.into();
         Self {
-            zk: options.lock.apply_acl(zk).retrying(),
-            path: path.into(),
+            zk: options.lock.apply_acl(zk).retrying().with_acl_source(&path),
+            path,
             options,
         }
     }
@@ -193,7 +194,7 @@ impl TaskPool {
 
             let txn = match old {
                 Some(old) => zk.txn().op(zk.set(&path, json).version(old.stat.version)),
-                None => zk.txn().create(&path, json),
+                None => zk.with_derived_acl().await?.txn().create(&path, json),
             };
             let written = txn.check(&directory, removals).commit_once().await;
             if is_applied(written)? {
@@ -315,9 +316,6 @@ impl TaskPool {
     /// Joins as a member until the returned value is dropped. The id must be unique. If two clients
     /// use the same id, the newest client replaces the other one. If the path or the id is invalid,
     /// the stream returns an error.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn join(&self, id: &str) -> Tasks {
         let (guards, health) = spawn_member(&self.zk, PoolMember::start(self, id));
         Tasks::new(guards, health)

@@ -41,6 +41,7 @@ use crate::core::arguments::{
 };
 use crate::core::attempts::RetryExt;
 use crate::core::clock::now;
+use crate::core::held_nodes::HeldNodes;
 use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::LockQueue;
 use crate::core::options::options;
@@ -156,9 +157,10 @@ impl TwoPhaseCommit {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(zk: &Handle, path: impl Into<String>, options: CommitOptions) -> Self {
+        let path = path.into();
         Self {
-            zk: zk.retrying(),
-            path: path.into(),
+            zk: zk.retrying().with_acl_source(&path),
+            path,
             options: options.timeout(options.timeout.min(DURATION_MAX)),
         }
     }
@@ -210,9 +212,6 @@ impl TwoPhaseCommit {
 
     /// Votes for a site until the returned value is dropped. If several clients join for the same
     /// site, one of them votes and the others stand by.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     pub fn join(&self, site: &str) -> Proposals {
         let (guards, health) = spawn_member(&self.zk, self.start_voter(site));
         Proposals::new(guards, health)
@@ -265,7 +264,8 @@ impl TwoPhaseCommit {
 
         let path = self.proposal_path(id);
         let json = serde_json::to_vec(record)?;
-        let mut txn = self.zk.txn().op(self.zk.create(&path, json).container());
+        let zk = self.zk.with_derived_acl().await?;
+        let mut txn = zk.txn().op(zk.create(&path, json).container());
         for site in &record.sites {
             let inbox = self.inbox_path(site);
             match self.zk.exists(&inbox).await? {
@@ -372,6 +372,8 @@ pub struct Proposal {
     /// Wakes the background task that offers the proposal again.
     _signal_drop: DropGuard,
     _open_offer: TaskTrackerToken,
+    /// Keeps the site, also after the application has dropped the stream.
+    _elected: Arc<HeldNodes>,
 }
 
 impl Proposal {
@@ -504,17 +506,17 @@ impl Member for SiteVoter {
 impl SiteVoter {
     /// Wins the election of the site, and offers its proposals for one term.
     async fn lead_site(mut self, sender: Arc<GuardSender<Proposal>>) -> Result<LossReason> {
-        let elected = self.election.acquire(LockKind::Latch).await?;
+        let elected = Arc::new(self.election.acquire(LockKind::Latch).await?);
         let recall = RecallTermOnDrop::new(elected.term());
         self.commit.zk = elected.session().until_answered();
         let leader = Arc::new(SiteLeader {
             voter: self,
-            term: elected.term().observe(),
+            elected: Arc::clone(&elected),
             sender,
             open_offers: TaskTracker::new(),
             resignation: CancellationToken::new(),
         });
-        match leader.term.run(leader.deliver_proposals()).await {
+        match elected.term().run(leader.deliver_proposals()).await {
             Ok(resigned) => resigned?,
             Err(lost) => return Ok(lost.reason),
         }
@@ -533,7 +535,7 @@ impl SiteVoter {
 /// The state that the background tasks of a site share during one term.
 struct SiteLeader {
     voter: SiteVoter,
-    term: Term,
+    elected: Arc<HeldNodes>,
     sender: Arc<GuardSender<Proposal>>,
     /// Counts the proposals that the application has not dropped yet.
     open_offers: TaskTracker,
@@ -596,7 +598,8 @@ impl SiteLeader {
         };
         let path = self.voter.commit.proposal_path(&id);
         let _lost = self
-            .term
+            .elected
+            .term()
             .run(self.sender.repeat(&path, None, attempt))
             .await;
     }
@@ -637,7 +640,8 @@ impl SiteLeader {
         let dropped = CancellationToken::new();
         let proposal = Proposal {
             commit: commit.clone(),
-            term: self.term.observe(),
+            term: self.elected.term().observe(),
+            _elected: Arc::clone(&self.elected),
             site: site.clone(),
             id: id.to_owned(),
             data: record.data,

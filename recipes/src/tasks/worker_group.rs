@@ -68,7 +68,7 @@ impl WorkerGroup {
             member_node,
             members,
             failed_work,
-            _publisher: Arc::new(AbortOnDropHandle::new(tokio::spawn(publisher))),
+            _publisher: Arc::new(AbortOnDropHandle::new(zk.recipe_runtime().spawn(publisher))),
         })
     }
 

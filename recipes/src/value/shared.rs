@@ -43,9 +43,6 @@ pub type SharedCount = SharedValue<i32, BigEndian>;
 
 impl<T, C: Codec<T> + Default> SharedValue<T, C> {
     /// Starts to follow the value at `path`.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
         Self::with_codec(zk, path, C::default())
@@ -54,9 +51,6 @@ impl<T, C: Codec<T> + Default> SharedValue<T, C> {
 
 impl<T, C: Codec<T>> SharedValue<T, C> {
     /// Like [`new`](Self::new), with a codec.
-    ///
-    /// # Panics
-    /// Outside of a Tokio runtime.
     #[must_use]
     pub fn with_codec(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
         let path = path.into();

@@ -95,8 +95,7 @@ impl WorkerIds {
             let create = session.create(child_path(&self.path, &id.to_string()), "");
             let create = create.ephemeral().parents(Parents::Container);
             let node = create.owned().into_future();
-            match HeldNodes::with_fence_marker(Resource::WorkerId, session, node, &self.path).await
-            {
+            match HeldNodes::with_fence_marker(Resource::WorkerId, session, node).await {
                 Ok(held) if held.term().is_held() => return Ok(Some(WorkerId(held, id))),
                 Err(error) if error.kind() != ErrorKind::NodeExists => return Err(error.into()),
                 // Another client was faster, or the term has already ended.

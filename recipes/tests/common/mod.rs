@@ -79,12 +79,16 @@ impl ProxiedClient {
         server: &TestServer,
         session_timeout: Duration,
     ) -> Self {
-        Self::connect_with(server, Client::builder().session_timeout(session_timeout)).await
+        Self::connect_with(
+            server,
+            zk_testkit::client_builder().session_timeout(session_timeout),
+        )
+        .await
     }
 
     /// Starts a client that works as with Apache's server.
     pub(crate) async fn connect_without_extensions(server: &TestServer) -> Self {
-        let builder = Client::builder().session_timeout(LONG_SESSION_TIMEOUT);
+        let builder = zk_testkit::client_builder().session_timeout(LONG_SESSION_TIMEOUT);
         Self::connect_with(server, builder.extensions(false)).await
     }
 

@@ -19,6 +19,7 @@ use crate::net::dial::{Dialer, connect, lookup_timeout_error, resolve};
 use crate::net::host_list::{ConnectAction, ServerAddress};
 #[cfg(feature = "sasl")]
 use crate::net::login::PendingLogin;
+use crate::net::probe::find_replacement;
 use crate::net::problem_log::ConnectProblem;
 use crate::net::transport::ServerStream;
 
@@ -56,10 +57,40 @@ impl Driver {
     /// Connects to the next address. If there is none left, looks up the next server.
     pub(super) fn dial(&mut self, time_limit: Duration) {
         self.connection = None;
+        self.dialed_server = None;
         self.pending_dial = Some(match self.hosts.next_action() {
-            ConnectAction::Dial(server) => dial_server(server, self.dialer.clone(), time_limit),
+            ConnectAction::Dial(server) => {
+                self.dialed_server = Some(server.clone());
+                dial_server(server, self.dialer.clone(), time_limit)
+            }
             ConnectAction::Resolve(host) => self.start_lookup(host, time_limit / 2),
         });
+    }
+
+    /// Starts the probe of a silent server, or drops the probe if the silence has ended.
+    pub(super) fn update_probe(&mut self, now: Duration) {
+        let due_at = self.session.probe_at().filter(|at| *at <= now);
+        let due_at = due_at.filter(|_| self.session.can_move());
+        if due_at == self.probe.as_ref().map(|(at, _)| *at) {
+            return;
+        }
+        self.probe = due_at.zip(self.dialed_server.clone()).map(|(at, suspect)| {
+            let hosts = self.hosts.known_addresses();
+            let step = self.session.probe_step();
+            (
+                at,
+                find_replacement(suspect, hosts, self.dialer.clone(), step).boxed(),
+            )
+        });
+    }
+
+    pub(super) fn move_to(&mut self, now: Duration, server: ServerAddress) {
+        self.probe = None;
+        if let Some(from) = &self.dialed_server {
+            tracing::info!(target: "zk_client", %from, to = %server, "leaving a silent server");
+        }
+        self.hosts.prefer(server);
+        self.session.on_responsive_server_found(now);
     }
 
     /// Looks up a server. The attempt waits for the answer for at most `wait`, but the lookup
@@ -141,7 +172,7 @@ impl Driver {
         }
     }
 
-    /// Sends the request that closes the session. This works without a runtime.
+    /// Closes the session as soon as it has no lease. This works without a runtime.
     pub(super) fn close_session_without_waiting(&mut self) {
         let Some(connection) = self.connection.take() else {
             return;
@@ -149,10 +180,7 @@ impl Driver {
         let Some(output) = self.session.take_closing_output() else {
             return;
         };
-        let written = connection.stream.write_and_close(output);
-        if let Err(error) = written {
-            tracing::debug!(target: "zk_client", %error, "cannot close the session");
-        }
+        std::mem::take(&mut self.deferred_close).arm(connection.stream, output);
     }
 
     fn on_connection_lost(&mut self, now: Duration, error: &io::Error) {

@@ -42,6 +42,7 @@ pub(crate) fn membership_request(
         timeout: None,
         watcher: Some(WatcherId::INTERNAL),
         cost: 0,
+        is_recoverable: false,
     };
     let command = DriverCommand::Submit {
         submission,

@@ -6,14 +6,15 @@
 )]
 
 mod connection;
+pub(crate) mod deferred_close;
 pub(crate) mod in_flight_limit;
 pub(crate) mod members;
 pub(crate) mod session_info;
 pub(crate) mod state_stream;
 
 use std::io;
-use std::pin::Pin;
-use std::sync::Arc;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -23,6 +24,7 @@ use hashbrown::HashMap;
 use rand::RngExt;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, Sleep};
+use tokio_util::sync::CancellationToken;
 use zk_proto::Zxid;
 
 use crate::command::{CommandReceiver, DriverCommand, EventSender, ReplySender};
@@ -30,6 +32,7 @@ use crate::config::{AnyCredentials, ValidatedConfig};
 use crate::driver::connection::{
     DialFuture, DialProgress, LookupResult, ServerConnection, wait_until_ready,
 };
+use crate::driver::deferred_close::DeferredClose;
 use crate::driver::in_flight_limit::InFlightLimit;
 use crate::driver::members::MembershipUpdate;
 use crate::driver::session_info::SessionInfo;
@@ -66,11 +69,14 @@ pub(crate) struct DriverChannels {
     pub(crate) first_session: oneshot::Receiver<Result<(), ErrorKind>>,
     /// The error of the last attempt to connect.
     pub(crate) last_connect_error: watch::Receiver<String>,
+    pub(crate) deferred_close: Weak<DeferredClose>,
 }
 
 /// Starts the task of a client. The task ends when the session has stopped, after
 /// [`DriverCommand::Close`], [`DriverCommand::Detach`], or the drop of the last handle.
 pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
+    // The session uses the clock of this runtime.
+    let _runtime = settings.runtimes.sessions.enter();
     let config = settings.config;
     let dialer = settings.dialer;
     let random = &dialer.random;
@@ -110,7 +116,10 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         dialer,
         reply_bytes_max: config.reply_bytes_max,
         connection: None,
+        deferred_close: Arc::default(),
         pending_dial: None,
+        dialed_server: None,
+        probe: None,
         lookups: FuturesUnordered::new(),
         writable_server_search: None,
         connect_attempts: Some(0),
@@ -129,7 +138,8 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         close_waiters: Vec::new(),
         detach_waiters: Vec::new(),
     };
-    tokio::spawn(driver.run());
+    let deferred_close = Arc::downgrade(&driver.deferred_close);
+    tokio::spawn(driver.run(settings.runtimes.exit.child_token()));
 
     DriverChannels {
         commands,
@@ -139,6 +149,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         state_changes: weak_changes,
         first_session,
         last_connect_error,
+        deferred_close,
     }
 }
 
@@ -152,8 +163,13 @@ struct Driver {
     dialer: Dialer,
     reply_bytes_max: usize,
     connection: Option<ServerConnection>,
+    deferred_close: Arc<DeferredClose>,
     /// The present attempt to connect, until it has a connection.
     pending_dial: Option<DialFuture>,
+    /// The server of the present attempt or connection. `None` during a lookup.
+    dialed_server: Option<ServerAddress>,
+    /// The probe of a silent server, and when the probe became due.
+    probe: Option<(Duration, BoxFuture<'static, ServerAddress>)>,
     /// The lookups in progress, including those of earlier attempts.
     lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,
     /// Searches for a server that accepts writes, while the client uses a read-only one.
@@ -183,9 +199,8 @@ struct Driver {
 
 impl Drop for Driver {
     /// Normally, the session ends before the task. If the runtime shuts down or the task panics,
-    /// this informs everyone who still waits, and then closes the session. In this order, a holder
-    /// knows of its loss before another client gets the lock. The receivers of replies notice that
-    /// their channel was closed.
+    /// this informs everyone who still waits. The receivers of replies notice that their channel
+    /// was closed.
     fn drop(&mut self) {
         let end = SessionEnd::Closed;
         if let Some(session_info) = self.session_info.take() {
@@ -210,16 +225,19 @@ impl Drop for Driver {
 enum WakeReason {
     /// The number of received commands. Zero means that all handles were dropped.
     Commands(usize),
+    ProcessExit,
     SocketReady,
     LookupFinished(LookupResult),
     DialProgress(io::Result<DialProgress>),
     WritableServerFound(ServerAddress),
+    ResponsiveServerFound(ServerAddress),
     MembershipUpdate(MembershipUpdate),
     Deadline,
 }
 
 impl Driver {
-    async fn run(mut self) {
+    async fn run(mut self, exit: CancellationToken) {
+        let mut exit = pin!(exit.cancelled());
         let mut commands = Vec::with_capacity(COMMANDS_PER_BATCH_MAX);
         let mut inbox_open = true;
         let mut timer = Box::pin(tokio::time::sleep_until(self.clock_origin));
@@ -231,6 +249,7 @@ impl Driver {
                 break;
             }
             self.write(now);
+            self.update_probe(now);
             self.reset_timer(now, &mut timer);
 
             let writing = !self.session.output_buffer().is_empty();
@@ -240,6 +259,7 @@ impl Driver {
                 count = inbox.recv_many(&mut commands, COMMANDS_PER_BATCH_MAX), if inbox_open => {
                     WakeReason::Commands(count)
                 }
+                () = &mut exit => WakeReason::ProcessExit,
                 () = wait_until_ready(self.connection.as_mut(), writing) => WakeReason::SocketReady,
                 Some(lookup) = self.lookups.next() => WakeReason::LookupFinished(lookup),
                 dialed = await_if_some(self.pending_dial.as_mut()) => {
@@ -247,6 +267,9 @@ impl Driver {
                 }
                 server = await_if_some(self.writable_server_search.as_mut()) => {
                     WakeReason::WritableServerFound(server)
+                }
+                server = await_if_some(self.probe.as_mut().map(|(_, probe)| probe)) => {
+                    WakeReason::ResponsiveServerFound(server)
                 }
                 members = await_if_some(self.membership_watch.as_mut()) => {
                     WakeReason::MembershipUpdate(members)
@@ -268,6 +291,11 @@ impl Driver {
                         self.on_command(now, command);
                     }
                 }
+                WakeReason::ProcessExit => {
+                    self.close_session_without_waiting();
+                    // Errors would make other threads of the application panic during the exit.
+                    return std::future::pending().await;
+                }
                 WakeReason::SocketReady => self.read(now),
                 WakeReason::LookupFinished(lookup) => self.on_lookup_finished(now, lookup),
                 WakeReason::DialProgress(result) => self.on_dial_progress(now, result),
@@ -276,6 +304,7 @@ impl Driver {
                     self.hosts.prefer(server);
                     self.session.on_writable_server_found(now);
                 }
+                WakeReason::ResponsiveServerFound(server) => self.move_to(now, server),
                 WakeReason::MembershipUpdate(members) => self.on_membership_update(now, members),
                 // The next iteration does everything that is due.
                 WakeReason::Deadline => {}
@@ -298,7 +327,14 @@ impl Driver {
     /// Sets the timer only if the deadline is earlier. Most deadlines move back, and a timer that
     /// is too early costs only one iteration. A deadline may exceed the range of the clock.
     fn reset_timer(&self, now: Duration, timer: &mut Pin<Box<Sleep>>) {
-        let Some(deadline) = self.session.next_deadline() else {
+        let probe_at = self.session.probe_at().filter(|at| now < *at);
+        let Some(deadline) = self
+            .session
+            .next_deadline()
+            .into_iter()
+            .chain(probe_at)
+            .min()
+        else {
             return;
         };
         let deadline = self.clock_origin + deadline.min(now + TIMER_WAIT_MAX);
@@ -558,7 +594,7 @@ impl Driver {
         if to == State::Suspended {
             metrics::count_lost_connection();
         }
-        if from == State::Suspended && matches!(to, State::Connected { .. }) {
+        if from != State::Connecting && matches!(to, State::Connected { .. }) {
             metrics::count_reconnect();
         }
 

@@ -1,12 +1,13 @@
 //! The state of one session, which the client's task shares with all handles.
 
+use std::collections::BTreeMap;
 use std::sync::{MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use zk_proto::SessionId;
+use zk_proto::{Acl, SessionId};
 
 use crate::state::SessionEnd;
 
@@ -31,10 +32,17 @@ pub(crate) struct SessionInfo {
 /// The znodes that a session keeps for itself. All paths are absolute.
 #[derive(Debug, Default)]
 pub(crate) struct SessionMarkers {
-    /// The parent of the last marker that the container has refused.
-    pub(crate) last_parent: Option<String>,
-    /// The path and the version of each idempotency key that no transaction uses.
-    pub(crate) idle_keys: Vec<(String, i32)>,
+    /// The idempotency keys that no transaction uses.
+    pub(crate) idle_keys: Vec<IdleKey>,
+    /// The ACLs of the znodes whose data the keys contain.
+    pub(crate) source_acls: BTreeMap<String, Vec<Acl>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct IdleKey {
+    pub(crate) path: String,
+    pub(crate) version: i32,
+    pub(crate) acl: Vec<Acl>,
 }
 
 impl SessionInfo {

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::state::State;
 
-/// A change of state.
+/// A change of state. If the client moves away from a hung server, both states are `Connected`.
 ///
 /// ```
 /// # use zk_client::*;

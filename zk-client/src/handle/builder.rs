@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::{Acl, OpCode};
+use zk_proto::{Acl, OpCode, Path};
 
 use super::Client;
 use crate::codec::IntoData;
@@ -16,6 +16,7 @@ use crate::net::problem_log::ProblemLog;
 use crate::net::resolve::{Resolve, SystemResolver};
 use crate::net::transport::Connect;
 use crate::random::RandomSource;
+use crate::runtimes::Runtimes;
 use crate::session::token::SessionToken;
 
 /// Builds a [`Client`]. Each field of [`ClientConfig`] has a method of the same name.
@@ -43,6 +44,7 @@ pub struct ClientBuilder {
     resolver: Option<Arc<dyn Resolve>>,
     connector: Option<Arc<dyn Connect>>,
     random: RandomSource,
+    runtimes: Option<Runtimes>,
     #[cfg(feature = "tls")]
     rustls_config: Option<Arc<zk_tls::rustls::ClientConfig>>,
 }
@@ -157,6 +159,12 @@ impl ClientBuilder {
         self
     }
 
+    /// See [`ClientConfig::marker_directory`].
+    pub fn marker_directory(mut self, path: impl Into<String>) -> Self {
+        self.config.marker_directory = path.into();
+        self
+    }
+
     /// Adds an identity that the client proves on every connection.
     pub fn auth(mut self, scheme: impl Into<String>, auth: impl IntoData) -> Self {
         self.auths
@@ -242,6 +250,14 @@ impl ClientBuilder {
     /// Opens connections with `connector` instead of TCP.
     pub fn connector(mut self, connector: impl Connect) -> Self {
         self.connector = Some(Arc::new(connector));
+        self
+    }
+
+    /// Runs the session and the tasks of its recipes on this runtime, and not on the threads of the
+    /// library. A test with tokio's paused clock needs this, because the clock belongs to the
+    /// runtime. The client then sends no pings while the runtime is blocked, and ends with it.
+    pub fn runtime(mut self, runtime: tokio::runtime::Handle) -> Self {
+        self.runtimes = Some(Runtimes::of_application(runtime));
         self
     }
 
@@ -332,6 +348,7 @@ impl ClientBuilder {
             default_acl: self.default_acl.unwrap_or_else(|| vec![Acl::open()]),
             resume: self.resume,
             dialer,
+            runtimes: self.runtimes.unwrap_or_else(|| Runtimes::shared().clone()),
         })
     }
 }
@@ -366,6 +383,9 @@ fn check_ranges(config: &ClientConfig) -> Result<(), &'static str> {
     if config.backoff_min.is_zero() || config.backoff_min > config.backoff_max {
         return Err("backoff out of range");
     }
+    if Path::parse(&config.marker_directory).is_err() || config.marker_directory == "/" {
+        return Err("marker_directory must be an absolute path other than /");
+    }
     Ok(())
 }
 
@@ -394,6 +414,7 @@ mod tests {
         refused(|config| config.session_timeout = Duration::from_secs(1 << 32));
         refused(|config| config.disconnect_timeout = Some(Duration::ZERO));
         refused(|config| config.in_flight_max = 0);
+        refused(|config| config.marker_directory = "markers".to_owned());
         refused(|config| config.in_flight_max = usize::MAX);
         refused(|config| config.in_flight_bytes_max = usize::MAX);
         refused(|config| config.watch_events_max = 0);

@@ -1,13 +1,17 @@
 //! Leases, which keep a session valid.
 
+use std::sync::Arc;
+
 use tokio::time::Instant;
 
 use crate::command::DriverCommand;
+use crate::driver::deferred_close::DeferredClose;
 use crate::handle::SessionRef;
 
 /// Extends [`SessionRef::valid_until`] while it exists. The client sends a request to the leader
 /// six times per session timeout, unless other requests have the same effect. Hold a lease while
-/// you depend on the session, and drop it afterwards.
+/// you depend on the session, and drop it afterwards. If the process exits with a lease, the
+/// session lasts until it expires.
 ///
 /// ```
 /// # zk_testkit::run_example(async |zk, _| {
@@ -21,12 +25,16 @@ use crate::handle::SessionRef;
 #[must_use = "dropping the lease stops the renewal"]
 pub struct Lease {
     session: SessionRef,
+    _deferred_close: Option<Arc<DeferredClose>>,
 }
 
 impl Lease {
     pub(crate) fn new(session: SessionRef) -> Self {
         session.send(DriverCommand::AddLease(session.generation()));
-        Self { session }
+        Self {
+            _deferred_close: session.shared_state().deferred_close.upgrade(),
+            session,
+        }
     }
 
     /// Waits until [`SessionRef::valid_until`] is in the future, or the session has ended.

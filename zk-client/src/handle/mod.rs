@@ -2,11 +2,12 @@
 
 pub(crate) mod builder;
 pub(crate) mod lease;
+mod recipe_support;
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
@@ -18,14 +19,17 @@ use crate::codec::IntoData;
 use crate::command::DriverCommand;
 use crate::config::{AnyCredentials, ValidatedConfig};
 use crate::driver;
+use crate::driver::deferred_close::DeferredClose;
 use crate::driver::in_flight_limit::InFlightLimit;
 use crate::driver::session_info::SessionInfo;
 use crate::driver::state_stream::{StateChange, StateStream};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::builder::ClientBuilder;
 use crate::handle::lease::Lease;
+use crate::ops::listing::SharedListings;
 use crate::ops::retry::RetryPolicy;
 use crate::random::RandomSource;
+use crate::runtimes::Runtimes;
 use crate::session::WatcherId;
 use crate::session::token::SessionToken;
 use crate::state::{CloseReport, SessionEnd, State};
@@ -48,8 +52,12 @@ pub(crate) struct SharedClientState {
     /// The first and the longest wait between two attempts.
     pub(crate) backoff: (Duration, Duration),
     pub(crate) random: RandomSource,
-    /// The runtime of the client's task.
-    pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) runtimes: Runtimes,
+    deferred_close: Weak<DeferredClose>,
+    pub(crate) marker_directory: String,
+    /// Whether the servers know an authenticated identity, as far as the client can see.
+    pub(crate) has_credentials: AtomicBool,
+    pub(crate) listings: SharedListings,
 }
 
 /// The operations on znodes. [`Client`] and [`SessionRef`] dereference to this type. A function
@@ -88,6 +96,10 @@ struct HandleInner {
     timeout: Option<Duration>,
     /// How requests are repeated after temporary errors. `None` if they are not.
     retry_policy: Option<RetryPolicy>,
+    /// See [`Handle::with_recovery`].
+    has_recovery: bool,
+    /// An absolute path; see [`Handle::with_acl_source`].
+    acl_source: Option<Arc<str>>,
 }
 
 impl Handle {
@@ -334,9 +346,9 @@ impl fmt::Debug for Handle {
 ///
 /// Clones are cheap and share everything. The client closes its session when you call
 /// [`close`](Self::close), or in the background when you have dropped all clones, [`SessionRef`]s,
-/// watches and [`OwnedNode`](crate::OwnedNode)s. If its runtime ends, as at the end of `main`, the
-/// client sends the request to close the session and does not wait for the reply. Persistent znodes
-/// that it has not deleted by then remain. Without a connection, or after [`std::process::exit`],
+/// watches and [`OwnedNode`](crate::OwnedNode)s. When the process exits, the client sends the
+/// request to close the session and does not wait for the reply. Persistent znodes that it has not
+/// deleted by then remain. Without a connection, or if a guard or another [`Lease`] still exists,
 /// the session lasts until it expires.
 ///
 /// A client never sees an older state of the tree than before: it does not use servers that are
@@ -391,6 +403,9 @@ impl Client {
         let backoff = (settings.config.backoff_min, settings.config.backoff_max);
         let acl = settings.default_acl.clone().into();
         let random = settings.dialer.random.clone();
+        let runtimes = settings.runtimes.clone();
+        let marker_directory = settings.config.marker_directory.clone();
+        let has_credentials = settings.has_credentials().into();
 
         let channels = driver::start(settings);
         let shared = SharedClientState {
@@ -405,7 +420,11 @@ impl Client {
             reply_bytes_max,
             backoff,
             random,
-            runtime: tokio::runtime::Handle::current(),
+            runtimes,
+            deferred_close: channels.deferred_close,
+            marker_directory,
+            has_credentials,
+            listings: SharedListings::default(),
         };
         let handle = Handle(Arc::new(HandleInner {
             shared: Arc::new(shared),
@@ -414,6 +433,8 @@ impl Client {
             acl,
             timeout,
             retry_policy: None,
+            has_recovery: false,
+            acl_source: None,
         }));
 
         let connected = async move {
@@ -446,6 +467,9 @@ impl Client {
     /// reconnects. [`ErrorKind::Closed`] if the client is closed.
     pub async fn add_auth(&self, scheme: impl Into<String>, auth: impl IntoData) -> Result<()> {
         let (result_sender, answer) = oneshot::channel();
+        self.shared_state()
+            .has_credentials
+            .store(true, Ordering::Relaxed);
         self.send(DriverCommand::Auth {
             scheme: scheme.into(),
             auth: auth.into_data(),
@@ -484,6 +508,9 @@ impl Client {
             crate::net::login::check_login(login)
                 .map_err(|kind| Error::not_applied(OpCode::SASL, None, kind))?;
         }
+        self.shared_state()
+            .has_credentials
+            .store(true, Ordering::Relaxed);
         self.send(DriverCommand::SetCredentials(Box::new(credentials)));
         Ok(())
     }
@@ -491,6 +518,8 @@ impl Client {
     /// Ends the session. The client first waits up to `drain` for replies and for deletions in the
     /// background. [`Duration::MAX`] means no limit. New requests fail with [`ErrorKind::Closed`].
     /// If the client was closed before, the report is empty.
+    ///
+    /// This releases all guards of the client at once, so stop their work first.
     ///
     /// # Cancel safety
     /// If you drop the future, the client still closes.

@@ -15,7 +15,7 @@ pub use contender::{Access, Contender, ContenderQueue, Family, LEASE_HOLDER, Loc
 #[doc(hidden)]
 pub use item::{ItemKey, Rank};
 
-/// The name of the directory for the [markers](crate::Handle::create_marker) of sessions.
+/// The default name of the [marker directory](crate::ClientConfig::marker_directory).
 pub const MARKER_DIRECTORY: &str = ".zk-markers";
 
 /// Precedes the label of a client that waits for several permits of a semaphore.

@@ -119,8 +119,8 @@ pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -
             // If a name has no address, continue with the next server.
             for address in resolved.unwrap_or_default() {
                 let server = ServerAddress::new(host, address);
-                let check = is_server_writable(&server, &dialer);
-                if let Ok(Ok(true)) = timeout(WRITABLE_CHECK_TIMEOUT, check).await {
+                let answer = send_word(&server, &dialer, "isro", WRITABLE_CHECK_TIMEOUT).await;
+                if answer.is_ok_and(|answer| answer.starts_with(b"rw")) {
                     return server;
                 }
             }
@@ -129,13 +129,22 @@ pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -
     }
 }
 
-/// Sends the four-letter word `isro`, which needs no session.
-async fn is_server_writable(server: &ServerAddress, dialer: &Dialer) -> io::Result<bool> {
-    let stream = connect(server, dialer, WRITABLE_CHECK_TIMEOUT).await?;
-    let mut stream = stream.into_transport();
-    stream.write_all(b"isro").await?;
-    stream.flush().await?;
-    let mut answer = [0; 2];
-    stream.read_exact(&mut answer).await?;
-    Ok(answer == *b"rw")
+/// Sends a four-letter word, which needs no session. Returns the start of the answer.
+pub(super) async fn send_word(
+    server: &ServerAddress,
+    dialer: &Dialer,
+    word: &str,
+    time_limit: Duration,
+) -> io::Result<Vec<u8>> {
+    let exchange = async {
+        let mut stream = connect(server, dialer, time_limit).await?.into_transport();
+        stream.write_all(word.as_bytes()).await?;
+        stream.flush().await?;
+        let mut answer = Vec::with_capacity(1024);
+        match stream.read_buf(&mut answer).await? {
+            0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(answer),
+        }
+    };
+    timeout(time_limit, exchange).await?
 }

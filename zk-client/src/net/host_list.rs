@@ -97,6 +97,11 @@ impl HostList {
         self.hosts.iter().map(|(name, _)| name.clone()).collect()
     }
 
+    /// Each name with its last known addresses.
+    pub(crate) fn known_addresses(&self) -> Vec<(HostPort, Vec<SocketAddr>)> {
+        self.hosts.clone()
+    }
+
     /// The number of addresses. A name without known addresses counts as one.
     pub(crate) fn address_count(&self) -> usize {
         self.hosts.iter().map(|(_, known)| known.len().max(1)).sum()

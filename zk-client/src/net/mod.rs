@@ -5,6 +5,7 @@ pub(crate) mod dial;
 pub(crate) mod host_list;
 #[cfg(feature = "sasl")]
 pub(crate) mod login;
+pub(crate) mod probe;
 pub(crate) mod problem_log;
 pub(crate) mod resolve;
 #[cfg(feature = "srv")]

@@ -15,14 +15,14 @@
 //! For an add or a take, the leader writes the key, and stores the reply there: the *receipt*.
 
 use bytes::Bytes;
-use zk_proto::{OpCode, Stat};
+use zk_proto::{Acl, OpCode, Stat};
 
 use super::Node;
 use super::lost_results::read_lost_results;
-use super::marker::is_parent_refused;
 use super::owned::{DeleteOnDrop, NodeDeletedFlag};
 use super::retry::{Retry, RetryPolicy};
 use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
+use crate::driver::session_info::IdleKey;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
 use crate::session::CleanupTarget;
@@ -35,9 +35,9 @@ impl Txn {
     /// After a lost reply, the client reads the results from the tree, including the names of
     /// sequential znodes. A result that the tree no longer shows is [`TxnResult::Unavailable`].
     ///
-    /// This costs one more operation, on an ephemeral znode in `/.zk-markers` that serves as an
-    /// idempotency key. The key gets the ACL of the handle, which must allow the client to read and
-    /// write. The session reuses its keys, and keeps at most 64 idle ones. The servers may apply
+    /// This costs one more operation, on an ephemeral znode in the
+    /// [marker directory](crate::ClientConfig::marker_directory) that serves as an idempotency key.
+    /// The session reuses its keys, and keeps at most 64 idle ones. The servers may apply
     /// concurrent calls in any order.
     ///
     /// ```
@@ -64,7 +64,7 @@ impl Txn {
     /// # Cancel safety
     /// If you drop the future, the transaction may or may not be applied.
     pub async fn commit_once(self) -> Result<Vec<TxnResult>> {
-        match self.apply_once(&self.marker_parents()).await? {
+        match self.apply_once().await? {
             AppliedTxn::WithReply { results, .. } => Ok(results),
             AppliedTxn::WithoutReply { key } => {
                 let zxid = key.ok().map(|key| key.stat.mzxid);
@@ -73,71 +73,37 @@ impl Txn {
         }
     }
 
-    /// Like [`commit_once`](Self::commit_once), for a recipe that needs no results. A missing key
-    /// is created for `own_path`, and not for the paths in the transaction.
-    ///
-    /// # Errors
-    /// As [`commit_once`](Self::commit_once).
+    /// Like [`commit_once`](Self::commit_once), but reads no results after a lost reply.
     #[doc(hidden)]
-    pub async fn commit_once_near(self, own_path: &str) -> Result<()> {
-        let handle = self.handle();
-        let own_path = handle.prepend_chroot(OpCode::MULTI, own_path.to_owned())?;
-        self.apply_once(&[&own_path]).await?;
-        Ok(())
+    pub async fn commit_once_without_results(&self) -> Result<()> {
+        self.apply_once().await.map(drop)
     }
 
-    /// Applies an add or a take exactly once, and returns its receipt.
-    pub(super) async fn commit_with_receipt(self) -> Result<Bytes> {
-        match self.apply_once(&self.marker_parents()).await? {
-            AppliedTxn::WithReply { results, .. } => match results.as_slice() {
-                [TxnResult::Extended(receipt)] => Ok(receipt.clone()),
-                _ => Err(mismatched_results_error()),
-            },
-            AppliedTxn::WithoutReply { key } => Ok(key?.data),
-        }
-    }
-
-    /// Applies the transaction exactly once, and returns the Stat of its key. The `mzxid` and the
-    /// `mtime` in that Stat are those of the transaction. A missing key is created for `own_path`.
-    pub(super) async fn commit_with_key_stat(self, own_path: &str) -> Result<Stat> {
-        let own_path = self.handle().prepend_chroot_unchecked(own_path.to_owned());
-        match self.apply_once(&[&own_path]).await? {
-            AppliedTxn::WithReply { key_stat, .. } => key_stat.ok_or_else(mismatched_results_error),
-            AppliedTxn::WithoutReply { key } => Ok(key?.stat),
-        }
-    }
-
-    /// A missing key is created for the first of the absolute `own_paths` that allows it.
-    async fn apply_once(&self, own_paths: &[&str]) -> Result<AppliedTxn> {
+    pub(super) async fn apply_once(&self) -> Result<AppliedTxn> {
         self.check_ops()?;
-        let mut retry = Retry::new(self.handle(), self.timeout);
-        let results = match self.apply_with_key(own_paths, &mut retry).await {
-            Err(error)
-                if is_key_refused(&error)
-                    && error.kind() == ErrorKind::QuotaExceeded
-                    && self.frees_space() =>
-            {
-                self.clone().with_handle(retry.retrying_handle()).await?
-            }
-            applied => return applied,
-        };
-        Ok(AppliedTxn::without_key(results))
-    }
-
-    /// Continues with another key if a key is gone before the transaction was applied.
-    async fn apply_with_key(&self, own_paths: &[&str], retry: &mut Retry) -> Result<AppliedTxn> {
         if self.is_empty() {
             return Ok(AppliedTxn::without_key(Vec::new()));
         }
+        let mut retry = Retry::new(self.handle(), self.timeout);
+        let mut unusable_keys = 0;
         loop {
-            let key = IdempotencyKey::acquire(&retry.retrying_handle(), own_paths).await;
-            let key = key.map_err(|error| error.with_outcome(Outcome::NotApplied))?;
-            match key.commit(self.clone(), retry).await {
+            let zk = retry.retrying_handle();
+            let key = match IdempotencyKey::acquire(&zk, self.receipt_source()).await {
+                Ok(key) => key,
+                Err(error) if error.kind() == ErrorKind::QuotaExceeded && self.frees_space() => {
+                    let results = self.clone().with_handle(zk.with_recovery(false)).await?;
+                    return Ok(AppliedTxn::without_key(results));
+                }
+                Err(error) => return Err(error.with_outcome(Outcome::NotApplied)),
+            };
+            match key.commit(self.clone(), &mut retry).await {
                 Ok(applied) => {
                     self.released.iter().for_each(NodeDeletedFlag::set);
                     return Ok(applied);
                 }
-                Err(error) if is_key_gone(&error) && error.outcome() == Outcome::NotApplied => {}
+                Err(error) if is_key_unusable(&error) && unusable_keys <= IDLE_KEYS_MAX => {
+                    unusable_keys += 1;
+                }
                 Err(error) => return Err(error.without_first_ops(1)),
             }
         }
@@ -145,7 +111,7 @@ impl Txn {
 }
 
 /// The client's knowledge of a transaction that the servers have applied.
-enum AppliedTxn {
+pub(super) enum AppliedTxn {
     WithReply {
         /// `None` if the transaction had no key, or if the leader has written the key.
         key_stat: Option<Stat>,
@@ -158,6 +124,25 @@ enum AppliedTxn {
 }
 
 impl AppliedTxn {
+    /// The receipt of an add or a take.
+    pub(super) fn into_receipt(self) -> Result<Bytes> {
+        match self {
+            Self::WithReply { results, .. } => match results.as_slice() {
+                [TxnResult::Extended(receipt)] => Ok(receipt.clone()),
+                _ => Err(mismatched_results_error()),
+            },
+            Self::WithoutReply { key } => Ok(key?.data),
+        }
+    }
+
+    /// The Stat of the key, whose `mzxid` and `mtime` are those of the transaction.
+    pub(super) fn into_key_stat(self) -> Result<Stat> {
+        match self {
+            Self::WithReply { key_stat, .. } => key_stat.ok_or_else(mismatched_results_error),
+            Self::WithoutReply { key } => Ok(key?.stat),
+        }
+    }
+
     /// Takes the results of a transaction whose first operation was on its key.
     fn with_key(mut results: Vec<TxnResult>) -> Self {
         let key_stat = match results.remove(0) {
@@ -181,45 +166,45 @@ struct IdempotencyKey {
     /// The absolute path.
     path: String,
     version: i32,
+    acl: Vec<Acl>,
     delete_on_drop: DeleteOnDrop,
 }
 
 impl IdempotencyKey {
-    /// Takes an idle key of the session, or creates one. `own_paths` must not be empty.
-    async fn acquire(handle: &Handle, own_paths: &[&str]) -> Result<Self> {
+    /// Takes an idle key of the session that has the right ACL, or creates a key.
+    async fn acquire(handle: &Handle, source: Option<&str>) -> Result<Self> {
+        let acl = handle.marker_acl(source, handle.has_credentials()).await?;
         let session = handle.session();
-        let idle_key = session.info().markers().idle_keys.pop();
-        if let Some((path, version)) = idle_key
-            && session.end().is_none()
-        {
-            return Ok(Self::new(session, path, version));
+        let idle_key = {
+            let keys = &mut session.info().markers().idle_keys;
+            let index = keys.iter().rposition(|key| key.acl == acl);
+            index.map(|index| keys.remove(index))
+        };
+        if let Some(key) = idle_key.filter(|_| session.end().is_none()) {
+            return Ok(Self::new(session, key));
         }
 
-        let (last_path, other_paths) = own_paths.split_last().expect("the caller has a path");
-        for own_path in other_paths {
-            match Self::create(handle, own_path).await {
-                Err(error) if is_parent_refused(&error) => {}
-                created => return created,
-            }
-        }
-        Self::create(handle, last_path).await
-    }
-
-    async fn create(handle: &Handle, own_path: &str) -> Result<Self> {
-        let own_path = handle.strip_chroot(own_path.to_owned());
-        let marker = handle.create_marker(&own_path).await?;
+        let (marker, acl) = handle.create_marker_for(source).await?;
         let session = marker.session().clone();
         let path = handle.prepend_chroot_unchecked(marker.keep().into_path());
-        Ok(Self::new(session, path, 0))
+        Ok(Self::new(
+            session,
+            IdleKey {
+                path,
+                version: 0,
+                acl,
+            },
+        ))
     }
 
-    fn new(session: SessionRef, path: String, version: i32) -> Self {
+    fn new(session: SessionRef, IdleKey { path, version, acl }: IdleKey) -> Self {
         let mut delete_on_drop = DeleteOnDrop::disarmed(&session, true);
         delete_on_drop.arm(CleanupTarget::Path(path.clone()));
         Self {
             session,
             path,
             version,
+            acl,
             delete_on_drop,
         }
     }
@@ -271,7 +256,7 @@ impl IdempotencyKey {
             zk.set(&self.path, "").version(self.version).into()
         };
         let pinned = txn.handle().pinned_to_session(&self.session);
-        let txn = txn.with_handle(pinned.without_retry());
+        let txn = txn.with_handle(pinned.without_retry().with_recovery(true));
         txn.prepend_op(condition)
     }
 
@@ -309,7 +294,10 @@ impl IdempotencyKey {
     /// A handle for absolute paths that repeats requests for as long as the session lives.
     fn handle_without_limits(&self) -> Handle {
         let policy = RetryPolicy::until_answered().connection_losses_max(u32::MAX);
-        self.session.without_chroot().with_retry(policy)
+        self.session
+            .without_chroot()
+            .with_retry(policy)
+            .with_recovery(true)
     }
 
     /// The error of the transaction after a request for its key has failed. A missing key must not
@@ -322,29 +310,35 @@ impl IdempotencyKey {
         Error::new(OpCode::MULTI, None, kind, Outcome::Unknown).with_session(self.session.id())
     }
 
-    /// Lets the next transaction use the key, unless the session has enough idle keys.
+    /// Lets the next transaction use the key. At the limit, this deletes the oldest idle key.
     fn return_to_session(mut self, applied_writes: i32) {
-        let idle_keys = &mut self.session.info().markers().idle_keys;
-        if idle_keys.len() < IDLE_KEYS_MAX && self.version < KEY_VERSION_MAX {
-            self.delete_on_drop.disarm();
-            idle_keys.push((self.path, self.version + applied_writes));
+        if self.version >= KEY_VERSION_MAX {
+            return;
         }
+        self.delete_on_drop.disarm();
+        let idle_keys = &mut self.session.info().markers().idle_keys;
+        if idle_keys.len() == IDLE_KEYS_MAX {
+            drop(Self::new(self.session.clone(), idle_keys.remove(0)));
+        }
+        idle_keys.push(IdleKey {
+            path: self.path,
+            version: self.version + applied_writes,
+            acl: self.acl,
+        });
     }
 }
 
-/// Whether the key has ended with its session, or another client has deleted or changed it.
-fn is_key_gone(error: &Error) -> bool {
+/// Whether another key can help. The key has ended with its session, another client has changed it,
+/// or it belongs to earlier credentials.
+fn is_key_unusable(error: &Error) -> bool {
     match error.kind() {
+        _ if error.outcome() == Outcome::Unknown => false,
         ErrorKind::SessionEnded(_) => true,
-        ErrorKind::NoNode | ErrorKind::BadVersion => error.txn_index() == Some(0),
+        ErrorKind::NoNode | ErrorKind::BadVersion | ErrorKind::NoAuth => {
+            error.txn_index() == Some(0)
+        }
         _ => false,
     }
-}
-
-/// Whether ACLs or a quota have refused the key, and not an operation of the transaction.
-pub(super) fn is_key_refused(error: &Error) -> bool {
-    let is_refusal = is_parent_refused(error) || error.kind() == ErrorKind::QuotaExceeded;
-    is_refusal && error.txn_index().is_none() && error.outcome() == Outcome::NotApplied
 }
 
 const IDLE_KEYS_MAX: usize = 64;

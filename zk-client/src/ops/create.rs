@@ -128,8 +128,6 @@ pub struct Create {
     /// Creates the prefix by which the client finds the znode again.
     protection_prefix: Option<fn(&Uuid) -> String>,
     pub(crate) parents: Parents,
-    /// Whether the idempotency key for a fixed name may become a sibling of the znode.
-    pub(crate) allows_key_in_parent: bool,
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -393,14 +391,6 @@ pub struct CreateOwned {
 }
 
 impl CreateOwned {
-    /// Does without an idempotency key if only the znode's parent accepts one. Curator and kazoo
-    /// would take the key for a member.
-    #[doc(hidden)]
-    pub fn without_key_in_parent(mut self) -> Self {
-        self.create.allows_key_in_parent = false;
-        self
-    }
-
     fn start(self, on_overload: OverloadPolicy) -> Pending<OwnedNode> {
         let create = self.into_create();
         if create.is_protected() {
@@ -434,7 +424,6 @@ impl Handle {
             acl: None,
             protection_prefix: None,
             parents: Parents::default(),
-            allows_key_in_parent: true,
             timeout: None,
         }
     }

@@ -20,10 +20,11 @@
 //! the write could then take effect twice, so the outcome remains unknown.
 
 use uuid::Uuid;
-use zk_proto::path::{join, parent_of};
+use zk_proto::path::parent_of;
 use zk_proto::{OpCode, Zxid};
 
 use super::create::{Create, Created, PreparedCreate};
+use super::listing::DirectorySearch;
 use super::owned::{DeleteOnDrop, OwnedNode};
 use super::parents::MissingParents;
 use super::pending::{OverloadPolicy, Pending};
@@ -113,7 +114,11 @@ impl CreateLoop {
             Some(txn) => send_in_txn(txn, prepared, &self.session, on_overload),
             None => {
                 let timeout = self.retry.deadline.remaining();
-                prepared.send(self.handle().without_retry(), on_overload, timeout)
+                let mut zk = self.handle().without_retry();
+                if self.uuid.is_some() && self.is_safe_to_recreate() {
+                    zk = zk.with_recovery(true);
+                }
+                prepared.send(zk, on_overload, timeout)
             }
         })
     }
@@ -206,10 +211,18 @@ impl CreateLoop {
         let policy = self.handle().retry_policy();
         let zk = self.handle().without_chroot().with_retry(policy);
 
+        let search = DirectorySearch::begin(&zk, parent_of(requested_path));
         // The present server may be behind the one that received the create.
-        zk.sync(parent_of(requested_path)).await?;
+        let (_, synced) = zk
+            .sync(parent_of(requested_path))
+            .into_future()
+            .await_reply()
+            .await?;
         let candidates = if self.create.is_sequential() {
-            list_paths_with_prefix(&zk, requested_path).await?
+            search
+                .list_after(synced)
+                .await?
+                .paths_with_prefix(requested_path)
         } else {
             vec![requested_path.to_owned()]
         };
@@ -236,15 +249,6 @@ impl CreateLoop {
         }
         OwnedNode::new(created, self.session, self.delete_on_drop)
     }
-}
-
-async fn list_paths_with_prefix(zk: &Handle, prefix: &str) -> Result<Vec<String>> {
-    let parent = parent_of(prefix);
-    let Some(children) = zk.children(parent).optional().await? else {
-        return Ok(Vec::new());
-    };
-    let paths = children.names.iter().map(|name| join(parent, name));
-    Ok(paths.filter(|path| path.starts_with(prefix)).collect())
 }
 
 /// Sends the create as the last operation of a transaction. Servers return no Stat for it, so the

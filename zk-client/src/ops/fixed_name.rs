@@ -3,24 +3,21 @@
 //! Other clients, and other tasks of this client, use the same name. So after a lost reply, the
 //! znode itself does not show which create has made it. The create is therefore a
 //! [`commit_once`](crate::Txn::commit_once), whose key shows the outcome and the czxid.
-//! A client that may not have a key sends a plain create, and reports a lost reply to its caller.
 //!
 //! A task runs each commit to its end. If the caller has stopped waiting, the task drops the
 //! [`OwnedNode`], which deletes the znode.
 
 use tokio::task::JoinHandle;
-use zk_proto::path::parent_of;
-use zk_proto::{OpCode, Perms, Stat};
+use zk_proto::{OpCode, Stat};
 
-use super::commit_once::is_key_refused;
 use super::create::{Create, Parents};
 use super::owned::OwnedNode;
 use super::parents::{MissingParents, is_present};
-use super::pending::{OverloadPolicy, Pending};
+use super::pending::Pending;
 use super::retry::Deadline;
 use super::txn::TxnOp;
 use crate::error::{ErrorKind, Outcome, Result};
-use crate::handle::{Handle, SessionRef};
+use crate::handle::SessionRef;
 use crate::state::State;
 
 /// Starts the first commit at once, and the others when the future is polled.
@@ -67,7 +64,7 @@ async fn run_until_created(
 }
 
 fn spawn_commit(create: &Create, session: SessionRef) -> JoinHandle<Result<OwnedNode>> {
-    let runtime = &create.handle.shared_state().runtime;
+    let runtime = create.handle.session_runtime();
     runtime.spawn(commit(create.clone(), session))
 }
 
@@ -87,16 +84,9 @@ async fn write_znode(create: &Create, session: &SessionRef) -> Result<Stat> {
     let prepared = create.prepare(None)?;
     check_preconditions(create, session).await?;
 
-    if let Some(key_parent) = lowest_key_parent(create) {
-        let mut txn = session.txn().op(TxnOp(Ok(prepared.clone().into_op())));
-        txn.timeout = create.timeout;
-        match txn.commit_with_key_stat(key_parent).await {
-            Err(error) if is_key_refused(&error) => {}
-            committed => return committed,
-        }
-    }
-    let reply = prepared.send(Handle::clone(session), OverloadPolicy::Wait, create.timeout);
-    Ok(*reply.await?.stat())
+    let mut txn = session.txn().op(TxnOp(Ok(prepared.into_op())));
+    txn.timeout = create.timeout;
+    txn.apply_once().await?.into_key_stat()
 }
 
 /// Returns the errors of a plain create that `commit_once` would hide. It waits for a quorum, and
@@ -110,18 +100,4 @@ async fn check_preconditions(create: &Create, session: &SessionRef) -> Result<()
         return Err(create.not_applied_error(ErrorKind::NoNode));
     }
     Ok(())
-}
-
-/// Returns `None` if the ACL of the handle would make the key or its container unusable.
-fn lowest_key_parent(create: &Create) -> Option<&str> {
-    let needed = Perms::READ | Perms::WRITE | Perms::CREATE;
-    let acl = create.handle.acl();
-    let parent = parent_of(&create.path);
-    if !acl.iter().any(|entry| entry.perms.contains(needed)) {
-        None
-    } else if create.allows_key_in_parent {
-        Some(parent)
-    } else {
-        Some(parent_of(parent))
-    }
 }

@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
-use zk_proto::path::{join, parent_of};
+use zk_proto::path::parent_of;
 use zk_proto::{CreateMode, MultiOp, Zxid};
 
 use super::create::parse_sequence_number;
+use super::listing::DirectorySearch;
 use super::retry::RetryPolicy;
 use super::txn::{Txn, TxnResult};
 use crate::error::{ErrorKind, Result};
@@ -94,29 +95,30 @@ async fn find_sequential_znodes(
     zxid: Zxid,
     fixed_paths: &BTreeSet<&str>,
 ) -> Result<Option<Vec<String>>> {
-    let parent = parent_of(prefix);
+    let search = DirectorySearch::begin(zk, parent_of(prefix));
+    let listing = &search.list_after(zxid).await?;
     let mut candidates = BTreeSet::new();
-    let mut pages = zk.child_pages(parent).count_max(NAMES_PER_PAGE);
-    while let Some(page) = pages.try_next().await? {
-        for child in page.children {
-            let path = join(parent, &child.name);
-            if let Some(number) = parse_sequence_number(prefix, &path)
-                && !fixed_paths.contains(path.as_str())
-            {
-                // After an overflow, the numbers are negative.
-                candidates.insert((number.cast_unsigned(), path));
-            }
+    for path in listing.paths_with_prefix(prefix) {
+        if let Some(number) = parse_sequence_number(prefix, &path)
+            && !fixed_paths.contains(path.as_str())
+        {
+            // After an overflow, the numbers are negative.
+            candidates.insert((number.cast_unsigned(), path));
         }
     }
 
     // The znodes are among the newest ones, so the search begins there.
     let reads = stream::iter(candidates.into_iter().rev());
-    let reads = reads.map(|(_, path)| async move { (zk.exists(&path).await, path) });
+    let reads = reads.map(|(_, path)| async move { (listing.stat(zk, &path).await, path) });
     let mut reads = reads.buffered(READS_IN_FLIGHT_MAX);
     let mut paths = Vec::new();
-    while let Some((stat, path)) = reads.next().await {
+    let mut older_siblings = 0;
+    while older_siblings < OLDER_SIBLINGS_MAX
+        && let Some((stat, path)) = reads.next().await
+    {
         match stat {
             Ok(Some(stat)) if stat.czxid == zxid => paths.push(path),
+            Ok(Some(stat)) if stat.czxid < zxid => older_siblings += 1,
             Err(error) if error.kind() != ErrorKind::NoAuth => return Err(error),
             // The znode is gone, or it belongs to another transaction or to another user.
             Ok(_) | Err(_) => {}
@@ -137,5 +139,7 @@ fn log_failed_read<T>(read: Result<Option<T>>) -> Option<T> {
 }
 
 const CONNECTION_LOSSES_MAX: u32 = 4;
-const NAMES_PER_PAGE: u32 = 4096;
+/// The search ends after this many older siblings. One is no proof, because a client can also
+/// create a name with a high number itself.
+const OLDER_SIBLINGS_MAX: u32 = 32;
 const READS_IN_FLIGHT_MAX: usize = 32;

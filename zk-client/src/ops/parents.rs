@@ -29,7 +29,7 @@ impl MissingParents {
 /// Creates all missing ancestors, including the handle's root. It first checks which ones exist.
 /// This costs one round trip, but avoids a transaction for each existing ancestor.
 async fn create_ancestors(create: &Create) -> Result<()> {
-    let zk = create.handle.without_chroot();
+    let zk = create.handle.without_chroot().with_recovery(true);
     let path = create.prepend_chroot(create.path.clone());
 
     let mut reads = Vec::new();
@@ -45,9 +45,14 @@ async fn create_ancestors(create: &Create) -> Result<()> {
         }
     }
 
+    let zk = zk.with_derived_acl().await?;
+    let marker_directory = create.prepend_chroot(zk.marker_directory().to_owned());
     let mut replies = Vec::new();
     for ancestor in missing {
         let mut parent = zk.create(ancestor, "");
+        if ancestor == marker_directory {
+            parent = parent.acl(zk.marker_directory_acl(ancestor).await?);
+        }
         if create.parents == Parents::Container {
             parent = parent.container();
         }
@@ -67,7 +72,7 @@ async fn create_ancestors(create: &Create) -> Result<()> {
 }
 
 /// The paths from `/` down to the parent of `path`.
-pub(super) fn ancestors_of(path: &str) -> impl Iterator<Item = &str> {
+fn ancestors_of(path: &str) -> impl Iterator<Item = &str> {
     let slashes = path.match_indices('/');
     slashes.filter_map(|(index, _)| path.get(..index.max(1)))
 }

@@ -16,7 +16,7 @@ use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
 use crate::metrics::RequestTimer;
 use crate::ops::retry::{self, Deadline};
-use crate::session::{Reply, SubmittedRequest, WatcherId};
+use crate::session::{Reply, SubmittedRequest, WatcherId, is_idempotent};
 
 /// Converts the content of a reply into the result of an operation. The handle translates the
 /// paths.
@@ -256,6 +256,7 @@ impl OutgoingRequest {
             zk.zxid = tracing::field::Empty,
             zk.server = tracing::field::Empty,
         );
+        let is_repeated = handle.is_retry_enabled() && is_idempotent(&self.request);
         handle.send(DriverCommand::Submit {
             submission: SubmittedRequest {
                 token: ReplySender {
@@ -268,6 +269,7 @@ impl OutgoingRequest {
                 pinned_generation: handle.pinned_session().map(|pin| pin.generation),
                 timeout: self.timeout.or(handle.timeout()),
                 watcher: self.watcher,
+                is_recoverable: is_repeated || handle.has_recovery(),
                 cost,
             },
             event_sender: self.event_sender,

@@ -10,6 +10,7 @@ use futures::future::{BoxFuture, FutureExt, try_join_all};
 use zk_proto::path::join;
 use zk_proto::{ChildEntry, ExtendedOp, OpCode, Reader, Zxid};
 
+use super::commit_once::AppliedTxn;
 use super::owned::OwnedNode;
 use super::retry::RetryPolicy;
 use super::txn::{is_extension_refused, mismatched_results_error};
@@ -128,7 +129,7 @@ impl Take {
             ..self.take.clone()
         };
         let txn = zk.txn().extended(ExtendedOp::Take(take));
-        let receipt = match txn.commit_with_receipt().await {
+        let receipt = match txn.apply_once().await.and_then(AppliedTxn::into_receipt) {
             Err(error) if is_extension_refused(&error) => return Ok(None),
             receipt => receipt?,
         };

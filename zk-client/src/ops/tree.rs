@@ -205,7 +205,8 @@ impl Handle {
             if is_present(self.exists(&path).await)? {
                 return Ok(());
             }
-            match self.create(&path, "").parents(Parents::Persistent).await {
+            let zk = self.with_derived_acl().await?;
+            match zk.create(&path, "").parents(Parents::Persistent).await {
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NodeExists => return Ok(()),
                 // The next iteration shows whether the znode exists.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::path::parent_of;
 use zk_proto::{
     ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode, ReadOp, Request, Response, Stat,
 };
@@ -239,16 +238,12 @@ impl Txn {
         self.ops.iter().any(is_delete) && !self.ops.iter().any(is_create)
     }
 
-    /// For each operation, the absolute path of a znode that can get a marker as its child without
-    /// making the operation fail.
-    pub(super) fn marker_parents(&self) -> Vec<&str> {
-        let parents = self.ops.iter().map(|op| match op {
-            MultiOp::Create(_) | MultiOp::Delete { .. } => parent_of(op.path()),
-            op => op.path(),
-        });
-        let mut parents: Vec<_> = parents.collect();
-        parents.dedup();
-        parents
+    /// The znode whose data the receipt of an add or a take contains.
+    pub(super) fn receipt_source(&self) -> Option<&str> {
+        let last @ MultiOp::Extended(op) = self.ops.last()? else {
+            return None;
+        };
+        matches!(**op, ExtendedOp::Add(_) | ExtendedOp::Take(_)).then(|| last.path())
     }
 
     /// Adds an extended operation, whose paths are absolute.

@@ -20,6 +20,7 @@ use zk_proto::path::{join as child_path, parent_of};
 use zk_proto::{Add, ExtendedOp, OpCode};
 
 use super::Node;
+use super::commit_once::AppliedTxn;
 use super::txn::{is_extension_refused, mismatched_results_error};
 use crate::layout::KEEP_NODE;
 use crate::{Error, ErrorKind, Handle, IntoData, Result, RetryPolicy};
@@ -82,7 +83,7 @@ impl ValueNode {
             receipt: None,
         };
         let txn = self.zk.txn().extended(ExtendedOp::Add(add.clone()));
-        let sum = match txn.commit_with_receipt().await {
+        let sum = match txn.apply_once().await.and_then(AppliedTxn::into_receipt) {
             // The ordinary requests create the znode, keep a container, or find the right error.
             Err(error) if is_extension_refused(&error) => self.add_with_update(&add).await?,
             sum => sum?,
@@ -138,7 +139,12 @@ impl ValueNode {
                     let set = self.zk.set(&*self.path, data);
                     self.zk.txn().op(set.version(node.stat.version))
                 }
-                None => self.zk.txn().create(&*self.path, data),
+                None => self
+                    .zk
+                    .with_derived_acl()
+                    .await?
+                    .txn()
+                    .create(&*self.path, data),
             };
             // This read costs no round trip. After a conflict, it returns the winner's value.
             let next = lazy(|_| self.zk.get(&*self.path).optional());
@@ -233,6 +239,7 @@ async fn keep_node(zk: &Handle, path: &str, node: &Node) -> Result<bool> {
         return Ok(true);
     }
     let zk = zk.with_retry(RetryPolicy::until_answered());
+    let zk = zk.with_acl_source(path);
     match zk.ensure(child_path(path, KEEP_NODE)).await {
         // An operator has prepared the znode for a client that may only write it.
         Err(error) if error.kind() == ErrorKind::NoAuth && !is_parent => {}

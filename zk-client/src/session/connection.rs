@@ -76,6 +76,8 @@ pub(super) struct PendingRequest<T> {
     pub(super) tries: u32,
     /// The request's share of the limit for requests in flight.
     pub(super) cost: u32,
+    /// See [`SubmittedRequest::is_recoverable`](super::SubmittedRequest::is_recoverable).
+    pub(super) is_recoverable: bool,
     /// Set if the server of the present connection lacks the operation or requires a login, and so
     /// has not applied the request.
     pub(super) if_unsupported: Option<UnsupportedOpAction>,
@@ -109,6 +111,7 @@ impl<T> PendingRequest<T> {
             deadline: None,
             tries: 0,
             cost: 0,
+            is_recoverable: false,
             if_unsupported: None,
         }
     }
@@ -125,6 +128,7 @@ impl<T> PendingRequest<T> {
             deadline: None,
             tries: self.tries,
             cost: self.cost,
+            is_recoverable: false,
             if_unsupported: None,
         }
     }
@@ -169,10 +173,12 @@ impl<T> EstablishedConnection<T> {
         self.last_received.saturating_sub(self.watches_resent_at)
     }
 
-    /// Since when the server has sent nothing, although a request waits for its reply.
+    /// Since when the server has sent nothing, although a request or ping waits for its reply.
     pub(super) fn silent_since(&self) -> Option<Duration> {
-        let oldest = self.in_flight.front()?;
-        Some(oldest.sent.max(self.last_received))
+        let request = self.in_flight.front().map(|request| request.sent);
+        let ping = self.pings_in_flight.front().copied();
+        let oldest = request.into_iter().chain(ping).min()?;
+        Some(oldest.max(self.last_received))
     }
 
     /// The request with this number, and how many earlier requests have no reply yet.
@@ -502,7 +508,6 @@ impl<T> Session<T> {
         let source = if header.err.is_ok() && is_answered_by_leader(&entry.request) {
             connection.last_renewal_sent = connection.last_renewal_sent.max(sent);
             connection.leader_round_trip = now.saturating_sub(sent);
-            self.allow_failovers_if_prompt(now.saturating_sub(sent));
             ReplySource::Leader
         } else {
             ReplySource::Server
@@ -666,9 +671,15 @@ impl<T> Session<T> {
         self.push_result(token, Err(error.with_session(session).with_zxid(zxid)));
     }
 
-    /// Handles the loss of the connection. The client sends reads again on the next one, before
-    /// all waiting requests. Other unanswered requests fail, and their outcome is unknown.
+    /// Handles and reports the loss of the connection.
     pub(super) fn reset_connection(&mut self, now: Duration, repeat: ResendPolicy) {
+        self.set_state_disconnected();
+        self.end_connection(now, repeat);
+    }
+
+    /// Ends the connection. The client sends reads again on the next one, before all waiting
+    /// requests. Other unanswered requests fail, and their outcome is unknown.
+    pub(super) fn end_connection(&mut self, now: Duration, repeat: ResendPolicy) {
         let wait = self.next_reconnect_wait(now);
         let until = now.saturating_add(wait);
         let is_refused = matches!(self.phase, ConnectionPhase::Handshake { .. });
@@ -681,7 +692,6 @@ impl<T> Session<T> {
             open.validity.on_connection_lost();
         }
         self.interrupt_cleanups();
-        self.set_state_disconnected();
 
         let ConnectionPhase::Established(connection) = phase else {
             return;

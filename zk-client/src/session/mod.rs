@@ -39,6 +39,7 @@ mod history_check;
 mod identities;
 mod refusal;
 mod request;
+mod silence;
 #[cfg(test)]
 mod tests;
 mod timing;
@@ -127,6 +128,8 @@ pub(crate) struct SubmittedRequest<T> {
     /// The share of this request in the caller's limit for unanswered requests. See
     /// [`Session::timed_out_request_cost`].
     pub(crate) cost: u32,
+    /// Whether the caller finds out the outcome of this write if the reply is lost.
+    pub(crate) is_recoverable: bool,
 }
 
 /// A successful reply.
@@ -240,9 +243,8 @@ pub(crate) struct Session<T> {
     next_xid: i32,
     /// A lower bound for the deadlines of all requests.
     earliest_request_deadline: Option<Duration>,
-    /// How often the holder of a lease has left a silent server since the leader last answered
-    /// promptly.
-    lease_failovers: u32,
+    /// When the last attempt to connect began.
+    attempt_began_at: Duration,
     /// How many attempts to connect have reached their time limit since the last connection began.
     timed_out_attempts: u32,
     /// Set when the caller has closed or detached the client.
@@ -328,7 +330,7 @@ impl<T> Session<T> {
             first_refusals: Some(0),
             next_xid: 1,
             earliest_request_deadline: None,
-            lease_failovers: 0,
+            attempt_began_at: Duration::ZERO,
             timed_out_attempts: 0,
             closing: None,
             state: State::Connecting,
@@ -396,6 +398,7 @@ impl<T> Session<T> {
         let time_limit = self.connect_timeout(now);
         if let ConnectionPhase::Connecting { deadline } = &mut self.phase {
             *deadline = now + time_limit;
+            self.attempt_began_at = now;
         }
         time_limit
     }
@@ -438,6 +441,7 @@ impl<T> Session<T> {
             timeout,
             watcher,
             cost,
+            is_recoverable,
         } = submission;
         let mut entry = PendingRequest {
             origin: RequestOrigin::User(Some(token)),
@@ -447,6 +451,7 @@ impl<T> Session<T> {
             deadline: timeout.and_then(|timeout| now.checked_add(timeout)),
             tries: 0,
             cost,
+            is_recoverable,
             if_unsupported: None,
         };
         if self.closing.is_some() || self.is_stopped() {
@@ -671,7 +676,10 @@ impl<T> Session<T> {
         self.timed_out_attempts = 0;
         self.phase =
             ConnectionPhase::Established(EstablishedConnection::new(now, response.has_extensions));
-        self.set_state(State::Connected { read_only });
+        // After a move, only the server changes.
+        self.state = State::Connected { read_only };
+        self.actions
+            .push_back(SessionAction::StateChanged(self.state));
         self.send_auths(now);
         self.record_acceptance();
         self.resend_watches(now, cause);

@@ -4,8 +4,9 @@
 //! An address can be a load balancer. So every connection may reach another server, or the same
 //! one again, however many addresses the client knows.
 //!
-//! A lease has half of the session timeout left when the client sends a regular renewal. If the
-//! server does not answer, the client divides that time:
+//! `silence.rs` decides when the client leaves a hung server. Its probes cannot see a server behind
+//! a load balancer, or that a server has lost its quorum. So a lease keeps a part of its validity
+//! for attempts to connect. It has half of the session timeout left at a regular renewal:
 //!
 //! ```text
 //!   renewal                         failover                        valid_until
@@ -29,24 +30,9 @@ const ASSUMED_SERVERS_MIN: u32 = 3;
 /// This many attempts to connect have the first time limit. Then the limit doubles with each one.
 const SHORT_ATTEMPTS: u32 = 3;
 
-/// How often the holder of a lease leaves a silent server without a prompt reply from the leader in
-/// between. Then all servers seem to be slow, and a client that kept moving would get no reply.
-const LEASE_FAILOVERS_MAX: u32 = 2;
-
 /// The client gives up a connection after receiving nothing for this long.
 fn read_timeout(timeout: Duration) -> Duration {
     timeout * 2 / 3
-}
-
-/// The holder of a lease gives up a connection if a server owes a reply and is silent for this
-/// long. Its validity would end with the [`read_timeout`], before it could reach another server.
-fn lease_reply_timeout(timeout: Duration) -> Duration {
-    timeout / 4
-}
-
-/// The holder of a lease waits at least this long for a reply, also if its validity is short.
-fn lease_reply_timeout_min(timeout: Duration) -> Duration {
-    timeout / 8
 }
 
 /// The part of its validity that the holder of a lease keeps for attempts to connect.
@@ -62,11 +48,6 @@ fn lease_connect_timeout_min(timeout: Duration) -> Duration {
 /// A server that works resumes a session within this time.
 fn resume_timeout(timeout: Duration) -> Duration {
     timeout / 6
-}
-
-/// The client sends a ping after sending nothing for this long.
-fn ping_interval(timeout: Duration) -> Duration {
-    timeout / 3
 }
 
 /// The time between two requests that renew the validity of the session.
@@ -92,7 +73,7 @@ impl<T> Session<T> {
             | ConnectionPhase::CheckingHistory(HistoryCheck { deadline, .. }) => *deadline,
             ConnectionPhase::Established(connection) => {
                 let timeout = self.failover_timeout();
-                let ping = connection.last_sent + ping_interval(timeout);
+                let ping = connection.last_sent + self.ping_interval();
                 let renewal = self.next_renewal_at().unwrap_or(ping);
                 let silence_limit = connection.last_received + read_timeout(timeout);
                 ping.min(renewal).min(silence_limit)
@@ -118,6 +99,7 @@ impl<T> Session<T> {
         match &self.phase {
             ConnectionPhase::BackingOff { until } if *until <= now => {
                 let time_limit = self.connect_timeout(now);
+                self.attempt_began_at = now;
                 self.phase = ConnectionPhase::Connecting {
                     deadline: now + time_limit,
                 };
@@ -141,17 +123,12 @@ impl<T> Session<T> {
             }
             ConnectionPhase::Established(connection) => {
                 let timeout = self.failover_timeout();
-                if connection.last_received + read_timeout(timeout) <= now {
-                    self.drop_connection(now);
-                } else if self
-                    .lease_failover_at()
-                    .is_some_and(|failover| failover <= now)
-                {
-                    self.lease_failovers += 1;
+                let is_timed_out = connection.last_received + read_timeout(timeout) <= now;
+                if is_timed_out || self.lease_failover_at().is_some_and(|at| at <= now) {
                     self.drop_connection(now);
                 } else if self.next_renewal_at().is_some_and(|renewal| renewal <= now) {
                     self.send_validity_renewal(now);
-                } else if connection.last_sent + ping_interval(timeout) <= now {
+                } else if connection.last_sent + self.ping_interval() <= now {
                     self.send_ping(now);
                 }
             }
@@ -197,31 +174,24 @@ impl<T> Session<T> {
         Some(connection.last_renewal_sent + renewal_interval(open.timeout))
     }
 
-    /// When the holder of a lease leaves a silent server for another one. A new connection or a
-    /// write can leave less validity than regular renewals do. The client then leaves earlier,
-    /// unless the leader is known to be slow.
+    /// When the holder of a lease leaves a silent server, because only the reserve of its validity
+    /// is left. It first waits long enough for a usual reply.
     fn lease_failover_at(&self) -> Option<Duration> {
         let ConnectionPhase::Established(connection) = &self.phase else {
             return None;
         };
-        let open = self.open_session.as_ref()?;
-        if open.leases == 0 || self.lease_failovers >= LEASE_FAILOVERS_MAX {
-            return None;
-        }
-
-        let silent_since = connection.silent_since()?;
-        let wait_min = lease_reply_timeout_min(open.timeout).max(connection.leader_round_trip * 2);
-        let validity = open.validity.valid_until().saturating_sub(silent_since);
-        let wait = validity.saturating_sub(failover_reserve(open.timeout));
-        Some(silent_since + wait.max(wait_min).min(lease_reply_timeout(open.timeout)))
+        let open = self.open_session.as_ref().filter(|open| open.leases > 0)?;
+        let reserve = failover_reserve(open.timeout);
+        let wait_min = (connection.leader_round_trip * 2).clamp(reserve / 2, reserve);
+        let reserve_begins = open.validity.valid_until().saturating_sub(reserve);
+        Some(reserve_begins.max(connection.silent_since()? + wait_min))
     }
 
-    /// A prompt reply from the leader shows that the ensemble is not slow. The next silence is then
-    /// another failure.
-    pub(super) fn allow_failovers_if_prompt(&mut self, leader_round_trip: Duration) {
-        if leader_round_trip < lease_reply_timeout_min(self.timeout()) {
-            self.lease_failovers = 0;
-        }
+    /// The client sends a ping after sending nothing for this long. So an idle client leaves a hung
+    /// server within a third of its timeout.
+    fn ping_interval(&self) -> Duration {
+        let before_move = self.timeout() / 3 - self.move_duration();
+        before_move.min(self.failover_timeout() / 3)
     }
 
     /// The rest of the validity, if a lease depends on it and it has not ended.

@@ -63,6 +63,7 @@ impl Connect for FakeConnector {
 pub(crate) fn client_builder(servers: &str) -> ClientBuilder {
     let buffer_bytes = 1 << 20;
     Client::builder()
+        .runtime(tokio::runtime::Handle::current())
         .servers(servers)
         .connector(FakeConnector { buffer_bytes })
 }
@@ -107,15 +108,28 @@ impl FakeServer {
         client_builder(&self.address().to_string())
     }
 
-    /// Accepts a connection and reads its handshake, but does not answer it.
-    pub(crate) async fn read_handshake(&self) -> (FakeConnection, ConnectRequest) {
+    /// Accepts a connection, and reads its first four bytes.
+    pub(crate) async fn accept_any(&self) -> FakeConnection {
         let mut accept_queue = self.accept_queue.lock().await;
-        let stream = with_hang_timeout(accept_queue.recv()).await.unwrap();
-        let mut connection = FakeConnection {
+        let mut stream = with_hang_timeout(accept_queue.recv()).await.unwrap();
+        let mut input = BytesMut::zeroed(4);
+        stream.read_exact(&mut input).await.unwrap();
+        FakeConnection {
             stream,
-            input: BytesMut::new(),
+            input,
             zxid: 100,
-        };
+        }
+    }
+
+    /// Accepts a connection and reads its handshake, but does not answer it. Answers each probe
+    /// that arrives before.
+    pub(crate) async fn read_handshake(&self) -> (FakeConnection, ConnectRequest) {
+        let mut connection = self.accept_any().await;
+        while connection.input == "srvr" {
+            // The client may have given up the probe.
+            let _closed = connection.stream.write_all(b"Zookeeper version").await;
+            connection = self.accept_any().await;
+        }
         let frame = connection
             .read_frame()
             .await

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl TestServer {
     /// The paths of all znodes except `/`, the znodes of the server itself, and the
-    /// [markers](zk_client::Handle::create_marker) that sessions keep for reuse.
+    /// [markers](zk_client::ClientConfig::marker_directory) that sessions keep for reuse.
     ///
     /// # Errors
     /// [`Error::Io`].

@@ -139,12 +139,15 @@ impl TestServer {
         Ok(())
     }
 
-    /// A client with a session timeout of 20 s.
+    /// A client from [`client_builder`](crate::client_builder), with a session timeout of 20 s.
     ///
     /// # Errors
     /// [`Error::Client`].
     pub async fn client(&self) -> Result<Client, Error> {
-        Ok(Client::connect(self.connect_string()).await?)
+        Ok(crate::client_builder()
+            .servers(self.connect_string())
+            .connect()
+            .await?)
     }
 
     /// A proxy in front of this server.

@@ -315,6 +315,12 @@ async fn forward_connection(mut client: TcpStream, state: SharedProxyState) {
         let mut server = TcpStream::connect(address).await?;
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
+        // A frame begins with its length, whose first byte is far below a letter.
+        let mut first = [0];
+        client.peek(&mut first).await?;
+        if first[0].is_ascii_lowercase() {
+            return forward_word(&open, &mut client, &mut server).await;
+        }
         let (from_client, to_client) = client.split();
         let (from_server, to_server) = server.split();
         tokio::select! {
@@ -327,6 +333,22 @@ async fn forward_connection(mut client: TcpStream, state: SharedProxyState) {
         _ended = forward => {}
         _cut = watching.wait_for(|state| state.first_uncut_connection > open.number) => {}
     }
+}
+
+/// Forwards a four-letter word and its answer, as soon as the proxy holds no frames.
+async fn forward_word(
+    open: &OpenConnection,
+    client: &mut TcpStream,
+    server: &mut TcpStream,
+) -> io::Result<()> {
+    let mut watching = open.state.subscribe();
+    for direction in [Direction::ToServer, Direction::ToClient] {
+        let released = watching.wait_for(|state| state.frame_hold_count(direction) == 0);
+        released.await.map_err(io::Error::other)?;
+    }
+    tokio::io::copy_bidirectional(client, server)
+        .await
+        .map(drop)
 }
 
 /// The state of one open connection.

@@ -69,6 +69,7 @@ pub(super) async fn run_app(mut settings: AppSettings) {
     let journal = settings.journal;
     let _work = journal.begin_work();
     let mut builder = Client::builder()
+        .runtime(tokio::runtime::Handle::current())
         .servers(settings.servers)
         .connector(settings.sockets)
         .random_seed(settings.random.next())

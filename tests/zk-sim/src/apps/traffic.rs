@@ -24,6 +24,8 @@ pub(super) struct TrafficDecoder {
     /// The session, once the server has granted it.
     pub(super) session: Option<SessionId>,
     is_handshake_sent: bool,
+    /// Whether the connection carries a four-letter word.
+    is_probe: bool,
     sent: BytesMut,
     received: BytesMut,
     /// A planted bug of the recipes, and the requests whose replies it may change.
@@ -37,6 +39,7 @@ impl TrafficDecoder {
             app,
             session: None,
             is_handshake_sent: false,
+            is_probe: false,
             sent: BytesMut::new(),
             received: BytesMut::new(),
             planted_bug: planted.filter(|planted| planted.is_in_recipes()),
@@ -47,6 +50,10 @@ impl TrafficDecoder {
     /// Takes bytes from the client. Returns the bytes to send to the server, and the requests in
     /// them.
     pub(super) fn on_sent(&mut self, bytes: Bytes) -> (Bytes, Vec<(Xid, Request)>) {
+        if !self.is_handshake_sent && bytes == "srvr" {
+            self.is_probe = true;
+            return (bytes, Vec::new());
+        }
         self.sent.extend_from_slice(&bytes);
         let (mut distorted, mut requests) = (BytesMut::new(), Vec::new());
         while let Some(frame) = next_frame(&mut self.sent) {
@@ -77,7 +84,7 @@ impl TrafficDecoder {
 
     /// Takes bytes from the server. Returns the bytes to pass to the client.
     pub(super) fn on_received(&mut self, bytes: Bytes) -> Bytes {
-        if self.session.is_some() && self.planted_bug.is_none() {
+        if self.is_probe || (self.session.is_some() && self.planted_bug.is_none()) {
             return bytes;
         }
         self.received.extend_from_slice(&bytes);

@@ -638,10 +638,25 @@ impl SimServer {
         }
     }
 
+    /// Answers `srvr` as far as a client reads it.
+    fn answer_probe(&mut self, ctx: &mut SimContext, conn: ConnNumber) {
+        let process = self.process.as_ref().expect("it is up");
+        let answer = if process.core.is_serving() {
+            "Zookeeper version"
+        } else {
+            "This ZooKeeper instance is not currently serving requests"
+        };
+        ctx.send(conn, ConnSide::Acceptor, answer.into());
+        self.close_connection(ctx, conn, true);
+    }
+
     fn read_client_frames(&mut self, ctx: &mut SimContext, conn: ConnNumber, has_handshake: bool) {
         let Some(input) = ctx.net.unread_bytes(conn, ConnSide::Acceptor) else {
             return;
         };
+        if !has_handshake && input.starts_with(b"srvr") {
+            return self.answer_probe(ctx, conn);
+        }
         let mut next = || {
             let frame = split_frame(input, FRAME_BYTES_MAX);
             frame.expect("clients of this world send well-formed frames")

@@ -179,22 +179,17 @@ fn a_lease_survives_servers_that_freeze_one_after_the_other() {
     }));
 }
 
-/// Otherwise the client would never receive a reply while all servers are slow.
 #[test]
-fn a_holder_stays_after_leaving_two_servers_in_vain() {
+fn a_holder_stays_at_a_silent_server_until_only_its_reserve_is_left() {
     let mut harness = SessionHarness::connected();
     harness.session.add_lease(1);
-    let stays = [(); 3].map(|()| {
-        let connected = harness.now;
-        while !harness.take_actions().iter().any(is_disconnect) {
-            harness.tick_to_deadline();
-        }
-        let stay = harness.now - connected;
-        harness.open_connection(7);
-        stay
-    });
-    let early = SESSION_TIMEOUT / 6 + SESSION_TIMEOUT / 4;
-    assert_eq!(stays, [early, early, SESSION_TIMEOUT * 2 / 3]);
+    while !harness.take_actions().iter().any(is_disconnect) {
+        harness.tick_to_deadline();
+    }
+    assert_eq!(
+        harness.session.valid_until(),
+        Some(harness.now + SESSION_TIMEOUT / 4)
+    );
 }
 
 #[test]

@@ -237,6 +237,7 @@ impl SessionHarness {
             timeout: None,
             watcher: None,
             cost: 1,
+            is_recoverable: false,
         };
         change(&mut submission);
         self.session.submit(self.now, submission);

@@ -96,6 +96,7 @@ impl Ensemble {
     /// [`Error::Client`].
     pub async fn client(&self) -> Result<Client, Error> {
         Ok(ClientBuilder::from_config(self.client_config())
+            .runtime(tokio::runtime::Handle::current())
             .connect()
             .await?)
     }

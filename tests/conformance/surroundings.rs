@@ -1,0 +1,108 @@
+//! Rules for the surroundings of a real service: its runtime, its ACLs and its bursts.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use futures::StreamExt;
+use futures::future::join_all;
+use tokio::runtime::Builder;
+use tokio::task::LocalSet;
+use tokio::time::{sleep, timeout};
+use zk_client::{Client, Handle};
+use zk_proto::{Acl, Id, OpCode, Perms};
+
+use super::SESSION_TIMEOUT;
+use super::Verdict::{self, Empty, Passed};
+use super::network::{Fault, Role};
+use super::run::LifecycleStep::{Prepare, Start, Stop, Work};
+use super::run::{SETTLE_TIME, TableCell, VirtualRuntime};
+
+/// With the default threads of the client, no guard and no task depends on the caller's runtime.
+/// Only this rule uses the real clock.
+pub(super) fn a_recipe_outlives_the_runtime_of_its_caller(cell: &mut TableCell) -> Result<Verdict> {
+    let mut run = VirtualRuntime::new().block_on(Box::pin(cell.begin_run()))?;
+    let builder = Client::builder().servers(cell.server.to_string());
+    let builder = builder.session_timeout(SESSION_TIMEOUT);
+    let runtime = Builder::new_current_thread().enable_time().build()?;
+    // The tasks of the descriptions are local, so the runtime counts only those of the recipe.
+    LocalSet::new().block_on(&runtime, async {
+        for actor in run.both_actors() {
+            actor.zk = Handle::clone(&*builder.clone().connect().await?);
+        }
+        run.steps(&[Prepare, Start]).await?;
+        tokio::task::yield_now().await;
+        let tasks = runtime.metrics().num_alive_tasks();
+        ensure!(tasks == 0, "{tasks} tasks would end with the runtime");
+        Ok(Passed)
+    })
+}
+
+/// An operator protects the path, and the client has no default ACL. Only the znodes with the
+/// caller's own data get the ACL of the client, as with a plain create.
+pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Verdict> {
+    let acl = vec![Acl::new(Perms::ALL, Id::new("ip", "127.0.0.0/8"))];
+    cell.check(async |mut run| {
+        run.admin
+            .create(&run.actors.peer.path, "")
+            .acl(acl.clone())
+            .await?;
+        for step in [Prepare, Start, Work, Stop] {
+            run.steps(&[step]).await?;
+            let znodes = run.network.state().znodes.clone();
+            for (path, znode) in znodes {
+                let Some((actual, stat)) = run.admin.get_acl(&path).submit().optional().await?
+                else {
+                    continue;
+                };
+                let is_derived = if path.starts_with("/.zk-markers/") && znode.mode.is_ephemeral() {
+                    stat.data_length > 0
+                } else {
+                    path != run.root && !znode.mode.is_ephemeral() && !is_callers_znode(&path)
+                };
+                ensure!(!is_derived || actual == acl, "{path} has {actual:?}");
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Whether the znode is an item, or has a name that the caller has chosen for it.
+fn is_callers_znode(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap();
+    let is_item = name.starts_with("queue-") || name.starts_with("entry-");
+    let chosen = [
+        "a",
+        "b",
+        "barrier",
+        "node",
+        "peer",
+        "web/peer",
+        "web/subject",
+    ];
+    let is_chosen = |name| format!("{path}/").contains(&format!("/recipe/{name}/"));
+    is_item || chosen.iter().any(is_chosen)
+}
+
+/// Many calls give up while the server stalls. Finding their znodes takes few lists.
+pub(super) fn abandoned_calls_share_their_search(cell: &mut TableCell) -> Result<Verdict> {
+    const CALLS: usize = 40;
+    cell.run(async |mut run| {
+        if run.recipe.try_acquire(&run.actors.subject).is_none() {
+            return Ok(Empty("the calls have no try_* form"));
+        }
+        run.steps(&[Prepare]).await?;
+        run.network.state().fault = Some((Fault::LateReply, 0));
+        let guards = (0..CALLS).filter_map(|_| run.recipe.guards(&run.actors.subject));
+        let calls = join_all(guards.map(StreamExt::into_future));
+        ensure!(timeout(Duration::from_secs(1), calls).await.is_err());
+
+        run.network.state().log.clear();
+        sleep(SETTLE_TIME).await;
+        run.check_no_ephemerals()?;
+        let mut lists = std::mem::take(&mut run.network.state().log);
+        let ops = [OpCode::GET_CHILDREN, OpCode::GET_CHILDREN2, OpCode::PAGE];
+        lists.retain(|(role, request, _)| *role == Role::Subject && ops.contains(&request.op()));
+        ensure!(lists.len() <= 4, "the cleanup takes {} lists", lists.len());
+        Ok(Passed)
+    })
+}

@@ -1,0 +1,81 @@
+//! The runtimes on which clients work in the background (ADR 30).
+//!
+//! All clients of a process share two threads. One runs the sessions. The other runs the tasks of
+//! recipes, which call checks and codecs of the application and so can be blocked.
+
+use std::future::pending;
+use std::sync::{LazyLock, mpsc};
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Handle};
+use tokio_util::sync::CancellationToken;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Runtimes {
+    pub(crate) sessions: Handle,
+    pub(crate) recipes: Handle,
+    /// Cancelled when the process exits.
+    pub(crate) exit: CancellationToken,
+}
+
+impl Runtimes {
+    /// The threads of the library. The first call starts them.
+    pub(crate) fn shared() -> &'static Self {
+        static SHARED: LazyLock<Runtimes> = LazyLock::new(|| {
+            let runtimes = Runtimes {
+                sessions: start_thread("zk-sessions"),
+                recipes: start_thread("zk-recipes"),
+                exit: CancellationToken::new(),
+            };
+            let is_registered = shutdown_hooks::add_shutdown_hook(close_sessions);
+            assert!(is_registered, "the system can register an exit handler");
+            runtimes
+        });
+        &SHARED
+    }
+
+    /// Runs all tasks on one runtime of the application. Its end closes the sessions.
+    pub(crate) fn of_application(runtime: Handle) -> Self {
+        Self {
+            sessions: runtime.clone(),
+            recipes: runtime,
+            exit: CancellationToken::new(),
+        }
+    }
+}
+
+fn start_thread(name: &str) -> Handle {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.expect("the system can create an event queue");
+    let handle = runtime.handle().clone();
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    let started = thread.spawn(move || runtime.block_on(pending::<()>()));
+    started.expect("the system can start a thread");
+    handle
+}
+
+/// Runs when the process exits. The tasks of dropped recipes end first, because their leases would
+/// keep the sessions open.
+extern "C" fn close_sessions() {
+    let runtimes = Runtimes::shared();
+    run_ready_tasks(&runtimes.recipes);
+    runtimes.exit.cancel();
+    run_ready_tasks(&runtimes.sessions);
+}
+
+/// Blocks until the runtime has polled its woken tasks, and the tasks that these wake or abort.
+fn run_ready_tasks(runtime: &Handle) {
+    let (done, receiver) = mpsc::channel::<()>();
+    runtime.spawn(async move {
+        for _ in 0..EXIT_ROUNDS {
+            tokio::task::yield_now().await;
+        }
+        drop(done);
+    });
+    // A blocked thread must not prevent the exit. Its sessions then expire.
+    let _timed_out = receiver.recv_timeout(EXIT_WAIT_MAX);
+}
+
+/// Tokio polls up to 61 tasks in each round.
+const EXIT_ROUNDS: u32 = 256;
+const EXIT_WAIT_MAX: Duration = Duration::from_secs(1);

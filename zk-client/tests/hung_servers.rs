@@ -1,0 +1,107 @@
+//! The client leaves a hung server soon, and stays at a server that is only slow. A fake server
+//! hangs while the test does not call it.
+#![expect(clippy::unwrap_used, reason = "a test")]
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use zk_client::{Client, ClientBuilder, OpCode, Stat, State};
+use zk_proto::Response;
+
+use crate::fake::{FIRST_SESSION_ID, FakeConnection, FakeServer, client_builder};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn builder_for(first: &FakeServer, second: &FakeServer) -> ClientBuilder {
+    client_builder(&format!("{},{}", first.address(), second.address()))
+}
+
+/// Returns a client with a timeout of 30 s, its connection, its server, and another server.
+async fn connect() -> (Client, FakeConnection, FakeServer, FakeServer) {
+    let (own, other) = (FakeServer::start(), FakeServer::start());
+    let zk = builder_for(&own, &other)
+        .connect_in_background()
+        .await
+        .unwrap();
+    let (connection, is_swapped) = tokio::select! {
+        connection = own.accept(FIRST_SESSION_ID) => (connection, false),
+        connection = other.accept(FIRST_SESSION_ID) => (connection, true),
+    };
+    zk.live_session().await.unwrap();
+    if is_swapped {
+        (zk, connection, other, own)
+    } else {
+        (zk, connection, own, other)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_waits_about_half_a_second_for_a_hung_server() {
+    for seed in 0..8 {
+        let (hung, healthy) = (FakeServer::start(), FakeServer::start());
+        let builder = builder_for(&hung, &healthy).random_seed(seed);
+        let connect = builder.connect_timeout(SECOND * 6 / 10).connect();
+        tokio::join!(connect, healthy.accept(FIRST_SESSION_ID))
+            .0
+            .unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_is_served_elsewhere_within_two_seconds_and_the_client_stays_connected() {
+    let (zk, _connection, _hung, other) = connect().await;
+    let mut states = zk.states();
+    let read = zk.exists("/a").timeout(2 * SECOND).submit();
+    let mut connection = other.accept(FIRST_SESSION_ID).await;
+    connection.expect_exists("/a", 0).await;
+    read.await.unwrap();
+    let change = states.next().await.unwrap();
+    assert_eq!(change.to, State::Connected { read_only: false });
+    assert_eq!(change.server, Some(other.address()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_client_moves_within_a_third_of_its_timeout() {
+    let (_zk, _connection, _hung, other) = connect().await;
+    timeout(10 * SECOND, other.read_handshake()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_without_recovery_keeps_its_connection() {
+    let (zk, mut connection, _hung, other) = connect().await;
+    let write = zk.set("/a", "").submit();
+    assert!(timeout(15 * SECOND, other.accept_any()).await.is_err());
+    connection
+        .answer_request(OpCode::SET_DATA, Response::Stat(Stat::default()))
+        .await;
+    write.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_client_stays_while_all_servers_hang() {
+    let (zk, mut connection, _own, _other) = connect().await;
+    let read = zk.exists("/a").submit();
+    tokio::time::sleep(15 * SECOND).await;
+    connection.expect_exists("/a", 0).await;
+    read.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_server_keeps_its_client_and_gets_few_probes() {
+    let (zk, mut connection, own, other) = connect().await;
+    let read = zk.exists("/a").submit();
+    let mut probes = 0;
+    let answer_probes = async {
+        loop {
+            own.accept_any().await;
+            probes += 1;
+        }
+    };
+    tokio::select! {
+        _ = timeout(15 * SECOND, answer_probes) => {}
+        _ = other.accept_any() => panic!("the client contacts another server"),
+    }
+    assert_eq!(probes, 5);
+    connection.expect_exists("/a", 0).await;
+    read.await.unwrap();
+}
