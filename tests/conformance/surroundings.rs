@@ -85,24 +85,33 @@ fn is_callers_znode(path: &str) -> bool {
 
 /// Many calls give up while the server stalls. Finding their znodes takes few lists.
 pub(super) fn abandoned_calls_share_their_search(cell: &mut TableCell) -> Result<Verdict> {
-    const CALLS: usize = 40;
+    const CALLS: usize = 100;
     cell.run(async |mut run| {
         if run.recipe.try_acquire(&run.actors.subject).is_none() {
             return Ok(Empty("the calls have no try_* form"));
         }
         run.steps(&[Prepare]).await?;
+        run.network.state().log.clear();
         run.network.state().fault = Some((Fault::LateReply, 0));
         let guards = (0..CALLS).filter_map(|_| run.recipe.guards(&run.actors.subject));
         let calls = join_all(guards.map(StreamExt::into_future));
         ensure!(timeout(Duration::from_secs(1), calls).await.is_err());
 
-        run.network.state().log.clear();
         sleep(SETTLE_TIME).await;
         run.check_no_ephemerals()?;
         let mut lists = std::mem::take(&mut run.network.state().log);
         let ops = [OpCode::GET_CHILDREN, OpCode::GET_CHILDREN2, OpCode::PAGE];
+        if !lists.iter().any(|(_, request, _)| request.is_write()) {
+            return Ok(Empty(
+                "the calls begin with a read, so they leave nothing to clean up",
+            ));
+        }
         lists.retain(|(role, request, _)| *role == Role::Subject && ops.contains(&request.op()));
-        ensure!(lists.len() <= 4, "the cleanup takes {} lists", lists.len());
+        ensure!(
+            lists.len() < CALLS / 2,
+            "the calls take {} lists",
+            lists.len()
+        );
         Ok(Passed)
     })
 }

@@ -216,9 +216,10 @@ impl LockQueue {
                 .sequential()
                 .owned()
                 .into_future();
-            let children = self.list_predecessors(&session, name);
+            let may_prefetch = session.requests_in_flight() < PREFETCH_IN_FLIGHT_MAX;
+            let children = may_prefetch.then(|| self.list_predecessors(&session, name));
             let mut waiter = LockWaiter::new(self, created.await?);
-            waiter.prefetched_children = Some(children.left_future());
+            waiter.prefetched_children = children.map(FutureExt::left_future);
             Ok(waiter)
         })
         .await
@@ -295,6 +296,10 @@ pub(crate) async fn create_if_held(
     })
     .await
 }
+
+/// With more unanswered requests, a contender lists only after its create. Otherwise each call that
+/// gives up during a stall would receive all other contenders from a server without pages.
+const PREFETCH_IN_FLIGHT_MAX: usize = 64;
 
 /// The sequence numbers that cannot overflow while a client holds a znode.
 const SAFE_SEQUENCE_RANGE: Range<i32> = 0..i32::MAX / 2;

@@ -31,6 +31,12 @@ impl InFlightLimit {
         size.clamp(self.cost_min, self.cost_max)
     }
 
+    /// The number of unanswered requests. A long request counts several times.
+    pub(crate) fn request_count(&self) -> usize {
+        let used = (self.cost_max as usize).saturating_sub(self.permits.available_permits());
+        used / self.cost_min as usize
+    }
+
     /// Takes space without waiting. Returns whether the request may be sent.
     pub(crate) fn try_acquire(&self, cost: u32) -> bool {
         match self.permits.try_acquire_many(cost) {

@@ -18,6 +18,12 @@ impl Handle {
         &self.0.shared.runtimes.sessions
     }
 
+    /// The approximate number of the client's unanswered requests.
+    #[must_use]
+    pub fn requests_in_flight(&self) -> usize {
+        self.0.shared.in_flight_limit.request_count()
+    }
+
     /// Declares whether the caller finds out the outcome of its writes after a lost reply. Only
     /// then may the client leave a hung server early.
     #[must_use]
