@@ -54,13 +54,6 @@ async fn create_children(zk: &Client, parent: &str, count: usize) {
 async fn an_increment_is_one_request_with_any_number_of_contenders() {
     let server = TestServer::start().await.unwrap();
     let clients = join_all((0..10).map(|_| connect(&server, true))).await;
-    server
-        .client()
-        .await
-        .unwrap()
-        .create("/n", [0; 8])
-        .await
-        .unwrap();
     for (zk, _) in &clients {
         AtomicLong::new(zk, "/n").add(1).await.unwrap();
     }

@@ -58,7 +58,7 @@ fn a_guard_outlives_the_runtime_of_the_application() {
 }
 
 #[tokio::test]
-async fn a_check_that_blocks_does_not_stop_the_session() {
+async fn a_check_that_blocks_stops_neither_the_session_nor_other_recipes() {
     let server = start_server_on_real_clock().await;
     let zk = Client::connect(server.connect_string()).await.unwrap();
     zk.create("/limit", "7").await.unwrap();
@@ -71,7 +71,9 @@ async fn a_check_that_blocks_does_not_stop_the_session() {
     };
     let _config = Config::with_check(&zk, "/limit", ConfigOptions::default(), check);
     checks.recv_timeout(HANG_TIMEOUT).unwrap();
-    or_timeout(zk.sync("/")).await.unwrap();
+    or_timeout(TreeCache::new(&zk, "/limit").ready())
+        .await
+        .unwrap();
 }
 
 const EXIT_TEST: &str = "threads::the_exit_closes_each_session_without_a_guard";

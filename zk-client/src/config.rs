@@ -217,17 +217,6 @@ pub(crate) struct ValidatedConfig {
     pub(crate) runtimes: Runtimes,
 }
 
-impl ValidatedConfig {
-    /// Whether the client presents anything that a server can authenticate.
-    pub(crate) fn has_credentials(&self) -> bool {
-        #[cfg(feature = "sasl")]
-        if self.config.sasl.is_some() {
-            return true;
-        }
-        !self.auths.is_empty() || self.dialer.has_tls()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

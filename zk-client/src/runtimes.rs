@@ -3,7 +3,6 @@
 //! All clients of a process share two threads. One runs the sessions. The other runs the tasks of
 //! recipes, which call checks and codecs of the application and so can be blocked.
 
-use std::future::pending;
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
@@ -44,14 +43,16 @@ impl Runtimes {
     }
 }
 
+/// The runtime lasts as long as the process.
 fn start_thread(name: &str) -> Handle {
-    let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.expect("the system can create an event queue");
-    let handle = runtime.handle().clone();
-    let thread = std::thread::Builder::new().name(name.to_owned());
-    let started = thread.spawn(move || runtime.block_on(pending::<()>()));
-    started.expect("the system can start a thread");
-    handle
+    let mut builder = Builder::new_multi_thread();
+    let runtime = builder
+        .worker_threads(1)
+        .thread_name(name)
+        .enable_all()
+        .build();
+    let runtime = runtime.expect("the system can start a thread");
+    Box::leak(Box::new(runtime)).handle().clone()
 }
 
 /// Runs when the process exits. The tasks of dropped recipes end first, because their leases would

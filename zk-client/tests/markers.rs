@@ -1,7 +1,7 @@
 //! Where markers are, and which clients can use them.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use zk_client::{Acl, Client, Credentials, ErrorKind, Handle, Id, Outcome, Perms, Result};
+use zk_client::{Acl, Client, Credentials, Handle, Id, Outcome, Perms, Result};
 use zk_testkit::{TestServer, client_builder};
 
 fn only_for_creator() -> [Acl; 1] {
@@ -93,7 +93,30 @@ async fn the_receipt_of_a_take_does_not_reveal_the_item() {
         .await
         .unwrap();
     zk.take("/jobs", "job-").await.unwrap();
-    let key = zk.children("/.zk-markers").await.unwrap().names.remove(0);
-    let read = anonymous.get(format!("/.zk-markers/{key}")).await;
-    assert_eq!(read.unwrap_err().kind(), ErrorKind::NoAuth);
+    for key in zk.children("/.zk-markers").await.unwrap().names {
+        let read = anonymous.get(format!("/.zk-markers/{key}")).await;
+        assert!(read.is_err() || read.unwrap().data.is_empty());
+    }
+}
+
+#[tokio::test]
+async fn tenants_without_admin_share_the_directory_through_their_default_acl() {
+    let server = TestServer::start().await.unwrap();
+    let admin = connect_as(server.connect_string(), "one:1").await;
+    admin.add_auth("digest", "two:2").await.unwrap();
+    admin
+        .create("/app", "")
+        .acl(only_for_creator())
+        .await
+        .unwrap();
+    let (mut acl, _) = admin.get_acl("/app").await.unwrap();
+    acl.iter_mut()
+        .for_each(|entry| entry.perms.0 &= !Perms::ADMIN.0);
+    admin.set_acl("/", acl.clone()).await.unwrap();
+
+    let one = connect_as(server.connect_string(), "one:1").await;
+    let two = connect_as(server.connect_string(), "two:2").await;
+    for tenant in [&one, &two] {
+        write_once(&tenant.with_acl(acl.clone())).await.unwrap();
+    }
 }

@@ -19,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{TryStreamExt, future};
 use serde::de::DeserializeOwned;
+use tokio::runtime::{self, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -396,7 +397,7 @@ impl<T> ConfigUpdater<T> {
     /// Decodes and checks a value. Logs a warning with `path` if the value is invalid.
     fn decode(&self, path: &str, data: Bytes) -> Result<ValidValue<T>> {
         let decode = || {
-            let value = (self.decode)(&data)?;
+            let value = allow_blocking(|| (self.decode)(&data))?;
             Ok(ValidValue {
                 data,
                 value: Arc::new(value),
@@ -438,5 +439,13 @@ impl<T> ConfigUpdater<T> {
             Ok(None) => {}
             Err(error) => warn!(path, %error, "cannot read the last configuration"),
         }
+    }
+}
+
+/// Runs code of the application. The other tasks of this thread continue on another one meanwhile.
+fn allow_blocking<T>(work: impl FnOnce() -> T) -> T {
+    match runtime::Handle::current().runtime_flavor() {
+        RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+        _ => work(),
     }
 }

@@ -7,7 +7,7 @@
 use tracing::warn;
 use zk_client::{ErrorKind, Handle, Node};
 
-use super::item_node::{ExpectedNode, commit_if_present, item_txn};
+use super::item_node::{ExpectedNode, commit_if_present, item_txn, moved_item_acl};
 use super::shard::{BATCH_BYTES_MAX, QueueShard};
 use crate::error::Result;
 use crate::layout::child_path;
@@ -24,13 +24,14 @@ impl QueueShard {
         let copy = choose_copy(zk, &directory, name, &item).await?;
 
         let path = self.item_path(name);
-        let zk = &zk.with_derived_acl().await?.with_acl_of(&path).await?;
+        let acl = moved_item_acl(zk, &path).await?;
+        let create = zk.create(&copy.path, item.data.clone()).acl(acl);
         warn!(path, "moving the item to {}", copy.path);
         let mut txn = item_txn(zk).op(zk.delete(&path).version(item.stat.version));
         if !is_long(&item) {
-            txn = txn.create(copy.path, item.data);
+            txn = txn.op(create);
         } else if !copy.exists {
-            zk.create(copy.path, item.data).await?;
+            create.await?;
         }
         let expected = ExpectedNode::new(zk, path, item.stat.czxid);
         // An item that is no longer present has left the queue too.

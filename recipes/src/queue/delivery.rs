@@ -21,7 +21,9 @@ use tracing::warn;
 use zk_client::{ErrorKind, Outcome, OwnedNode, Parents, SessionRef, Zxid};
 
 use super::cursor::{ItemChoice, ShardCursor, on_task_failure};
-use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
+use super::item_node::{
+    ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn, moved_item_acl,
+};
 use super::shard::{QueueShard, is_missing};
 use crate::core::arguments::DURATION_MAX;
 use crate::core::attempts::RetryExt;
@@ -503,8 +505,8 @@ async fn remove_claimed_items(claims: Vec<(Arc<Claim>, HeldNodes)>) -> Result<()
             .add_release_to_txn(txn)
             .op(nodes.session().delete(&path));
         if let Some(rest) = &claim.rest {
-            let zk = nodes.session().with_acl_of(&path).await?;
-            txn = txn.op(zk.create(&path, rest));
+            let acl = moved_item_acl(nodes.session(), &path).await?;
+            txn = txn.op(nodes.session().create(&path, rest).acl(acl));
         }
         owners.resize(txn.len(), claim);
         items.push(ExpectedNode::new(nodes.session(), path, claim.item_czxid));

@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use tracing::warn;
-use zk_client::{CodecError, Handle, Node, Outcome, RetryPolicy, Txn, Zxid};
+use zk_client::{
+    Acl, CodecError, ErrorKind, Handle, Id, Node, Outcome, Perms, RetryPolicy, Txn, Zxid,
+};
 
 use super::shard::QueueShard;
 use crate::core::attempts::{Attempt, RetryExt, repeat};
@@ -130,4 +132,15 @@ pub(super) async fn commit_if_present(
         }
     };
     repeat(zk, attempt).await?
+}
+
+/// Returns the ACL for an item that moves. The item becomes private if the server hides the ACL of
+/// `source`, because an error would lose the item or block the queue.
+pub(super) async fn moved_item_acl(zk: &Handle, source: &str) -> Result<Vec<Acl>> {
+    match zk.with_acl_of(source).await {
+        Err(error) if error.kind() == ErrorKind::NoAuth => {
+            Ok(vec![Acl::new(Perms::ALL, Id::new("auth", ""))])
+        }
+        derived => Ok(derived?.acl().to_vec()),
+    }
 }

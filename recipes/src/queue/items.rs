@@ -13,10 +13,12 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tracing::warn;
-use zk_client::{Acl, ErrorKind, Handle, Id, Outcome, Perms, Zxid};
+use zk_client::{ErrorKind, Handle, Outcome, Zxid};
 
 use super::cursor::{ShardCursor, on_task_failure};
-use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
+use super::item_node::{
+    ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn, moved_item_acl,
+};
 use super::shard::QueueShard;
 use crate::core::attempts::{RetryExt, TaskBackoff};
 use crate::core::stream::named_stream;
@@ -212,20 +214,16 @@ impl QueueShard {
     }
 
     async fn try_put_back(self: &Arc<Self>, name: &str, czxid: Zxid, data: &Bytes) -> Result<()> {
-        // The ACL of the item is gone, so the item follows the queue. No other copy exists, so it
-        // becomes private if the server hides that ACL.
+        // The ACL of the item is gone, so the item follows the queue.
         let zk = self.queue.zk.until_answered();
-        let zk = match zk.with_derived_acl().await {
-            Err(error) if error.kind() == ErrorKind::NoAuth => {
-                zk.with_acl([Acl::new(Perms::ALL, Id::new("auth", ""))])
-            }
-            derived => derived?,
-        };
+        let acl = moved_item_acl(&zk, &self.queue.path).await?;
 
         // The old name keeps the order. But a newer directory needs that name for a new item.
         let directory = zk.exists(self.items_path()).await?;
         if directory.is_some_and(|stat| stat.czxid <= czxid) {
-            let txn = zk.txn().create(self.item_path(name), data);
+            let txn = zk
+                .txn()
+                .op(zk.create(self.item_path(name), data).acl(acl.clone()));
             match txn.commit_once().await {
                 Ok(_) => return Ok(()),
                 Err(error) if is_write_conflict(&error) => {}
@@ -235,7 +233,7 @@ impl QueueShard {
 
         let key = self.queue.options.format.parse(name);
         let rank = key.map_or(Rank::Arrival, |key| key.rank);
-        self.put_with(&zk, vec![(rank, data.clone())]).await
+        self.put_with(&acl, vec![(rank, data.clone())]).await
     }
 }
 

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
-use zk_client::{Handle, Txn};
+use zk_client::{Acl, Handle, Txn};
 
 use super::cursor::on_task_failure;
 use super::shard::{QueueShard, is_missing};
@@ -24,23 +24,24 @@ use crate::layout::Rank;
 impl QueueShard {
     /// Adds a znode for each entry, all in one transaction.
     pub(super) async fn put(self: &Arc<Self>, nodes: Vec<(Rank, Bytes)>) -> Result<()> {
-        self.put_with(&self.queue.zk.retrying(), nodes).await
+        self.put_with(self.queue.zk.acl(), nodes).await
     }
 
-    /// Like [`put`](Self::put), with the ACL and the retry policy of `zk`.
+    /// Like [`put`](Self::put), with another ACL.
     pub(super) async fn put_with(
         self: &Arc<Self>,
-        zk: &Handle,
+        acl: &[Acl],
         nodes: Vec<(Rank, Bytes)>,
     ) -> Result<()> {
         let options = &self.queue.options;
         options.check(&self.queue.path)?;
 
+        let zk = self.queue.zk.retrying();
         let count = nodes.len();
         let mut txn = zk.txn();
         for (rank, data) in nodes {
             let prefix = self.item_path(&self.name_prefix(rank)?);
-            txn = txn.op(zk.create(prefix, data).sequential());
+            txn = txn.op(zk.create(prefix, data).acl(acl).sequential());
         }
 
         let Some(items_max) = options.items_max.filter(|_| count > 0) else {

@@ -1,6 +1,5 @@
 //! The state of one session, which the client's task shares with all handles.
 
-use std::collections::BTreeMap;
 use std::sync::{MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -26,18 +25,10 @@ pub(crate) struct SessionInfo {
     end: OnceLock<SessionEnd>,
     /// The task cancels this after it has set `end`.
     ended: CancellationToken,
-    markers: std::sync::Mutex<SessionMarkers>,
+    idle_keys: std::sync::Mutex<Vec<IdleKey>>,
 }
 
-/// The znodes that a session keeps for itself. All paths are absolute.
-#[derive(Debug, Default)]
-pub(crate) struct SessionMarkers {
-    /// The idempotency keys that no transaction uses.
-    pub(crate) idle_keys: Vec<IdleKey>,
-    /// The ACLs of the znodes whose data the keys contain.
-    pub(crate) source_acls: BTreeMap<String, Vec<Acl>>,
-}
-
+/// An idempotency key that no transaction uses. Its path is absolute.
 #[derive(Debug)]
 pub(crate) struct IdleKey {
     pub(crate) path: String,
@@ -61,7 +52,7 @@ impl SessionInfo {
             renewal_wait_lock: Mutex::default(),
             end: OnceLock::new(),
             ended: CancellationToken::new(),
-            markers: std::sync::Mutex::default(),
+            idle_keys: std::sync::Mutex::default(),
         }
     }
 
@@ -73,8 +64,10 @@ impl SessionInfo {
         info
     }
 
-    pub(crate) fn markers(&self) -> MutexGuard<'_, SessionMarkers> {
-        self.markers.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn idle_keys(&self) -> MutexGuard<'_, Vec<IdleKey>> {
+        self.idle_keys
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set_valid_until(&self, since_origin: Duration) {

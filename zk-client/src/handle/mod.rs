@@ -6,7 +6,7 @@ mod recipe_support;
 
 use std::fmt;
 use std::ops::Deref;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -55,8 +55,6 @@ pub(crate) struct SharedClientState {
     pub(crate) runtimes: Runtimes,
     deferred_close: Weak<DeferredClose>,
     pub(crate) marker_directory: String,
-    /// Whether the servers know an authenticated identity, as far as the client can see.
-    pub(crate) has_credentials: AtomicBool,
     pub(crate) listings: SharedListings,
 }
 
@@ -405,7 +403,6 @@ impl Client {
         let random = settings.dialer.random.clone();
         let runtimes = settings.runtimes.clone();
         let marker_directory = settings.config.marker_directory.clone();
-        let has_credentials = settings.has_credentials().into();
 
         let channels = driver::start(settings);
         let shared = SharedClientState {
@@ -423,7 +420,6 @@ impl Client {
             runtimes,
             deferred_close: channels.deferred_close,
             marker_directory,
-            has_credentials,
             listings: SharedListings::default(),
         };
         let handle = Handle(Arc::new(HandleInner {
@@ -467,9 +463,6 @@ impl Client {
     /// reconnects. [`ErrorKind::Closed`] if the client is closed.
     pub async fn add_auth(&self, scheme: impl Into<String>, auth: impl IntoData) -> Result<()> {
         let (result_sender, answer) = oneshot::channel();
-        self.shared_state()
-            .has_credentials
-            .store(true, Ordering::Relaxed);
         self.send(DriverCommand::Auth {
             scheme: scheme.into(),
             auth: auth.into_data(),
@@ -508,9 +501,6 @@ impl Client {
             crate::net::login::check_login(login)
                 .map_err(|kind| Error::not_applied(OpCode::SASL, None, kind))?;
         }
-        self.shared_state()
-            .has_credentials
-            .store(true, Ordering::Relaxed);
         self.send(DriverCommand::SetCredentials(Box::new(credentials)));
         Ok(())
     }

@@ -88,7 +88,7 @@ impl Txn {
         let mut unusable_keys = 0;
         loop {
             let zk = retry.retrying_handle();
-            let key = match IdempotencyKey::acquire(&zk, self.receipt_source()).await {
+            let key = match IdempotencyKey::acquire(&zk).await {
                 Ok(key) => key,
                 Err(error) if error.kind() == ErrorKind::QuotaExceeded && self.frees_space() => {
                     let results = self.clone().with_handle(zk.with_recovery(false)).await?;
@@ -172,11 +172,11 @@ struct IdempotencyKey {
 
 impl IdempotencyKey {
     /// Takes an idle key of the session that has the right ACL, or creates a key.
-    async fn acquire(handle: &Handle, source: Option<&str>) -> Result<Self> {
-        let acl = handle.marker_acl(source, handle.has_credentials()).await?;
+    async fn acquire(handle: &Handle) -> Result<Self> {
+        let acl = handle.marker_acl();
         let session = handle.session();
         let idle_key = {
-            let keys = &mut session.info().markers().idle_keys;
+            let keys = &mut session.info().idle_keys();
             let index = keys.iter().rposition(|key| key.acl == acl);
             index.map(|index| keys.remove(index))
         };
@@ -184,7 +184,7 @@ impl IdempotencyKey {
             return Ok(Self::new(session, key));
         }
 
-        let (marker, acl) = handle.create_marker_for(source).await?;
+        let marker = handle.create_marker().await?;
         let session = marker.session().clone();
         let path = handle.prepend_chroot_unchecked(marker.keep().into_path());
         Ok(Self::new(
@@ -316,7 +316,7 @@ impl IdempotencyKey {
             return;
         }
         self.delete_on_drop.disarm();
-        let idle_keys = &mut self.session.info().markers().idle_keys;
+        let idle_keys = &mut self.session.info().idle_keys();
         if idle_keys.len() == IDLE_KEYS_MAX {
             drop(Self::new(self.session.clone(), idle_keys.remove(0)));
         }

@@ -238,14 +238,6 @@ impl Txn {
         self.ops.iter().any(is_delete) && !self.ops.iter().any(is_create)
     }
 
-    /// The znode whose data the receipt of an add or a take contains.
-    pub(super) fn receipt_source(&self) -> Option<&str> {
-        let last @ MultiOp::Extended(op) = self.ops.last()? else {
-            return None;
-        };
-        matches!(**op, ExtendedOp::Add(_) | ExtendedOp::Take(_)).then(|| last.path())
-    }
-
     /// Adds an extended operation, whose paths are absolute.
     pub(crate) fn extended(self, op: ExtendedOp) -> Self {
         self.op(TxnOp(Ok(op.into())))
