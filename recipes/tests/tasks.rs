@@ -563,9 +563,11 @@ async fn a_site_that_does_not_vote_in_time_aborts_the_change() {
     let decided = or_timeout(commit.propose("x", ["a"])).await;
     assert_eq!(decided.unwrap(), Decision::Abort);
     let late = next_proposal(&mut commit.join("a")).await;
-    // The stream was dropped, so another client may vote for the site.
+    // The stream was dropped, which recalls the proposal. The proposal keeps the site.
     or_timeout(late.ended()).await;
     assert_term_lost(&or_timeout(late.vote(true)).await);
+    assert!(zk.exists(late.path()).await.unwrap().is_some());
+    drop(late);
     let mut proposals = commit.join("a");
     let late = next_proposal(&mut proposals).await;
     assert_eq!(or_timeout(late.vote(true)).await.unwrap(), Decision::Abort);

@@ -177,6 +177,7 @@ fn a_write_that_a_removed_observer_repeats_is_applied_once() {
         let mut client = ensemble.connect_with_request(observer, connect_request(20_000));
 
         // The write is delayed on the link, and the observer misses its removal.
+        ensemble.faults.omits_membership = true;
         let link = ensemble.link_of(observer);
         let ends = [observer, ensemble.links[&link].1];
         ensemble.lose_data_between(&ends, &ends[..1]);
