@@ -54,6 +54,8 @@ impl CliSession {
         let hosts: Vec<String> = servers.hosts().iter().map(ToString::to_string).collect();
         let mut builder =
             ClientBuilder::from_config(options.client_config()?).servers(hosts.join(","));
+        // On one thread, the tasks that print events run in the order of the session's packets.
+        builder = builder.runtime(tokio::runtime::Handle::current());
         for (scheme, auth) in options.logins()? {
             builder = builder.auth(scheme, auth);
         }
