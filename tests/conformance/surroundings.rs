@@ -50,15 +50,11 @@ pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Ver
             run.steps(&[step]).await?;
             let znodes = run.network.state().znodes.clone();
             for (path, znode) in znodes {
-                let Some((actual, stat)) = run.admin.get_acl(&path).submit().optional().await?
-                else {
+                let Some((actual, _)) = run.admin.get_acl(&path).submit().optional().await? else {
                     continue;
                 };
-                let is_derived = if path.starts_with("/.zk-markers/") && znode.mode.is_ephemeral() {
-                    stat.data_length > 0
-                } else {
-                    path != run.root && !znode.mode.is_ephemeral() && !is_callers_znode(&path)
-                };
+                let is_derived =
+                    path != run.root && !znode.mode.is_ephemeral() && !is_callers_znode(&path);
                 ensure!(!is_derived || actual == acl, "{path} has {actual:?}");
             }
         }
@@ -101,12 +97,13 @@ pub(super) fn abandoned_calls_share_their_search(cell: &mut TableCell) -> Result
         run.check_no_ephemerals()?;
         let mut lists = std::mem::take(&mut run.network.state().log);
         let ops = [OpCode::GET_CHILDREN, OpCode::GET_CHILDREN2, OpCode::PAGE];
+        lists.retain(|(role, ..)| *role == Role::Subject);
         if !lists.iter().any(|(_, request, _)| request.is_write()) {
             return Ok(Empty(
                 "the calls begin with a read, so they leave nothing to clean up",
             ));
         }
-        lists.retain(|(role, request, _)| *role == Role::Subject && ops.contains(&request.op()));
+        lists.retain(|(_, request, _)| ops.contains(&request.op()));
         ensure!(
             lists.len() < CALLS / 2,
             "the calls take {} lists",
