@@ -132,9 +132,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     ///
     /// # Errors
     /// As [`register`](Self::register), or [`Error::Client`](crate::Error::Client) if a server
-    /// refuses a request. The outcome is [unknown](Outcome::Unknown) only if the session has ended,
-    /// or if a reply is lost and the client may not create znodes in the registry's path or above
-    /// it.
+    /// refuses a request. The outcome is unknown only if the session has ended.
     pub async fn publish(&self, instance: ServiceInstance<P>) -> Result<()> {
         let path = self.instance_path(&instance.name, &instance.id)?;
         let json = encode_instance(instance, ServiceType::Static)?;

@@ -202,8 +202,7 @@ impl Create {
     /// is therefore always [`protected`](Self::protected). Any other znode must be protected or
     /// ephemeral. The client creates an ephemeral znode with a fixed name through
     /// [`Txn::commit_once`](crate::Txn::commit_once), so later requests can overtake that create,
-    /// and `submit()` waits if there are too many requests. If ACLs or a quota allow no key, a lost
-    /// reply has an unknown outcome, and the znode can then stay until the session ends.
+    /// and `submit()` waits if there are too many requests.
     pub fn owned(self) -> CreateOwned {
         let create = if self.sequential && !self.is_protected() {
             self.protected()

@@ -317,7 +317,11 @@ impl RawSetting {
         let text = if is_secret { HIDDEN_VALUE } else { &self.text };
         let expected = key.format.describe_expected(&self.text);
         let message = format!("{spelling}={text}: expected {expected}");
-        let is_property = !matches!(key.source, KeySource::File | KeySource::Extension);
+        // Apache's parser checks this property if it is in the file.
+        let is_checked =
+            self.name == "multiAddress.enabled" && matches!(origin, SettingOrigin::File { .. });
+        let is_property =
+            !is_checked && !matches!(key.source, KeySource::File | KeySource::Extension);
         if !is_property || table::is_protection(key) || *origin == SettingOrigin::CommandLine {
             return Err(invalid(origin, message));
         }

@@ -8,6 +8,7 @@ fn errors_contain_the_location_the_value_and_the_expected_form() {
         ("tickTime=0", "an integer from 1 to 2147483647"),
         ("tickTime=2s", "an integer from 1 to 2147483647"),
         ("sessionRequireClientSASLAuth=yes", "true or false"),
+        ("multiAddress.enabled=x", "true or false"),
         ("syncEnabled=yes", "true or false"),
         ("electionAlg=0", "3"),
         ("peerType=leader", "participant or observer"),
