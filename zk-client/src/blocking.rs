@@ -1,6 +1,6 @@
 //! Using the client in threads without `async`. This needs the feature `blocking`.
 
-use crate::runtimes::Runtimes;
+use crate::runtimes::BackgroundRuntimes;
 
 /// Waits for a result on the current thread. This trait is implemented for every operation of the
 /// client, and for every other future, such as those of the recipes.
@@ -20,7 +20,7 @@ pub trait Wait: IntoFuture + Sized {
     /// In asynchronous code, because it would stop other tasks. Use `.await` there.
     fn wait(self) -> Self::Output {
         let future = self.into_future();
-        Runtimes::shared().recipes.block_on(future)
+        BackgroundRuntimes::shared().recipes.block_on(future)
     }
 }
 

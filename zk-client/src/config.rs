@@ -10,7 +10,7 @@ use zk_proto::Acl;
 use crate::layout::MARKER_DIRECTORY;
 use crate::net::connect_string::ConnectString;
 use crate::net::dial::Dialer;
-use crate::runtimes::Runtimes;
+use crate::runtimes::BackgroundRuntimes;
 use crate::session::token::SessionToken;
 
 /// Settings of a client. In a configuration file, durations are written as `20s` or `500ms`.
@@ -214,7 +214,7 @@ pub(crate) struct ValidatedConfig {
     pub(crate) default_acl: Vec<Acl>,
     pub(crate) resume: Option<SessionToken>,
     pub(crate) dialer: Dialer,
-    pub(crate) runtimes: Runtimes,
+    pub(crate) runtimes: BackgroundRuntimes,
 }
 
 #[cfg(test)]

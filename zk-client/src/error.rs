@@ -246,7 +246,7 @@ struct ErrorDetails {
     zxid: Zxid,
     /// The length of a request that has lost its connection. Otherwise zero.
     request_bytes: usize,
-    /// What the user can do.
+    /// A remedy, which the message shows at its end.
     hint: Option<&'static str>,
 }
 

@@ -10,18 +10,18 @@ use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Runtimes {
+pub(crate) struct BackgroundRuntimes {
     pub(crate) sessions: Handle,
     pub(crate) recipes: Handle,
     /// Cancelled when the process exits.
     pub(crate) exit: CancellationToken,
 }
 
-impl Runtimes {
+impl BackgroundRuntimes {
     /// The threads of the library. The first call starts them.
     pub(crate) fn shared() -> &'static Self {
-        static SHARED: LazyLock<Runtimes> = LazyLock::new(|| {
-            let runtimes = Runtimes {
+        static SHARED: LazyLock<BackgroundRuntimes> = LazyLock::new(|| {
+            let runtimes = BackgroundRuntimes {
                 sessions: start_thread("zk-sessions"),
                 recipes: start_thread("zk-recipes"),
                 exit: CancellationToken::new(),
@@ -58,7 +58,7 @@ fn start_thread(name: &str) -> Handle {
 /// Runs when the process exits. The tasks of dropped recipes end first, because their leases would
 /// keep the sessions open.
 extern "C" fn close_sessions() {
-    let runtimes = Runtimes::shared();
+    let runtimes = BackgroundRuntimes::shared();
     run_ready_tasks(&runtimes.recipes);
     runtimes.exit.cancel();
     run_ready_tasks(&runtimes.sessions);

@@ -16,7 +16,7 @@ use crate::net::problem_log::ProblemLog;
 use crate::net::resolve::{Resolve, SystemResolver};
 use crate::net::transport::Connect;
 use crate::random::RandomSource;
-use crate::runtimes::Runtimes;
+use crate::runtimes::BackgroundRuntimes;
 use crate::session::token::SessionToken;
 
 /// Builds a [`Client`]. Each field of [`ClientConfig`] has a method of the same name.
@@ -44,7 +44,7 @@ pub struct ClientBuilder {
     resolver: Option<Arc<dyn Resolve>>,
     connector: Option<Arc<dyn Connect>>,
     random: RandomSource,
-    runtimes: Option<Runtimes>,
+    runtimes: Option<BackgroundRuntimes>,
     #[cfg(feature = "tls")]
     rustls_config: Option<Arc<zk_tls::rustls::ClientConfig>>,
 }
@@ -257,7 +257,7 @@ impl ClientBuilder {
     /// library. A test with tokio's paused clock needs this, because the clock belongs to the
     /// runtime. The client then sends no pings while the runtime is blocked, and ends with it.
     pub fn runtime(mut self, runtime: tokio::runtime::Handle) -> Self {
-        self.runtimes = Some(Runtimes::of_application(runtime));
+        self.runtimes = Some(BackgroundRuntimes::of_application(runtime));
         self
     }
 
@@ -348,7 +348,9 @@ impl ClientBuilder {
             default_acl: self.default_acl.unwrap_or_else(|| vec![Acl::open()]),
             resume: self.resume,
             dialer,
-            runtimes: self.runtimes.unwrap_or_else(|| Runtimes::shared().clone()),
+            runtimes: self
+                .runtimes
+                .unwrap_or_else(|| BackgroundRuntimes::shared().clone()),
         })
     }
 }

@@ -29,7 +29,7 @@ use crate::handle::lease::Lease;
 use crate::ops::listing::SharedListings;
 use crate::ops::retry::RetryPolicy;
 use crate::random::RandomSource;
-use crate::runtimes::Runtimes;
+use crate::runtimes::BackgroundRuntimes;
 use crate::session::WatcherId;
 use crate::session::token::SessionToken;
 use crate::state::{CloseReport, SessionEnd, State};
@@ -52,7 +52,7 @@ pub(crate) struct SharedClientState {
     /// The first and the longest wait between two attempts.
     pub(crate) backoff: (Duration, Duration),
     pub(crate) random: RandomSource,
-    pub(crate) runtimes: Runtimes,
+    pub(crate) runtimes: BackgroundRuntimes,
     deferred_close: Weak<DeferredClose>,
     pub(crate) marker_directory: String,
     pub(crate) listings: SharedListings,

@@ -1,4 +1,4 @@
-//! What the recipes need from a handle. These methods can change in any release.
+//! The methods of a handle that only the recipes use. They can change in any release.
 
 use tokio::runtime;
 

@@ -25,7 +25,7 @@ struct ListingSlot {
     newest: Option<SharedListing>,
 }
 
-type SharedListing = Shared<BoxFuture<'static, Result<Arc<Listing>>>>;
+type SharedListing = Shared<BoxFuture<'static, Result<Arc<DirectoryListing>>>>;
 
 /// The search of one caller. A listing is kept while any search in its directory exists.
 pub(super) struct DirectorySearch {
@@ -48,7 +48,7 @@ impl DirectorySearch {
     }
 
     /// Returns a listing that includes the transaction `zxid`, which the client must have seen.
-    pub(super) async fn list_after(&self, zxid: Zxid) -> Result<Arc<Listing>> {
+    pub(super) async fn list_after(&self, zxid: Zxid) -> Result<Arc<DirectoryListing>> {
         let mut unusable = None;
         loop {
             let (listing, is_own) = self.join_or_start(unusable.as_ref());
@@ -72,7 +72,7 @@ impl DirectorySearch {
         {
             return (newest.clone(), false);
         }
-        let listing = Listing::read(self.zk.clone(), self.key.1.clone())
+        let listing = DirectoryListing::read(self.zk.clone(), self.key.1.clone())
             .boxed()
             .shared();
         slot.newest = Some(listing.clone());
@@ -94,7 +94,7 @@ impl Drop for DirectorySearch {
 }
 
 /// The children of a directory, as absolute paths.
-pub(super) struct Listing {
+pub(super) struct DirectoryListing {
     /// The listing includes all transactions up to this one.
     zxid: Zxid,
     paths: BTreeSet<String>,
@@ -103,7 +103,7 @@ pub(super) struct Listing {
 
 type SharedStat = Shared<Pending<Option<Stat>>>;
 
-impl Listing {
+impl DirectoryListing {
     async fn read(zk: Handle, directory: String) -> Result<Arc<Self>> {
         let mut pages = zk.child_pages(&directory).count_max(NAMES_PER_PAGE);
         let mut listing = Self {
