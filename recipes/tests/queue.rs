@@ -1072,3 +1072,22 @@ async fn a_dead_item_is_as_protected_as_the_item() {
     assert_eq!(or_timeout(numbers.next()).await, Some(Ok(7)));
     assert_eq!(zk.get_acl("/q-dead/queue-0000000000").await.unwrap().0, acl);
 }
+
+#[tokio::test]
+async fn an_item_that_is_put_back_gives_no_more_than_before() {
+    let (_server, zk) = start_with_client().await;
+    let local = Acl::new(Perms::ALL, Id::new("ip", "127.0.0.1"));
+    let readable = Acl::new(Perms::READ, Id::anyone());
+    let hidden = Acl::new(Perms::ALL, Id::new("digest", "producer:hash"));
+    let two_items = b"\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
+    let queue = Queue::new(&zk, "/q");
+    let path = "/q/queue-0000000000";
+    zk.ensure("/q").await.unwrap();
+    for acl in [vec![local], vec![readable.clone()], vec![readable, hidden]] {
+        zk.create(path, two_items).acl(acl.clone()).await.unwrap();
+        assert_eq!(take_item(&mut queue.items()).await, "a");
+        or_timeout(async { while queue.len().await.unwrap() == 0 {} }).await;
+        assert_eq!(zk.get_acl(path).await.unwrap().0, acl[..1]);
+        zk.delete(path).await.unwrap();
+    }
+}

@@ -10,10 +10,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tracing::warn;
-use zk_client::{ErrorKind, Handle, Outcome, Zxid};
+use zk_client::{Acl, ErrorKind, Handle, Outcome, Zxid};
 
 use super::cursor::{ShardCursor, on_task_failure};
 use super::item_node::{
@@ -113,7 +113,7 @@ async fn remove_named_items<T: Send + 'static>(
     let session = shard.queue.zk.until_answered().live_session().await?;
     let reads = names
         .iter()
-        .map(|name| shard.read_item_node(&session, name, &decode));
+        .map(|name| shard.read_with_acl(&session, name, &decode));
     let reads = join_all(reads).await;
 
     let mut nodes = Vec::new();
@@ -126,7 +126,7 @@ async fn remove_named_items<T: Send + 'static>(
         }
     }
 
-    let read_names: Vec<_> = nodes.iter().map(|node| node.name.clone()).collect();
+    let read_names: Vec<_> = nodes.iter().map(|(node, _)| node.name.clone()).collect();
     let task = tokio::spawn(async move { shard.delete_items(&session, nodes).await });
     let mut removed = Vec::new();
     let mut is_item_gone = false;
@@ -154,6 +154,22 @@ fn find_rejected_item<'a>(names: &'a [String], error: &zk_client::Error) -> Opti
 }
 
 impl QueueShard {
+    /// Reads an item, and the ACL with which it would be put back.
+    async fn read_with_acl<T>(
+        &self,
+        zk: &Handle,
+        name: &str,
+        decode: &ItemDecoder<T>,
+    ) -> Result<Option<(ItemNode<T>, Vec<Acl>)>> {
+        let path = self.item_path(name);
+        let (node, acl) = join(
+            self.read_item_node(zk, name, decode),
+            moved_item_acl(zk, &path),
+        )
+        .await;
+        Ok(node?.zip(Some(acl?)))
+    }
+
     /// Lets the server remove the oldest items. The result is empty if it cannot.
     async fn take<T>(
         self: Arc<Self>,
@@ -172,7 +188,9 @@ impl QueueShard {
         for (name, node) in taken.unwrap_or_default() {
             let items = self.decode_items(&name, &node, &decode);
             let items = items.expect("a queue that can have dead items does not take");
-            removed.push(RemovedNode::new(&self, ItemNode { name, node, items }));
+            // The server removes only items that are open, or have the ACL of this handle.
+            let acl = zk.acl().to_vec();
+            removed.push(RemovedNode::new(&self, ItemNode { name, node, items }, acl));
         }
         Ok(removed)
     }
@@ -181,11 +199,11 @@ impl QueueShard {
     async fn delete_items<T>(
         self: &Arc<Self>,
         zk: &Handle,
-        nodes: Vec<ItemNode<T>>,
+        nodes: Vec<(ItemNode<T>, Vec<Acl>)>,
     ) -> Result<Option<Vec<RemovedNode<T>>>> {
         let mut txn = item_txn(zk);
         let mut items = Vec::new();
-        for ItemNode { name, node, .. } in &nodes {
+        for (ItemNode { name, node, .. }, _) in &nodes {
             let path = self.item_path(name);
             txn = txn.op(zk.delete(&path).version(node.stat.version));
             items.push(ExpectedNode::new(zk, path, node.stat.czxid));
@@ -195,16 +213,24 @@ impl QueueShard {
         if !is_deleted {
             return Ok(None);
         }
-        let removed = nodes.into_iter().map(|node| RemovedNode::new(self, node));
+        let removed = nodes
+            .into_iter()
+            .map(|(node, acl)| RemovedNode::new(self, node, acl));
         Ok(Some(removed.collect()))
     }
 
     /// Returns a removed item to the queue. If a quota is full, this waits for room, because no
     /// other copy of the item exists.
-    async fn put_back(self: &Arc<Self>, name: &str, czxid: Zxid, data: &Bytes) -> Result<()> {
+    async fn put_back(
+        self: &Arc<Self>,
+        name: &str,
+        czxid: Zxid,
+        data: &Bytes,
+        acl: &[Acl],
+    ) -> Result<()> {
         let mut backoff = TaskBackoff::new(&self.queue.zk, &self.item_path(name));
         loop {
-            match self.try_put_back(name, czxid, data).await {
+            match self.try_put_back(name, czxid, data, acl).await {
                 Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
                     backoff.pause(error).await?;
                 }
@@ -213,17 +239,20 @@ impl QueueShard {
         }
     }
 
-    async fn try_put_back(self: &Arc<Self>, name: &str, czxid: Zxid, data: &Bytes) -> Result<()> {
-        // The ACL of the item is gone, so the item follows the queue.
+    async fn try_put_back(
+        self: &Arc<Self>,
+        name: &str,
+        czxid: Zxid,
+        data: &Bytes,
+        acl: &[Acl],
+    ) -> Result<()> {
         let zk = self.queue.zk.until_answered();
-        let acl = moved_item_acl(&zk, &self.queue.path).await?;
-
         // The old name keeps the order. But a newer directory needs that name for a new item.
         let directory = zk.exists(self.items_path()).await?;
         if directory.is_some_and(|stat| stat.czxid <= czxid) {
             let txn = zk
                 .txn()
-                .op(zk.create(self.item_path(name), data).acl(acl.clone()));
+                .op(zk.create(self.item_path(name), data).acl(acl.to_vec()));
             match txn.commit_once().await {
                 Ok(_) => return Ok(()),
                 Err(error) if is_write_conflict(&error) => {}
@@ -233,7 +262,7 @@ impl QueueShard {
 
         let key = self.queue.options.format.parse(name);
         let rank = key.map_or(Rank::Arrival, |key| key.rank);
-        self.put_with(&acl, vec![(rank, data.clone())]).await
+        self.put_with(acl, vec![(rank, data.clone())]).await
     }
 }
 
@@ -244,17 +273,19 @@ struct RemovedNode<T> {
     name: String,
     czxid: Zxid,
     data: Bytes,
+    acl: Vec<Acl>,
     items: std::vec::IntoIter<T>,
 }
 
 impl<T> RemovedNode<T> {
-    fn new(shard: &Arc<QueueShard>, item_node: ItemNode<T>) -> Self {
+    fn new(shard: &Arc<QueueShard>, item_node: ItemNode<T>, acl: Vec<Acl>) -> Self {
         let ItemNode { name, node, items } = item_node;
         Self {
             shard: Arc::clone(shard),
             name,
             czxid: node.stat.czxid,
             data: node.data,
+            acl,
             items: items.into_iter(),
         }
     }
@@ -276,11 +307,12 @@ impl<T> Drop for RemovedNode<T> {
 
         let shard = Arc::clone(&self.shard);
         let name = std::mem::take(&mut self.name);
+        let acl = std::mem::take(&mut self.acl);
         let czxid = self.czxid;
         let format = shard.queue.options.format;
         let data = format.keep_last_items(self.data.clone(), self.items.len());
         self.shard.queue.zk.recipe_runtime().spawn(async move {
-            let result = shard.put_back(&name, czxid, &data).await;
+            let result = shard.put_back(&name, czxid, &data, &acl).await;
             if let Err(error) = result {
                 let path = shard.item_path(&name);
                 warn!(path, %error, "cannot put back an item that was removed");

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use zk_proto::path::join;
 use zk_proto::{
-    Add, ChildEntry, ChildFilter, Create, CreateMode, ErrorCode, ExtendedOp, List, ListWithData,
-    OpCode, PAGE_PREDECESSORS_MAX, Page, PageCursor, PageRequest, Perms, Response, Stat, Take,
-    Writer, Zxid, unchanged_child_digest,
+    Add, ChildEntry, ChildFilter, Create, CreateMode, ErrorCode, ExtendedOp, Id, List,
+    ListWithData, OpCode, PAGE_PREDECESSORS_MAX, Page, PageCursor, PageRequest, Perms, Response,
+    Stat, Take, Writer, Zxid, unchanged_child_digest,
 };
 
 use super::write::{TxnDraft, check_path, check_permission, check_version};
@@ -83,7 +83,7 @@ impl TxnDraft<'_> {
             .filter(|_| state.owner != CONTAINER_OWNER)
             .ok_or(ErrorCode::BAD_ARGUMENTS)?;
         if let Some(receipt) = &add.receipt {
-            check_copy(&state, &self.receipt(receipt)?)?;
+            check_copy(&state, &self.receipt(receipt)?, Perms::READ)?;
         }
         for path in [&add.path].into_iter().chain(&add.receipt) {
             self.set_data(path, Some(&sum), -1)?;
@@ -108,8 +108,9 @@ impl TxnDraft<'_> {
         paths.truncate(take.count_max as usize);
         let mut entries = Vec::new();
         for path in &paths {
-            check_copy(self.readable(path)?, &receipt)?;
             let is_removed = take.claim_acl.is_none();
+            let perms = if is_removed { Perms::ALL } else { Perms::READ };
+            check_copy(self.readable(path)?, &receipt, perms)?;
             let content = self.readable(path).ok().filter(|_| is_removed);
             entries.push(to_entry(path, content));
         }
@@ -272,8 +273,12 @@ fn to_entry(path: &str, content: Option<&NodeState>) -> ChildEntry {
     }
 }
 
-fn check_copy(source: &NodeState, copy: &NodeState) -> Result<()> {
-    (source.permits(Perms::READ) || source.acl == copy.acl)
+fn check_copy(source: &NodeState, copy: &NodeState, perms: Perms) -> Result<()> {
+    let is_public = source
+        .acl
+        .iter()
+        .any(|entry| entry.id == Id::anyone() && entry.perms.contains(perms));
+    (is_public || source.acl == copy.acl)
         .then_some(())
         .ok_or(ErrorCode::INVALID_ACL)
 }

@@ -121,7 +121,7 @@ impl PrepProcessor {
             .filter(|_| !is_container)
             .ok_or(ErrorCode::BAD_ARGUMENTS)?;
         if let Some(receipt) = &add.receipt {
-            check_copy(&node, &self.receipt_node(context, receipt)?)?;
+            check_copy(&node, &self.receipt_node(context, receipt)?, Perms::READ)?;
         }
         let paths = [add.path].into_iter().chain(add.receipt);
         Ok(paths.map(|path| set_op(path, sum.clone())).collect())
@@ -164,11 +164,17 @@ pub(super) fn no_change(path: &str) -> (OpCode, Txn) {
     (OpCode::CHECK, Txn::Check { path, version })
 }
 
-/// Refuses a copy that more clients could read than its source.
-pub(super) fn check_copy(source: &PendingNode, copy: &PendingNode) -> Result<(), ErrorCode> {
+/// Refuses a copy that could give these permissions to more clients than its source does.
+pub(super) fn check_copy(
+    source: &PendingNode,
+    copy: &PendingNode,
+    perms: Perms,
+) -> Result<(), ErrorCode> {
     let anyone = Id::anyone();
-    let is_public =
-        (source.acl.iter()).any(|it| it.id == anyone && it.perms.intersects(Perms::READ));
+    let is_public = source
+        .acl
+        .iter()
+        .any(|entry| entry.id == anyone && entry.perms.contains(perms));
     (is_public || source.acl == copy.acl)
         .then_some(())
         .ok_or(ErrorCode::INVALID_ACL)

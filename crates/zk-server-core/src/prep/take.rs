@@ -113,7 +113,13 @@ impl TakeSearch {
             return Ok(None);
         }
         context.check_permission(&node.acl, Perms::READ)?;
-        check_copy(&node, &self.receipt)?;
+        // A client puts a removed child back with the ACL of the receipt.
+        let perms = if take.claim_acl.is_some() {
+            Perms::READ
+        } else {
+            Perms::ALL
+        };
+        check_copy(&node, &self.receipt, perms)?;
         budget.spend(node.acl.len() + self.op_bytes / BYTES_PER_STEP)?;
         let name = name.into();
         if let Some((claim, acl)) = claim.zip(take.claim_acl.as_ref()) {
