@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
+use crate::SessionPasswords;
 use crate::scheduler::TURN_STEPS;
-use crate::{RateLimits, SessionPasswords};
 
 /// Settings of a server's core. [`Default`] has the values of Apache's server, 3.9.5, for all
 /// settings that exist there.
@@ -30,8 +30,6 @@ pub struct CoreConfig {
     pub session_timeout_max: Duration,
     /// The limits on what clients can make the core hold or do.
     pub limits: Limits,
-    /// The requests and bytes per second that clients may use.
-    pub rates: RateLimits,
     /// Steps of one turn of the scheduler, for transactions and for connections each. A step takes
     /// about 0.05 µs. Must not be zero.
     pub turn_steps: usize,
@@ -216,7 +214,6 @@ impl Default for CoreConfig {
             session_timeout_min: tick * 2,
             session_timeout_max: tick * 20,
             limits: Limits::default(),
-            rates: RateLimits::default(),
             turn_steps: TURN_STEPS,
             long_write_steps: TURN_STEPS / 4,
             extended_types: false,

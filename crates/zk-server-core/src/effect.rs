@@ -62,13 +62,6 @@ pub enum Effect {
     },
     /// Write the audit log. Only with [`CoreConfig::is_audited`](crate::CoreConfig).
     Audit(Box<AuditedWrite>),
-    /// Log that a client is above its [rate](crate::RateLimits). At most once per minute for each.
-    RateExceeded {
-        /// The address or the identity, without its secret.
-        client: Id,
-        /// Whether the server delays its requests.
-        is_delayed: bool,
-    },
     /// Close the connection after sending all earlier effects for it.
     Close {
         /// The connection.

@@ -48,7 +48,6 @@ pub use input::{
     QuorumLink, ResolvedHosts, SaslOutcome,
 };
 pub use roles::MemberSettings;
-pub use scheduler::rates::{RateLimit, RateLimits};
 pub use server_core::{Core, TreeRights};
 pub use session::passwords::SessionPasswords;
 pub use stats::{

@@ -128,15 +128,6 @@ impl EffectDispatcher {
                     "refusing a request that exceeds the limit {limit}"
                 );
             }
-            Effect::RateExceeded { client, is_delayed } => {
-                let (scheme, client) = (client.scheme, format!("{:.64}", client.id));
-                warn!(
-                    scheme,
-                    ?client,
-                    is_delayed,
-                    "a client exceeds its rate limit"
-                );
-            }
             Effect::QuotaExceeded(exceeded) => {
                 self.quota_log.log(&exceeded, self.server.clock.elapsed());
                 if exceeded.is_refused {

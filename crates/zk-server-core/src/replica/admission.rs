@@ -6,32 +6,11 @@ use zk_proto::Request;
 
 use super::Replica;
 use crate::IncomingRequest;
-use crate::scheduler::cost::{
-    CHANGE_STEPS, ESTIMATE_NAMES_MAX, encoded_bytes, request_steps, search_steps,
-};
+use crate::scheduler::cost::{CHANGE_STEPS, ESTIMATE_NAMES_MAX, request_steps, search_steps};
 use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
 use crate::session::ConnSlot;
 
 impl Replica {
-    /// Checks the rates of the connection's client. No request waits for more than a quarter of the
-    /// session timeout, or the client would give up its connection. Pings and closes never wait.
-    pub(crate) fn check_rates(&mut self, slot: ConnSlot) -> Result<(), WaitReason> {
-        if !self.rates.has_limits()
-            || matches!(
-                self.next_request(slot),
-                Request::Ping | Request::CloseSession
-            )
-        {
-            return Ok(());
-        }
-        let (conn, now) = (self.conns.get_mut(slot), self.scheduler.now);
-        let latest = *(conn.queue.rate_deadline).get_or_insert(now + conn.session_timeout / 4);
-        match (self.rates).check(conn.identities.ids(), now, &mut self.effects) {
-            Some(due) if now < latest => Err(WaitReason::Until(due.min(latest))),
-            _ => Ok(()),
-        }
-    }
-
     /// Admits the connection's next request, which is a write or a sync, and counts its steps.
     ///
     /// # Errors
@@ -109,23 +88,15 @@ impl Replica {
         request.expect("the caller has seen a request")
     }
 
-    /// Takes the connection's next request, and counts it for the rates.
+    /// Takes the connection's next request.
     pub(crate) fn take_request(&mut self, slot: ConnSlot) -> IncomingRequest {
         let conn = self.conns.get_mut(slot);
         let incoming = conn.queue.requests.pop_front();
         let incoming = incoming.expect("the caller has seen a request");
-        conn.queue.rate_deadline = None;
         conn.queue.long_write_steps = None;
         if conn.queue.requests.is_empty() {
             // An idle connection keeps no memory.
             conn.queue.requests = VecDeque::new();
-        }
-        if self.rates.has_limits()
-            && let Ok(request) = &incoming.request
-            && *request != Request::Ping
-        {
-            let bytes = encoded_bytes(|out| request.encode(out));
-            (self.rates).charge(conn.identities.ids(), 1, bytes, self.scheduler.now);
         }
         incoming
     }

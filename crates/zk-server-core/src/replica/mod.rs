@@ -51,7 +51,6 @@ use crate::history::voter_rank::VoterRank;
 use crate::replica::watch_table::WatchTable;
 use crate::scheduler::Scheduler;
 use crate::scheduler::memory::HeldBytesTotal;
-use crate::scheduler::rates::RateLimiter;
 use crate::session::ConnSlot;
 use crate::session::connections::ConnectionTable;
 use crate::session::ids::SessionIdGenerator;
@@ -101,7 +100,6 @@ pub(crate) struct Replica {
     /// Set while the writes of the clients wait for the next leader.
     pub(crate) leader_change: Option<LeaderChange>,
     pub(crate) scheduler: Scheduler,
-    pub(crate) rates: RateLimiter,
     /// The [steps](crate::scheduler::cost) of all work so far, except for ACLs.
     pub(crate) steps: usize,
     /// The memory of unsent events, answers and unfinished replies.
@@ -146,7 +144,6 @@ impl Replica {
             events: TxnEvents::default(),
             leader_change: None,
             scheduler: Scheduler::new(config.turn_steps, now.monotonic),
-            rates: RateLimiter::new(config.rates),
             steps: 0,
             held_bytes: HeldBytesTotal::default(),
             tree,

@@ -16,7 +16,6 @@ pub(crate) mod fair_queue;
 pub(crate) mod long_writes;
 pub(crate) mod memory;
 pub(crate) mod queue;
-pub(crate) mod rates;
 
 use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
@@ -41,7 +40,7 @@ pub(crate) enum WaitReason {
     OwnInput,
     /// It waits for a long transaction, or until the server accepts writes again.
     Txns,
-    /// It may continue at this time, for example because its client has exceeded a rate.
+    /// It may continue at this time.
     Until(Duration),
 }
 

@@ -27,8 +27,6 @@ pub(crate) struct ConnectionQueue {
 
     /// Whether the connection waits for [`Input::Written`](crate::Input::Written).
     pub(crate) awaits_written: bool,
-    /// The time at which the next request begins even above a rate.
-    pub(crate) rate_deadline: Option<Duration>,
     /// The estimated steps of the next request, if it is a long write that waits.
     pub(crate) long_write_steps: Option<usize>,
     /// The number of a period, and the steps that the client has caused in it and in the one

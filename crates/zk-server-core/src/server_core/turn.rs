@@ -126,9 +126,6 @@ impl Core {
             return;
         };
         let bytes = core::mem::take(&mut conn.queue.uncharged_bytes);
-        if replica.rates.has_limits() {
-            (replica.rates).charge(conn.identities.ids(), 0, bytes, now.monotonic);
-        }
         replica.steps += SOCKET_STEPS + bytes / BYTES_PER_STEP;
         let steps = replica.steps_done() - start;
         let conn = replica.conns.get_mut(slot);
@@ -166,7 +163,6 @@ impl Core {
                 return Err(WaitReason::Txns);
             }
             self.replica.check_leader_change(slot, is_write)?;
-            self.replica.check_rates(slot)?;
             if is_write {
                 self.replica.admit_write(slot, self.has_long_txn())?;
             }

@@ -5,7 +5,6 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use alloc::{format, vec};
-use core::num::NonZeroU32;
 use core::time::Duration;
 
 use proptest::prelude::*;
@@ -584,51 +583,6 @@ fn the_audit_log_names_the_changes_of_a_client_that_has_left() {
     let paths: Vec<_> = write.changes.iter().map(|change| &change.path).collect();
     assert_eq!(paths, ["/a", "/s0000000001", "/a"]);
     assert_eq!(write.is_applied, Some(true));
-}
-
-/// Two clients send 50 reads each. Returns the replies and the reports after one second.
-fn run_with_rates(change: impl FnOnce(&mut crate::RateLimits)) -> (usize, usize) {
-    let mut world = StandaloneWorld::with_config_change(|config| change(&mut config.rates));
-    let clients = [world.connect(), world.connect()];
-    for client in &clients {
-        world.call_ok(client, add_auth_request("bob:secret"));
-    }
-    world.advance_time(1_000);
-    world.take_effects();
-    for client in clients.iter().cycle().take(100) {
-        world.send(client, get_data_request("/", false));
-    }
-    world.advance_time(1_000);
-    let lines = world.take_effect_lines();
-    assert!(lines.iter().all(|line| !line.contains("bob:")), "{lines:?}");
-    let count = |start| lines.iter().filter(|line| line.starts_with(start)).count();
-    (count("reply"), count("RateExceeded"))
-}
-
-#[test]
-fn the_connections_of_an_address_or_an_identity_share_its_rate() {
-    let ten = NonZeroU32::new(10);
-    assert_eq!(run_with_rates(|_| {}), (100, 0));
-    assert_eq!(run_with_rates(|it| it.per_address.requests = ten), (21, 1));
-    assert_eq!(run_with_rates(|it| it.per_identity.requests = ten), (21, 1));
-    let (replies, reports) = run_with_rates(|it| it.per_address.bytes = NonZeroU32::new(1_000));
-    assert!((10..25).contains(&replies) && reports == 1, "{replies}");
-    let only_logged = run_with_rates(|it| (it.per_address.requests, it.only_logs) = (ten, true));
-    assert_eq!(only_logged, (100, 1));
-}
-
-#[test]
-fn a_client_above_its_rate_is_answered_before_it_gives_up() {
-    let one = NonZeroU32::new(1);
-    let mut world = StandaloneWorld::with_config_change(|it| it.rates.per_address.bytes = one);
-    let client = world.connect();
-    (0..2).for_each(|_| _ = world.send(&client, get_data_request("/", false)));
-    for (ms, replies) in [(0, 1), (2_499, 0), (1, 1)] {
-        world.advance_time(ms);
-        let lines = world.take_effect_lines();
-        let seen = lines.iter().filter(|line| line.starts_with("reply"));
-        assert_eq!(seen.count(), replies);
-    }
 }
 
 proptest! {

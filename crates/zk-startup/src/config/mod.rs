@@ -83,8 +83,7 @@ pub use tls::TlsSettings;
 pub use zk_proto::ServerId;
 pub use zk_sasl::{ClientLogin, NameRules, ServerLogin};
 pub use zk_server_core::{
-    AuthConfig, CoreConfig, DigestAlgorithm, Limits, RateLimit, RateLimits, ReaperConfig,
-    SessionPasswords,
+    AuthConfig, CoreConfig, DigestAlgorithm, Limits, ReaperConfig, SessionPasswords,
 };
 pub use zk_tls::{ClientAuth, StoreFile, TlsConfig};
 

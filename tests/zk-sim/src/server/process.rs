@@ -298,8 +298,7 @@ impl SimServer {
             Effect::QuotaExceeded(_)
             | Effect::LimitReached { .. }
             | Effect::WatchesTriggered { .. }
-            | Effect::Audit(_)
-            | Effect::RateExceeded { .. } => {}
+            | Effect::Audit(_) => {}
             Effect::Quorum(effect) => self.apply_quorum_effect(ctx, effect),
             Effect::Halt(reason) => {
                 let what = format!("server {} halts: {reason}", self.id);

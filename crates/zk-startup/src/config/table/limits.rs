@@ -65,38 +65,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Most bytes of requests without a reply on one connection. At the limit, the server stops \
          reading from this connection. It always accepts at least one request.",
     ),
-    key(
-        "limits.requestsPerSecondPerAddress",
-        Extension,
-        NON_NEGATIVE,
-    )
-    .field(
-        |c| OptionalCount(&mut c.core.rates.per_address.requests),
-        "Most requests per second from one IP address to this server. Further requests wait. \
-         Pings do not count. 0 means no limit.",
-    ),
-    key("limits.bytesPerSecondPerAddress", Extension, NON_NEGATIVE).field(
-        |c| OptionalCount(&mut c.core.rates.per_address.bytes),
-        "Most bytes per second in the requests, replies and events of one IP address. Above the \
-         limit, its requests wait. 0 means no limit.",
-    ),
-    key(
-        "limits.requestsPerSecondPerIdentity",
-        Extension,
-        NON_NEGATIVE,
-    )
-    .field(
-        |c| OptionalCount(&mut c.core.rates.per_identity.requests),
-        "Like `limits.requestsPerSecondPerAddress`, for each identity that clients prove.",
-    ),
-    key("limits.bytesPerSecondPerIdentity", Extension, NON_NEGATIVE).field(
-        |c| OptionalCount(&mut c.core.rates.per_identity.bytes),
-        "Like `limits.bytesPerSecondPerAddress`, for each identity that clients prove.",
-    ),
-    key("limits.onlyLogRates", Extension, Bool).field(
-        |c| Switch(&mut c.core.rates.only_logs),
-        "Whether the server only logs the clients above these four limits, and delays none.",
-    ),
     key("limits.identityBytes", Extension, POSITIVE).field(
         |c| Limit(&mut c.core.limits.identity_bytes_max),
         "Bytes of all identities that one connection proves with addauth. An addauth beyond the \
