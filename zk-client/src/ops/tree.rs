@@ -271,20 +271,7 @@ impl Handle {
     /// other clients keep adding znodes.
     pub async fn delete_all(&self, path: impl Into<String>) -> Result<()> {
         let top = path.into();
-        let request = |path| {
-            let count_max = u32::MAX;
-            Request::Extended(Box::new(ExtendedOp::RemoveRecursive { path, count_max }))
-        };
-        let reply = send_path_request(
-            self.clone(),
-            OpCode::REMOVE_RECURSIVE,
-            top.clone(),
-            None,
-            OverloadPolicy::Wait,
-            request,
-            |_, _| Some(()),
-        );
-        match reply.await {
+        match self.delete_all_atomically(&top).await {
             Err(error)
                 if matches!(error.kind(), ErrorKind::Unimplemented | ErrorKind::NotEmpty) =>
             {
@@ -292,6 +279,28 @@ impl Handle {
             }
             result => result,
         }
+    }
+
+    /// Like [`delete_all`](Self::delete_all), but deletes either everything or nothing.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotEmpty`] if the subtree does not fit into one transaction.
+    /// [`ErrorKind::Unimplemented`] if the server or its leader is Apache's.
+    pub async fn delete_all_atomically(&self, path: impl Into<String>) -> Result<()> {
+        let request = |path| {
+            let count_max = u32::MAX;
+            Request::Extended(Box::new(ExtendedOp::RemoveRecursive { path, count_max }))
+        };
+        let reply = send_path_request(
+            self.clone(),
+            OpCode::REMOVE_RECURSIVE,
+            path.into(),
+            None,
+            OverloadPolicy::Wait,
+            request,
+            |_, _| Some(()),
+        );
+        reply.await
     }
 
     async fn delete_one_by_one(&self, top: String) -> Result<()> {

@@ -109,7 +109,7 @@ impl PrepProcessor {
             last_zxid: after,
             multi: None,
             closing_session: None,
-            search_budget: SearchBudget::FULL,
+            search_budget: SearchBudget::default(),
             config: PrepConfig {
                 enforce_quota: config.enforce_quota,
                 extended_types: config.extended_types,
@@ -133,9 +133,6 @@ impl PrepProcessor {
     /// Removes the outstanding changes up to this transaction, because it is applied to the tree.
     /// Returns whether all are removed. After a long transaction, this takes several calls.
     pub(crate) fn on_applied(&mut self, zxid: Zxid) -> bool {
-        if zxid == self.last_zxid {
-            self.search_budget = SearchBudget::FULL;
-        }
         let steps_max = self.config.chunk_steps;
         self.outstanding.on_applied(zxid, steps_max)
             && self.quotas.on_applied(zxid, steps_max.div_ceil(ITEM_STEPS))
@@ -198,7 +195,7 @@ impl PrepProcessor {
         context: &mut WriteContext<'_>,
         ops: Vec<MultiOp>,
     ) -> Option<PreparedTxn> {
-        self.search_budget.refill(context.time_ms);
+        self.search_budget = SearchBudget::default();
         self.multi = Some(PartialMulti::new(ops));
         self.resume_multi(context)
     }

@@ -97,9 +97,9 @@ impl PrepProcessor {
             }
             Some((ExpandedOps::Found(ops), _)) => ops.next()?,
             Some((search, _)) => {
-                let budget_before = self.search_budget.steps_left();
+                let steps_before = self.search_budget.steps_done();
                 let result = self.advance_search(context, search);
-                let spent = budget_before - self.search_budget.steps_left();
+                let spent = self.search_budget.steps_done() - steps_before;
                 *steps += spent;
                 *context.steps += spent;
                 return Some(result.map(|()| None));

@@ -1,6 +1,6 @@
 //! The children of a znode after the outstanding changes.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 use smol_str::SmolStr;
@@ -19,10 +19,41 @@ pub(super) struct PendingChildren {
     parent: String,
     remaining: usize,
     in_tree: ChildCursor,
-    /// The number of outstanding changes that were examined for further children.
-    examined_changes: usize,
-    /// The changes of children among them. A creation has the child's czxid.
-    changed: BTreeSet<(Zxid, SmolStr)>,
+}
+
+/// The outstanding changes in a subtree. A search collects them at most once.
+#[derive(Debug)]
+pub(super) struct ChangedPaths {
+    top: SmolStr,
+    /// The number of outstanding changes that were examined.
+    examined: usize,
+    /// A creation has the child's czxid.
+    by_parent: BTreeMap<SmolStr, BTreeSet<(Zxid, SmolStr)>>,
+}
+
+impl ChangedPaths {
+    pub(super) fn below(top: &str) -> Self {
+        Self {
+            top: top.into(),
+            examined: 0,
+            by_parent: BTreeMap::new(),
+        }
+    }
+
+    fn examine(&mut self, zxid: Zxid, path: &SmolStr) {
+        self.examined += 1;
+        let parent = parent_of(path);
+        if parent.starts_with(self.top.as_str()) {
+            self.by_parent
+                .entry(parent.into())
+                .or_default()
+                .insert((zxid, path.clone()));
+        }
+    }
+
+    fn pop_oldest_child(&mut self, parent: &str) -> Option<(Zxid, SmolStr)> {
+        self.by_parent.get_mut(parent)?.pop_first()
+    }
 }
 
 impl PendingChildren {
@@ -32,8 +63,6 @@ impl PendingChildren {
             in_tree: in_tree.map_or(ChildCursor::END, |node| node.child_cursor()),
             parent,
             remaining: node.child_count,
-            examined_changes: 0,
-            changed: BTreeSet::new(),
         }
     }
 
@@ -53,20 +82,18 @@ impl PendingChildren {
         &mut self,
         tree: &Tree,
         outstanding: &mut OutstandingChanges,
+        changed: &mut ChangedPaths,
         budget: &mut SearchBudget,
     ) -> Result<Option<(String, PendingNode)>, ErrorCode> {
         let nodes = tree.node_view();
         let (czxid, path) = if let Some(child) = nodes.next_child(&mut self.in_tree) {
             (child.order_key().0, join(&self.parent, child.name()))
-        } else if let Some((zxid, path)) = outstanding.change_at(self.examined_changes) {
-            budget.spend(lookup_steps(path) / 4)?;
-            self.examined_changes += 1;
-            if parent_of(path) == self.parent {
-                self.changed.insert((zxid, path.clone()));
-            }
+        } else if let Some((zxid, path)) = outstanding.change_at(changed.examined) {
+            budget.spend_on_change(changed.examined, lookup_steps(path) / 4)?;
+            changed.examine(zxid, path);
             return Ok(None);
         } else {
-            let next = self.changed.pop_first();
+            let next = changed.pop_oldest_child(&self.parent);
             let (zxid, path) = next.expect("each child is in the tree, or its creation is pending");
             (zxid, path.into())
         };

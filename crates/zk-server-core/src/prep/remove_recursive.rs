@@ -8,7 +8,7 @@ use zk_proto::{ErrorCode, MultiOp, Perms};
 use super::WriteContext;
 use super::extended::{SHORT_PART_BYTES_MAX, SearchResult, delete_op};
 use super::outstanding_changes::{OutstandingChanges, PendingNode};
-use super::pending_children::PendingChildren;
+use super::pending_children::{ChangedPaths, PendingChildren};
 use super::search_budget::SearchBudget;
 
 /// Walks a subtree, and lists the deletions of children before that of their parent. The client
@@ -17,6 +17,7 @@ use super::search_budget::SearchBudget;
 pub(super) struct SubtreeSearch {
     /// The znodes from the top down to the current one.
     ancestors: Vec<PendingChildren>,
+    changed: ChangedPaths,
     deletions: Vec<MultiOp>,
     count_max: usize,
     /// The room in the transaction.
@@ -33,6 +34,7 @@ impl SubtreeSearch {
     ) -> Result<Self, ErrorCode> {
         let mut search = Self {
             ancestors: Vec::new(),
+            changed: ChangedPaths::below(top),
             deletions: Vec::new(),
             count_max,
             // The expansion ends with a check of the top.
@@ -58,7 +60,9 @@ impl SubtreeSearch {
         let Some(children) = self.ancestors.last_mut() else {
             return Ok(Some(core::mem::take(&mut self.deletions)));
         };
-        if let Some((path, node)) = children.examine_next(context.tree, outstanding, budget)? {
+        if let Some((path, node)) =
+            children.examine_next(context.tree, outstanding, &mut self.changed, budget)?
+        {
             self.enter(context, path, &node)?;
         }
         Ok(None)

@@ -10,7 +10,7 @@ use zk_proto::{
 
 use super::extended::{SHORT_PART_BYTES_MAX, SearchResult, check_copy, data_of, delete_op, set_op};
 use super::outstanding_changes::PendingNode;
-use super::pending_children::PendingChildren;
+use super::pending_children::{ChangedPaths, PendingChildren};
 use super::{PrepProcessor, WriteContext};
 use crate::scheduler::cost::{BYTES_PER_STEP, encoded_bytes, lookup_steps};
 
@@ -24,6 +24,7 @@ pub(super) struct TakeSearch {
     take: Take,
     receipt: PendingNode,
     children: PendingChildren,
+    changed: ChangedPaths,
     /// The taken children, and the deletion or the claim of each.
     entries: Vec<ChildEntry>,
     ops: Vec<MultiOp>,
@@ -56,6 +57,7 @@ impl TakeSearch {
         let acl = take.claim_acl.as_deref().unwrap_or_default();
         Ok(Self {
             op_bytes: 2 * SHORT_PART_BYTES_MAX + encoded_bytes(|out| out.put_records(acl)),
+            changed: ChangedPaths::below(&take.path),
             children: PendingChildren::new(context.tree, take.path.clone(), &parent),
             take,
             receipt,
@@ -101,7 +103,9 @@ impl TakeSearch {
         let tree = context.tree;
         let take = &self.take;
         let budget = &mut prep.search_budget;
-        let child = (self.children).examine_next(tree, &mut prep.outstanding, budget)?;
+        let child =
+            self.children
+                .examine_next(tree, &mut prep.outstanding, &mut self.changed, budget)?;
         let Some((path, node)) = child else {
             return Ok(None);
         };

@@ -1,4 +1,15 @@
 //! Decides whether the next request of a connection may begin.
+//!
+//! | Request | Waits while |
+//! |---|---|
+//! | a read | a partly applied transaction has changed its znode |
+//! | a write, or a read behind one | the server has no leader |
+//! | a write | it would pass long reads of its connection |
+//! | a write | a long transaction is prepared or applied |
+//! | a write | the disk, the link to the leader or the audit log causes backpressure |
+//! | a long write, or a forwarded search | earlier ones of this server are unanswered |
+//!
+//! No request fails because of another client's load.
 
 use alloc::collections::VecDeque;
 
@@ -6,20 +17,44 @@ use zk_proto::Request;
 
 use super::Replica;
 use crate::IncomingRequest;
-use crate::scheduler::cost::{CHANGE_STEPS, ESTIMATE_NAMES_MAX, request_steps, search_steps};
-use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
+use crate::scheduler::cost::{
+    CHANGE_STEPS, ESTIMATE_NAMES_MAX, has_search, request_steps, search_steps,
+};
+use crate::scheduler::{FORCED_STEPS_MAX, WaitReason, WriteEstimate};
 use crate::session::ConnSlot;
 
+/// Where a write would be prepared.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WritePath {
+    /// On this server.
+    Local,
+    /// On this server, which is still busy with a long transaction.
+    Busy,
+    /// On the leader.
+    Forwarded,
+}
+
 impl Replica {
-    /// Admits the connection's next request, which is a write or a sync, and counts its steps.
-    ///
-    /// # Errors
-    /// The reason why the request has to wait.
-    pub(crate) fn admit_write(
+    /// Admits the connection's next request, or returns the reason why it has to wait.
+    pub(crate) fn admit(
         &mut self,
         slot: ConnSlot,
-        has_long_txn: bool,
+        write_path: impl FnOnce() -> WritePath,
     ) -> Result<(), WaitReason> {
+        let request = self.next_request(slot);
+        let is_write = request.is_write() || request.is_sync();
+        if !is_write && !self.can_serve(request) {
+            return Err(WaitReason::Txns);
+        }
+        self.check_leader_change(slot, is_write)?;
+        if is_write {
+            self.admit_write(slot, write_path())?;
+        }
+        Ok(())
+    }
+
+    /// Admits a write or a sync, and counts its steps.
+    fn admit_write(&mut self, slot: ConnSlot, path: WritePath) -> Result<(), WaitReason> {
         let conn = self.conns.get(slot);
         let session = conn.session;
         let queue = &conn.queue;
@@ -31,24 +66,19 @@ impl Replica {
         }
         let steps = self.estimate_write(slot);
         let open = self.session_of(slot);
-        let (is_pipelined, answer_number) = (open.has_unanswered(), open.submitted_count() + 1);
+        let is_pipelined = open.has_unanswered();
+        let write = WriteEstimate {
+            session,
+            answer_number: open.submitted_count() + 1,
+            steps,
+            is_forwarded_search: path == WritePath::Forwarded
+                && has_search(self.next_request(slot)),
+        };
+        let has_long_txn = path == WritePath::Busy || self.is_applying_long_txn();
         let scheduler = &mut self.scheduler;
-        let is_long = steps > self.config.long_write_steps;
-        if !is_long {
-            scheduler.long_writes.on_short_write(session);
-        }
-        let is_throttled =
-            is_long && scheduler.long_writes.steps() / 8 >= self.config.long_write_steps;
-        if has_long_txn || scheduler.holds_writes || is_throttled {
-            return Err(WaitReason::Txns);
-        }
-        if is_long {
-            scheduler
-                .long_writes
-                .add(session, answer_number, steps, scheduler.now);
-        }
+        scheduler.admit_write(write, has_long_txn)?;
         // Later turns count the other chunks of a long multi, but its client pays for them now.
-        let steps_now = steps.min(scheduler.turn_steps);
+        let steps_now = steps.min(scheduler.turn_steps());
         self.steps += steps_now;
         let conn = self.conns.get_mut(slot);
         scheduler.charge(conn, steps - steps_now);

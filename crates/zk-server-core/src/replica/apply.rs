@@ -136,8 +136,9 @@ impl Replica {
         let Some(answered) = session.take_answered(header.cxid, header.zxid) else {
             return;
         };
-        let (slot, now) = (session.conn, self.scheduler.now);
-        (self.scheduler.long_writes).on_answered(session.id, session.answered_count(), now);
+        let slot = session.conn;
+        self.scheduler
+            .on_write_answered(session.id, session.answered_count());
         let mut result = to_response(header.op, txn, outcome);
         if answered.is_ephemeral_in_local_session {
             result = fix_local_session_error(result);

@@ -84,9 +84,9 @@ impl Replica {
             has_sent_request: false,
             activity: ClientActivity::new(
                 self.shortest_timeout(session, session_timeout),
-                self.scheduler.now,
+                self.scheduler.now(),
             ),
-            share: self.scheduler.ready.add_connection(identities.peer()),
+            share: self.scheduler.add_connection(identities.peer()),
             identities,
             password,
             has_read_only_byte: request.read_only.is_some(),

@@ -152,7 +152,7 @@ impl Replica {
             return WaitReason::Txns;
         };
         let cancel_at = began_at + Duration::from_millis(timeout_ms.unsigned_abs().into()) / 8;
-        if self.scheduler.now < cancel_at {
+        if self.scheduler.now() < cancel_at {
             return WaitReason::Until(cancel_at);
         }
         self.cancel_disconnect_timeout(slot);

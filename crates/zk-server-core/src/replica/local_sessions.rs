@@ -108,7 +108,7 @@ impl Replica {
                 let timeout = Duration::from_millis(session.timeout_ms.unsigned_abs().into());
                 let owner = Some(SessionOwner::ThisServer);
                 self.local_tracker
-                    .track(session.id, timeout, owner, self.scheduler.now);
+                    .track(session.id, timeout, owner, self.scheduler.now());
             }
         }
     }

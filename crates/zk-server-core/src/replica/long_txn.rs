@@ -80,14 +80,16 @@ impl Replica {
 
     /// Whether transactions have used up their part of the turn.
     pub(crate) fn is_txn_budget_spent(&self) -> bool {
-        self.steps_done() >= self.scheduler.txn_steps_end
+        self.steps_done() >= self.scheduler.txn_steps_end()
     }
 
     /// Returns whether the role has to stop preparing and applying transactions. A later turn then
     /// passes it a tick.
     pub(crate) fn pause_if_over_budget(&mut self) -> bool {
         let is_over = self.is_txn_budget_spent() || self.is_applying_long_txn();
-        self.scheduler.is_role_paused |= is_over;
+        if is_over {
+            self.scheduler.pause_role();
+        }
         is_over
     }
 

@@ -62,6 +62,7 @@ use crate::{
     SnapshotView,
 };
 
+pub(crate) use admission::WritePath;
 pub(crate) use apply::AppliedTxn;
 pub(crate) use connect::RequestedSession;
 pub(crate) use events::PendingOutput;
@@ -143,7 +144,7 @@ impl Replica {
             long_txn: None,
             events: TxnEvents::default(),
             leader_change: None,
-            scheduler: Scheduler::new(config.turn_steps, now.monotonic),
+            scheduler: Scheduler::new(config.turn_steps, config.long_write_steps, now.monotonic),
             steps: 0,
             held_bytes: HeldBytesTotal::default(),
             tree,
@@ -282,7 +283,7 @@ impl Replica {
         self.drop_unserved_work(slot);
         self.watches.remove_all(slot);
         let conn = self.conns.remove(slot);
-        self.scheduler.ready.remove_connection(&conn.share);
+        self.scheduler.remove_connection(&conn.share);
         if let Some(session) = conn.session_slot {
             let session = self.sessions.get_mut(session);
             if session.conn == Some(slot) {
@@ -311,7 +312,7 @@ impl Replica {
         let queue = &self.conns.get(slot).queue;
         let reply = queue.paused_request.as_ref().map_or(0, |it| it.bytes.get());
         ClientLoad {
-            work_us_per_second: queue.work_us_per_second(self.scheduler.now),
+            work_us_per_second: queue.work_us_per_second(self.scheduler.now()),
             held_bytes: reply + queue.output_bytes + self.watches.bytes(slot),
         }
     }

@@ -130,7 +130,7 @@ impl Replica {
     /// Sends the waiting events and answers of a connection that closes, as far as the turn can
     /// afford that.
     pub(super) fn flush_outputs(&mut self, slot: ConnSlot) {
-        let end = self.scheduler.txn_steps_end + FORCED_STEPS_MAX;
+        let end = self.scheduler.txn_steps_end() + FORCED_STEPS_MAX;
         while let queue = &self.conns.get(slot).queue
             && queue.paused_request.is_none()
             && (queue.outputs.peek()).is_some_and(|output| output.zxid() <= self.visible_zxid())

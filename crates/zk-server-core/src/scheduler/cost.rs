@@ -15,8 +15,8 @@ pub(crate) const ITEM_STEPS: usize = 8;
 pub(crate) const CHANGE_STEPS: usize = 32;
 /// Steps for each slice of a connection, which usually causes a write to its socket.
 pub(crate) const SOCKET_STEPS: usize = 256;
-/// The most steps for one page, or for the searches of the writes in a backlog. Both pause, but
-/// other writes wait for a search.
+/// The most steps for one page, or for the searches of one write. Both pause, but other
+/// writes wait for a search.
 pub(crate) const SEARCH_STEPS_MAX: usize = 400_000;
 /// The most names that the estimate for one request reads. It cannot pause.
 pub(crate) const ESTIMATE_NAMES_MAX: usize = 1_024;
@@ -49,6 +49,14 @@ pub(crate) fn multi_op_steps(op: &MultiOp) -> usize {
 
 fn extended_op_steps(op: &ExtendedOp) -> usize {
     2 * change_steps(op.path()) + encoded_bytes(|out| op.encode(out)) / ITEM_STEPS
+}
+
+/// Whether the leader searches the tree for a write.
+pub(crate) fn has_search(request: &Request) -> bool {
+    request.is_extension()
+        && request
+            .extended_ops()
+            .any(|op| matches!(op, ExtendedOp::RemoveRecursive { .. } | ExtendedOp::Take(_)))
 }
 
 /// Estimates the further steps that the leader takes to search the tree for a write.

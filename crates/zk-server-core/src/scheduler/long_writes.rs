@@ -5,18 +5,38 @@
 //!
 //! A client that waits for each reply would still get only one short write between two long ones.
 //! So a long write that has delayed a short one blocks for another quarter of its duration.
+//!
+//! A learner can only estimate a search, and a client can keep that estimate small. So each search
+//! that a learner forwards counts as a long write, and only a few are outstanding.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use zk_proto::SessionId;
 
+use super::cost::SEARCH_STEPS_MAX;
+
+/// This many of the shortest long writes can be outstanding together.
+const WRITES_MAX: usize = 8;
+
 /// A write blocks for at most this time for each step, which is several times the core's work on
 /// it. After that the write waits for a disk, and further writes can share the next sync.
 const BLOCKING_TIME_PER_STEP: Duration = Duration::from_nanos(250);
 
-#[derive(Debug, Default)]
-pub(crate) struct LongWriteThrottle {
+/// A write that is about to begin.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WriteEstimate {
+    pub(crate) session: SessionId,
+    /// The session's count of answers after the answer to this write.
+    pub(crate) answer_number: u64,
+    pub(crate) steps: usize,
+    pub(crate) is_forwarded_search: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct LongWriteThrottle {
+    /// A write with more steps is a long one.
+    short_steps_max: usize,
     /// There are only a few, because each has many steps.
     writes: Vec<LongWrite>,
 }
@@ -24,7 +44,6 @@ pub(crate) struct LongWriteThrottle {
 #[derive(Debug)]
 struct LongWrite {
     session: SessionId,
-    /// The session's count of answers after the answer to this write.
     answer_number: u64,
     steps: usize,
     started_at: Duration,
@@ -33,37 +52,55 @@ struct LongWrite {
 }
 
 impl LongWriteThrottle {
-    /// The steps of the writes that block.
-    pub(crate) fn steps(&self) -> usize {
-        self.writes.iter().map(|write| write.steps).sum()
+    pub(super) const fn new(short_steps_max: usize) -> Self {
+        Self {
+            short_steps_max,
+            writes: Vec::new(),
+        }
     }
 
-    pub(crate) fn add(
-        &mut self,
-        session: SessionId,
-        answer_number: u64,
-        steps: usize,
-        now: Duration,
-    ) {
-        let blocks_for = BLOCKING_TIME_PER_STEP * u32::try_from(steps).unwrap_or(u32::MAX);
+    const fn is_long(&self, write: WriteEstimate) -> bool {
+        write.is_forwarded_search || write.steps > self.short_steps_max
+    }
+
+    /// Whether the write has to wait for earlier long writes.
+    pub(super) fn blocks(&self, write: WriteEstimate) -> bool {
+        let steps = self.writes.iter().map(|earlier| earlier.steps);
+        self.is_long(write) && steps.sum::<usize>() / WRITES_MAX >= self.short_steps_max
+    }
+
+    /// Notes that a client has a write of any length, even if that write has to wait.
+    pub(super) fn on_requested(&mut self, write: WriteEstimate) {
+        if !self.is_long(write) {
+            for earlier in &mut self.writes {
+                earlier.delays_others |= earlier.session != write.session;
+            }
+        }
+    }
+
+    /// Notes that a write of any length begins.
+    pub(super) fn on_admitted(&mut self, write: WriteEstimate, now: Duration) {
+        if !self.is_long(write) {
+            return;
+        }
+        let mut steps_max = write.steps;
+        if write.is_forwarded_search {
+            // The leader may first do the other searches of this server.
+            steps_max += WRITES_MAX * SEARCH_STEPS_MAX;
+        }
+        let blocks_for = BLOCKING_TIME_PER_STEP * u32::try_from(steps_max).unwrap_or(u32::MAX);
         self.writes.push(LongWrite {
-            session,
-            answer_number,
-            steps,
+            session: write.session,
+            answer_number: write.answer_number,
+            steps: write.steps.max(self.short_steps_max),
             started_at: now,
             blocks_until: now + blocks_for,
             delays_others: false,
         });
     }
 
-    pub(crate) fn on_short_write(&mut self, session: SessionId) {
-        for write in &mut self.writes {
-            write.delays_others |= write.session != session;
-        }
-    }
-
     /// Notes the answer to a write of any length.
-    pub(crate) fn on_answered(&mut self, session: SessionId, number: u64, now: Duration) {
+    pub(super) fn on_answered(&mut self, session: SessionId, number: u64, now: Duration) {
         let is_it =
             |write: &&mut LongWrite| (write.session, write.answer_number) == (session, number);
         let Some(write) = self.writes.iter_mut().find(is_it) else {
@@ -77,12 +114,12 @@ impl LongWriteThrottle {
     }
 
     /// When the next write stops blocking.
-    pub(crate) fn next_deadline(&self) -> Option<Duration> {
+    pub(super) fn next_deadline(&self) -> Option<Duration> {
         self.writes.iter().map(|write| write.blocks_until).min()
     }
 
     /// Removes the writes that no longer block. Returns whether there were any.
-    pub(crate) fn remove_finished(&mut self, now: Duration) -> bool {
+    pub(super) fn remove_finished(&mut self, now: Duration) -> bool {
         let count = self.writes.len();
         self.writes.retain(|write| now < write.blocks_until);
         self.writes.len() < count

@@ -13,18 +13,22 @@
 
 pub(crate) mod cost;
 pub(crate) mod fair_queue;
-pub(crate) mod long_writes;
+mod long_writes;
 pub(crate) mod memory;
 pub(crate) mod queue;
 
 use alloc::collections::{BTreeSet, VecDeque};
+use core::net::IpAddr;
 use core::time::Duration;
+
+use zk_proto::SessionId;
 
 use crate::session::ConnSlot;
 use crate::session::connections::{ClientConnection, ConnectionTable};
 use crate::{ConnId, Input};
-use fair_queue::FairQueue;
+use fair_queue::{ConnectionShare, FairQueue};
 use long_writes::LongWriteThrottle;
+pub(crate) use long_writes::WriteEstimate;
 
 /// The default of [`CoreConfig::turn_steps`](crate::CoreConfig), about 0.4 ms.
 pub(crate) const TURN_STEPS: usize = 8_192;
@@ -47,37 +51,49 @@ pub(crate) enum WaitReason {
 #[derive(Debug)]
 pub(crate) struct Scheduler {
     /// The time of the current input.
-    pub(crate) now: Duration,
-    pub(crate) turn_steps: usize,
+    now: Duration,
+    turn_steps: usize,
     /// The connections that have work.
-    pub(crate) ready: FairQueue,
+    ready: FairQueue,
     waiting_for_txns: BTreeSet<ConnId>,
     waiting_for_time: BTreeSet<(Duration, ConnId)>,
-    pub(crate) long_writes: LongWriteThrottle,
+    long_writes: LongWriteThrottle,
     /// Whether the caller has sent [`Input::HoldWrites`].
-    pub(crate) holds_writes: bool,
+    holds_writes: bool,
     /// Inputs that may prepare or apply transactions, and wait for the earlier ones.
-    pub(crate) postponed_inputs: VecDeque<Input>,
+    postponed_inputs: VecDeque<Input>,
     /// Whether the role has stopped before it applied all committed transactions.
-    pub(crate) is_role_paused: bool,
+    is_role_paused: bool,
     /// The count of steps at which transactions have used up their part of the turn.
-    pub(crate) txn_steps_end: usize,
+    txn_steps_end: usize,
 }
 
 impl Scheduler {
-    pub(crate) fn new(turn_steps: usize, now: Duration) -> Self {
+    pub(crate) fn new(turn_steps: usize, long_write_steps: usize, now: Duration) -> Self {
         Self {
             now,
             turn_steps,
             ready: FairQueue::default(),
             waiting_for_txns: BTreeSet::new(),
             waiting_for_time: BTreeSet::new(),
-            long_writes: LongWriteThrottle::default(),
+            long_writes: LongWriteThrottle::new(long_write_steps),
             holds_writes: false,
             postponed_inputs: VecDeque::new(),
             is_role_paused: false,
             txn_steps_end: turn_steps,
         }
+    }
+
+    pub(crate) const fn now(&self) -> Duration {
+        self.now
+    }
+
+    pub(crate) const fn set_now(&mut self, now: Duration) {
+        self.now = now;
+    }
+
+    pub(crate) const fn turn_steps(&self) -> usize {
+        self.turn_steps
     }
 
     /// The steps after which a connection or a long transaction pauses.
@@ -109,6 +125,24 @@ impl Scheduler {
         if self.long_writes.remove_finished(self.now) {
             self.wake_txn_waiters(conns);
         }
+    }
+
+    /// Ends a turn. The steps of the connections do not count for the transactions.
+    pub(crate) const fn finish_turn(&mut self, connection_steps: usize) {
+        self.txn_steps_end += connection_steps;
+    }
+
+    pub(crate) fn add_connection(&mut self, address: IpAddr) -> ConnectionShare {
+        self.ready.add_connection(address)
+    }
+
+    pub(crate) fn remove_connection(&mut self, share: &ConnectionShare) {
+        self.ready.remove_connection(share);
+    }
+
+    /// Takes the connection whose slice is next.
+    pub(crate) fn next_connection(&mut self, conns: &mut ConnectionTable) -> Option<ConnSlot> {
+        self.ready.pop(conns)
     }
 
     /// Lets a connection compete for a slice. `delay` puts it behind connections that wake later.
@@ -161,11 +195,69 @@ impl Scheduler {
         if self.ready_count() > 0 || self.is_role_paused {
             return Some(Duration::ZERO);
         }
-        let rate = self.waiting_for_time.first().map(|&(due, _)| due);
+        let timer = self.waiting_for_time.first().map(|&(due, _)| due);
         let writes = self.long_writes.next_deadline();
         let writes = writes.filter(|_| !self.waiting_for_txns.is_empty());
-        let due = rate.into_iter().chain(writes).min();
+        let due = timer.into_iter().chain(writes).min();
         due.map(|due| if due <= self.now { Duration::ZERO } else { due })
+    }
+}
+
+/// Writes and transactions.
+impl Scheduler {
+    /// Lets a write begin, unless it has to wait for other writes or for backpressure.
+    pub(crate) fn admit_write(
+        &mut self,
+        write: WriteEstimate,
+        has_long_txn: bool,
+    ) -> Result<(), WaitReason> {
+        self.long_writes.on_requested(write);
+        if has_long_txn || self.holds_writes || self.long_writes.blocks(write) {
+            return Err(WaitReason::Txns);
+        }
+        self.long_writes.on_admitted(write, self.now);
+        Ok(())
+    }
+
+    pub(crate) fn on_write_answered(&mut self, session: SessionId, answer_number: u64) {
+        self.long_writes
+            .on_answered(session, answer_number, self.now);
+    }
+
+    pub(crate) fn set_backpressure(&mut self, conns: &mut ConnectionTable, holds_writes: bool) {
+        self.holds_writes = holds_writes;
+        self.wake_txn_waiters(conns);
+    }
+
+    pub(crate) const fn txn_steps_end(&self) -> usize {
+        self.txn_steps_end
+    }
+
+    /// Requests a tick for a role that has stopped in the middle of its work.
+    pub(crate) const fn pause_role(&mut self) {
+        self.is_role_paused = true;
+    }
+
+    pub(crate) fn postpone(&mut self, input: Input) {
+        self.postponed_inputs.push_back(input);
+    }
+
+    /// Postpones the rest of the current input, in front of all later inputs.
+    pub(crate) fn postpone_rest(&mut self, rest: Input) {
+        self.postponed_inputs.push_front(rest);
+    }
+
+    pub(crate) fn has_postponed_inputs(&self) -> bool {
+        !self.postponed_inputs.is_empty()
+    }
+
+    /// Takes the next input for the role. The tick comes last, so no session expires whose client
+    /// sent something in time.
+    pub(crate) fn next_input(&mut self, is_tick_due: bool) -> Option<Input> {
+        self.postponed_inputs.pop_front().or_else(|| {
+            let was_paused = core::mem::take(&mut self.is_role_paused);
+            (is_tick_due || was_paused).then_some(Input::Tick)
+        })
     }
 }
 

@@ -107,7 +107,7 @@ impl Core {
     /// never appended, and a packet for a standalone server.
     pub fn handle(&mut self, now: InputTime, input: Input) {
         let replica = &mut self.replica;
-        replica.scheduler.now = now.monotonic;
+        replica.scheduler.set_now(now.monotonic);
         replica.watches.free_closed_chunk();
         match input {
             Input::Requests { conn, requests } => self.on_requests(now, conn, requests),
@@ -118,8 +118,9 @@ impl Core {
                 }
             }
             Input::HoldWrites(holds) => {
-                replica.scheduler.holds_writes = holds;
-                replica.scheduler.wake_txn_waiters(&mut replica.conns);
+                replica
+                    .scheduler
+                    .set_backpressure(&mut replica.conns, holds);
             }
             Input::HostsResolved(hosts) => {
                 if let CoreMode::Member(member) = &mut self.mode {

@@ -12,20 +12,28 @@
 use zk_proto::Request;
 
 use super::{Core, CoreMode};
+use crate::replica::WritePath;
 use crate::scheduler::WaitReason;
 use crate::scheduler::cost::{BYTES_PER_STEP, SOCKET_STEPS};
 use crate::session::ConnSlot;
 use crate::{Input, InputTime};
 
+impl CoreMode {
+    fn write_path(&self) -> WritePath {
+        match self {
+            Self::Standalone(role) if role.sequencer.has_long_txn() => WritePath::Busy,
+            Self::Member(member) if member.has_long_txn() => WritePath::Busy,
+            Self::Member(member) if !member.is_leading() => WritePath::Forwarded,
+            Self::Standalone(_) | Self::Member(_) => WritePath::Local,
+        }
+    }
+}
+
 impl Core {
     /// Whether the core has prepared or applied only a part of a long transaction.
     #[must_use]
     pub fn has_long_txn(&self) -> bool {
-        self.replica.is_applying_long_txn()
-            || match &self.mode {
-                CoreMode::Standalone(role) => role.sequencer.has_long_txn(),
-                CoreMode::Member(member) => member.has_long_txn(),
-            }
+        self.replica.is_applying_long_txn() || self.mode.write_path() == WritePath::Busy
     }
 
     /// Whether all transactions wait for [`Input::HostsResolved`].
@@ -37,13 +45,13 @@ impl Core {
     /// servers then, because they would only fill the memory.
     #[must_use]
     pub fn has_postponed_inputs(&self) -> bool {
-        !self.replica.scheduler.postponed_inputs.is_empty()
+        self.replica.scheduler.has_postponed_inputs()
     }
 
     pub(super) fn dispatch_or_postpone(&mut self, now: InputTime, input: Input) {
         if self.has_postponed_inputs() || self.has_long_txn() || self.replica.is_txn_budget_spent()
         {
-            self.replica.scheduler.postponed_inputs.push_back(input);
+            self.replica.scheduler.postpone(input);
         } else {
             self.dispatch_input(now, input);
         }
@@ -58,12 +66,16 @@ impl Core {
         (self.replica.scheduler).begin_turn(&mut self.replica.conns, steps_done);
         self.advance_txns(now);
         let start = self.replica.steps_done();
-        while self.replica.steps_done() - start < self.replica.scheduler.turn_steps
-            && let Some(slot) = self.replica.scheduler.ready.pop(&mut self.replica.conns)
+        while self.replica.steps_done() - start < self.replica.scheduler.turn_steps()
+            && let Some(slot) = self
+                .replica
+                .scheduler
+                .next_connection(&mut self.replica.conns)
         {
             self.serve_connection(now, slot);
         }
-        self.replica.scheduler.txn_steps_end += self.replica.steps_done() - start;
+        let connection_steps = self.replica.steps_done() - start;
+        self.replica.scheduler.finish_turn(connection_steps);
         self.propose_prepared(now);
     }
 
@@ -81,16 +93,10 @@ impl Core {
                 }
                 continue;
             }
-            let scheduler = &mut self.replica.scheduler;
-            // The tick comes last, so no session expires whose client sent something in time.
-            let input = match scheduler.postponed_inputs.pop_front() {
-                Some(input) => input,
-                None if is_tick_due || scheduler.is_role_paused => {
-                    (is_tick_due, scheduler.is_role_paused) = (false, false);
-                    Input::Tick
-                }
-                None => return,
+            let Some(input) = self.replica.scheduler.next_input(is_tick_due) else {
+                return;
             };
+            is_tick_due &= !matches!(input, Input::Tick);
             self.dispatch_input(now, input);
         }
     }
@@ -112,7 +118,7 @@ impl Core {
         }
         self.propose_prepared(now);
         if !self.has_long_txn() {
-            self.replica.scheduler.is_role_paused = true;
+            self.replica.scheduler.pause_role();
             (self.replica.scheduler).wake_txn_waiters(&mut self.replica.conns);
         }
     }
@@ -157,15 +163,9 @@ impl Core {
     fn begin_next_request(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
         let conn = self.replica.conns.get(slot);
         let next = conn.queue.requests.front().filter(|_| !conn.is_closing);
-        if let Ok(request) = &next.ok_or(WaitReason::OwnInput)?.request {
-            let is_write = super::is_write_or_sync(request);
-            if !is_write && !self.replica.can_serve(request) {
-                return Err(WaitReason::Txns);
-            }
-            self.replica.check_leader_change(slot, is_write)?;
-            if is_write {
-                self.replica.admit_write(slot, self.has_long_txn())?;
-            }
+        if next.ok_or(WaitReason::OwnInput)?.request.is_ok() {
+            let mode = &self.mode;
+            self.replica.admit(slot, || mode.write_path())?;
         }
         let incoming = self.replica.take_request(slot);
         self.on_request(now, slot, incoming);

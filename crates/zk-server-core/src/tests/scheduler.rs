@@ -410,7 +410,7 @@ fn searches_from_many_addresses_let_reads_pass() {
 }
 
 #[test]
-fn searches_that_evade_their_estimate_share_one_budget() {
+fn searches_that_evade_their_estimate_neither_delay_nor_fail_another_client() {
     let mut measured = MeasuredWorld::new();
     let client = measured.connect();
     measured.call(&client, create_request("/p/i-0000000000"));
@@ -425,18 +425,19 @@ fn searches_that_evade_their_estimate_share_one_budget() {
         MultiOp::Extended(op),
         delete_op("/missing"),
     ];
-    let start = measured.world.server.steps_done();
-    measured.send(&client, vec![Request::Multi(ops.into()); 100]);
-    measured.send(&client, [take()]);
-    assert_eq!(measured.outstanding_txns(), 101);
-    let steps = measured.world.server.steps_done() - start;
-    assert!(steps < 2_000_000, "{steps}");
-    measured.run();
-    assert!(!measured.world.has_node("/p/i-0000000000"));
-    // Without a backlog, a long search succeeds again.
+    let other = measured.connect_from("10.0.0.1");
+    measured.send(&client, vec![Request::Multi(ops.into()); 10]);
+    measured.turn();
     measured.replies.clear();
-    measured.call(&client, take());
-    assert!(matches!(measured.replies[..], [(_, Response::Receipt(_))]));
+    measured.send(&other, [take_request("/p", "none-", "/p")]);
+    measured.run();
+    let position = measured
+        .replies
+        .iter()
+        .position(|(conn, _)| *conn == other.conn)
+        .unwrap();
+    assert!(position <= 2, "{position}");
+    assert!(matches!(measured.replies[position].1, Response::Receipt(_)));
 }
 
 #[test]

@@ -486,7 +486,7 @@ impl Leader {
             Ok(WriteRequest::Request(request)) => request_steps(request),
             _ => CHANGE_STEPS,
         };
-        ctx.replica.steps += identity_steps + steps.min(ctx.replica.scheduler.turn_steps);
+        ctx.replica.steps += identity_steps + steps.min(ctx.replica.scheduler.turn_steps());
         let from = Requester {
             session,
             xid,

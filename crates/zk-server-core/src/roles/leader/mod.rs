@@ -260,10 +260,7 @@ impl Leader {
             {
                 let packets = packets.collect();
                 let rest = QuorumInput::FromLearner { link, packets };
-                ctx.replica
-                    .scheduler
-                    .postponed_inputs
-                    .push_front(Input::Quorum(rest));
+                ctx.replica.scheduler.postpone_rest(Input::Quorum(rest));
                 return Ok(());
             }
         }

@@ -309,10 +309,7 @@ impl Learner {
             if ctx.replica.pause_if_over_budget() {
                 let packets = packets.collect();
                 let rest = QuorumInput::FromLeader { link, packets };
-                ctx.replica
-                    .scheduler
-                    .postponed_inputs
-                    .push_front(Input::Quorum(rest));
+                ctx.replica.scheduler.postpone_rest(Input::Quorum(rest));
                 return Ok(());
             }
         }
