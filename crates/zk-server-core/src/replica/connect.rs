@@ -11,7 +11,7 @@ use super::Replica;
 use crate::auth::Identities;
 use crate::scheduler::queue::ConnectionQueue;
 use crate::session::activity::ClientActivity;
-use crate::session::connections::ClientConnection;
+use crate::session::connections::{ClientConnection, ResumeStage};
 use crate::session::{ConnSlot, SessionSlot};
 use crate::{CloseReason, ConnId, Effect, SessionPasswords};
 
@@ -27,6 +27,8 @@ pub(crate) enum RequestedSession {
     },
     /// An earlier session of the client, if that is still open.
     Existing { session: SessionId, slot: ConnSlot },
+    /// The same, [after the login](super::deferred_resume).
+    Deferred { session: SessionId },
 }
 
 impl Replica {
@@ -59,7 +61,6 @@ impl Replica {
                 self.refuse_session(conn, request.read_only.is_some());
                 return None;
             };
-            self.close_old_connection(request.session_id);
             (request.session_id, password)
         } else if self.has_room_for_session() {
             self.choose_id_and_password(has_only_our_members)
@@ -67,11 +68,15 @@ impl Replica {
             self.refuse_connection(conn, CloseReason::TooManySessions);
             return None;
         };
+        // Apache's leader records no resume, so it could not protect the order of the requests.
+        let is_deferred =
+            is_resuming && has_extensions && !self.policy.has_required_auth(&identities);
         let session_timeout = self.granted_timeout(request.timeout_ms);
         let connection = ClientConnection {
             id: conn,
             session,
             is_resuming,
+            resume_stage: None,
             session_slot: None,
             session_timeout,
             disconnect_timeout: self
@@ -97,7 +102,13 @@ impl Replica {
             is_closing: false,
         };
         let timeout_ms = connection.session_timeout_ms();
-        let slot = self.wait_for_session(connection);
+        let slot = self.conns.insert(connection);
+        if is_deferred {
+            self.conns
+                .set_resume_stage(slot, Some(ResumeStage::Syncing));
+            return Some(RequestedSession::Deferred { session });
+        }
+        self.wait_for_session(slot);
         Some(if is_resuming {
             RequestedSession::Existing { session, slot }
         } else {
@@ -130,6 +141,7 @@ impl Replica {
     /// Closes the connection that the session's client has left. Requests that still arrive on it
     /// must not be executed after newer ones that the client has sent on its next connection.
     pub(crate) fn close_old_connection(&mut self, id: SessionId) {
+        self.on_resume_seen(id);
         let session = self.sessions.slot_of(id);
         if let Some(old) = session.and_then(|session| self.sessions.get(session).conn) {
             self.close_connection(old, CloseReason::SessionMoved);
@@ -144,11 +156,12 @@ impl Replica {
         }
     }
 
-    fn wait_for_session(&mut self, connection: ClientConnection) -> ConnSlot {
-        self.close_pending_handshake(connection.session);
-        let slot = self.conns.insert(connection);
+    /// Makes this connection the only one of its session on this server.
+    pub(super) fn wait_for_session(&mut self, slot: ConnSlot) {
+        let session = self.conns.get(slot).session;
+        self.close_old_connection(session);
+        self.close_pending_handshake(session);
         self.conns.add_handshake(slot);
-        slot
     }
 
     /// Accepts the waiting connection of a session if the session is open, and refuses it
@@ -166,13 +179,19 @@ impl Replica {
                 );
                 self.attach_session(slot, session);
             }
-            Some(_) | None => {
-                let conn = self.conns.get(slot);
-                let (id, has_read_only_byte) = (conn.id, conn.has_read_only_byte);
-                self.remove_connection(slot);
-                self.refuse_session(id, has_read_only_byte);
+            // The client's next handshake shows that the session has ended.
+            _ if self.conns.get(slot).resume_stage.is_some() => {
+                self.close_connection(slot, CloseReason::SessionRefused)
             }
+            _ => self.refuse_handshake(slot),
         }
+    }
+
+    pub(super) fn refuse_handshake(&mut self, slot: ConnSlot) {
+        let conn = self.conns.get(slot);
+        let (id, has_read_only_byte) = (conn.id, conn.has_read_only_byte);
+        self.remove_connection(slot);
+        self.refuse_session(id, has_read_only_byte);
     }
 
     /// Opens a global session, and accepts the connection that requested it, if it is on this
@@ -204,6 +223,9 @@ impl Replica {
         let mut session = self.sessions.remove(slot);
         session.clear_submitted(&mut self.effects);
         self.local_tracker.remove(session.id);
+        for slot in self.conns.deferred_resumes(session.id) {
+            self.close_connection(slot, CloseReason::SessionRefused);
+        }
     }
 
     pub(crate) fn refuse_connection(&mut self, conn: ConnId, reason: CloseReason) {
@@ -250,11 +272,21 @@ impl Replica {
             .filter(|_| is_shorter)
     }
 
-    /// Connects the session with its connection, and accepts the handshake.
+    /// Connects the session with its connection, and answers the handshake or the login.
     pub(super) fn attach_session(&mut self, slot: ConnSlot, session: SessionSlot) {
         self.sessions.get_mut(session).conn = Some(slot);
         let conn = self.conns.get_mut(slot);
         conn.session_slot = Some(session);
+        if conn.resume_stage.is_some() {
+            self.conns.set_resume_stage(slot, None);
+            self.scheduler.wake(&mut self.conns, slot, 0);
+        } else {
+            self.accept_handshake(slot);
+        }
+    }
+
+    pub(super) fn accept_handshake(&mut self, slot: ConnSlot) {
+        let conn = self.conns.get(slot);
         let response = ConnectResponse {
             protocol_version: 0,
             timeout_ms: conn.session_timeout_ms(),

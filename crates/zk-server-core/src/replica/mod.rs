@@ -21,6 +21,7 @@
 mod admission;
 mod apply;
 mod connect;
+mod deferred_resume;
 mod events;
 mod filtered_list;
 mod keeper;

@@ -107,6 +107,9 @@ impl Replica {
 
     fn enqueue_action(&mut self, slot: ConnSlot, xid: Xid, action: RequestAction) {
         let conn = self.conns.get_mut(slot);
+        if conn.resume_stage.is_some() {
+            return self.answer_login(slot, xid, action);
+        }
         conn.is_closing |= matches!(
             action,
             RequestAction::Reply {

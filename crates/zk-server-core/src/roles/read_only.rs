@@ -34,6 +34,7 @@ impl ReadOnlyRole {
                 timeout_ms,
                 ..
             } => replica.open_local_session(session, timeout_ms, now),
+            RequestedSession::Deferred { .. } => unreachable!("only a leader defers a resume"),
             RequestedSession::Existing { session, slot } if replica.sessions.is_global(session) => {
                 replica.close_connection(slot, CloseReason::NotServing);
             }

@@ -366,26 +366,41 @@ impl Core {
                     learner.create_session(replica, session, timeout_ms);
                 }
             }
-            RequestedSession::Existing { session, slot } => {
-                if replica.is_local_session(session) {
-                    replica.resume_local_session(session, slot, now);
-                } else if let RequestProcessor::Leader(leader, member) = processor {
-                    leader.on_client_resume(&mut RoleContext::new(member, replica, now), slot);
-                } else if let RequestProcessor::Standalone(sequencer) = processor {
-                    let granted = replica.conns.get(slot).session_timeout;
-                    let is_open = sequencer.resume_session(
-                        replica,
-                        session,
-                        SessionOwner::ThisServer,
-                        granted,
-                        now,
-                    );
-                    replica.resume_session(session, is_open);
-                } else if let RequestProcessor::Learner(learner, _) = processor {
-                    let timeout_ms = replica.conns.get(slot).session_timeout_ms();
-                    learner.revalidate(replica, session, timeout_ms);
+            RequestedSession::Existing { slot, .. } => self.resume_session(now, slot),
+            RequestedSession::Deferred { session } => match processor {
+                _ if replica.is_local_session(session) => replica.await_login(conn),
+                RequestProcessor::Leader(leader, member) => {
+                    leader.on_deferred_resume(&mut RoleContext::new(member, replica, now), conn)
                 }
+                RequestProcessor::Learner(learner, _) => learner.on_deferred_resume(replica, conn),
+                _ => replica.await_login(conn),
+            },
+        }
+    }
+
+    /// Moves a session to the connection that waits for it.
+    fn resume_session(&mut self, now: InputTime, slot: ConnSlot) {
+        let (processor, replica) = self.request_processor();
+        let conn = replica.conns.get(slot);
+        let session = conn.session;
+        match processor {
+            _ if replica.is_local_session(session) => {
+                replica.resume_local_session(session, slot, now);
             }
+            RequestProcessor::Leader(leader, member) => {
+                leader.on_client_resume(&mut RoleContext::new(member, replica, now), slot)
+            }
+            RequestProcessor::Standalone(sequencer) => {
+                let owner = SessionOwner::ThisServer;
+                let is_open =
+                    sequencer.resume_session(replica, session, owner, conn.session_timeout, now);
+                replica.resume_session(session, is_open);
+            }
+            RequestProcessor::Learner(learner, _) => {
+                let timeout_ms = conn.session_timeout_ms();
+                learner.revalidate(replica, session, timeout_ms);
+            }
+            _ => replica.close_connection(slot, CloseReason::NotServing),
         }
     }
 
@@ -427,6 +442,12 @@ impl Core {
             of.queue.requests = requests.into();
         } else {
             of.queue.requests.extend(requests);
+        }
+        if of.resume_stage.is_some() {
+            return self
+                .replica
+                .scheduler
+                .wake(&mut self.replica.conns, slot, 0);
         }
         let (session, granted) = (of.session, of.session_timeout);
         let (mut processor, replica) = self.request_processor();

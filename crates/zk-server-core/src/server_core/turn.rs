@@ -16,6 +16,7 @@ use crate::replica::WritePath;
 use crate::scheduler::WaitReason;
 use crate::scheduler::cost::{BYTES_PER_STEP, SOCKET_STEPS};
 use crate::session::ConnSlot;
+use crate::session::connections::ResumeStage;
 use crate::{Input, InputTime};
 
 impl CoreMode {
@@ -144,6 +145,9 @@ impl Core {
 
     /// Does one chunk of a connection's work, unless it has to wait before that.
     fn run_slice(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
+        if self.replica.conns.get(slot).resume_stage.is_some() {
+            return self.serve_login(now, slot);
+        }
         let end = self.replica.steps_done() + self.replica.scheduler.chunk_steps();
         if !self.accepts_requests(slot) {
             self.replica.conns.get_mut(slot).queue.requests.clear();
@@ -156,6 +160,25 @@ impl Core {
             if !self.replica.resume_begun_work(slot)? {
                 self.begin_next_request(now, slot)?;
             }
+        }
+        Ok(())
+    }
+
+    /// Serves the next step of a login, for which the resume of a session waits.
+    fn serve_login(&mut self, now: InputTime, slot: ConnSlot) -> Result<(), WaitReason> {
+        let conn = self.replica.conns.get(slot);
+        if conn.resume_stage != Some(ResumeStage::Authenticating) || conn.queue.requests.is_empty()
+        {
+            return Err(WaitReason::OwnInput);
+        }
+        if self.has_long_txn() {
+            return Err(WaitReason::Txns);
+        }
+        let incoming = self.replica.take_request(slot);
+        self.on_request(now, slot, incoming);
+        let conn = self.replica.conns.try_get(slot);
+        if conn.is_some_and(|conn| conn.resume_stage == Some(ResumeStage::Requested)) {
+            self.resume_session(now, slot);
         }
         Ok(())
     }
@@ -175,7 +198,8 @@ impl Core {
     /// Serves a closed connection one last time. Then drops its remaining requests, except for a
     /// closeSession. Otherwise a client could queue unlimited work by reconnecting.
     pub(super) fn finish_connection(&mut self, now: InputTime, slot: ConnSlot) {
-        if self.replica.conns.get(slot).queue.requests.is_empty() {
+        let conn = self.replica.conns.get(slot);
+        if conn.queue.requests.is_empty() || conn.resume_stage.is_some() {
             return;
         }
         self.serve_connection(now, slot);

@@ -1,6 +1,6 @@
 //! The connections of clients that have a session, or wait for one.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -21,6 +21,8 @@ pub(crate) struct ClientConnection {
     pub(crate) session: SessionId,
     /// Whether the client wants to resume a session that began on an earlier connection.
     pub(crate) is_resuming: bool,
+    /// Set while a resume is deferred for the login.
+    pub(crate) resume_stage: Option<ResumeStage>,
     /// The slot of the session, after the server has accepted the handshake.
     pub(crate) session_slot: Option<SessionSlot>,
     /// The session timeout that the server granted.
@@ -47,6 +49,19 @@ pub(crate) struct ClientConnection {
     /// Whether the server closes the connection after answering the waiting requests. It accepts no
     /// more requests.
     pub(crate) is_closing: bool,
+}
+
+/// The progress of a resume whose client has to authenticate first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ResumeStage {
+    /// The server catches up with the leader, to know whether the session is open.
+    Syncing,
+    /// The server has answered the handshake.
+    Authenticating,
+    /// The client has authenticated, and the server has requested the session.
+    Requested,
+    /// The server has since applied one transaction that records a resume.
+    Recorded,
 }
 
 impl ClientConnection {
@@ -76,6 +91,8 @@ pub(crate) struct ConnectionTable {
     /// Connections that wait until their session begins, or until the leader confirms that it is
     /// open.
     handshakes: BTreeMap<SessionId, ConnSlot>,
+    /// The connections that have a [`ResumeStage`].
+    deferred_resumes: BTreeSet<(SessionId, ConnSlot)>,
     /// The number of connections with each session timeout.
     timeout_counts: BTreeMap<Duration, usize>,
 }
@@ -128,7 +145,28 @@ impl ConnectionTable {
         self.handshakes.len()
     }
 
+    pub(crate) fn set_resume_stage(&mut self, slot: ConnSlot, stage: Option<ResumeStage>) {
+        let connection = self.get_mut(slot);
+        connection.resume_stage = stage;
+        let key = (connection.session, slot);
+        if stage.is_some() {
+            self.deferred_resumes.insert(key);
+        } else {
+            self.deferred_resumes.remove(&key);
+        }
+    }
+
+    /// The connections for this session that have a [`ResumeStage`].
+    pub(crate) fn deferred_resumes(&self, session: SessionId) -> Vec<ConnSlot> {
+        let keys = (session, ConnSlot(0))..=(session, ConnSlot(u32::MAX));
+        self.deferred_resumes
+            .range(keys)
+            .map(|&(_, slot)| slot)
+            .collect()
+    }
+
     pub(crate) fn remove(&mut self, slot: ConnSlot) -> ClientConnection {
+        self.set_resume_stage(slot, None);
         let connection = self.slots.remove(slot.0);
         self.by_id.remove(&connection.id);
         let count = self

@@ -38,6 +38,8 @@ enum SyncAnswer {
         xid: Xid,
         path: String,
     },
+    /// The answer to the handshake of a client that has to authenticate before its resume.
+    DeferredResume(ConnId),
     /// The answer to the handshake of a client of this server.
     Handshake {
         conn: ConnId,
@@ -82,6 +84,10 @@ impl Leader {
             is_open,
         };
         self.answer_when_confirmed(ctx, answer);
+    }
+
+    pub(crate) fn on_deferred_resume(&mut self, ctx: &mut RoleContext<'_>, conn: ConnId) {
+        self.answer_when_confirmed(ctx, SyncAnswer::DeferredResume(conn));
     }
 
     /// Handles a learner's REVALIDATE.
@@ -202,6 +208,7 @@ impl Leader {
                 SyncAnswer::Reply { session, xid, path } => {
                     ctx.replica.answer_sync(session, xid, path);
                 }
+                SyncAnswer::DeferredResume(conn) => ctx.replica.await_login(conn),
                 // A later handshake of the session closes this connection, and has its own answer.
                 SyncAnswer::Handshake {
                     conn,

@@ -20,7 +20,7 @@ use crate::roles::sync::ConfirmationRequest;
 use crate::session::ConnSlot;
 use crate::session::request_kind::RequestKind;
 use crate::session::tracker::SessionOwner;
-use crate::{LearnerStatus, LeaveReason, QuorumLink};
+use crate::{ConnId, LearnerStatus, LeaveReason, QuorumLink};
 
 /// The zxid of a PING of a learner that is not an answer to a ping. The zxid of a leader's ping
 /// always belongs to an epoch.
@@ -60,6 +60,8 @@ pub(super) enum PendingSync {
     },
     /// This server sent the sync. After the answer, the client of this session may continue.
     SessionResume(SessionId),
+    /// The handshake of a client that has to authenticate before its resume.
+    DeferredResume(ConnId),
     /// This server sent the sync, because it has returned to the same epoch with its clients.
     EarlierWrites,
     /// An observer that is connected to this server sent the sync.
@@ -271,6 +273,7 @@ impl ServingPhase {
                     ctx.replica.resume_session(session, true);
                 }
             }
+            (Some(PendingSync::DeferredResume(conn)), _) => ctx.replica.await_login(conn),
             (Some(PendingSync::EarlierWrites), _) => {}
             (Some(PendingSync::Observer(link)), Some(observers)) => {
                 observers.send_answer(ctx, link, &FromLeader::Sync);
@@ -356,6 +359,10 @@ impl ServingPhase {
         if self.role.is_observer {
             self.send_sync(replica, session, PendingSync::SessionResume(session));
         }
+    }
+
+    pub(crate) fn on_deferred_resume(&mut self, replica: &mut Replica, conn: ConnId) {
+        self.send_sync(replica, SessionId(0), PendingSync::DeferredResume(conn));
     }
 
     /// Sends a sync that no client has requested.
