@@ -633,7 +633,10 @@ impl<T> Session<T> {
             // An invalid timeout guarantees nothing, so the validity ends at once.
             Duration::from_millis(u64::try_from(disconnect.timeout_ms).unwrap_or(0))
         });
-        let validity = SessionValidity::new(handshake, timeout, disconnect_timeout);
+        let mut validity = SessionValidity::new(handshake, timeout, disconnect_timeout);
+        if resumed_id == Some(response.session_id) && !self.identities.by_id.is_empty() {
+            validity.await_login(self.valid_until().unwrap_or(sent));
+        }
         let cause = match &mut self.open_session {
             Some(open) => {
                 open.timeout = timeout;

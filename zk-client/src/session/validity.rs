@@ -53,6 +53,8 @@ pub(super) struct SessionValidity {
     round_trips: VecDeque<RoundTrip>,
     /// The leader does not expire the session before this time.
     valid_until: Duration,
+    /// The end of the previous validity, while a resume may still wait for the login.
+    before_login: Option<Duration>,
     disconnect: Option<GrantedDisconnectTimeout>,
 }
 
@@ -82,8 +84,20 @@ impl SessionValidity {
                 is_connected: true,
             }),
             valid_until: handshake.sent + timeout - leader_report_delay(timeout),
+            before_login: None,
             round_trips: VecDeque::from([handshake]),
         }
+    }
+
+    /// A server that requires a login resumes the session only after it. So the handshake extends
+    /// nothing beyond `previous_end` until [`on_login`](Self::on_login).
+    pub(super) fn await_login(&mut self, previous_end: Duration) {
+        self.before_login = Some(previous_end);
+    }
+
+    /// The server has accepted all identities.
+    pub(super) fn on_login(&mut self) {
+        self.before_login = None;
     }
 
     /// Extends the validity after an answer.
@@ -131,10 +145,13 @@ impl SessionValidity {
 
     /// The servers keep the session at least until this time.
     pub(super) fn valid_until(&self) -> Duration {
+        let valid_until = self
+            .valid_until
+            .min(self.before_login.unwrap_or(Duration::MAX));
         let Some(disconnect) = self.disconnect else {
-            return self.valid_until;
+            return valid_until;
         };
         let earliest_expiry = disconnect.last_answered_sent_at + disconnect.timeout;
-        self.valid_until.min(earliest_expiry)
+        valid_until.min(earliest_expiry)
     }
 }

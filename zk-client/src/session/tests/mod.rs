@@ -623,6 +623,22 @@ fn validity_starts_at_the_last_request_that_the_leader_knows() {
     harness.assert_valid_until(resumed + VALIDITY_AFTER_HANDSHAKE);
 }
 
+#[test]
+fn a_resume_extends_the_validity_only_after_the_login() {
+    let auths = vec![("digest".to_owned(), Bytes::from_static(b"u:p"))];
+    let mut harness = SessionHarness::with_config(|config| config.auths = auths);
+    harness.open_connection(7);
+    let start = harness.now;
+    harness.reply(Xid::AUTH, 0, Ok(&Response::Empty));
+    harness.tick(SESSION_TIMEOUT / 4);
+    harness.lose_connection();
+    harness.take_actions();
+    harness.open_connection(7);
+    harness.assert_valid_until(start + VALIDITY_AFTER_HANDSHAKE);
+    harness.reply(Xid::AUTH, 0, Ok(&Response::Empty));
+    harness.assert_valid_until(harness.now + VALIDITY_AFTER_HANDSHAKE);
+}
+
 /// A follower without a leader continues to answer pings and reads.
 #[test]
 fn answers_without_the_leader_do_not_extend_the_validity() {
