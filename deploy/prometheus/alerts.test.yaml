@@ -77,6 +77,8 @@ tests:
       - series: 'tls_certificate_expiry_seconds{job="zookeeper", instance="leader"}'
         values: 1000000x30
       - {series: 'tls_reload_failed{job="zookeeper", instance="leader"}', values: 1x30}
+      - {series: 'tree_bytes{job="zookeeper", instance="leader"}', values: 71x30}
+      - {series: 'tree_limit_bytes{job="zookeeper", instance="leader"}', values: 100x30}
       - series: 'jvm_memory_bytes_used{job="zookeeper", instance="leader", area="heap"}'
         values: 900x30
       - series: 'jvm_memory_bytes_max{job="zookeeper", instance="leader", area="heap"}'
@@ -99,6 +101,7 @@ tests:
           - {labels: '{alertname="ZooKeeperRefusesConnections"}', value: 1}
           - {labels: '{alertname="ZooKeeperFilesRunOut"}', value: 1}
           - {labels: '{alertname="ZooKeeperMemoryRunsOut"}', value: 1}
+          - {labels: '{alertname="ZooKeeperTreeFillsUp"}', value: 1}
           - {labels: '{alertname="ZooKeeperCertificateExpires"}', value: 1}
           - {labels: '{alertname="ZooKeeperCannotReloadCertificates"}', value: 1}
 

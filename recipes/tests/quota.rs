@@ -2,6 +2,7 @@
 //! tests cover the calls that it does not make.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use zk_client::{Client, ErrorKind, Outcome};
@@ -148,4 +149,27 @@ async fn a_site_finishes_a_proposal_on_a_full_quota() {
     let proposal = or_timeout(proposals.next()).await.unwrap().unwrap();
     limit_znodes(&zk, "/app", 0).await;
     proposal.done().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_first_consumers_empty_a_queue_that_has_filled_the_tree() {
+    let server =
+        TestServer::start_with(|config| config.limits.tree_bytes_max = NonZeroUsize::new(1 << 20))
+            .await
+            .unwrap();
+    let producer = Queue::new(&server.client().await.unwrap(), "/q");
+    for bytes in [100_000, 10_000, 1_000, 0] {
+        while producer.put(vec![0_u8; bytes]).await.is_ok() {}
+    }
+    let error = producer.put("").await.unwrap_err();
+    assert_eq!(error.kind(), Some(&ErrorKind::QuotaExceeded));
+
+    let queue = Queue::new(&server.client().await.unwrap(), "/q");
+    let delivery = or_timeout(queue.deliveries().next())
+        .await
+        .unwrap()
+        .unwrap();
+    or_timeout(queue.items().next()).await.unwrap().unwrap();
+    delivery.ack().await.unwrap();
+    producer.put("next").await.unwrap();
 }

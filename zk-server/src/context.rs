@@ -23,6 +23,7 @@ use crate::monitoring::disk::DiskMonitor;
 use crate::monitoring::quota_log::QuotaRefusals;
 use crate::mutex::lock;
 use crate::net::ClientPorts;
+use crate::peers::PeerContext;
 use crate::security::Security;
 use crate::stats::ServerStats;
 
@@ -61,6 +62,8 @@ pub(crate) struct ServerContext {
     buffers: Arc<SlotPool>,
     pub(crate) client_ports: ClientPorts,
     pub(crate) security: Arc<Security>,
+    /// `None` for a standalone server.
+    pub(crate) peers: Option<Arc<PeerContext>>,
     /// The status that the loop reported last.
     pub(crate) status: watch::Sender<ServerStatus>,
     /// The zxid and the length of the last snapshot that the snapshot thread has written.
@@ -94,6 +97,7 @@ impl ServerContext {
             memory,
             client_ports: ClientPorts::new(&config.client_port),
             security: Arc::default(),
+            peers: None,
             acl_checks: FairMutex::default(),
             snapshot_limiter: snapshot::rate_limiter(&config.admin),
             config,

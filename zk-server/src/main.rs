@@ -24,7 +24,8 @@ use zk_server::config::{FourLetterWords, JVM_VARIABLES, ListenAddress, LoadedCon
 use zk_server::logging::{LogFormat, LogWriter};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
-    ServerError, describe_access, describe_security, local_ensemble, query_role, raise_file_limit,
+    ServerError, check_start, describe_access, describe_security, local_ensemble, query_role,
+    raise_file_limit,
 };
 use zk_startup::{DataError, restart_with_krb5_conf, write_manuals};
 use zk_storage::OpenError;
@@ -74,9 +75,15 @@ struct ServerArgs {
 enum ServerCommand {
     /// Run a server with a configuration file until SIGTERM or SIGINT.
     StartForeground(ConfigArgs),
-    /// Check a configuration file and its stores. Print the effective configuration, and who can
-    /// read and write through each port.
-    Check(ConfigArgs),
+    /// Check a configuration file, its stores and the data, as a start would. Print the problems,
+    /// the changed settings, and who can read and write through each port.
+    Check {
+        #[command(flatten)]
+        config: ConfigArgs,
+        /// Also print the settings that have their default values.
+        #[arg(long)]
+        all: bool,
+    },
     /// Print the role of the running server with this configuration file, such as `Mode: leader`.
     /// The exit code is 1 if the server does not serve clients.
     Status(ConfigArgs),
@@ -174,7 +181,9 @@ fn main() -> ExitCode {
     let threads = cli.threads.map_or_else(default_threads, usize::from);
     let result = match &cli.command {
         ServerCommand::StartForeground(args) => start_foreground(args, threads, &log),
-        ServerCommand::Check(args) => check_config(args).map(|()| ExitCode::SUCCESS),
+        ServerCommand::Check { config, all } => {
+            check_config(config, *all).map(|()| ExitCode::SUCCESS)
+        }
         ServerCommand::Status(args) => print_status(args).map(|()| ExitCode::SUCCESS),
         ServerCommand::Alive(args) => check_alive(args).map(|()| ExitCode::SUCCESS),
         ServerCommand::Manuals { share } => write_manuals(ServerArgs::command(), share)
@@ -243,10 +252,17 @@ fn system_error(what: &'static str) -> impl FnOnce(io::Error) -> ServerError {
     move |source| ServerError::System { what, source }
 }
 
-fn check_config(args: &ConfigArgs) -> Result<(), ServerError> {
-    let loaded = load_config(args)?;
+fn check_config(args: &ConfigArgs, prints_defaults: bool) -> Result<(), ServerError> {
+    let mut loaded = load_config(args)?;
     export_krb5_conf(&loaded.config)?;
     let security = describe_security(&loaded.config)?;
+    let runtime = build_runtime(1).map_err(system_error("cannot start the runtime"))?;
+    let warnings = runtime.block_on(check_start(&loaded.config))?;
+    loaded.effective.warnings.extend(warnings);
+    loaded
+        .effective
+        .settings
+        .retain(|setting| prints_defaults || !setting.is_default);
     _ = write!(io::stdout(), "{}", loaded.effective);
     for line in describe_access(&loaded.config).iter().chain(&security) {
         print_line(io::stdout(), line);

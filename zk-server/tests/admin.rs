@@ -253,7 +253,7 @@ async fn commands_show_the_stats_of_the_four_letter_words() {
     }
     assert_eq!(monitor["ephemerals_count"], 128);
     assert_eq!(monitor["command"], "monitor");
-    let session = opened.session_id.0;
+    let session = opened.session_id.suffix().0;
     let dump = run_command(&server, "dump").await;
     let paths = &dump["session_id_to_ephemeral_paths"][session.to_string()];
     assert_eq!(paths.as_array().unwrap().len(), 128);

@@ -14,9 +14,11 @@ use tokio::time::timeout;
 use zk_proto::{
     CreateMode, ErrorCode, MultiOp, Reader, Record as _, ReplyHeader, Request, Xid, write_request,
 };
-use zk_server::RunningServer;
+use zk_server::{Config, RunningServer, Server};
+use zk_storage::memory::MemoryFileSystem;
 use zk_testkit::raw::{AsyncRawClient, create_op, get_data, set_data};
 
+use crate::common::gated_disk::GatedDisk;
 use crate::common::{
     WAIT_MAX, create_ephemeral, create_request, open_session, outstanding_requests, receive_event,
     reply_code, start_server, start_temp_server, start_with_session, wait_until,
@@ -230,18 +232,39 @@ async fn the_server_answers_reads_while_it_sends_an_event_to_many_clients() {
 /// Otherwise its pings would not arrive, and its session would expire.
 #[tokio::test]
 async fn the_server_keeps_reading_from_a_throttled_client() {
-    let (_dir, server, mut client) = start_with_session(|config| {
-        config.limits.outstanding_requests_max = NonZeroU32::MIN;
-        config.core.session_timeout_max = config.core.session_timeout_min;
-        config.core.rates.per_address.requests = NonZeroU32::new(2);
-    })
-    .await;
+    let dir = tempdir().unwrap();
+    let disk = GatedDisk::new(MemoryFileSystem::new(), "log.");
+    let mut config = Config::dev(dir.path(), 0);
+    config.limits.outstanding_requests_max = NonZeroU32::MIN;
+    config.core.session_timeout_max = config.core.session_timeout_min;
+    config.core.snapshot_txns = 2;
+    config.storage.pre_alloc_bytes = None;
+    let server = Server::builder()
+        .config(config)
+        .file_system(disk.clone())
+        .start()
+        .await
+        .unwrap();
+    let mut client = open_session(server.local_addr()).await;
+    disk.close_gate();
+    // The log that is already open accepts some writes.
+    let writes = async {
+        loop {
+            client.call_ok(create_children_request(1)).await.unwrap();
+        }
+    };
+    tokio::select! {
+        () = disk.wait_for_blocked_open() => {}
+        () = writes => {}
+    }
+    client.send(&[create_children_request(1)]).await.unwrap();
     let reads = vec![get_data("/"); 3 * REQUESTS_PER_MESSAGE];
     client.send(&reads).await.unwrap();
     wait_until("the server reads more", async || {
-        outstanding_requests(server.local_addr()).await > REQUESTS_PER_MESSAGE
+        outstanding_requests(server.local_addr()).await > 2 * REQUESTS_PER_MESSAGE
     })
     .await;
+    disk.open_gate();
     drop(client);
     server.shutdown().await.unwrap();
 }

@@ -735,7 +735,12 @@ fn check_prints_the_effective_configuration_and_starts_no_server() {
     assert!(output.status.success());
     let effective = to_text(&output.stdout);
     assert_contains(&effective, "1500");
-    assert_contains(&effective, "warning: --set: typo");
+    assert!(effective.starts_with("warning: --set: typo"), "{effective}");
+    assert!(!effective.contains("snapCount"), "{effective}");
+    assert_contains(
+        &to_text(&run_to_exit(&["check", "--all", path]).stdout),
+        "snapCount",
+    );
     assert_eq!(to_text(&output.stderr), "");
     assert!(!data.exists());
     let mut other = server_command();
@@ -756,6 +761,47 @@ fn check_prints_the_effective_configuration_and_starts_no_server() {
     assert_eq!(output.status.code(), Some(2));
     let errors = to_text(&output.stderr);
     assert_contains(&errors, "zoo.cfg:1");
+}
+
+#[tokio::test]
+async fn check_fails_where_a_start_would_and_accepts_a_running_server() {
+    let dir = tempdir().unwrap();
+    let (server, address, _) = start_foreground(dir.path(), "admin.enableServer=false\n");
+    let _session = open_session(address).await;
+    let config = dir.path().join("zoo.cfg");
+    let check = |setting: &str| run_to_exit(&["check", config.to_str().unwrap(), "--set", setting]);
+    assert!(check("tickTime=9").status.success());
+    assert!(!check("clientPortAddress=192.0.2.1").status.success());
+    assert_eq!(stop_with_signal(server, Signal::TERM), Some(0));
+
+    let logs = dir.path().join("logs");
+    assert!(
+        !check(&format!("dataLogDir={}", logs.display()))
+            .status
+            .success()
+    );
+    assert!(!logs.exists());
+    std::fs::write(dir.path().join("data/version-2/log.1"), [7; 999]).unwrap();
+    assert_contains(&to_text(&check("tickTime=9").stderr), "log.1");
+}
+
+#[test]
+fn check_warns_if_only_the_own_name_is_loopback() {
+    let dir = tempdir().unwrap();
+    std::fs::write(dir.path().join("myid"), "1").unwrap();
+    for (other, listens_on_all, warns) in [
+        ("192.0.2.2", false, true),
+        ("192.0.2.2", true, false),
+        ("127.0.0.2", false, false),
+    ] {
+        let lines = format!(
+            "initLimit=5\nsyncLimit=5\nserver.1=localhost:2888:3888\nserver.2={other}:2888:3888\n\
+             quorumListenOnAllIPs={listens_on_all}\n"
+        );
+        let output = run_to_exit(&["check", &write_config(dir.path(), dir.path(), &lines)]);
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(to_text(&output.stdout).contains("/etc/hosts"), warns);
+    }
 }
 
 #[test]

@@ -5,8 +5,8 @@
 //! that is too long. A count that depends on a missing list is unknown, and never zero.
 //!
 //! Four-letter words ignore ACLs, so this module checks each path before it shows it. It also hides
-//! a session whose ephemeral znodes are all hidden, because its id is enough to end it. So it shows
-//! no sessions at all without the list of ephemeral znodes.
+//! a session whose ephemeral znodes are all hidden, so it shows no sessions without their list.
+//! An id is enough to end a session, so the answers have only its end.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -236,7 +236,7 @@ async fn collect_sessions(
         }
     };
     let paths_max = |id: &str, others| {
-        if id == detailed {
+        if is_named(id, detailed) {
             ENTRIES_SHOWN_MAX
         } else {
             others
@@ -253,6 +253,7 @@ async fn collect_sessions(
     }));
     let mut sessions = BTreeMap::<String, SessionDetails>::new();
     let mut notes = Vec::new();
+    let mut all_loads = Vec::new();
     let mut has_all_connections = true;
     let mut servers_without_watches = BTreeSet::new();
     for (server, connections, watches, loads) in answers.await {
@@ -278,18 +279,12 @@ async fn collect_sessions(
         }
         // Apache's servers do not have this word.
         let loads = loads.and_then(|answer| ClientLoad::parse_list(&answer));
-        for load in loads.unwrap_or_default() {
-            let session = sessions.entry(load.session).or_default();
-            session.load = Some(SessionLoad {
-                work_us_per_second: load.work_us_per_second,
-                memory_bytes: load.memory_bytes,
-            });
-            session.connection.get_or_insert_with(|| ConnectionDetails {
-                server: server.clone(),
-                address: load.address,
-                ..ConnectionDetails::default()
-            });
-        }
+        all_loads.extend(
+            loads
+                .into_iter()
+                .flatten()
+                .map(|load| (server.clone(), load)),
+        );
         for SessionPath { session: id, path } in SessionPath::parse_list(&or_note(watches)) {
             let session = sessions.entry(id.to_owned()).or_default();
             let list = match split(path).and_then(|(_, name)| Contender::parse(name)) {
@@ -303,6 +298,7 @@ async fn collect_sessions(
         let session = sessions.entry(id.to_owned()).or_default();
         (session.ephemerals).push(path, paths_max(id, PATHS_CHECKED_PER_SESSION));
     }
+    add_loads(&mut sessions, all_loads);
     for session in sessions.values_mut() {
         // Only the member to which a session is connected has its watches.
         let has_watches = match &session.connection {
@@ -318,6 +314,40 @@ async fn collect_sessions(
         is_complete: has_all_connections,
         notes,
     }
+}
+
+/// Adds the answers of the servers to `load`, which has only the end of each id.
+fn add_loads(sessions: &mut BTreeMap<String, SessionDetails>, loads: Vec<(String, ClientLoad)>) {
+    let whole_ids: BTreeMap<_, _> = sessions
+        .keys()
+        .map(|id| (shorten_id(id), id.clone()))
+        .collect();
+    for (server, load) in loads {
+        let id = whole_ids.get(&load.session).unwrap_or(&load.session);
+        let session = sessions.entry(id.clone()).or_default();
+        session.load = Some(SessionLoad {
+            work_us_per_second: load.work_us_per_second,
+            memory_bytes: load.memory_bytes,
+        });
+        session.connection.get_or_insert_with(|| ConnectionDetails {
+            server,
+            address: load.address,
+            ..ConnectionDetails::default()
+        });
+    }
+}
+
+/// The end of an id, as `load` shows it.
+fn shorten_id(id: &str) -> String {
+    format!(
+        "..{}",
+        id.get(id.len().saturating_sub(6)..).unwrap_or_default()
+    )
+}
+
+/// Whether `name` is this id, or its shortened form.
+fn is_named(id: &str, name: &str) -> bool {
+    id == name || shorten_id(id) == name
 }
 
 /// Returns the answer to `dump`. The error tells the user why the console shows no sessions.
@@ -365,7 +395,9 @@ pub(crate) async fn list_sessions(
             .connection
             .as_ref()
             .map(|connection| &connection.address);
-        id.contains(&text) || address.is_some_and(|address| address.contains(&text))
+        *id == text
+            || shorten_id(id).contains(&text)
+            || address.is_some_and(|address| address.contains(&text))
     };
     let mut found: Vec<_> = list.by_id.into_iter().filter(is_found).collect();
     found.sort_by_key(|(_, session)| {
@@ -384,13 +416,12 @@ pub(crate) async fn list_sessions(
     let mut filter = PathFilter::new(&zk);
     for (id, mut session) in found.into_iter().take(ENTRIES_SHOWN_MAX) {
         if !filter.filter_session(&mut session).await {
-            // The answer must not show that a hidden session matches. Otherwise, searches would
-            // reveal its id digit by digit.
+            // The answer must not show that a hidden session matches.
             matching.seen -= 1;
             continue;
         }
         shown.push(json!({
-            "id": id,
+            "id": shorten_id(&id),
             "connection": session.connection,
             "load": session.load,
             "holds": session.ephemerals.count,
@@ -418,8 +449,12 @@ pub(crate) async fn get_session(
     zk: UserHandle,
     Query(SessionQuery { id }): Query<SessionQuery>,
 ) -> Json<Value> {
-    let mut list = collect_sessions(&console.members, &zk, &id).await;
-    let mut session = list.by_id.remove(&id).unwrap_or_default();
+    let list = collect_sessions(&console.members, &zk, &id).await;
+    let found = list
+        .by_id
+        .into_iter()
+        .find(|(whole, _)| is_named(whole, &id));
+    let (_, mut session) = found.unwrap_or_default();
     if !PathFilter::new(&zk).filter_session(&mut session).await {
         session = SessionDetails::default();
     }

@@ -420,7 +420,8 @@ async fn recipes_are_found_with_their_state() {
     assert_eq!(browser.get("recipe?path=/app/plain").await, Value::Null);
 
     let sessions = browser.get("clients?text=").await;
-    assert_eq!(sessions["sessions"][0]["id"], session, "{sessions}");
+    let suffix = format!("..{:06x}", zk.session().id().suffix().0);
+    assert_eq!(sessions["sessions"][0]["id"], suffix, "{sessions}");
     assert!(sessions["sessions"][0]["load"]["memory_bytes"].is_u64());
     let held = browser
         .get(&format!("client?id={}", session.as_str().unwrap()))

@@ -60,6 +60,14 @@ impl fmt::Display for Zxid {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct SessionId(pub i64);
 
+impl SessionId {
+    /// The last six hexadecimal digits. They find the session in a log, but cannot resume it.
+    #[must_use]
+    pub const fn suffix(self) -> Self {
+        Self(self.0 & 0xff_ffff)
+    }
+}
+
 impl fmt::Display for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:#x}", self.0)

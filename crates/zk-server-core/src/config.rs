@@ -111,6 +111,9 @@ pub struct Limits {
     /// QUOTAEXCEEDED. The limit exists because one transaction deletes all of them when the session
     /// ends.
     pub ephemeral_bytes_max: usize,
+    /// The [memory of the tree](crate::tree::Tree::memory_bytes). A write that needs more fails
+    /// with QUOTAEXCEEDED. The leader applies the lowest limit of all voters.
+    pub tree_bytes_max: u64,
     /// Length of a request. The shell enforces it, and the core reports it to ClickHouse.
     pub request_bytes_max: usize,
     /// Length of a transaction's record: its header, the transaction and a digest. A write with a
@@ -248,6 +251,7 @@ impl Default for Limits {
             path_bytes_max: 64 << 10,
             path_depth_max: 1_000,
             ephemeral_bytes_max: 8 << 20,
+            tree_bytes_max: u64::MAX,
             request_bytes_max: Self::JUTE_MAX_BUFFER_BYTES,
             txn_bytes_max: 2 * Self::JUTE_MAX_BUFFER_BYTES,
         }

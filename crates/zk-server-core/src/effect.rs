@@ -12,7 +12,7 @@ use zk_proto::quorum::{
     EnsembleConfig, Heartbeat, HistoryStatus, HistoryTag, Host, Notification, ServerState,
 };
 use zk_proto::{
-    ConnectResponse, ErrorCode, EventType, Id, ReplyHeader, Response, ServerId, SessionId,
+    ConnectResponse, ErrorCode, EventType, ReplyHeader, Response, ServerId, SessionId,
     SnapshotSession, WatcherEvent, Zxid,
 };
 
@@ -171,6 +171,9 @@ pub enum Limit {
     /// [`Limits::ephemeral_bytes_max`](crate::Limits).
     #[error("limits.ephemeralBytes")]
     EphemeralBytes,
+    /// The memory of the tree: [`Limits::tree_bytes_max`](crate::Limits).
+    #[error("limits.treeBytes")]
+    TreeBytes,
     /// The length of a transaction: [`Limits::txn_bytes_max`](crate::Limits).
     #[error("jute.maxbuffer.extrasize")]
     TxnBytes,
@@ -181,7 +184,9 @@ impl Limit {
     #[must_use]
     pub const fn code(self) -> ErrorCode {
         match self {
-            Self::WatchBytesPerSession | Self::EphemeralBytes => ErrorCode::QUOTA_EXCEEDED,
+            Self::WatchBytesPerSession | Self::EphemeralBytes | Self::TreeBytes => {
+                ErrorCode::QUOTA_EXCEEDED
+            }
             Self::Path
             | Self::MultiReadOps
             | Self::MultiReadBytes

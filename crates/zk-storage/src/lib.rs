@@ -66,7 +66,8 @@ pub use error::{
 #[cfg(any(test, feature = "simulated-disk"))]
 pub use fs::memory;
 pub use fs::{
-    DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode, RealFileSystem, SECTOR_BYTES,
+    DirEntry, DiskSpace, DryRunFileSystem, File, FileId, FileSystem, OpenMode, RealFileSystem,
+    SECTOR_BYTES,
 };
 pub use history::{HistoryReader, LogDiff, TxnCursor};
 pub use log::{LogPreparer, LogWriter, SpaceJob, TxnLogItem, TxnLogReader};

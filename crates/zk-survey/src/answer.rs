@@ -142,6 +142,11 @@ impl ReportedValues {
         Self(values.collect())
     }
 
+    /// All names with their values.
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.0.iter()
+    }
+
     /// The value with this name, as the server has written it.
     #[must_use]
     pub fn text(&self, name: &str) -> Option<&str> {

@@ -49,7 +49,7 @@ impl<'a> ClientConnection<'a> {
 pub struct ClientLoad {
     /// The address and the port of the client.
     pub address: String,
-    /// The session id, such as `0x1a`.
+    /// The end of the session id, such as `..00ff1a`.
     pub session: String,
     /// The server's estimate of the processor time for this client.
     pub work_us_per_second: u64,

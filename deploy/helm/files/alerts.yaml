@@ -150,6 +150,17 @@ groups:
           summary: The server {{ $labels.instance }} uses most of the memory that it may use.
           runbook: docs/operators/alerts.md#zookeepermemoryrunsout
 
+      - alert: ZooKeeperTreeFillsUp
+        expr: tree_bytes{job="zookeeper"} / tree_limit_bytes{job="zookeeper"} > 0.7
+        labels: {severity: warning}
+        annotations:
+          summary: The tree of {{ $labels.instance }} approaches the size at which writes fail.
+          description: >-
+            The largest subtrees:
+            {{ range printf "sort_desc(tree_bytes_per_namespace{instance='%s'})" $labels.instance | query }}
+            /{{ .Labels.key }} ({{ humanize1024 .Value }}B){{ end }}
+          runbook: docs/operators/alerts.md#zookeepertreefillsup
+
       - alert: ZooKeeperCertificateExpires
         expr: tls_certificate_expiry_seconds{job="zookeeper"} - time() < 14 * 24 * 3600
         labels: {severity: warning}

@@ -29,6 +29,8 @@ pub(crate) enum Action {
     Inspect(&'static str),
     /// List the paths of ephemerals and watches, whatever their ACLs are.
     ListPaths(&'static str),
+    /// See whole session ids in such a list. An id can be enough to end its session.
+    SeeSessionIds(&'static str),
     /// Read znodes, as far as their ACLs allow.
     Read,
     /// Change znodes, as far as their ACLs allow.
@@ -128,6 +130,7 @@ fn check_caller(config: &Config, caller: &Caller, action: Action) -> Result<(), 
         }
         Action::Inspect(_) | Action::Read | Action::Write => true,
         Action::ListPaths(word) => may_read_all || is_whitelisted(config, word),
+        Action::SeeSessionIds(word) => is_administrator || is_whitelisted(config, word),
         Action::Backup => may_read_all,
         Action::Restore | Action::Administer => is_administrator,
     };
@@ -211,8 +214,13 @@ pub(super) fn can_reach(client_port: IpAddr, listening: IpAddr, dialled: IpAddr)
 
 fn is_whitelisted(config: &Config, word: &str) -> bool {
     let whitelist = &config.client_port.four_letter_words;
-    // `hist` shows earlier values of `mntr`.
-    whitelist.allows(word) || (word == "hist" && whitelist.allows("mntr"))
+    // `hist` shows earlier values of `mntr`, and `link` checks the members in `conf`.
+    let base = match word {
+        "hist" => "mntr",
+        "link" => "conf",
+        word => word,
+    };
+    whitelist.allows(word) || whitelist.allows(base)
 }
 
 #[cfg(test)]

@@ -20,12 +20,14 @@ use super::AdminError;
 use super::ensemble::{LeaderResponse, ObserversResponse, VotingViewResponse, ZabStateResponse};
 use super::responses::{
     ConnectionWithSession, ConnectionsResponse, DumpResponse, HashResponse, LastSnapshot,
-    OrderedMap, ServerStatsResponse, StatsResponse, WatchSummaryResponse, WatchesByPath,
+    OrderedMap, ServerStatsResponse, ShowId, StatsResponse, WatchSummaryResponse, WatchesByPath,
     WatchesBySession, parse_mntr, system_properties,
 };
 use super::restore::RestoreCommand;
 use super::{host_names, json, shed, snapshot};
-use crate::access::Action::{self, Administer, Backup, Inspect, ListPaths, Monitor, Restore};
+use crate::access::Action::{
+    self, Administer, Backup, Inspect, ListPaths, Monitor, Restore, SeeSessionIds,
+};
 use crate::access::{Credentials, Entrance};
 use crate::context::ServerContext;
 use crate::four_letter::AnswerError::{self, NotServing};
@@ -143,7 +145,7 @@ pub(super) async fn handle_request(
         "restore" => commands.restore.run(server, caller, &head, body).await,
         "shed_connections" => shed::run(server, &caller, &head, body).await,
         _ => {
-            let answer = run_command(server, name, &caller).await;
+            let answer = run_command(server, name, action, &caller).await;
             Ok(answer.unwrap_or_else(|error| error_response(name, &error.to_string())))
         }
     };
@@ -177,8 +179,17 @@ pub(super) async fn authorize(
 async fn run_command(
     server: &Arc<ServerContext>,
     name: &'static str,
+    action: Action,
     caller: &Credentials,
 ) -> Result<Response, AnswerError> {
+    let shows_whole_ids = async {
+        match action {
+            Inspect(word) | ListPaths(word) => {
+                authorize(server, caller, SeeSessionIds(word)).await.is_ok()
+            }
+            _ => false,
+        }
+    };
     Ok(match name {
         "environment" => success_response(name, &OrderedMap(environment::entries().into())),
         "get_trace_mask" => {
@@ -199,11 +210,11 @@ async fn run_command(
             success_response(name, &parse_mntr(&text))
         }
         "connections" | "stats" => {
-            let list = render_list(name, Arc::clone(server));
+            let list = render_list(name, shows_whole_ids.await, Arc::clone(server));
             json_response(server.short_lists.run(caller.peer, list).await?)
         }
         "dump" | "watches" | "watches_by_path" => {
-            let list = render_list(name, Arc::clone(server));
+            let list = render_list(name, shows_whole_ids.await, Arc::clone(server));
             json_response(server.long_lists.run(caller.peer, list).await?)
         }
         _ => {
@@ -285,25 +296,39 @@ async fn run_short_command(
 /// A command that lists what clients have.
 async fn render_list(
     name: &'static str,
+    shows_whole_ids: bool,
     server: Arc<ServerContext>,
 ) -> Result<String, AnswerError> {
     let state = CoreStats::query(&server).await?;
     let mut list = ListWriter::new(&server);
+    let show_id: ShowId = if shows_whole_ids {
+        |id| id.0
+    } else {
+        |id| id.suffix().0
+    };
     let written = match name {
         "dump" => {
-            let dump = DumpResponse::of(SessionDump::query(&mut list).await?);
+            let dump = DumpResponse::of(SessionDump::query(&mut list).await?, show_id);
             json::write(&mut list, &success(name, dump))
         }
         "watches" => {
             let watches = list.collect_watches().await?;
-            json::write(&mut list, &success(name, WatchesBySession::of(&watches)))
+            json::write(
+                &mut list,
+                &success(name, WatchesBySession::of(&watches, show_id)),
+            )
         }
         "watches_by_path" => {
             let watches = list.collect_watches().await?;
-            json::write(&mut list, &success(name, WatchesByPath::of(&watches)))
+            json::write(
+                &mut list,
+                &success(name, WatchesByPath::of(&watches, show_id)),
+            )
         }
         "connections" => {
-            let connections = ConnectionsResponse::of(&server, ConnectionWithSession::of);
+            let connections = ConnectionsResponse::of(&server, |handle| {
+                ConnectionWithSession::of(handle, show_id)
+            });
             json::write(&mut list, &success(name, connections))
         }
         _ => {

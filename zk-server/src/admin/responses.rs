@@ -84,6 +84,9 @@ pub(super) struct ConnectionsResponse<T> {
     secure_connections: Vec<T>,
 }
 
+/// Returns the part of a session id that the caller may see.
+pub(super) type ShowId = fn(SessionId) -> i64;
+
 #[derive(Debug, Serialize)]
 pub(super) struct ConnectionWithSession {
     #[serde(flatten)]
@@ -93,16 +96,18 @@ pub(super) struct ConnectionWithSession {
 }
 
 impl ConnectionWithSession {
-    pub(super) fn of(handle: &ConnectionHandle) -> Self {
+    pub(super) fn of(handle: &ConnectionHandle, show_id: ShowId) -> Self {
+        let mut session = SessionReport::of(handle);
+        session.session_id = show_id(SessionId(session.session_id));
         Self {
             connection: ConnectionReport::of(handle),
-            session: SessionReport::of(handle),
+            session,
         }
     }
 }
 
 impl<T> ConnectionsResponse<T> {
-    pub(super) fn of(server: &ServerContext, values: fn(&ConnectionHandle) -> T) -> Self {
+    pub(super) fn of(server: &ServerContext, values: impl Fn(&ConnectionHandle) -> T) -> Self {
         let handles = server.registry.handles();
         let select = |has_tls| {
             let selected = handles
@@ -117,6 +122,18 @@ impl<T> ConnectionsResponse<T> {
     }
 }
 
+/// Sessions can have the same visible part of their ids.
+fn group_paths<T>(
+    sessions: impl Iterator<Item = (SessionId, Vec<T>)>,
+    show_id: ShowId,
+) -> BTreeMap<i64, Vec<T>> {
+    let mut groups = BTreeMap::<_, Vec<T>>::new();
+    for (id, paths) in sessions {
+        groups.entry(show_id(id)).or_default().extend(paths);
+    }
+    groups
+}
+
 /// `dump`.
 #[derive(Debug, Serialize)]
 pub(super) struct DumpResponse {
@@ -127,17 +144,20 @@ pub(super) struct DumpResponse {
 }
 
 impl DumpResponse {
-    pub(super) fn of(dump: SessionDump) -> Self {
+    pub(super) fn of(dump: SessionDump, show_id: ShowId) -> Self {
         let mut expiries: BTreeMap<u64, Vec<i64>> = BTreeMap::new();
         for SessionInfo { id, expires, .. } in dump.sessions {
             if let Some(expires) = expires {
-                expiries.entry(to_millis(expires)).or_default().push(id.0);
+                expiries
+                    .entry(to_millis(expires))
+                    .or_default()
+                    .push(show_id(id));
             }
         }
         let ephemerals = dump.ephemerals.into_iter();
         Self {
             expiry_time_to_session_ids: expiries,
-            session_id_to_ephemeral_paths: ephemerals.map(|(id, paths)| (id.0, paths)).collect(),
+            session_id_to_ephemeral_paths: group_paths(ephemerals, show_id),
         }
     }
 }
@@ -149,10 +169,10 @@ pub(super) struct WatchesBySession<'a> {
 }
 
 impl<'a> WatchesBySession<'a> {
-    pub(super) fn of(watches: &'a BTreeMap<String, Vec<SessionId>>) -> Self {
+    pub(super) fn of(watches: &'a BTreeMap<String, Vec<SessionId>>, show_id: ShowId) -> Self {
         let by_session = lists::group_by_session(watches).into_iter();
         Self {
-            session_id_to_watched_paths: by_session.map(|(id, paths)| (id.0, paths)).collect(),
+            session_id_to_watched_paths: group_paths(by_session, show_id),
         }
     }
 }
@@ -164,8 +184,8 @@ pub(super) struct WatchesByPath<'a> {
 }
 
 impl<'a> WatchesByPath<'a> {
-    pub(super) fn of(watches: &'a BTreeMap<String, Vec<SessionId>>) -> Self {
-        let ids = |sessions: &Vec<SessionId>| sessions.iter().map(|id| id.0).collect();
+    pub(super) fn of(watches: &'a BTreeMap<String, Vec<SessionId>>, show_id: ShowId) -> Self {
+        let ids = |sessions: &Vec<SessionId>| sessions.iter().map(|&id| show_id(id)).collect();
         Self {
             path_to_session_ids: (watches.iter())
                 .map(|(path, sessions)| (&**path, ids(sessions)))

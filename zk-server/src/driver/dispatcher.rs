@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use hashbrown::HashMap;
 use tracing::{debug, info, warn};
@@ -122,6 +123,7 @@ impl EffectDispatcher {
             Effect::Halt(reason) => _ = self.halt_reason.get_or_insert(reason),
             Effect::WatchesTriggered { .. } => {}
             Effect::LimitReached { session, limit } => {
+                self.server.stats.exceeded_limits.fetch_add(1, Relaxed);
                 let kind = self.limit_warnings.entry(limit).or_default();
                 warn_limited!(
                     in kind, %session,
@@ -131,6 +133,7 @@ impl EffectDispatcher {
             Effect::QuotaExceeded(exceeded) => {
                 self.quota_log.log(&exceeded, self.server.clock.elapsed());
                 if exceeded.is_refused {
+                    self.server.stats.exceeded_limits.fetch_add(1, Relaxed);
                     self.server.quota_refusals.record_refusal(&exceeded);
                 }
             }

@@ -4,9 +4,8 @@
 //! whether it is set.
 
 use std::fmt::{Display, Write as _};
-use std::sync::LazyLock;
 
-use tokio::task::spawn_blocking;
+use zk_proto::SessionId;
 use zk_proto::quorum::{HistoryStatus, HistoryTag};
 use zk_server_core::SessionPasswords;
 use zk_survey::EXTRA_SETTING_PREFIX;
@@ -15,10 +14,6 @@ use crate::clock::wall_ms;
 use crate::config::Config;
 use crate::context::ServerContext;
 use crate::metrics::container_and_machine_bytes;
-
-/// The server reads the limit only once, because that also counts all its open files.
-static MEMORY_BYTES_MAX: LazyLock<Option<u64>> =
-    LazyLock::new(|| container_and_machine_bytes().map(|(limit_bytes, _)| limit_bytes));
 
 #[derive(Default)]
 struct SettingLines(String);
@@ -37,7 +32,7 @@ impl SettingLines {
     }
 }
 
-pub(super) async fn render(server: &ServerContext, history: Option<HistoryStatus>) -> String {
+pub(super) fn render(server: &ServerContext, history: Option<HistoryStatus>) -> String {
     let mut lines = SettingLines::default();
     lines.add("instanceId", server.instance_id);
     let tag = history.and_then(|history| history.tag);
@@ -45,7 +40,15 @@ pub(super) async fn render(server: &ServerContext, history: Option<HistoryStatus
         lines.add("historyId", tag.id);
     }
     let config = &server.config;
-    if let Some(membership) = &config.membership {
+    if let (Some(membership), Some(peers)) = (&config.membership, &server.peers) {
+        let ignored: Vec<_> = peers
+            .ignored_servers(&membership.ensemble)
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        if !ignored.is_empty() {
+            lines.add("ignoredServers", ignored.join(","));
+        }
         lines.add("lineAtStart", membership.own_server());
     }
     // Without these lines, `zk doctor` reports that it could not make the check.
@@ -53,7 +56,7 @@ pub(super) async fn render(server: &ServerContext, history: Option<HistoryStatus
         lines.add("dataDirFileSystem", data);
         lines.add("dataLogDirFileSystem", log);
     }
-    if let Ok(Some(limit_bytes)) = spawn_blocking(|| *MEMORY_BYTES_MAX).await {
+    if let Some((limit_bytes, _)) = container_and_machine_bytes() {
         lines.add("memoryBytesMax", limit_bytes);
     }
     lines.add("timeMs", wall_ms());
@@ -75,6 +78,8 @@ fn add_behavior(config: &Config, lines: &mut SettingLines) {
     lines.add("txnLog.acceptHoles", storage.accepts_log_holes);
     lines.add("digest.enabled", core.digest);
     lines.add("jute.maxbuffer", config.limits.frame_bytes_max);
+    lines.add("txnBytesMax", core.limits.txn_bytes_max);
+    lines.add_or_none("observerMasterPort", quorum.observer_master_port);
     lines.add("extendedTypesEnabled", core.extended_types);
     lines.add("enforceQuota", core.enforce_quota);
     lines.add("keeper.featureFlags", core.announces_keeper_features);
@@ -115,7 +120,11 @@ fn add_protections(config: &Config, lines: &mut SettingLines) {
     let session_passwords = match config.effective_session_passwords() {
         SessionPasswords::APACHE | SessionPasswords::APACHE_FOR_ALL => "apache",
         SessionPasswords::RANDOM => "random",
-        _ => "secret",
+        passwords => {
+            // This shows different secrets. Each client receives a whole password anyway.
+            let [first, second, ..] = passwords.password_of(SessionId(0));
+            &format!("secret-{first:02x}{second:02x}")
+        }
     };
     lines.add("sessionPasswords", session_passwords);
     let client_auth = format!("{:?}", client_port.tls.client_auth).to_lowercase();

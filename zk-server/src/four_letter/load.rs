@@ -25,9 +25,9 @@ pub(super) async fn render(server: &ServerContext) -> Result<String, AnswerError
     for (work, bytes, handle) in rows.iter().take(2 * ROWS_PER_ORDER) {
         _ = writeln!(
             text,
-            "{}\t{}\t{work}\t{bytes}",
+            "{}\t..{:06x}\t{work}\t{bytes}",
             handle.peer,
-            handle.session().0
+            handle.session().0.suffix().0
         );
     }
     Ok(text)

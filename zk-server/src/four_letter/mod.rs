@@ -39,6 +39,7 @@ pub(crate) enum FourLetterWord {
     Hash,
     Hist,
     Isro,
+    Link,
     Load,
     Mntr,
     Ruok,
@@ -52,7 +53,7 @@ pub(crate) enum FourLetterWord {
 }
 
 impl FourLetterWord {
-    pub(crate) const ALL: [Self; 20] = [
+    pub(crate) const ALL: [Self; 21] = [
         Self::Conf,
         Self::Cons,
         Self::Crst,
@@ -63,6 +64,7 @@ impl FourLetterWord {
         Self::Hash,
         Self::Hist,
         Self::Isro,
+        Self::Link,
         Self::Load,
         Self::Mntr,
         Self::Ruok,
@@ -98,6 +100,7 @@ impl FourLetterWord {
             | Self::Crst
             | Self::Envi
             | Self::Hash
+            | Self::Link
             | Self::Load
             | Self::Mntr
             | Self::Srst
@@ -119,6 +122,7 @@ impl FourLetterWord {
             Self::Hash => "hash",
             Self::Hist => "hist",
             Self::Isro => "isro",
+            Self::Link => "link",
             Self::Load => "load",
             Self::Mntr => "mntr",
             Self::Ruok => "ruok",
@@ -204,6 +208,10 @@ async fn try_answer(
         FourLetterWord::Ruok => "imok".to_owned(),
         FourLetterWord::Envi => environment::render(),
         FourLetterWord::Hist => server.recent_metrics.render(server.clock.elapsed()),
+        FourLetterWord::Link => match &server.peers {
+            Some(peers) => peers.check_links().await,
+            None => String::new(),
+        },
         FourLetterWord::Gtmk => server.trace_mask.load(Relaxed).to_string(),
         FourLetterWord::Stmk => {
             server.trace_mask.store(mask, Relaxed);

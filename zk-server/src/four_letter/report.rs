@@ -25,6 +25,8 @@ pub(crate) struct CoreStats {
     pub(crate) node_count: usize,
     pub(crate) data_bytes: u64,
     pub(crate) ephemerals: usize,
+    pub(crate) tree_bytes: u64,
+    pub(crate) tree_bytes_max: u64,
     pub(crate) global_sessions: usize,
     pub(crate) local_sessions: usize,
     pub(crate) watches: usize,
@@ -89,6 +91,8 @@ impl CoreStats {
             node_count: core.tree().node_count(),
             data_bytes: core.tree().approximate_data_size(),
             ephemerals: core.tree().ephemeral_count(),
+            tree_bytes: core.tree().memory_bytes(),
+            tree_bytes_max: core.tree_bytes_max(),
             global_sessions: core.global_session_count(),
             local_sessions: core.local_session_count(),
             watches: watches.data_watches + watches.child_watches,
@@ -203,7 +207,7 @@ pub(super) async fn render_configuration(server: &ServerContext) -> Result<Strin
     let (ensemble, history) = query_if_serving(server, query).await?;
     let mut text = server_configuration(server).await;
     // Tools expect the membership at the end.
-    text.push_str(&extra_settings::render(server, history).await);
+    text.push_str(&extra_settings::render(server, history));
     if let (Some(membership), Some(ensemble)) = (&server.config.membership, ensemble) {
         text.push_str(&ensemble_configuration(
             &server.config,

@@ -27,7 +27,7 @@ pub(crate) struct ConnectionReport {
 /// The additional values of a connection in `cons`.
 #[derive(Debug, Serialize)]
 pub(crate) struct SessionReport {
-    pub(super) session_id: i64,
+    pub(crate) session_id: i64,
     pub(super) last_operation: &'static str,
     /// In ms since the Unix epoch.
     pub(super) established: i64,

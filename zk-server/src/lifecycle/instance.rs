@@ -32,11 +32,13 @@ use crate::error::ServerError;
 use crate::lifecycle::recovery;
 use crate::lifecycle::restore::RestoreRequest;
 use crate::lifecycle::status::ServerStatus;
+use crate::limits::tree::{report_low_memory, tree_bytes_max};
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
 use crate::metrics;
 use crate::monitoring::audit::{AuditJoinHandle, AuditLog};
 use crate::monitoring::disk::DiskMonitor;
 use crate::net::{BoundClientPort, ClientPorts, accept_clients};
+use crate::peers::loopback::find_loopback_name;
 use crate::peers::{PeerContext, PeerListeners};
 use crate::security::Security;
 use crate::stats::ServerStats;
@@ -72,7 +74,6 @@ pub(crate) struct ServerInstance {
     listeners: [BoundClientPort; 2],
     /// The tasks that accept and serve client connections.
     connections: TaskTracker,
-    peers: Option<Arc<PeerContext>>,
     storage_thread: StorageJoinHandle,
     audit_thread: Option<AuditJoinHandle>,
     metrics: JoinSet<()>,
@@ -81,21 +82,24 @@ pub(crate) struct ServerInstance {
 impl ServerInstance {
     /// Recovers the state from disk and opens the ports.
     pub(crate) async fn start(
-        config: Config,
+        mut config: Config,
         environment: &InstanceEnvironment,
         peer_listeners: Option<PeerListeners>,
     ) -> Result<Self, ServerError> {
         let (clock, file_system) = (environment.clock, Arc::clone(&environment.file_system));
         let stats = Arc::new(ServerStats::default());
         let start_stats = Arc::clone(&stats);
-        let (config, disk_monitor, opened) = tokio::task::spawn_blocking(move || {
+        config.core.limits.tree_bytes_max = tree_bytes_max(&config);
+        let recovery = tokio::task::spawn_blocking(move || {
             let opened =
                 recovery::recover_server(&config, Arc::clone(&file_system), clock, &start_stats)?;
             let disk_monitor = DiskMonitor::open(&config, file_system);
             Ok::<_, ServerError>((config, disk_monitor, opened))
-        })
-        .await
-        .map_err(|_| ServerError::UnexpectedExit("the start"))??;
+        });
+        let (config, disk_monitor, opened) = tokio::select! {
+            result = recovery => result.map_err(|_| ServerError::UnexpectedExit("the start"))??,
+            never = report_low_memory() => match never {},
+        };
         let client_ports = ClientPorts::new(&config.client_port);
         let listeners = client_ports.bind().await?;
         let local_addrs = client_ports.local_addrs();
@@ -119,9 +123,9 @@ impl ServerInstance {
         server.stop = environment.stop.child_token();
         server.status = environment.status.clone();
         (server.client_ports, server.security) = (client_ports, Arc::clone(security));
+        server.peers = peers.as_ref().map(|(peers, _)| Arc::clone(peers));
         let server = Arc::new(server);
-        let links = peers.as_ref().map(|(peers, _)| Arc::clone(peers));
-        if let (Some(peers), Some(ports)) = (&links, peer_ports) {
+        if let (Some(peers), Some(ports)) = (&server.peers, peer_ports) {
             peers.serve(ports);
         }
         let mut metrics = metrics::serve(metrics, &server);
@@ -151,7 +155,6 @@ impl ServerInstance {
             driver,
             listeners,
             connections: TaskTracker::new(),
-            peers: links,
             storage_thread,
             audit_thread,
             metrics,
@@ -176,6 +179,7 @@ impl ServerInstance {
         let connections = self.connections;
         let accepting = accept_clients(self.listeners, Arc::clone(&server), connections.clone());
         let mut accepting = connections.spawn(accepting);
+        connections.spawn(warn_about_loopback(Arc::clone(&server)));
         connections.spawn(eviction::enforce_budget(Arc::clone(&server)));
         let mut driver = tokio::spawn(self.driver.run());
         let mut restore = None;
@@ -202,7 +206,7 @@ impl ServerInstance {
         accepting.abort();
         // After a failure, this token is not cancelled yet.
         server.stop.cancel();
-        if let Some(peers) = &self.peers {
+        if let Some(peers) = &server.peers {
             peers.close().await;
         }
         close_connections(&server, &connections, result.is_ok()).await;
@@ -218,7 +222,7 @@ impl ServerInstance {
             // Apache's procedure moves the files away before the restore.
             warn!(%error, "cannot close the old data; continuing with the restore");
         }
-        let config = current_config(&server, self.peers.as_deref(), self.metrics_addr);
+        let config = current_config(&server, self.metrics_addr);
         Ok(InstanceEnd::Restore(Box::new(request), Box::new(config)))
     }
 }
@@ -234,6 +238,16 @@ fn log_start(server: &ServerContext, local_addrs: [Option<SocketAddr>; 2]) {
                 address, secure_address, "started; waiting for a leader before serving clients"
             );
         }
+    }
+}
+
+/// The start does not wait for this, because DNS may be slow.
+async fn warn_about_loopback(server: Arc<ServerContext>) {
+    let search = server
+        .stop
+        .run_until_cancelled(find_loopback_name(&server.config));
+    if let Some(warning) = search.await.flatten() {
+        warn!("{warning}");
     }
 }
 
@@ -255,18 +269,14 @@ async fn close_connections(server: &ServerContext, connections: &TaskTracker, se
 }
 
 /// The configuration, with the results of reconfigs and with the ports that the system has chosen.
-fn current_config(
-    server: &ServerContext,
-    peers: Option<&PeerContext>,
-    metrics_addr: Option<SocketAddr>,
-) -> Config {
+fn current_config(server: &ServerContext, metrics_addr: Option<SocketAddr>) -> Config {
     let mut config = server.config.clone();
     server.client_ports.update_config(&mut config.client_port);
     if let Some(address) = metrics_addr.filter(|_| config.metrics.has_plain_port) {
         config.metrics.port = address.port();
     }
     if config.core.reconfig_enabled {
-        config.membership = peers.map(PeerContext::membership);
+        config.membership = server.peers.as_deref().map(PeerContext::membership);
     }
     config
 }

@@ -1,5 +1,6 @@
 //! The start, the restart after a restore, and the stop of a server.
 
+pub(crate) mod dry_run;
 pub(crate) mod instance;
 pub(crate) mod local_ensemble;
 pub(crate) mod recovery;

@@ -5,3 +5,4 @@ pub(crate) mod log_limit;
 pub(crate) mod memory;
 pub(crate) mod open_files;
 pub(crate) mod slots;
+pub(crate) mod tree;

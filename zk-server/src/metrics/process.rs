@@ -1,5 +1,7 @@
 //! Resources of this process, as the operating system reports them.
 
+use std::sync::LazyLock;
+
 use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System, get_current_pid};
 
 /// Resources of the process. A value is `None` where the system does not report it.
@@ -53,10 +55,14 @@ impl ProcessStats {
     }
 }
 
-/// The memory that this process may use, and the memory of the machine. This function blocks.
+/// The memory that this process may use, and the memory of the machine. Only the first call reads
+/// them, because that also counts all open files.
 pub(crate) fn container_and_machine_bytes() -> Option<(u64, u64)> {
-    let process = ProcessStats::read_blocking()?;
-    Some((process.memory_bytes_max?, process.machine_bytes))
+    static BYTES: LazyLock<Option<(u64, u64)>> = LazyLock::new(|| {
+        let process = ProcessStats::read_blocking()?;
+        Some((process.memory_bytes_max?, process.machine_bytes))
+    });
+    *BYTES
 }
 
 /// The memory that this process may use and does not use yet. This function blocks.
@@ -70,7 +76,7 @@ pub(crate) fn unused_memory_bytes() -> Option<u64> {
 }
 
 /// The memory in use. This is much cheaper than [`ProcessStats::read`].
-pub(super) fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     let (pid, mut system) = (get_current_pid().ok()?, System::new().ok()?);
     let kind = ProcessRefreshKind::nothing().with_memory().without_tasks();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);

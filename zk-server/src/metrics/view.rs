@@ -16,8 +16,10 @@ use crate::monitoring::disk::DirectoryVolumes;
 use crate::monitoring::quota_log::{namespace, namespace_entry};
 use crate::stats::{ServerStats, SizeStats, to_millis};
 
-/// Znodes below `/zookeeper/quota` that are searched for quotas.
-const QUOTA_NODES_MAX: usize = 10_000;
+/// The number of subtrees whose size is a metric.
+const SUBTREES_MAX: usize = 5;
+/// Znodes that are searched for quotas, and for the largest subtrees.
+const VISITED_NODES_MAX: usize = 10_000;
 
 /// The state from which all metrics of one server are read.
 pub(crate) struct MetricsSnapshot<'a> {
@@ -39,6 +41,7 @@ pub(crate) struct MetricsSnapshot<'a> {
 pub(crate) struct ServingStats {
     pub(crate) core: CoreStats,
     pub(super) quotas: BTreeMap<String, QuotaTotals>,
+    largest_subtrees: BTreeMap<String, u64>,
     /// The members that vote. `None` on a server that runs alone.
     voters: Option<BTreeSet<ServerId>>,
 }
@@ -155,6 +158,16 @@ impl<'a> MetricsSnapshot<'a> {
         })
     }
 
+    pub(super) fn subtree_bytes(&self) -> Vec<(String, MetricValue)> {
+        let sizes = self
+            .serving
+            .iter()
+            .flat_map(|serving| &serving.largest_subtrees);
+        sizes
+            .map(|(name, &bytes)| (name.clone(), bytes.into()))
+            .collect()
+    }
+
     /// The writes that a quota refused, by namespace.
     pub(super) fn quota_refusals(&self) -> Vec<(String, MetricValue)> {
         let counts = self.server.quota_refusals.counts();
@@ -184,14 +197,27 @@ impl ServingStats {
         Self {
             core: CoreStats::of(core),
             quotas: quota_totals(core.tree()),
+            largest_subtrees: largest_subtrees(core.tree()),
             voters: ensemble.map(|all| all.participants().map(|(id, _)| id).collect()),
         }
     }
 }
 
+fn largest_subtrees(tree: &Tree) -> BTreeMap<String, u64> {
+    let mut sizes = BTreeMap::new();
+    for (name, bytes) in tree
+        .largest_subtrees(VISITED_NODES_MAX)
+        .into_iter()
+        .take(SUBTREES_MAX)
+    {
+        *namespace_entry(&mut sizes, namespace(name)) += bytes;
+    }
+    sizes
+}
+
 fn quota_totals(tree: &Tree) -> BTreeMap<String, QuotaTotals> {
     let mut sums: BTreeMap<String, QuotaTotals> = BTreeMap::new();
-    for quota in tree.quotas(QUOTA_NODES_MAX) {
+    for quota in tree.quotas(VISITED_NODES_MAX) {
         let namespace = namespace(&quota.path);
         if namespace.is_empty() {
             continue;

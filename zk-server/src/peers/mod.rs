@@ -14,6 +14,8 @@ mod address_check;
 mod authentication;
 mod election;
 pub(crate) mod growth;
+mod link_check;
+pub(crate) mod loopback;
 mod quorum;
 mod reconfig_hosts;
 mod resolver;
@@ -145,6 +147,7 @@ pub(crate) struct PeerContext {
     queue_bytes_max: usize,
     last_link_id: AtomicU64,
     resolver: MemberResolver,
+    link_report: link_check::LinkReport,
     lookup_budget: Mutex<reconfig_hosts::LookupBudget>,
     /// The learners with foreign addresses that have been logged.
     logged_learners: Mutex<HashSet<(Option<ServerId>, IpAddr)>>,
@@ -233,6 +236,7 @@ impl PeerContext {
             sasl: config.sasl.clone(),
             security: Arc::clone(security),
             resolver: MemberResolver::default(),
+            link_report: link_check::LinkReport::default(),
             lookup_budget: Mutex::default(),
             logged_learners: Mutex::default(),
             stats: Arc::clone(stats),
@@ -284,6 +288,17 @@ impl PeerContext {
         let mut hosts = lock(&self.configured_hosts).clone();
         hosts.extend(self.members().all().flat_map(hosts_of));
         hosts
+    }
+
+    /// The servers in this server's file that have been no members since the start.
+    pub(crate) fn ignored_servers(&self, in_file: &EnsembleConfig) -> Vec<ServerId> {
+        let hosts = lock(&self.configured_hosts).clone();
+        let is_unlisted = |address: &ServerAddress| hosts.contains(address.host.as_str());
+        let ignored = in_file
+            .servers()
+            .iter()
+            .filter(|&(&id, line)| !self.is_member(id) && line.addresses().iter().any(is_unlisted));
+        ignored.map(|(&id, _)| id).collect()
     }
 
     /// The addresses on which this server listens.

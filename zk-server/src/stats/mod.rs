@@ -67,6 +67,7 @@ pub(crate) struct ServerStats {
     /// The same for the admin command `restore`.
     pub(crate) restore_errors: AtomicU64,
     pub(crate) restores_rate_limited: AtomicU64,
+    pub(crate) exceeded_limits: AtomicU64,
     pub(crate) restore_time: Distribution,
     pub(crate) startup: StartupStats,
     pub(crate) set_aside: SetAsideStats,

@@ -6,8 +6,9 @@
 //!         4  long  sent at, in µs
 //!        12  long  timeout, in µs
 //!        20  long  sent bytes
-//!        28  int   stance: 0 supports, 1 opposes, any other value cannot vote
-//!        32  bool  has a leader,  then [long leader]
+//!        28  long  limit of the tree, in bytes
+//!        36  int   stance: 0 supports, 1 opposes, any other value cannot vote
+//!        40  bool  has a leader,  then [long leader]
 //!            bool  has an echo,   then [long sent at, long age], in µs
 //! ```
 
@@ -38,6 +39,8 @@ pub struct Heartbeat {
     pub timeout: Duration,
     /// The bytes that the sender has written to its link with the receiver on the quorum port.
     pub sent_bytes: u64,
+    /// The sender's limit for the memory of its tree.
+    pub tree_bytes_max: u64,
     /// Whether the sender wants another leader.
     pub stance: PreVoteStance,
     /// The sender's leader, which can be the sender.
@@ -95,6 +98,7 @@ impl Heartbeat {
             sent_at: decode_duration(reader)?,
             timeout: decode_duration(reader)?,
             sent_bytes: reader.i64()?.cast_unsigned(),
+            tree_bytes_max: reader.i64()?.cast_unsigned(),
             stance: match reader.i32()? {
                 0 => PreVoteStance::Supports,
                 1 => PreVoteStance::Opposes,
@@ -120,6 +124,7 @@ impl Heartbeat {
         encode_duration(out, self.sent_at);
         encode_duration(out, self.timeout);
         out.put_long(self.sent_bytes.cast_signed());
+        out.put_long(self.tree_bytes_max.cast_signed());
         out.put_int(self.stance as i32);
         out.put_bool(self.leader.is_some());
         if let Some(leader) = self.leader {
@@ -151,6 +156,7 @@ mod tests {
             sent_at: Duration::from_micros(1),
             timeout: Duration::from_millis(500),
             sent_bytes: 4,
+            tree_bytes_max: 8,
             stance: PreVoteStance::Opposes,
             leader: Some(ServerId(5)),
             echo: Some(HeartbeatEcho {

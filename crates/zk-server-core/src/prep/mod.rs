@@ -19,6 +19,7 @@ mod quotas;
 mod remove_recursive;
 mod search_budget;
 mod take;
+mod tree_growth;
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -33,7 +34,7 @@ use zk_proto::{
 use crate::auth::{AccessPolicy, AuthError, Identities};
 use crate::scheduler::chunk_steps;
 use crate::scheduler::cost::{ITEM_STEPS, encoded_bytes};
-use crate::tree::{CONFIG_PATH, QuotaNode, SharedAcl, Tree};
+use crate::tree::{CONFIG_PATH, QuotaNode, SharedAcl, Tree, ZNODE_BYTES};
 use crate::{
     ChangeCounts, CoreConfig, CoreCounters, Effect, Limit, Limits, QuotaExceeded, QuotaResource,
 };
@@ -42,6 +43,7 @@ use multi::PartialMulti;
 use outstanding_changes::{OutstandingChanges, PendingNode};
 use quotas::OutstandingQuotas;
 use search_budget::SearchBudget;
+use tree_growth::{GrowthKind, TreeGrowth};
 
 /// Znodes that clients cannot delete.
 const UNDELETABLE_PATHS: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
@@ -54,6 +56,7 @@ const TXN_OVERHEAD_BYTES: usize = 32 + 12;
 pub(crate) struct PrepProcessor {
     outstanding: OutstandingChanges,
     quotas: OutstandingQuotas,
+    growth: TreeGrowth,
     last_zxid: Zxid,
     /// The long multi that is checked in chunks, if there is one.
     multi: Option<PartialMulti>,
@@ -85,6 +88,7 @@ pub(crate) struct PreparedTxn {
 /// A request's client, and the state against which the request is checked.
 pub(crate) struct WriteContext<'a> {
     pub(crate) tree: &'a Tree,
+    pub(crate) tree_bytes_max: u64,
     pub(crate) policy: &'a AccessPolicy,
     pub(crate) counters: &'a mut CoreCounters,
     /// Receives the effects that report an exceeded quota or limit.
@@ -106,6 +110,7 @@ impl PrepProcessor {
         Self {
             outstanding: OutstandingChanges::new(tree, config.digest),
             quotas: OutstandingQuotas::new(tree),
+            growth: TreeGrowth::default(),
             last_zxid: after,
             multi: None,
             closing_session: None,
@@ -133,6 +138,7 @@ impl PrepProcessor {
     /// Removes the outstanding changes up to this transaction, because it is applied to the tree.
     /// Returns whether all are removed. After a long transaction, this takes several calls.
     pub(crate) fn on_applied(&mut self, zxid: Zxid) -> bool {
+        self.growth.on_applied(zxid);
         let steps_max = self.config.chunk_steps;
         self.outstanding.on_applied(zxid, steps_max)
             && self.quotas.on_applied(zxid, steps_max.div_ceil(ITEM_STEPS))
@@ -217,9 +223,12 @@ impl PrepProcessor {
     /// it is refused.
     fn finish_request(
         &mut self,
-        context: &WriteContext<'_>,
-        result: Result<(OpCode, Txn), ErrorCode>,
+        context: &mut WriteContext<'_>,
+        mut result: Result<(OpCode, Txn), ErrorCode>,
     ) -> PreparedTxn {
+        if self.growth.is_growing() && result.is_ok() && !self.has_room(context) {
+            result = Err(context.reject_over_limit(Limit::TreeBytes));
+        }
         if result.is_err() {
             self.roll_back();
         }
@@ -227,6 +236,18 @@ impl PrepProcessor {
         self.quotas.finish_request();
         let (op, txn) = result.unwrap_or_else(|code| (OpCode::ERROR, Txn::Error(code)));
         self.assign_zxid(context.session, context.xid, context.time_ms, op, txn)
+    }
+
+    fn has_room(&self, context: &WriteContext<'_>) -> bool {
+        let session_bytes = || {
+            self.outstanding
+                .ephemeral_path_bytes(context.tree, context.session)
+        };
+        self.growth.fits(
+            context.tree.memory_bytes(),
+            context.tree_bytes_max,
+            session_bytes,
+        )
     }
 
     /// Makes an error transaction for a request that is refused without further checks.
@@ -322,6 +343,7 @@ impl PrepProcessor {
     fn roll_back(&mut self) {
         self.outstanding.roll_back();
         self.quotas.roll_back();
+        self.growth.reset_request();
     }
 
     fn is_too_long(&self, txn: &Txn) -> bool {
@@ -337,6 +359,7 @@ impl PrepProcessor {
         txn: Txn,
     ) -> PreparedTxn {
         self.last_zxid = self.last_zxid.next();
+        self.growth.finish_txn(self.last_zxid);
         let header = TxnHeader {
             session,
             cxid,
@@ -375,6 +398,8 @@ impl PrepProcessor {
                 let bytes = size_change(node.data_bytes, data_bytes);
                 self.check_quota(context, &path, bytes, 0)?;
                 let version = next_version(node.stat.version, version)?;
+                self.growth
+                    .record(bytes, GrowthKind::of(self.ephemeral_owner(&node), false));
                 let when = (zxid, context.time_ms);
                 (self.outstanding).set_data(when, &path, node, data.as_ref(), version);
                 let content = data.as_deref().unwrap_or_default();
@@ -459,11 +484,18 @@ impl PrepProcessor {
             None if is_ttl => EphemeralOwner::Ttl(create.ttl_ms),
             None => EphemeralOwner::Persistent,
         };
+        let mut added_bytes = znode_bytes(&path, parent_end, data_bytes);
         let shared_acl = if *parent.acl == *acl {
             parent.acl.clone()
         } else {
+            added_bytes += context.tree.acl_growth(&acl, None);
             acl.as_slice().into()
         };
+        let is_directory = data_bytes == 0 && !mode.is_sequential();
+        self.growth.record(
+            size_change(0, added_bytes),
+            GrowthKind::of(kind, is_directory),
+        );
         let parent_cversion = cversion.wrapping_add(1);
         let parent_path = path.get(..parent_end).unwrap_or("/");
         self.outstanding
@@ -565,6 +597,9 @@ impl PrepProcessor {
             });
         for (path, node) in siblings {
             let (path, bytes) = (path.as_ref(), size_change(node.data_bytes, 0));
+            let freed_bytes = znode_bytes(path, parent_path.len(), node.data_bytes);
+            self.growth
+                .record(size_change(freed_bytes, 0), GrowthKind::Data);
             self.outstanding.delete(zxid, path, node);
             self.quotas
                 .record_change(tree, zxid, path, (-1, bytes), None);
@@ -584,6 +619,9 @@ impl PrepProcessor {
         let node = self.pending_node(context.tree, &path)?;
         context.check_permission(&node.acl, Perms::ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
+        let added_bytes = context.tree.acl_growth(&acl, Some(&node.acl));
+        self.growth
+            .record(size_change(0, added_bytes), GrowthKind::Data);
         self.outstanding.update(zxid, &path, node, |node| {
             node.stat.aversion = version;
             node.acl = acl.as_slice().into();
@@ -737,6 +775,16 @@ fn next_version(present: i32, expected: i32) -> Result<i32, ErrorCode> {
     } else {
         present.wrapping_add(1)
     })
+}
+
+/// The memory of a znode whose parent has a path of `parent_bytes`.
+const fn znode_bytes(path: &str, parent_bytes: usize, data_bytes: usize) -> usize {
+    let name_start = if parent_bytes == 1 {
+        1
+    } else {
+        parent_bytes + 1
+    };
+    ZNODE_BYTES + path.len() - name_start + data_bytes
 }
 
 fn size_change(before: usize, after: usize) -> i64 {

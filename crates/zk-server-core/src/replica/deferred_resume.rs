@@ -5,8 +5,8 @@
 //! ```
 //!
 //! Clients authenticate only after the answer to their handshake. They can send requests right
-//! behind the login, and then give up the connection. Such requests must not follow those of a later
-//! connection. So any other resume of the session closes this connection.
+//! behind the login, and then give up the connection. Such requests must not follow those of a
+//! later connection. So any other resume of the session closes this connection.
 
 use zk_proto::{SessionId, Xid};
 

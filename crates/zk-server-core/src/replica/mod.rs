@@ -77,6 +77,8 @@ pub(crate) struct Replica {
     pub(crate) config: CoreConfig,
     pub(crate) policy: AccessPolicy,
     pub(crate) tree: Tree,
+    /// The lowest limit of this server and of the voters.
+    pub(crate) tree_bytes_max: u64,
     pub(crate) tail: LogTail,
     /// False while storage changes the history. `tree` is then a [placeholder](Tree::take).
     pub(crate) has_tree: bool,
@@ -126,6 +128,7 @@ impl Replica {
         } = recovered;
         Self {
             fuzzy_range,
+            tree_bytes_max: config.limits.tree_bytes_max,
             policy: AccessPolicy::new(&config),
             session_ids: SessionIdGenerator::new(
                 config.server_id,

@@ -411,6 +411,7 @@ impl TxnSequencer {
         };
         let mut context = WriteContext {
             tree: &replica.tree,
+            tree_bytes_max: replica.tree_bytes_max,
             policy: &replica.policy,
             counters: &mut replica.counters,
             effects: &mut replica.effects,

@@ -63,6 +63,7 @@ impl<'a> Requester<'a> {
         };
         WriteContext {
             tree: &replica.tree,
+            tree_bytes_max: replica.tree_bytes_max,
             policy: &replica.policy,
             counters: &mut replica.counters,
             effects: &mut replica.effects,

@@ -26,6 +26,12 @@ impl Core {
         &self.replica.tree
     }
 
+    /// The lowest [`Limits::tree_bytes_max`](crate::Limits) of this server and of the voters.
+    #[must_use]
+    pub const fn tree_bytes_max(&self) -> u64 {
+        self.replica.tree_bytes_max
+    }
+
     /// Whether the server has its tree. A learner gives it to storage before a new load, and
     /// neither serves nor votes until storage has answered.
     #[must_use]

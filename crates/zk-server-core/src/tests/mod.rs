@@ -6,6 +6,7 @@ mod determinism;
 mod ensemble;
 mod expensive_requests;
 mod extensions;
+mod full_tree;
 mod long_txns;
 mod model;
 mod order;

@@ -11,6 +11,7 @@ use hashbrown::HashTable;
 use zk_proto::Acl;
 
 use super::arena::{Arena, Pages};
+use super::size::acl_bytes;
 use crate::util::hash::HashKey;
 
 pub(super) const ACLS_PER_PAGE: usize = 64;
@@ -89,6 +90,7 @@ pub(super) struct AclCache {
     ref_counts: Vec<u32>,
     by_list: HashTable<u32>,
     key: HashKey,
+    memory_bytes: usize,
 }
 
 /// The lists of an [`AclCache`], as they are now or as they were at one moment.
@@ -124,6 +126,7 @@ impl AclCache {
             lists: Arena::new(),
             ref_counts: Vec::new(),
             by_list: HashTable::new(),
+            memory_bytes: 0,
             key,
         }
     }
@@ -131,6 +134,19 @@ impl AclCache {
     pub(super) fn get(&self, id: AclId) -> &SharedAcl {
         id.slot()
             .map_or(&self.open_acl, |slot| self.lists.get(slot))
+    }
+
+    pub(super) const fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    pub(super) fn find(&self, list: &[Acl]) -> Option<AclId> {
+        if *list == *self.open_acl {
+            return Some(AclId::OPEN);
+        }
+        let is_equal = |&slot: &u32| **self.lists.get(slot) == *list;
+        let slot = self.by_list.find(self.key.hash_one(list), is_equal)?;
+        Some(AclId::of_slot(*slot))
     }
 
     /// Returns the number of a list, and counts one more user.
@@ -143,11 +159,13 @@ impl AclCache {
             by_list,
             key,
             ref_counts,
+            memory_bytes,
             ..
         } = self;
         let hash = key.hash_one(list);
         let found = by_list.find(hash, |&slot| **lists.get(slot) == *list);
         let slot = found.copied().unwrap_or_else(|| {
+            *memory_bytes += acl_bytes(list);
             let slot = lists.insert(list.into());
             by_list.insert_unique(hash, slot, |&slot| key.hash_one(&**lists.get(slot)));
             if ref_counts.len() == slot as usize {
@@ -186,7 +204,8 @@ impl AclCache {
                 .find_entry(hash, |&other| other == slot)
                 .expect("every list is in the table")
                 .remove();
-            self.lists.remove(slot);
+            let removed = self.lists.remove(slot);
+            self.memory_bytes -= acl_bytes(&removed);
         }
     }
 

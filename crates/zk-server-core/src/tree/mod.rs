@@ -26,6 +26,7 @@ mod order;
 mod quota;
 mod read;
 mod restore;
+mod size;
 mod view;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -56,6 +57,7 @@ pub use quota::Quota;
 pub(crate) use quota::QuotaNode;
 pub(crate) use read::{ChildCursor, NodeView, PathBuilder, ReaperCursor, ViewedNode};
 pub use read::{ChildNames, NodeRef};
+pub(crate) use size::ZNODE_BYTES;
 pub use view::{NodeWalk, TreeView};
 
 /// The znode that shows the membership of the ensemble to clients.
@@ -103,6 +105,8 @@ pub struct Tree {
     digest: u64,
     /// Sum of the lengths of all paths, in UTF-16 units, and of all data, in bytes.
     content_size: u64,
+    /// Sum of the lengths of all names.
+    name_bytes: usize,
     last_zxid: Zxid,
 }
 
@@ -193,6 +197,7 @@ impl Tree {
             quota_texts: BTreeMap::new(),
             digest: 0,
             content_size: 0,
+            name_bytes: 0,
             last_zxid: Zxid::ZERO,
         }
     }
@@ -269,6 +274,7 @@ impl Tree {
         }
         let record = self.nodes.get(id);
         self.digest = self.digest.wrapping_add(record.digest().value().into());
+        self.name_bytes += record.name_len();
         self.content_size += (utf16_len(path) + record.data_len()) as u64;
     }
 
@@ -295,6 +301,7 @@ impl Tree {
             "a node with children cannot be removed"
         );
         self.digest = self.digest.wrapping_sub(record.digest().value().into());
+        self.name_bytes -= record.name_len();
         self.content_size -= (utf16_len(path) + record.data_len()) as u64;
         self.child_index.remove(self.nodes.pages(), id);
         match self.ephemeral_owner(id) {

@@ -7,14 +7,16 @@ mod summary;
 mod ticket;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use zk_proto::Zxid;
 use zk_proto::quorum::HistoryId;
 use zk_server_core::SnapshotView;
 use zk_server_core::tree::{RecoveredState, Tree};
 use zk_storage::{
-    FileSystem, InstallError, IoError, RestoreTarget, SnapshotReadError, StoredHistory,
-    StoredHistoryError,
+    FileSystem, InstallError, IoError, RealFileSystem, RestoreTarget, SnapshotReadError,
+    StoredHistory, StoredHistoryError,
 };
 
 use crate::SnapshotViewSource;
@@ -212,4 +214,20 @@ impl Backup {
         target.write(&source, source.0.zxid, Some(source.digest()), id)?;
         Ok(source.0.zxid)
     }
+}
+
+/// The longest timeout of the sessions in a stopped server's data. A restore waits that long,
+/// because their clients may still rely on their locks.
+///
+/// Returns `None` if the data is unreadable, or if an earlier restore may have removed the
+/// sessions.
+#[must_use]
+pub fn longest_session_timeout(data_dir: &Path, log_dir: &Path) -> Option<Duration> {
+    let history = StoredHistory::open(Arc::new(RealFileSystem), data_dir, log_dir).ok()?;
+    let state = Backup::replay(&RealFileSystem, None, &history, ReplayEnd::EndOfLogs)
+        .ok()?
+        .state;
+    let longest_ms = state.sessions.values().copied().max();
+    let longest_ms = longest_ms.or(state.last_txn.map(|_| 0))?;
+    Some(Duration::from_millis(longest_ms.unsigned_abs().into()))
 }

@@ -12,8 +12,8 @@ use std::fmt;
 /// warning.
 ///
 /// The text form has one line for each key, with key, value and origin in columns. The warnings
-/// follow. The keys have the order of `docs/operators/configuration.md`. The value of a secret key
-/// is `(hidden)`. The serialized form is:
+/// come first. The keys have the order of `docs/operators/configuration.md`. The value of a secret
+/// key is `(hidden)`. The serialized form is:
 ///
 /// ```text
 /// {"settings": [{"key", "value", "origin"}, …], "warnings": ["…", …]}
@@ -37,6 +37,9 @@ pub struct EffectiveSetting {
     pub value: Option<String>,
     /// The origin of the value, such as `zoo.cfg:3`, or `default`.
     pub origin: String,
+    /// Whether the key is not set, or is set to its default.
+    #[serde(skip)]
+    pub is_default: bool,
 }
 
 impl EffectiveConfig {
@@ -53,7 +56,9 @@ impl EffectiveConfig {
             let mut add_row = |name: &str, text: Option<String>, origin: &SettingOrigin| {
                 let line =
                     client_origin.filter(|_| is_client && *origin != SettingOrigin::CommandLine);
+                let is_default = line.is_none() && text == key.default_text();
                 rows.push(EffectiveSetting {
+                    is_default,
                     key: name.to_owned(),
                     value: effective_value(key, config).or(text),
                     origin: line.unwrap_or(origin).to_string(),
@@ -103,12 +108,13 @@ impl fmt::Display for EffectiveConfig {
         let value_width = self.settings.iter().map(|row| value(row).len()).max();
         let key_width = key_width.unwrap_or(0);
         let value_width = value_width.unwrap_or(0).min(VALUE_WIDTH_MAX);
+        for warning in &self.warnings {
+            writeln!(f, "warning: {warning}")?;
+        }
         for row in &self.settings {
             let (key, value, origin) = (&row.key, value(row), &row.origin);
             writeln!(f, "{key:key_width$}  {value:value_width$}  {origin}")?;
         }
-        self.warnings
-            .iter()
-            .try_for_each(|warning| writeln!(f, "warning: {warning}"))
+        Ok(())
     }
 }

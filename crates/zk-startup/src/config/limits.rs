@@ -20,6 +20,8 @@ pub struct LimitsConfig {
     /// `limits.memoryBytes`: the bytes that the server holds for all clients together. `None`
     /// means a part of the memory of the container or the machine.
     pub memory_bytes_max: Option<NonZeroUsize>,
+    /// `limits.treeBytes`: the memory of the tree. With `None`, it follows the available memory.
+    pub tree_bytes_max: Option<NonZeroUsize>,
     /// `globalOutstandingLimit`: the unanswered requests of all connections together.
     pub outstanding_requests_max: NonZeroU32,
     /// `limits.outstandingBytesPerConnection`: the bytes of one connection's unanswered requests.
@@ -37,6 +39,7 @@ impl Default for LimitsConfig {
             connections_per_address_max: NonZeroU32::new(60),
             connections_max: NonZeroU32::new(65_536),
             memory_bytes_max: None,
+            tree_bytes_max: None,
             outstanding_requests_max: NonZeroU32::new(1_000).expect("not zero"),
             outstanding_bytes_per_connection_max: bytes(4 << 20),
             bytes_per_peer_max: bytes(128 << 20),

@@ -1,5 +1,6 @@
 //! The file system calls that storage needs.
 
+mod dry_run;
 #[cfg(any(test, feature = "simulated-disk"))]
 pub mod memory;
 mod real;
@@ -9,6 +10,7 @@ use std::fmt;
 use std::io;
 use std::path::Path;
 
+pub use dry_run::DryRunFileSystem;
 pub use real::RealFileSystem;
 
 /// A disk writes this many bytes either completely or not at all.

@@ -1,8 +1,8 @@
 //! Znodes, watches and quotas.
 
-use super::{core_counter, gauge, metric, quota_gauge, summary};
+use super::{core_counter, counter, gauge, metric, quota_gauge, summary};
 use crate::metrics::Metric;
-use crate::metrics::MetricKind::Counter;
+use crate::metrics::MetricKind::{Counter, Gauge};
 use crate::metrics::MetricSource::Labelled;
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
@@ -22,6 +22,22 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         it.value_if_serving(|core| core.data_bytes)
     })
     .help("bytes of all paths and data"),
+    gauge("tree_bytes", |server| {
+        server.value_if_serving(|core| core.tree_bytes)
+    })
+    .help("estimated memory of all znodes and ACLs"),
+    gauge("tree_limit_bytes", |server| {
+        server.value_if_serving(|core| core.tree_bytes_max)
+    })
+    .help("the lowest `limits.treeBytes` of this server and the voters"),
+    metric(
+        "tree_bytes_per_namespace",
+        Gauge,
+        Labelled("key", |server| server.subtree_bytes()),
+    )
+    .help("memory of the five largest subtrees of the root, without names and ACLs"),
+    counter("limit_exceeded_count", |stats| &stats.exceeded_limits)
+        .help("requests that this server refused because of a limit or a hard quota"),
     gauge("watch_count", |it| it.value_if_serving(|core| core.watches))
         .help("watches of the clients of this server"),
     summary("node_created_watch_count", |it| &it.watch_triggers.created)

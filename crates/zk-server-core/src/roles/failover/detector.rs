@@ -212,6 +212,10 @@ impl FailureDetector {
         peer.last_heartbeat.as_ref().filter(|_| does_answer)
     }
 
+    pub(super) fn last_heartbeat(&self, id: ServerId) -> Option<&Heartbeat> {
+        self.peers.get(&id)?.last_heartbeat.as_ref()
+    }
+
     /// Whether a peer has ended a silence less than its limit ago.
     pub(super) fn has_just_returned(&self, id: ServerId) -> bool {
         let returned_at = self.peers.get(&id).and_then(|peer| peer.returned_at);

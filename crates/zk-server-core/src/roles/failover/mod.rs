@@ -133,7 +133,16 @@ impl QuorumPeer {
             self.run_pre_vote(replica, now);
             self.send_heartbeats(replica);
             self.ping_overdue_learners(replica, now);
+            self.update_tree_limit(replica);
         }
+    }
+
+    /// A voter that is down still counts, because it has to load the tree when it returns.
+    fn update_tree_limit(&self, replica: &mut Replica) {
+        let voters = self.state.membership.quorums().voters().iter();
+        let heartbeats = voters.filter_map(|&id| self.failover.detector.last_heartbeat(id));
+        let limits = heartbeats.map(|heartbeat| heartbeat.tree_bytes_max);
+        replica.tree_bytes_max = limits.fold(replica.config.limits.tree_bytes_max, Ord::min);
     }
 
     /// Pings show both sides that the quorum port works, if only the election port is broken.
@@ -219,6 +228,7 @@ impl QuorumPeer {
             sent_at: self.failover.detector.running_time(),
             timeout: self.announced_timeout(),
             sent_bytes: 0,
+            tree_bytes_max: replica.config.limits.tree_bytes_max,
             stance: self.failover.stance,
             leader: self.leader(),
             echo: None,

@@ -7,6 +7,8 @@ mod clients;
 mod disk;
 mod effects;
 mod faults;
+mod limits;
+mod logins;
 mod membership;
 mod network;
 

@@ -1,9 +1,7 @@
 //! Keys for the limits on the resources that clients can use.
 
 use crate::config::Config;
-use crate::config::field::ConfigField::{
-    Limit, Millis, OptionalCount, PositiveCount, Size, Switch,
-};
+use crate::config::field::ConfigField::{Limit, Millis, OptionalCount, PositiveCount, Size};
 use crate::config::format::ValueFormat::{Bool, Float};
 use crate::config::format::{ANY_INT, NON_NEGATIVE, POSITIVE, SettingValue, between};
 use crate::config::key::KeySource::{Extension, File, Flag, Property};
@@ -48,6 +46,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
          the largest client of the address that holds most. Not set, it is a quarter of \
          the container's memory limit. Without such a limit, it is a quarter of the machine's \
          memory, and at most 512 MiB.",
+    ),
+    key("limits.treeBytes", Extension, between(1 << 20, i64::MAX)).setter(
+        None,
+        |c, v| c.limits.tree_bytes_max = v.positive(),
+        "Most memory of the tree. The leader applies the lowest value of all voters. From 90 %, \
+         writes that add data fail with QUOTAEXCEEDED. Not set, it is half of the memory that \
+         remains after `limits.memoryBytes` and 48 MiB, and at least an eighth of all memory.",
     ),
     key("limits.sessions", Extension, NON_NEGATIVE).field(
         |c| Limit(&mut c.core.limits.sessions_max),

@@ -1,0 +1,67 @@
+//! A full tree refuses the writes that would grow it, and no others.
+
+use alloc::format;
+
+use zk_proto::ErrorCode;
+
+use super::standalone::{StandaloneClient, StandaloneWorld, configured_world};
+use super::*;
+
+const LIMIT_BYTES: u64 = 400_000;
+
+/// Each function creates a znode at or near this path.
+const LEAKS: [fn(&str) -> Request; 5] = [
+    |path| create_with_data_request(path, &"x".repeat(500)),
+    |path| create_request(&format!("{path}{}", "語".repeat(200))),
+    |path| {
+        create_with_acl_request(
+            path,
+            "x",
+            [acl_entry(Perms::ALL, "digest", &format!("{path}:x"))].into(),
+        )
+    },
+    create_sequential_request,
+    create_ephemeral_request,
+];
+
+/// All writes are outstanding together.
+fn fill_tree(leak: fn(&str) -> Request) -> (StandaloneWorld, StandaloneClient) {
+    let (mut world, client) = configured_world(|config| config.limits.tree_bytes_max = LIMIT_BYTES);
+    world.call_ok(
+        &client,
+        create_with_data_request("/large", &"x".repeat(30_000)),
+    );
+    world.create_all(&client, &["/a"]);
+    for number in 0..3_200 {
+        world.send(&client, leak(&format!("/{number}")));
+    }
+    world.flush();
+    world.take_effects();
+    (world, client)
+}
+
+#[test]
+fn each_leak_ends_below_the_limit_and_a_delete_helps_at_once() {
+    for leak in LEAKS {
+        let (mut world, client) = fill_tree(leak);
+        let bytes = world.server.tree().memory_bytes();
+        assert!(
+            (LIMIT_BYTES * 89 / 100..LIMIT_BYTES).contains(&bytes),
+            "{bytes}"
+        );
+        assert_eq!(world.recover().tree.memory_bytes(), bytes);
+        world.assert_error(&client, leak("/further"), ErrorCode::QUOTA_EXCEEDED);
+
+        let other = world.connect();
+        world.call_ok(&other, create_ephemeral_request("/lock"));
+        world.call_ok(&other, set_data_request("/large", &"y".repeat(30_000)));
+        world.call_ok(
+            &other,
+            Request::Multi([create_op("/b"), delete_op("/a")].into()),
+        );
+        assert!(world.has_node("/b"));
+
+        world.send(&other, delete_request("/large"));
+        world.call_ok(&client, leak("/further"));
+    }
+}

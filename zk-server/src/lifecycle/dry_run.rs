@@ -1,0 +1,93 @@
+//! A start that changes nothing, for `zk-server check`. The server may run meanwhile.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "it tries addresses and lists files"
+)]
+
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+
+use tracing::subscriber::{NoSubscriber, with_default};
+use zk_startup::{DataError, LockedDirectories, StartEntropy};
+use zk_storage::{DryRunFileSystem, StoredHistory, StoredHistoryError};
+
+use crate::config::{Config, ListenAddress};
+use crate::error::ServerError;
+use crate::peers::loopback::find_loopback_name;
+
+/// Checks the addresses and loads the data as a start does, and returns warnings. This blocks its
+/// thread, and needs the time and the memory of a start.
+///
+/// # Errors
+/// The error with which a start would fail.
+pub async fn check_start(config: &Config) -> Result<Vec<String>, ServerError> {
+    check_addresses(config)?;
+    // The log would report changes that do not happen.
+    let data_warning = with_default(NoSubscriber::new(), || {
+        // A running server can purge or extend a file during the first attempt.
+        check_data(config).or_else(|_| check_data(config))
+    })?;
+    let warnings = [
+        data_warning,
+        find_foreign_file(config),
+        find_loopback_name(config).await,
+    ];
+    Ok(warnings.into_iter().flatten().collect())
+}
+
+/// The running server has the real ports, so this lets the system choose one.
+fn check_addresses(config: &Config) -> Result<(), ServerError> {
+    let metrics = &config.metrics;
+    let metrics = metrics
+        .is_enabled
+        .then(|| (metrics.address.clone(), metrics.port));
+    for (address, port) in config.client_port.endpoints().into_iter().chain(metrics) {
+        if let ListenAddress::Host(host) = address
+            && let Err(source) = std::net::TcpListener::bind((host.as_str(), 0))
+        {
+            let address = format!("{host}:{port}");
+            return Err(ServerError::Listen { address, source });
+        }
+    }
+    Ok(())
+}
+
+fn check_data(config: &Config) -> Result<Option<String>, DataError> {
+    let directories = LockedDirectories::open(config, Arc::new(DryRunFileSystem))?;
+    let history = StoredHistory::open(
+        Arc::new(DryRunFileSystem),
+        &config.data_dir,
+        &config.data_log_dir,
+    );
+    if let Err(change @ StoredHistoryError::UnfinishedChange(_)) = history {
+        return Ok(Some(format!("the data is not checked: {change}")));
+    }
+    let member = directories.load::<()>(StartEntropy::generate())?.member;
+    let is_incomplete = member.is_some_and(|member| member.settings.history.is_incomplete);
+    let warning =
+        "the data is corrupt or missing: this member will copy a leader's before it votes";
+    Ok(is_incomplete.then(|| warning.to_owned()))
+}
+
+/// Root can open files that the server's user cannot. That user usually owns `dataDir`.
+fn find_foreign_file(config: &Config) -> Option<String> {
+    let owner = config.data_dir.metadata().ok()?.uid();
+    if owner == 0 || !rustix::process::geteuid().is_root() {
+        return None;
+    }
+    let mut paths = Vec::new();
+    for dir in [&config.data_dir, &config.data_log_dir] {
+        let dir = dir.join("version-2");
+        paths.push(dir.ancestors().find(|path| path.exists())?.to_owned());
+        let files = dir.read_dir().into_iter().flatten().flatten();
+        paths.extend(files.map(|file| file.path()));
+    }
+    let foreign = paths.iter().find(|path| {
+        path.metadata()
+            .is_ok_and(|metadata| metadata.uid() != owner)
+    })?;
+    Some(format!(
+        "{} has another owner than dataDir: run this check as the server's user",
+        foreign.display()
+    ))
+}
