@@ -20,6 +20,7 @@ use crate::credentials::{DigestArgs, parse_auth, read_logins};
 use crate::error::CliError;
 use crate::help;
 use crate::inspect::{SnapshotDiffArgs, SnapshotTopArgs};
+use crate::local_server;
 use crate::member::MemberVerb;
 use crate::pod::PodArgs;
 use crate::purge::PurgeArgs;
@@ -73,7 +74,7 @@ pub(crate) struct GlobalOptions {
         long,
         global = true,
         env = "ZK_SERVER",
-        default_value = "localhost:2181",
+        default_value = local_server::default_address(),
         value_name = "LIST"
     )]
     pub(crate) server: String,
@@ -136,12 +137,17 @@ impl GlobalOptions {
         if let Some(directory) = &self.marker_directory {
             config.marker_directory.clone_from(directory);
         }
-        let properties = ClientProperties::read(self.client_configuration.as_deref())?;
+        let properties = self.client_properties()?;
         self.security.apply(properties, &mut config)?;
         if config.sasl.is_some() {
             self.check_tls_for_login()?;
         }
         Ok(config)
+    }
+
+    fn client_properties(&self) -> Result<ClientProperties, CliError> {
+        let defaults = local_server::properties_for(&self.server);
+        ClientProperties::read(defaults, self.client_configuration.as_deref())
     }
 
     /// The logins of `--auth`, of the variable and of the file.
@@ -158,7 +164,7 @@ impl GlobalOptions {
 
     /// Refuses a login in plain text, if the settings suggest that the user expects TLS.
     pub(crate) fn check_tls_for_login(&self) -> Result<(), CliError> {
-        let properties = ClientProperties::read(self.client_configuration.as_deref())?;
+        let properties = self.client_properties()?;
         if properties.suggests_tls() && !self.security.uses_tls() {
             let text = "refusing to log in without TLS, because there are TLS settings: set \
                         zookeeper.client.secure to true or false";
@@ -388,6 +394,9 @@ pub(crate) enum Verb {
     },
     /// Delete a znode and everything below it, with zk-server in one transaction if it fits
     Deleteall {
+        /// Delete nothing unless one transaction can delete everything
+        #[arg(long)]
+        atomic: bool,
         /// No effect. zkCli has this option
         #[arg(short, value_name = "SIZE", hide = true)]
         batch: Option<usize>,

@@ -48,8 +48,11 @@ struct PropertyValue {
 
 impl ClientProperties {
     /// Reads the variables that `zkCli.sh` passes to Java, and then the file.
-    pub(crate) fn read(file: Option<&Path>) -> Result<Self> {
+    pub(crate) fn read(defaults: &[(String, String)], file: Option<&Path>) -> Result<Self> {
         let mut properties = Self::default();
+        for (key, text) in defaults {
+            properties.insert(key.clone(), text, "zoo.cfg".to_owned(), false);
+        }
         for variable in JVM_VARIABLES.map(|name| name.replace("SERVER", "CLIENT")) {
             let text = std::env::var(&variable).unwrap_or_default();
             let flags = JvmFlags::parse(&variable, &text).map_err(|it| usage(&variable, it))?;
@@ -256,7 +259,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::io::Write::write_all(&mut file.as_file(), text.as_bytes()).unwrap();
         let mut config = ClientConfig::default();
-        let properties = ClientProperties::read(Some(file.path()))?;
+        let properties = ClientProperties::read(&[], Some(file.path()))?;
         properties.apply(None, &mut config).map(|()| config)
     }
 

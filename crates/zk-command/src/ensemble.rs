@@ -66,7 +66,7 @@ pub(crate) async fn print_status(options: &GlobalOptions) -> Result {
     } else if survey.servers.iter().all(|server| server.status.is_err()) {
         Err(CliError::NoServingServer)
     } else if survey.writable_servers().next().is_none() {
-        Err(anyhow!("no server accepts writes").into())
+        Err(anyhow!("none of the servers that answer accepts writes").into())
     } else {
         Ok(())
     }
@@ -213,6 +213,8 @@ struct MemberRow {
     synced: Option<bool>,
     /// The number of synced followers of a leader.
     synced_followers: Option<u64>,
+    /// The number of those that are no voters.
+    synced_non_voters: Option<u64>,
     /// The number of synced observers that learn from this server.
     synced_observers: Option<u64>,
 }
@@ -237,6 +239,7 @@ impl MemberRow {
                 .is_some_and(ServerMode::is_learner)
                 .then_some(true),
             synced_followers: server.metric("synced_followers").ok(),
+            synced_non_voters: server.metric("synced_non_voting_followers").ok(),
             synced_observers: server.metric("synced_observers").ok(),
         }
     }
@@ -269,6 +272,10 @@ impl Printable for EnsembleTable {
         for member in &self.members {
             let counts = [
                 (member.synced_followers, "followers"),
+                (
+                    member.synced_non_voters.filter(|&count| count > 0),
+                    "of them without a vote",
+                ),
                 (
                     member.synced_observers.filter(|&count| count > 0),
                     "observers",

@@ -15,6 +15,7 @@ mod ensemble;
 mod error;
 mod help;
 mod inspect;
+mod local_server;
 mod member;
 mod output;
 mod pod;

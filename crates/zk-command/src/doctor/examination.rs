@@ -46,6 +46,8 @@ pub(super) struct EnsembleExamination {
     pub(super) certificate_ends_s: BTreeMap<String, i64>,
     /// How far the clock of each named server is at least ahead of this machine's.
     pub(super) clock_offsets_ms: BTreeMap<String, SurveyResult<i64>>,
+    /// The answer of each named server to `link`.
+    pub(super) links: BTreeMap<String, SurveyResult<ReportedValues>>,
     /// Seconds since the Unix epoch.
     pub(super) now_s: i64,
 }
@@ -99,11 +101,12 @@ pub(super) async fn examine_ensemble(access: &EnsembleAccess) -> EnsembleExamina
         earlier_survey = survey;
         survey = plan.survey_again(&earlier_survey).await;
     }
-    let (tree, member_ports, certificate_ends_s, clock_offsets_ms) = futures::join!(
+    let (tree, member_ports, certificate_ends_s, clock_offsets_ms, links) = futures::join!(
         search_tree(access, &survey),
         probe_member_ports(&survey),
         read_certificate_ends(access, &survey),
         read_clock_offsets(access, &survey),
+        read_links(access, &survey),
     );
     EnsembleExamination {
         survey,
@@ -112,6 +115,7 @@ pub(super) async fn examine_ensemble(access: &EnsembleAccess) -> EnsembleExamina
         member_ports,
         certificate_ends_s,
         clock_offsets_ms,
+        links,
         now_s: Timestamp::now().as_second(),
     }
 }
@@ -123,6 +127,28 @@ fn may_be_changing(earlier: &EnsembleSurvey, survey: &EnsembleSurvey) -> bool {
         Err(reason) => *reason == UnknownReason::NotServing,
     };
     survey.find_splits().is_empty() && survey.servers.iter().any(is_changing)
+}
+
+/// Whether the server has answered, even if it does not serve.
+pub(super) const fn is_reached(server: &ServerSurvey) -> bool {
+    matches!(server.status, Ok(_) | Err(UnknownReason::NotServing))
+}
+
+async fn read_links(
+    access: &EnsembleAccess,
+    survey: &EnsembleSurvey,
+) -> BTreeMap<String, SurveyResult<ReportedValues>> {
+    let read = async |server: &ServerSurvey| {
+        // Only our members have this line and the word `link`.
+        server.setting::<String>("lineAtStart")?;
+        let answer = access.send_word_to(&server.target.address, "link").await?;
+        Ok(ReportedValues::parse_conf(&answer))
+    };
+    let readings = survey
+        .servers
+        .iter()
+        .map(async |server| (server.name(), read(server).await));
+    join_all(readings).await.into_iter().collect()
 }
 
 async fn probe_member_ports(survey: &EnsembleSurvey) -> PortProbes {

@@ -22,17 +22,39 @@ pub(super) struct CheckFinding {
     /// A fixed name, for scripts.
     pub(super) check: &'static str,
     /// Empty if the finding is about the whole ensemble.
-    servers: Vec<String>,
+    pub(super) servers: Vec<String>,
+    #[serde(skip)]
+    pub(super) is_about_all: bool,
+    /// Whether the check was skipped because the servers lack a value, as Apache's do.
+    #[serde(skip)]
+    is_unreported: bool,
     found: String,
     advice: String,
 }
 
+impl CheckFinding {
+    fn subject(&self) -> String {
+        match self.servers.as_slice() {
+            [] => String::new(),
+            _ if self.is_about_all => "each server: ".to_owned(),
+            servers => format!("{}: ", servers.join(", ")),
+        }
+    }
+
+    /// One line that is the same for all checks that were skipped for one cause.
+    pub(super) fn skip_cause(&self) -> String {
+        let subject = self.subject();
+        if self.is_unreported {
+            format!("{subject}it does not report these values. --json shows how to check each.")
+        } else {
+            format!("{subject}{}. {}", self.found, self.advice)
+        }
+    }
+}
+
 impl fmt::Display for CheckFinding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.servers.is_empty() {
-            write!(f, "{}: ", self.servers.join(", "))?;
-        }
-        write!(f, "{}\n  {}", self.found, self.advice)
+        write!(f, "{}{}\n  {}", self.subject(), self.found, self.advice)
     }
 }
 
@@ -142,6 +164,8 @@ impl CheckOutcome {
             None => self.findings.push(CheckFinding {
                 severity,
                 check: self.check,
+                is_about_all: false,
+                is_unreported: advice == self.manual_advice,
                 servers: server.into_iter().collect(),
                 found: found.to_owned(),
                 advice: advice.to_owned(),

@@ -10,10 +10,11 @@ mod checks;
 mod examination;
 mod finding;
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use serde::Serialize;
-use zk_survey::{ServerSurvey, UnknownReason};
+use zk_survey::ServerSurvey;
 
 use crate::args::GlobalOptions;
 use crate::ensemble::EnsembleAccess;
@@ -46,9 +47,7 @@ pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
         findings,
     };
     Printer::new(options.json).print(&report)?;
-    let is_reached =
-        |server: &ServerSurvey| matches!(server.status, Ok(_) | Err(UnknownReason::NotServing));
-    if !servers.iter().any(is_reached) {
+    if !servers.iter().any(examination::is_reached) {
         return Err(CliError::NoServingServer);
     }
     Ok(u8::from(
@@ -64,21 +63,21 @@ impl DoctorReport {
         (self.findings.iter()).filter(move |finding| finding.severity == severity)
     }
 
-    /// Writes one entry for all checks that were skipped for the same reason.
+    /// Writes one line for all checks that were skipped for the same cause.
     fn write_skipped(&self, out: &mut dyn Write) -> io::Result<()> {
-        let mut groups: Vec<(&CheckFinding, Vec<&str>)> = Vec::new();
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
         for finding in self.with_severity(FindingSeverity::Skipped) {
-            let text = finding.to_string();
-            match groups
-                .iter_mut()
-                .find(|(first, _)| first.to_string() == text)
-            {
-                Some((_, checks)) => checks.push(finding.check),
-                None => groups.push((finding, vec![finding.check])),
-            }
+            groups
+                .entry(finding.skip_cause())
+                .or_default()
+                .push(finding.check);
         }
-        for (finding, checks) in groups {
-            writeln!(out, "skipped ({}): {finding}\n", checks.join(", "))?;
+        for (cause, mut checks) in groups {
+            checks.dedup();
+            if checks.len() == checks::CHECKS.len() {
+                checks = vec!["all checks"];
+            }
+            writeln!(out, "skipped ({}): {cause}\n", checks.join(", "))?;
         }
         Ok(())
     }

@@ -1,13 +1,15 @@
 //! The sockets of a pod: reports, the Kubernetes API, and the health check of its own server.
 #![expect(clippy::disallowed_methods, reason = "it opens sockets")]
 
+use std::collections::VecDeque;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use futures::future::{join_all, try_join_all};
-use futures::{TryStreamExt as _, stream};
+use futures::future::{abortable, join_all, try_join_all};
+use futures::{FutureExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
@@ -31,7 +33,7 @@ const ADMIN_PORT: u16 = 8080;
 const HTTP_ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// The time for each of the two steps of a report. Both fit into the caller's [`REQUEST_TIMEOUT`].
 const REPORT_STEP_TIMEOUT: Duration = Duration::from_secs(2);
-const OPEN_REPORTS_MAX: usize = 64;
+const OPEN_REPORTS_MAX: usize = 256;
 /// Name servers cache answers, and the cluster may have several of them.
 const NAME_LOOKUPS: usize = 6;
 
@@ -63,11 +65,9 @@ impl ChartPod {
             IpAddr::from(Ipv4Addr::UNSPECIFIED)
         };
         let listener = TcpListener::bind((any, REPORT_PORT)).await?;
-        let sockets = stream::poll_fn(|context| listener.poll_accept(context).map(Some));
-        let answers = sockets.try_for_each_concurrent(OPEN_REPORTS_MAX, async |(socket, _)| {
+        let answers = serve_newest(&listener, OPEN_REPORTS_MAX, async |socket| {
             // A caller without a valid request, or one that has gone, needs no answer.
             let _unanswered = self.answer_report(socket).await;
-            Ok(())
         });
         answers.await.context("cannot accept requests for reports")
     }
@@ -139,6 +139,28 @@ impl ChartPod {
         let path = format!("/apis/apps/v1/namespaces/{namespace}/statefulsets/{set}/scale");
         parse_replicas(read_object(&path).await?.as_deref())
     }
+}
+
+/// Serves each connection until `count_max` newer ones have arrived. So idle connections
+/// never block the port.
+async fn serve_newest(
+    listener: &TcpListener,
+    count_max: usize,
+    serve: impl AsyncFn(TcpStream),
+) -> io::Result<()> {
+    let mut newest = VecDeque::new();
+    let sockets = stream::poll_fn(|context| listener.poll_accept(context).map(Some));
+    let served = sockets.try_for_each_concurrent(None, |(socket, _)| {
+        let (serving, handle) = abortable(serve(socket));
+        newest.push_back(handle);
+        if newest.len() > count_max
+            && let Some(oldest) = newest.pop_front()
+        {
+            oldest.abort();
+        }
+        serving.map(|_| Ok(()))
+    });
+    served.await
 }
 
 #[derive(Debug, Deserialize)]
@@ -226,6 +248,21 @@ async fn exchange(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_new_connection_displaces_the_oldest_idle_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut idle = TcpStream::connect(address).await.unwrap();
+        let _newer = TcpStream::connect(address).await.unwrap();
+        let serving = serve_newest(&listener, 1, async |mut socket| {
+            drop(socket.read_u8().await)
+        });
+        tokio::select! {
+            result = serving => panic!("{result:?}"),
+            end = idle.read_u8() => assert!(end.is_err()),
+        }
+    }
 
     #[test]
     fn only_a_complete_answer_of_the_api_gives_replicas() {

@@ -14,12 +14,14 @@ use std::{env, fs};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use tokio::time::{Instant, sleep};
 use zk_client::{ClientBuilder, ClientConfig};
+use zk_startup::backup::longest_session_timeout;
 use zk_startup::config::DigestAlgorithm;
 
 use super::decisions::{self, StartFacts, StartStep, VolumeContent, WaitReason};
 use super::names::{PodId, PodIds, list_members};
 use super::{ChartPod, RETRY_INTERVAL, ReasonLog, close_session};
 use crate::error::print_notice;
+use crate::local_server::load_config;
 use crate::member::read_membership;
 
 /// How long a restore waits for the other pods.
@@ -41,7 +43,9 @@ impl ChartPod {
         }
         self.files.prepare_start(self.id)?;
         let flags = env::var("SERVER_JVMFLAGS").unwrap_or_default();
-        let error = build_server_command(self.files.config_path(), &flags, &login).exec();
+        let path = self.files.config_path();
+        let algorithm = load_config(&path)?.core.auth.digest_algorithm;
+        let error = build_server_command(path, &flags, &login, algorithm).exec();
         Err(error).context("cannot run zk-server")
     }
 
@@ -122,6 +126,7 @@ impl ChartPod {
         }
         let backup = self.files.backup_path();
         io::copy(&mut io::stdin(), &mut fs::File::create(&backup)?)?;
+        let session_timeout = longest_session_timeout(&self.files.data_dir, &self.files.log_dir);
         let mut restore = Command::new(env::current_exe()?);
         restore.arg("restore").arg(&backup).arg("--overwrite");
         restore.arg("--data-dir").arg(&self.files.data_dir);
@@ -137,11 +142,14 @@ impl ChartPod {
 
         let timeout_ms = self.files.read_chart_setting("maxSessionTimeout")?;
         let timeout_ms = timeout_ms.and_then(|text| text.parse().ok());
-        let what = "restored the backup; waiting for maxSessionTimeout, because clients of the \
-                    old ensemble may still rely on their locks";
-        print_notice(self.options.json, format_args!("{what}"));
-        let timeout_ms = timeout_ms.unwrap_or(DEFAULT_SESSION_TIMEOUT_MS);
-        sleep(Duration::from_millis(timeout_ms)).await;
+        let timeout_max = Duration::from_millis(timeout_ms.unwrap_or(DEFAULT_SESSION_TIMEOUT_MS));
+        let wait = session_timeout.unwrap_or(timeout_max);
+        let reason = "clients of the old ensemble may still rely on their locks";
+        print_notice(
+            self.options.json,
+            format_args!("restored the backup; waiting {wait:?}, because {reason}"),
+        );
+        sleep(wait).await;
         let lines = self.names.server_lines(&[self.id].into());
         self.files.write_members(&lines, false)?;
         Ok(fs::remove_file(backup)?)
@@ -165,8 +173,13 @@ fn write_login(path: &Path, login: &str) -> Result<()> {
 }
 
 /// Every user of the node can read the arguments of a process, so the hash is in a variable.
-fn build_server_command(config: PathBuf, flags: &str, login: &str) -> Command {
-    let digest = DigestAlgorithm::Sha1.identity(login.as_bytes());
+fn build_server_command(
+    config: PathBuf,
+    flags: &str,
+    login: &str,
+    algorithm: DigestAlgorithm,
+) -> Command {
+    let digest = algorithm.identity(login.as_bytes());
     let flags = format!("{flags} -Dzookeeper.DigestAuthenticationProvider.superDigest={digest}");
     let mut command = Command::new("zk-server");
     command.arg("start-foreground").arg(config);

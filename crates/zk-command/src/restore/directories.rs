@@ -5,19 +5,23 @@ use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use serde_json::json;
 use zk_proto::Zxid;
 use zk_startup::Config;
-use zk_startup::backup::{Backup, BackupError, RestoreTicket, clock_epoch, generate_history_id};
-use zk_startup::config::{JVM_VARIABLES, ListenAddress};
+use zk_startup::backup::{
+    Backup, BackupError, RestoreTicket, clock_epoch, generate_history_id, longest_session_timeout,
+};
+use zk_startup::config::ListenAddress;
 use zk_storage::{RealFileSystem, RestoreTarget, SetAsideStore, StorageConfig};
 
 use super::RestoreArgs;
 use crate::args::GlobalOptions;
 use crate::backup::with_spinner;
 use crate::error::{Result, print_notice};
+use crate::local_server::load_config;
 use crate::output::{HexId, Printer, TextOrJson};
 
 /// Prints only the ticket to standard output, so that a script can pass it on.
@@ -28,7 +32,7 @@ pub(super) fn restore(
     newest_source_zxid: Zxid,
 ) -> Result {
     // The text of a storage error already contains its cause.
-    let target = open_target(args).map_err(|error| anyhow!("{error}"))?;
+    let (target, timeout) = open_target(args).map_err(|error| anyhow!("{error}"))?;
     let newest_zxid = target
         .newest_zxid()
         .map_err(BackupError::from)?
@@ -44,12 +48,15 @@ pub(super) fn restore(
     let (source_zxid, ephemerals) = (backup.zxid(), backup.tree().ephemeral_count());
     let restore = || backup.restore_with_ticket(target, ticket);
     let first_zxid = with_spinner("writing the data directory", restore)?;
+    let wait = timeout.map_or("maxSessionTimeout".to_owned(), |timeout| {
+        format!("{timeout:?}")
+    });
     print_notice(
         options.json,
         format_args!(
             "restored the state at zxid {source_zxid} without its {ephemerals} ephemeral znodes; \
              the history continues at {first_zxid}. Restore all other members with --ticket \
-             before you start any member"
+             before you start any member, and wait {wait} for the old sessions to end"
         ),
     );
     Ok(Printer::new(options.json).print(&TextOrJson {
@@ -63,7 +70,8 @@ pub(super) fn restore(
     })?)
 }
 
-fn open_target(args: &RestoreArgs) -> anyhow::Result<RestoreTarget> {
+/// Also returns the longest session timeout in the data that the restore replaces.
+fn open_target(args: &RestoreArgs) -> anyhow::Result<(RestoreTarget, Option<Duration>)> {
     let (data_dir, data_log_dir) = if let Some(dir) = &args.data_dir {
         (
             dir.clone(),
@@ -92,18 +100,7 @@ fn open_target(args: &RestoreArgs) -> anyhow::Result<RestoreTarget> {
         args.overwrite || !target.has_data()?,
         "the server of {name} has data: add --overwrite to set that data aside"
     );
-    Ok(target)
-}
-
-/// Reads a `zoo.cfg` as the server does. The variables may name its stores and its JAAS file.
-pub(super) fn load_config(path: &Path) -> anyhow::Result<Config> {
-    let values = JVM_VARIABLES.map(|name| std::env::var_os(name).unwrap_or_default());
-    let values = values.each_ref().map(|value| value.to_string_lossy());
-    let texts = values.iter().map(|value| &**value);
-    let jvm_flags: Vec<_> = JVM_VARIABLES.into_iter().zip(texts).collect();
-    // The text of the error already contains its cause.
-    let loaded = Config::load(path, &jvm_flags, &[]).map_err(|error| anyhow!("{error}"))?;
-    Ok(loaded.config)
+    Ok((target, longest_session_timeout(&data_dir, &data_log_dir)))
 }
 
 /// Apache's server ignores the lock on the directories, so only its ports show that it runs.

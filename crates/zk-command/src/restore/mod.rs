@@ -5,6 +5,7 @@ mod directories;
 pub(crate) mod hosts;
 mod subtree;
 
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use zk_storage::{RealFileSystem, StoredHistory};
 
 use crate::args::{GlobalOptions, parse_hex, parse_znode_path};
 use crate::backup::{PendingFile, check_consistency, print_summary, with_spinner};
-use crate::error::{Result, usage_error};
+use crate::error::{Result, print_notice, usage_error};
 use subtree::SubtreeArgs;
 
 #[derive(Debug, Args)]
@@ -45,7 +46,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, conflicts_with_all = ["config", "data_dir", "output", "subtree"])]
     sudo: bool,
     /// Restore only the stopped server with this zoo.cfg, and print a ticket. Start no member until
-    /// all are restored, and maxSessionTimeout has passed since the last one stopped
+    /// all are restored, and the printed time has passed since the last one stopped
     #[arg(long, group = "target", value_name = "FILE")]
     config: Option<PathBuf>,
     /// The same as --config, for this dataDir. It cannot notice that Apache's server still runs
@@ -78,7 +79,7 @@ pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
     if !args.hosts.is_empty() {
         return hosts::restore(options, args);
     }
-    let (backup, newest_zxid) = with_spinner("reading the source", || read_source(args))?;
+    let (backup, newest_zxid) = with_spinner("reading the source", || read_source(options, args))?;
     check_consistency(options, backup.summary(), args.allow_inconsistent)?;
     if let Some(top) = &args.subtree {
         crate::block_on(subtree::restore(
@@ -101,7 +102,7 @@ pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
 
 /// Returns the requested state, and the newest zxid that the source shows. The second can be
 /// after the end of the replay.
-fn read_source(args: &RestoreArgs) -> Result<(Backup, Zxid)> {
+fn read_source(options: &GlobalOptions, args: &RestoreArgs) -> Result<(Backup, Zxid)> {
     let end = match (args.to_zxid, args.to_time) {
         (Some(zxid), _) => ReplayEnd::Zxid(Zxid(zxid)),
         (None, Some(time)) => ReplayEnd::TimeMs(time.as_millisecond()),
@@ -120,6 +121,9 @@ fn read_source(args: &RestoreArgs) -> Result<(Backup, Zxid)> {
     };
     let history = StoredHistory::open(Arc::new(RealFileSystem), data_dir, log_dir);
     let history = history.map_err(BackupError::from)?;
+    if args.to_time.is_some() {
+        warn_if_time_goes_back(options, &history)?;
+    }
     let backup = Backup::replay(&RealFileSystem, file, &history, end)?;
     let newest_zxid = history
         .newest_zxid()
@@ -127,3 +131,27 @@ fn read_source(args: &RestoreArgs) -> Result<(Backup, Zxid)> {
         .max(backup.zxid());
     Ok((backup, newest_zxid))
 }
+
+/// A time is ambiguous after a leader's clock was set back, or if the leaders' clocks differ.
+fn warn_if_time_goes_back(options: &GlobalOptions, history: &StoredHistory) -> Result {
+    let mut latest_ms = i64::MIN;
+    history.visit_restorable_txns(|record| {
+        let header = &record.header;
+        latest_ms = latest_ms.max(header.time_ms);
+        let step_ms = latest_ms.abs_diff(header.time_ms);
+        if step_ms < TIME_STEP_MS_MIN {
+            return ControlFlow::Continue(());
+        }
+        let warning = format_args!(
+            "the times in the log go backwards by {step_ms} ms at zxid {}, so --to-time may choose \
+             the wrong state: use --to-zxid",
+            header.zxid
+        );
+        print_notice(options.json, warning);
+        ControlFlow::Break(())
+    }).map_err(BackupError::from)?;
+    Ok(())
+}
+
+/// A transaction that has waited for a long one can have a slightly earlier time.
+const TIME_STEP_MS_MIN: u64 = 1_000;

@@ -51,8 +51,8 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             node::delete(session, &path, version).await?;
             Ok(out.print_if_json(json!({ "deleted": path }))?)
         }
-        Verb::Deleteall { path, .. } => {
-            subtree::delete(session, &path).await?;
+        Verb::Deleteall { path, atomic, .. } => {
+            subtree::delete(session, &path, atomic).await?;
             Ok(out.print_if_json(json!({ "deleted": path }))?)
         }
         Verb::Delquota {

@@ -9,10 +9,18 @@ use crate::output::{Printer, StatOutput, TextOrJson};
 use crate::session::CliSession;
 
 /// Deletes a subtree. As in zkCli, its top must exist.
-pub(super) async fn delete(session: &CliSession, top: &str) -> Result {
+pub(super) async fn delete(session: &CliSession, top: &str, is_atomic: bool) -> Result {
     let zk = session.chroot_handle();
     zk.all_children_number(top).await?;
-    Ok(zk.delete_all(top).await?)
+    if !is_atomic {
+        return Ok(zk.delete_all(top).await?);
+    }
+    match zk.delete_all_atomically(top).await {
+        Err(error) if error.kind() == ErrorKind::NotEmpty => {
+            Err(anyhow::anyhow!("{top} does not fit into one transaction: omit --atomic").into())
+        }
+        result => Ok(result?),
+    }
 }
 
 /// Prints every path. With `watch`, it sets a watch on the children of each znode.

@@ -47,6 +47,8 @@ async fn top_prints_the_busiest_client_first() {
         busy.socket().local_addr().unwrap().to_string()
     );
     assert!(first["memory_bytes"].as_u64() >= Some(100), "{first}");
+    let id = busy.session().session_id.to_string();
+    assert_eq!(first["session"], format!("..{}", &id[id.len() - 6..]));
     assert_eq!(run_zk(&server, "top").await.out.lines().count(), 3);
 }
 
@@ -482,4 +484,15 @@ async fn settings_of_the_client_of_zkcli_are_applied() {
             assert!(run.err.contains(expected), "{}", run.err);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_atomic_deleteall_never_deletes_one_by_one() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    zk.ensure("/a/b").await.unwrap();
+    run_zk(&server, "--no-extensions deleteall --atomic /a").await;
+    assert!(zk.exists("/a/b").await.unwrap().is_some());
+    run_zk(&server, "deleteall --atomic /a").await;
+    assert!(zk.exists("/a").await.unwrap().is_none());
 }

@@ -3,13 +3,15 @@
 //! `docs/operators/doctor.md` lists them.
 
 mod access;
+mod counters;
 mod data;
+mod links;
 mod service;
 #[cfg(test)]
 mod tests;
 mod unity;
 
-use super::examination::{EnsembleExamination, TreeSearch};
+use super::examination::{EnsembleExamination, TreeSearch, is_reached};
 use super::finding::{CheckFinding, CheckOutcome};
 
 type CheckFunction = fn(&EnsembleExamination, &mut CheckOutcome);
@@ -64,6 +66,9 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     // What stops service?
     check("member", service::check_members, READ_LOG),
     check("voters", service::check_voters, READ_SETTINGS),
+    check("links", links::check_links, CHECK_MACHINE),
+    check("refusals", counters::check_refusals, READ_LOG),
+    check("repetitions", counters::check_repetitions, READ_LOG),
     check("lag", service::check_lag, READ_LOG),
     check("zxid", service::check_zxid, READ_LOG),
     check("timeouts", service::check_timeouts, READ_SETTINGS),
@@ -71,6 +76,7 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     check("purging", service::check_purging, READ_SETTINGS),
     check("open_files", service::check_open_files, CHECK_MACHINE),
     check("memory", service::check_memory, CHECK_MACHINE),
+    check("tree_size", service::check_tree_size, CHECK_MACHINE),
     check("clocks", service::check_clocks, CHECK_MACHINE),
     check(
         "certificates",
@@ -106,6 +112,9 @@ pub(super) fn run_checks(examination: &EnsembleExamination) -> Vec<CheckFinding>
         (check.run)(examination, &mut outcome);
         findings.extend(outcome.findings);
     }
+    for finding in &mut findings {
+        finding.is_about_all = finding.servers.len() == survey.servers.len().max(2);
+    }
     findings.sort_by_key(|finding| finding.severity);
     findings
 }
@@ -116,5 +125,9 @@ fn require_tree<'a>(
     outcome: &mut CheckOutcome,
 ) -> Option<&'a TreeSearch> {
     let tree = examination.tree.as_ref();
+    if !examination.survey.servers.iter().any(is_reached) {
+        outcome.require_all_members(&examination.survey);
+        return None;
+    }
     tree.inspect_err(|reason| outcome.skip(None, reason)).ok()
 }

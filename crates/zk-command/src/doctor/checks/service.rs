@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use indicatif::HumanBytes;
 use zk_server_core::Limits;
 use zk_server_core::quorum::Membership;
-use zk_survey::{EnsembleSurvey, ServerMode, ServerStatus, ServerSurvey, UnknownReason};
+use zk_survey::{
+    EnsembleSurvey, ReportedValues, ServerMode, ServerStatus, ServerSurvey, UnknownReason,
+};
 
 use super::require_tree;
-use crate::doctor::examination::{EnsembleExamination, TreeSearch};
+use crate::doctor::examination::{EnsembleExamination, TreeSearch, is_reached};
 use crate::doctor::finding::CheckOutcome;
 use crate::doctor::finding::FindingSeverity::{Problem, Skipped, Warning};
 
@@ -17,6 +19,9 @@ const SYNC_MS_MAX: f64 = 50.0;
 const CERTIFICATE_DAYS_MIN: i64 = 14;
 const OPEN_FILES_SHARE_MAX: f64 = 0.7;
 const MEMORY_PERCENT_MAX: u64 = 80;
+const TREE_PERCENT_MAX: u64 = 70;
+/// Writes fail from 90 %, so a full tree stays just below that.
+const FULL_TREE_PERCENT: u64 = 88;
 /// Synchronized clocks differ by much less.
 const CLOCK_OFFSET_MS_MAX: u64 = 2_000;
 /// Apache's server does not report whether it purges, so only the size of its files shows that.
@@ -63,12 +68,12 @@ pub(super) fn check_members(examination: &EnsembleExamination, outcome: &mut Che
                  servers in --server."
             }
         };
-        outcome.add_at(
-            server,
-            Problem,
-            &format!("it does not serve: {reason}"),
-            advice,
-        );
+        let state = if is_reached(server) {
+            "it does not serve"
+        } else {
+            "zk cannot query it"
+        };
+        outcome.add_at(server, Problem, &format!("{state}: {reason}"), advice);
     }
 }
 
@@ -125,7 +130,16 @@ pub(super) fn check_voters(examination: &EnsembleExamination, outcome: &mut Chec
     };
     let is_unknown = survey.servers.iter().any(is_unidentified);
     if !is_unknown || outcome.require_all_members(survey) {
-        let found = format!("no voter is spare: only {} of {count} serve", voting.len());
+        let needed = voting
+            .iter()
+            .filter(|&&failed| !membership.is_quorum_by(|id| id != failed && voting.contains(&id)));
+        let needed: Vec<_> = needed.map(ToString::to_string).collect();
+        let found = format!(
+            "no voter is spare: only {} of {count} serve, as far as zk reaches them; the others \
+             cannot go on without server {}",
+            voting.len(),
+            needed.join(" or ")
+        );
         let advice = "Bring the other voters back. Until then, restart no server.";
         outcome.add(Problem, &found, advice);
     }
@@ -250,10 +264,49 @@ pub(super) fn check_memory(examination: &EnsembleExamination, outcome: &mut Chec
                 HumanBytes(used),
                 HumanBytes(limit)
             );
-            let advice = "At the limit, the system kills it. Plan twice the tree, plus 0.5 GiB.";
+            let advice = "At the limit, the system kills it. Plan three times the tree.";
             outcome.add_at(server, Warning, &found, advice);
         }
     }
+}
+
+pub(super) fn check_tree_size(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
+    let sizes = outcome.read_all(&examination.survey, |server| {
+        let used: u64 = server.metric("tree_bytes")?;
+        let limit: u64 = server.metric("tree_limit_bytes")?;
+        Ok(used.saturating_mul(100) / limit.max(1))
+    });
+    for (server, percent) in sizes
+        .into_iter()
+        .filter(|&(_, percent)| percent >= TREE_PERCENT_MAX)
+    {
+        let severity = if percent < FULL_TREE_PERCENT {
+            Warning
+        } else {
+            Problem
+        };
+        let found = format!("its tree has {percent} % of limits.treeBytes");
+        let advice = format!(
+            "From 90 %, writes fail. Delete znodes, or add memory. The largest subtrees: {}.",
+            describe_subtrees(server)
+        );
+        outcome.add_at(server, severity, &found, &advice);
+    }
+}
+
+fn describe_subtrees(server: &ServerSurvey) -> String {
+    let metrics = server.metrics.iter().flat_map(ReportedValues::iter);
+    let sizes = metrics.filter_map(|(metric, bytes)| {
+        Some((
+            bytes.parse().ok()?,
+            metric.strip_suffix("_tree_bytes_per_namespace")?,
+        ))
+    });
+    let largest_first = sizes.collect::<BTreeSet<_>>().into_iter().rev();
+    let texts: Vec<_> = largest_first
+        .map(|(bytes, name)| format!("/{name} ({})", HumanBytes(bytes)))
+        .collect();
+    texts.join(", ")
 }
 
 pub(super) fn check_clocks(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {

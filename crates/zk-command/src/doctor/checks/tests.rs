@@ -25,12 +25,14 @@ const EXTRA_CONF: &str = "historyId=a dataDirFileSystem=disk dataLogDirFileSyste
     readonlymode.enabled=false failover.timeoutMs=500 audit.enable=false exportsMetrics=true \
     skipACL=no enforce.auth.schemes=none DigestAuthenticationProvider.digestAlg=SHA1 \
     hasSuperUser=true acceptsSasl=true sessionPasswords=random ssl.clientAuth=need sslQuorum=true \
-    ignoredProtections=none \
+    ignoredProtections=none txnBytesMax=9 observerMasterPort=none lineAtStart=a \
     exposesAdminWithoutTls=false memoryBytesMax=100 timeMs=1 4lw.commands.whitelist=*";
 const APACHE_MNTR: &str = "avg_fsynctime=1.5 approximate_data_size=9 digest_mismatches_count=0 \
     open_file_descriptor_count=70 max_file_descriptor_count=100 synced_followers=4";
 const EXTRA_MNTR: &str = "quorum_authentication_required=1 autopurge_enabled=1 \
-    process_resident_memory_bytes=80 \
+    process_resident_memory_bytes=80 tree_bytes=69 tree_limit_bytes=100 uptime=1 looking_count=5 \
+    snap_count=0 connection_rejected=0 client_memory_disconnects=0 limit_exceeded_count=0 \
+    unsuccessful_handshake=0 auth_failed_count=0 \
     data_dir_free_bytes=16 data_dir_total_bytes=100 log_dir_free_bytes=16 log_dir_total_bytes=100 \
     set_aside_committed_copies=0 set_aside_damaged_copies=0 last_backup_timestamp_seconds=910000";
 
@@ -90,8 +92,18 @@ fn examine(count: u8, change: impl Fn(&mut ServerAnswers)) -> EnsembleExaminatio
     };
     let servers: Vec<_> = changed.collect();
     let offsets = (servers.iter()).map(|server| (server.name(), server.setting("timeMs")));
+    // The answers to `link` are lines of `conf` here.
+    let links = servers.iter().map(|server| {
+        (
+            server.name(),
+            server
+                .setting::<String>("lineAtStart")
+                .and(server.settings.clone()),
+        )
+    });
     EnsembleExamination {
         clock_offsets_ms: offsets.collect(),
+        links: links.collect(),
         survey: EnsembleSurvey { servers },
         earlier_survey: EnsembleSurvey {
             servers: healthy.map(|answers| answers.parse()).collect(),
@@ -189,6 +201,14 @@ mntr | tls_certificate_expiry_seconds=999999 | has expired
 mntr | tls_certificate_expiry_seconds=-9223372036854775808 | has expired
 mntr | tls_reload_failed=1 | Warning certificates: zk3:1
 mntr | process_resident_memory_bytes=81 | Warning memory: zk3:1: it uses 81 B of 100 B
+mntr | tree_bytes=70 | Warning tree_size: zk3:1: its tree has 70 %
+mntr | tree_bytes=89 | Problem tree_size: zk3:1
+mntr | connection_rejected=2 | Warning refusals: zk3:1: it has refused connections at maxClient
+mntr | looking_count=6 | Warning repetitions: zk3:1: it has begun 6 elections within 1 min
+mntr | synced_non_voting_followers=2 | Warning membership: only 3 servers vote
+conf | ignoredServers=4,5 | Warning membership: zk3:1: its zoo.cfg lists servers that are no
+conf | 2.quorum=refused | Warning links: zk3:1: it cannot reach the quorum port of server 2
+conf | 2.election=refused | Problem links: without server 1,
 conf | hasSuperUser=false | Warning super_user: zk3:1
 conf | timeMs=-3000 | Warning clocks: zk3:1: its clock differs from this machine's by -3 s
 conf | exportsMetrics=false | Warning metrics: zk3:1
@@ -315,10 +335,10 @@ fn the_voters_are_counted() {
         (
             3,
             1,
-            "Problem member: zk3:1: it does not serve: no answer within 5s",
+            "Problem member: zk3:1: zk cannot query it: no answer within 5s",
         ),
         (5, 2, "Problem voters: no voter is spare: only 3 of 5 serve"),
-        (3, 3, "Problem leader: no server accepts writes"),
+        (3, 3, "Skipped leader: each server: no answer"),
     ] {
         let mut examination = examine(count, |_| {});
         for index in count - stopped..count {
@@ -412,13 +432,16 @@ fn with_the_default_whitelist_the_other_checks_name_the_missing_word() {
         server.metrics = Err(refusal("mntr"));
         server.settings = Err(refusal("conf"));
         server.digests = Err(refusal("hash"));
+        examination
+            .links
+            .insert(server.name(), Err(refusal("conf")));
         (examination.clock_offsets_ms).insert(server.name(), Err(refusal("conf")));
     }
     let expected = "leader membership versions member voters lag zxid znode_size directories";
     assert_eq!(list_passed(&examination), expected);
     assert_finds(
         &examination,
-        "Skipped durability: zk1:1, zk2:1, zk3:1: conf is not in the",
+        "Skipped durability: each server: conf is not in the",
     );
     assert_finds(&examination, "Add mntr to 4lw.commands.whitelist.");
 }

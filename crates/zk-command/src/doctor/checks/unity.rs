@@ -6,7 +6,7 @@ use zk_survey::{
     describe_differences,
 };
 
-use crate::doctor::examination::EnsembleExamination;
+use crate::doctor::examination::{EnsembleExamination, is_reached};
 use crate::doctor::finding::CheckOutcome;
 use crate::doctor::finding::FindingSeverity::{Problem, Warning};
 
@@ -14,7 +14,11 @@ const SPLIT_ADVICE: &str = "Clients of these servers see different data. Stop th
     take a backup of each side. Then compare --server, myid and the server.N lines of all servers.";
 
 /// The settings of `conf` that all members should share, by the consequence of a difference.
-const SHARED_SETTINGS: [(&str, &[&str]); 4] = [
+const SHARED_SETTINGS: [(&str, &[&str]); 5] = [
+    (
+        "Observers cannot reach some followers.",
+        &["observerMasterPort"],
+    ),
     (
         "The servers disagree about when a member has failed.",
         &["tickTime", "initLimit", "syncLimit", "failover.timeoutMs"],
@@ -26,6 +30,7 @@ const SHARED_SETTINGS: [(&str, &[&str]); 4] = [
             "maxSessionTimeout",
             "maxClientCnxns",
             "jute.maxbuffer",
+            "txnBytesMax",
             "extendedTypesEnabled",
             "enforceQuota",
             "keeper.featureFlags",
@@ -41,6 +46,7 @@ const SHARED_SETTINGS: [(&str, &[&str]); 4] = [
             "enforce.auth.schemes",
             "DigestAuthenticationProvider.digestAlg",
             "hasSuperUser",
+            "skipACL",
             "acceptsSasl",
             "sessionPasswords",
             "ssl.clientAuth",
@@ -65,7 +71,10 @@ pub(super) fn check_leader(examination: &EnsembleExamination, outcome: &mut Chec
     let advice = "A majority of the voters must run and reach each other. Their logs name the \
                   servers that they cannot reach.";
     if survey.writable_servers().next().is_none() {
-        outcome.add(Problem, "no server accepts writes", advice);
+        for server in survey.servers.iter().filter(|server| is_reached(server)) {
+            outcome.add_at(server, Problem, "it accepts no writes", advice);
+        }
+        outcome.require_all_members(survey);
     } else if outcome.require_all_members(survey)
         && (survey.writable_servers())
             .all(|server| server.mode().is_some_and(ServerMode::is_learner))
@@ -94,6 +103,18 @@ pub(super) fn check_membership(examination: &EnsembleExamination, outcome: &mut 
     let Some(membership) = survey.membership() else {
         return;
     };
+    let advice = "A line in zoo.cfg does not add a voter. Run zk member add, or remove the server.";
+    for server in &survey.servers {
+        if let Ok(ids) = server.setting::<String>("ignoredServers") {
+            let found = format!("its zoo.cfg lists servers that are no members: {ids}");
+            outcome.add_at(server, Warning, &found, advice);
+        }
+        if let Ok(count @ 1..) = server.metric::<u64>("synced_non_voting_followers") {
+            let voters = membership.participants().count();
+            let found = format!("only {voters} servers vote; followers without a vote: {count}");
+            outcome.add(Warning, &found, advice);
+        }
+    }
     for &id in membership.servers().keys() {
         // A member often has a wildcard or a private address in its own line.
         let others = survey

@@ -26,7 +26,12 @@ fn only_the_owner_can_read_the_login() {
 
 #[test]
 fn the_server_has_no_secret_in_its_arguments() {
-    let command = build_server_command("zoo.cfg".into(), "-Da=b", "super:test");
+    let command = build_server_command(
+        "zoo.cfg".into(),
+        "-Da=b",
+        "super:test",
+        DigestAlgorithm::Sha1,
+    );
     let arguments: Vec<_> = command.get_args().collect();
     assert_eq!(arguments, ["start-foreground", "zoo.cfg"]);
     let flags = "-Da=b -Dzookeeper.DigestAuthenticationProvider.superDigest=\

@@ -111,11 +111,12 @@ impl EnsembleRestore<'_> {
         let members = self.copy_and_check(&self.args.source).await?;
 
         self.phase.set(RestorePhase::Stopping);
-        let newest_zxid = self.stop_and_lock(&members).await?;
+        let (newest_zxid, session_timeout) = self.stop_and_lock(&members).await?;
         let timeouts = members
             .iter()
             .map(|member| member.report.session_timeout_max);
-        let sessions_end = Instant::now() + timeouts.max().unwrap_or_default();
+        let timeout_max = timeouts.max().unwrap_or_default();
+        let sessions_end = Instant::now() + session_timeout.unwrap_or(timeout_max).min(timeout_max);
 
         self.phase.set(RestorePhase::Writing);
         self.write_data(&members, newest_zxid).await?;
@@ -148,17 +149,21 @@ impl EnsembleRestore<'_> {
         Ok(members)
     }
 
-    /// Returns the zxid above which the restored history must begin.
-    async fn stop_and_lock(&self, members: &[CheckedHost]) -> Result<Zxid> {
+    /// Returns the zxid above which the restored history must begin, and the longest session
+    /// timeout in the readable data.
+    async fn stop_and_lock(&self, members: &[CheckedHost]) -> Result<(Zxid, Option<Duration>)> {
         for CheckedHost { host, .. } in members {
             self.announce(&format!("stopping {host}"));
             host.stop_server().await?;
         }
+        let mut longest_timeout = None;
         let mut newest_zxid = Zxid(self.args.above_zxid.unwrap_or(0));
         for CheckedHost { host, .. } in members {
-            newest_zxid = newest_zxid.max(host.read_newest_zxid().await?);
+            let (zxid, timeout) = host.inspect_data().await?;
+            newest_zxid = newest_zxid.max(zxid);
+            longest_timeout = longest_timeout.max(timeout);
         }
-        Ok(newest_zxid)
+        Ok((newest_zxid, longest_timeout))
     }
 
     /// The first member issues the ticket, and the others use it.

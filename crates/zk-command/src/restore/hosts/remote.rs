@@ -5,6 +5,7 @@ use std::fmt;
 use std::fs::File;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use tokio::process::Command;
@@ -53,12 +54,13 @@ impl RemoteHost {
         self.run("stop", script, Stdio::null()).await.map(drop)
     }
 
-    /// Fails if a server still uses the data directories.
-    pub(super) async fn read_newest_zxid(&self) -> Result<Zxid> {
+    /// Returns the newest zxid and the longest session timeout. Fails if a server still runs.
+    pub(super) async fn inspect_data(&self) -> Result<(Zxid, Option<Duration>)> {
         let script = format!("{AS_SERVER_USER} zk restore-step lock {CONFIG_FILE}");
         let answer = self.run("lock the data of", &script, Stdio::null()).await?;
-        let zxid = answer.parse().map(Zxid);
-        zxid.with_context(|| self.describe_answer(&answer))
+        let (zxid, timeout) =
+            serde_json::from_str(&answer).with_context(|| self.describe_answer(&answer))?;
+        Ok((Zxid(zxid), timeout))
     }
 
     /// Restores the member's copy of the backup, and removes the copy. `history` has the options

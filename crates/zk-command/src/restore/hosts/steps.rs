@@ -7,11 +7,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow};
 use clap::Subcommand;
 use serde::{Deserialize, Serialize};
-use zk_startup::backup::{BackupSummary, clock_epoch};
+use zk_startup::backup::{BackupSummary, clock_epoch, longest_session_timeout};
 use zk_storage::RealFileSystem;
 
 use crate::backup::PendingFile;
-use crate::restore::directories::{check_server_is_stopped, load_config, lock_directories};
+use crate::local_server::load_config;
+use crate::restore::directories::{check_server_is_stopped, lock_directories};
 
 /// The name of a member's copy of the backup, in its `dataDir`. The restore overwrites and
 /// removes this file, so the name must differ from those that operators give their backups.
@@ -22,7 +23,7 @@ const BACKUP_FILE_NAME: &str = "restore-step.tmp";
 pub(crate) enum RestoreStep {
     /// Save and verify the backup on standard input, and describe this member
     Receive { config: PathBuf },
-    /// Check that no server uses the data directories, and print their newest zxid
+    /// Check that no server uses the data directories. Print their newest zxid and longest timeout
     Lock { config: PathBuf },
 }
 
@@ -51,7 +52,8 @@ pub(crate) fn run(step: &RestoreStep) -> Result<()> {
             let config = load_config(config)?;
             check_server_is_stopped(&config)?;
             let target = lock_directories(&config.data_dir, &config.data_log_dir)?;
-            target.newest_zxid()?.0.to_string()
+            let timeout = longest_session_timeout(&config.data_dir, &config.data_log_dir);
+            serde_json::to_string(&(target.newest_zxid()?.0, timeout))?
         }
     };
     Ok(writeln!(io::stdout(), "{answer}")?)
