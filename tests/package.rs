@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use zk_tests::wait_until;
+use zk_tests::{GuidePage, wait_until};
 
 use crate::common::{WAIT_MAX, run_program};
 
@@ -13,6 +13,7 @@ const DIST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/dist");
 const BUILD_IMAGE: &str = r#"
 . /etc/os-release
 mmdebstrap --quiet --variant=apt --include=systemd,systemd-sysv,dbus --skip=cleanup/apt \
+    --include=openssh-server,openssl,sudo,curl,nftables \
     --aptopt='APT::Install-Recommends "false"' \
     --customize-hook='APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install --quiet=2 --download-only \
         zookeeperd libgssapi-krb5-2' \
@@ -25,14 +26,19 @@ struct DebianSystem {
 
 impl DebianSystem {
     fn boot() -> Self {
-        let options = "run --detach --label zk-testkit=package --network none --cap-add SYS_ADMIN \
+        Self::boot_with(&["--network=none"])
+    }
+
+    fn boot_with(network: &[&str]) -> Self {
+        let options = "run --detach --label zk-testkit=package --cap-add SYS_ADMIN \
                        --cap-add SYS_PTRACE --security-opt apparmor=unconfined --cgroupns private \
                        --tmpfs /run --env container=docker --volume";
         let boot = "mount -o remount,rw /sys/fs/cgroup; exec /sbin/init";
         let mut docker = Command::new("docker");
         docker
             .args(options.split_whitespace())
-            .arg(format!("{DIST}:/dist:ro"));
+            .arg(format!("{DIST}:/dist:ro"))
+            .args(network);
         let (id, _) = run_program(docker.args(["zk-tests-debian", "sh", "-c", boot]), "");
         let system = Self {
             container: id.trim().to_owned(),
@@ -68,6 +74,76 @@ impl Drop for DebianSystem {
     }
 }
 
+/// A workstation that logs in to the machines `zk1` to `zk4` as root.
+struct DebianNetwork {
+    name: String,
+    /// The workstation comes first.
+    systems: Vec<DebianSystem>,
+}
+
+impl DebianNetwork {
+    fn boot() -> Self {
+        let name = format!("zk-tests-debian-{}", std::process::id());
+        let create = [
+            "network",
+            "create",
+            "--internal",
+            "--label=zk-testkit=package",
+            &name,
+        ];
+        run_program(Command::new("docker").args(create), "");
+        let systems = ["desk", "zk1", "zk2", "zk3", "zk4"].map(|host| {
+            let system = DebianSystem::boot_with(&[
+                "--network",
+                &name,
+                "--network-alias",
+                host,
+                "--hostname",
+                host,
+                "--cap-add=NET_ADMIN",
+            ]);
+            // Debian's installer writes these hosts. All systems have the host key of the image.
+            system.run(
+                r"printf '127.0.0.1 localhost\n127.0.1.1 %s\n' $HOSTNAME >/etc/hosts
+                cd; mkdir -p .ssh target; ln -s /dist target/dist
+                cp /etc/ssh/ssh_host_ed25519_key .ssh/id_ed25519
+                cp /etc/ssh/ssh_host_ed25519_key.pub .ssh/authorized_keys
+                echo StrictHostKeyChecking no >.ssh/config",
+            );
+            system
+        });
+        Self {
+            name,
+            systems: systems.into(),
+        }
+    }
+
+    /// Installs the package, and runs the steps in one shell of the workstation.
+    fn run(&self, steps: &[&str]) -> String {
+        let install = read_commands("before-production", &["1. Install"]);
+        let desk = self.systems.first().expect("a network has a workstation");
+        desk.run(&format!("cd; set -x\n{install}{}", steps.join("\n")))
+    }
+}
+
+impl Drop for DebianNetwork {
+    fn drop(&mut self) {
+        self.systems.clear();
+        run_program(
+            Command::new("docker").args(["network", "rm", &self.name]),
+            "",
+        );
+    }
+}
+
+fn read_commands(page: &str, headings: &[&str]) -> String {
+    let page = GuidePage::read(&format!("docs/operators/{page}.md"));
+    headings
+        .iter()
+        .flat_map(|heading| page.commands(heading))
+        .collect()
+}
+
 #[test]
 fn the_release_files_work_on_debian() {
     run_program(
@@ -77,6 +153,8 @@ fn the_release_files_work_on_debian() {
     check_new_installation(&DebianSystem::boot());
     check_take_over(&DebianSystem::boot());
     check_tarball(&DebianSystem::boot());
+    check_plain_ensemble(&DebianNetwork::boot());
+    check_chain_of_guides(&DebianNetwork::boot());
 }
 
 fn check_new_installation(system: &DebianSystem) {
@@ -93,7 +171,7 @@ fn check_new_installation(system: &DebianSystem) {
     system.run(
         r#"printf '#!/bin/sh\nexec sh -c "$5"\n' >/usr/local/bin/ssh; chmod +x /usr/local/bin/ssh
         cd /root; zk backup backup.zk; zk set /a later
-        echo maxSessionTimeout=5000 >>/etc/zk-server/zoo.cfg
+        echo maxSessionTimeout=60000000 >>/etc/zk-server/zoo.cfg
         zk restore backup.zk --hosts localhost --overwrite"#,
     );
     assert_eq!(system.run("zk get /a"), "hello\n");
@@ -127,9 +205,56 @@ fn check_take_over(system: &DebianSystem) {
 
 /// Runs the commands of the guide.
 fn check_tarball(system: &DebianSystem) {
-    let page = zk_tests::GuidePage::read("docs/operators/installing.md");
-    let commands = page.commands("The tarball").concat();
+    let commands = read_commands("installing", &["The tarball"]);
     system.run(&format!(
         "apt-get install --yes libgssapi-krb5-2; cd /dist\n{commands}"
     ));
+}
+
+fn check_plain_ensemble(network: &DebianNetwork) {
+    let printed = network.run(&[
+        &read_commands("installing", &["Three plain servers"]),
+        "ssh zk3 zk --waitforconnection get /a
+        ssh zk2 nft -f - <<<'table inet t { chain c { type filter hook input priority 0
+            tcp dport 2888 tcp flags == syn drop; }; }'
+        ssh zk1 zk doctor || true
+        ssh zk3 'sed -i /^quorumListen/d /etc/zk-server/zoo.cfg; systemctl restart zk-server
+            timeout 30 sh -c \"until journalctl -u zk-server | grep /etc/hosts; do :; done\"'",
+    ]);
+    assert!(
+        printed.contains("problem (links): without server 1,"),
+        "{printed}"
+    );
+}
+
+fn check_chain_of_guides(network: &DebianNetwork) {
+    const GIVE_FILES: &str = "Give each server its files";
+    let securing = [
+        "Before you begin",
+        "Create the super user",
+        "Create a CA",
+        GIVE_FILES,
+        "Secure a new ensemble",
+        "Connect",
+        "Use the admin port",
+    ];
+    let printed = network.run(&[
+        &read_commands("before-production", &["2. Switch on the metrics"]),
+        &read_commands("tls-and-sasl", &securing),
+        &read_commands(
+            "before-production",
+            &["4. Take a backup", "5. Check the ensemble"],
+        ),
+        "ssh zk1 zk ls /; curl --fail zk2:7000/metrics | grep tree_bytes",
+        &read_commands("operating", &["The admin server"]),
+        &read_commands(
+            "maintenance",
+            &["Rolling upgrade", "Logs", "Quotas", "Move dataLogDir"],
+        ),
+        "ssh zk4 apt-get install --yes /dist/*_amd64.deb; HOSTS=zk4",
+        &read_commands("tls-and-sasl", &[GIVE_FILES]),
+        &read_commands("changing-servers", &["Add a server", "Remove a server"]),
+        &read_commands("backup-and-restore", &["Restore"]),
+    ]);
+    assert!(!printed.contains("corrupt or missing"), "{printed}");
 }

@@ -9,6 +9,7 @@ mod applications;
 mod common;
 mod compose;
 mod contenders;
+mod full_tree;
 mod image;
 mod members;
 mod recipes;

@@ -21,7 +21,9 @@ fn promised_checks() -> Vec<&'static str> {
 
 #[test]
 fn the_ensemble_of_the_page_passes_each_check_that_the_page_names() {
-    let mut page = GuidePage::read("docs/operators/before-production.md");
+    // The members share one machine, so none may listen on all interfaces.
+    let mut page =
+        GuidePage::read("docs/operators/before-production.md").replace("0.0.0.0", "$host");
     // Unlike the shipped configuration, the settings of tests keep all files.
     let settings = EnsembleSettings::new(&[Ours; 3]).set("autopurge.purgeInterval", "1");
     let mut ensemble = Ensemble::new_secured(&settings);

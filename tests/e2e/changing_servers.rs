@@ -15,7 +15,11 @@ use super::securing::give_files_to;
 use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_value};
 
 fn read_page() -> GuidePage {
-    GuidePage::read("docs/operators/changing-servers.md")
+    // The members share one machine, so their settings name their hosts.
+    GuidePage::read("docs/operators/changing-servers.md").replace(
+        "dynamicConfigFile)/d",
+        "dynamicConfigFile)/d; s/=zk1$/=zk4/",
+    )
 }
 
 /// Three members of this kind. The fourth server is no member.

@@ -197,7 +197,7 @@ fn a_member_that_hangs_is_found_through_another_and_so_is_a_lost_quorum() {
         ensemble.status(leader).is_none()
     });
     let diagnosis = DoctorRun::of(&ensemble.addresses());
-    diagnosis.assert_finds("problem", "leader", "no server accepts writes");
+    diagnosis.assert_finds("problem", "leader", "it accepts no writes");
     assert_eq!(diagnosis.report["passed"], Value::Array(Vec::new()));
 
     ensemble.kill(leader);

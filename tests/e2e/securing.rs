@@ -76,8 +76,8 @@ fn assert_secured(page: &mut GuidePage, ensemble: &mut Ensemble) {
 #[test]
 fn a_new_ensemble_is_secured_and_its_certificates_are_renewed() {
     // The members share one machine, so none may listen on all interfaces.
-    let port = "secureClientPort=2281\n";
-    let mut page = read_page().replace(port, &format!("{port}secureClientPortAddress=$host\n"));
+    let wildcards = "quorumListenOnAllIPs=true\nadmin.serverAddress=0.0.0.0";
+    let mut page = read_page().replace(wildcards, "secureClientPortAddress=$host");
     let mut ensemble = Ensemble::new(&EnsembleSettings::new(&[Ours; 3]).with_admin_server());
     for sid in ensemble.sids() {
         ensemble.install_package(sid);

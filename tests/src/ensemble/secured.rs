@@ -16,6 +16,8 @@ const MEMBER_LINES: &str = "server.1=zk1:2888:3888
 server.2=zk2:2888:3888
 server.3=zk3:2888:3888
 reconfigEnabled=true
+quorumListenOnAllIPs=true
+admin.serverAddress=0.0.0.0
 ";
 /// The members share one machine, so none may listen on all interfaces.
 const SECURE_ADDRESS_LINE: &str = "secureClientPortAddress=$host\n";

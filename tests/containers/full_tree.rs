@@ -1,0 +1,140 @@
+//! No leak makes the kernel kill a server with 128 MiB, also during a snapshot and a rejoin.
+
+use futures::future::join_all;
+use zk_client::{Acl, Client, ErrorKind, Id, Perms, Txn};
+
+use crate::common::{image_name, run_cleanup_program, run_program, wait_until};
+
+const SERVERS: &str = "ZOO_SERVERS=server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 \
+                       server.3=zk3:2888:3888;2181";
+
+/// Adds the creation of a znode near this path to a transaction.
+type Leak = fn(&Client, Txn, String) -> Txn;
+
+/// Each leak with the number of its znodes in one transaction.
+const LEAKS: [(Leak, usize); 5] = [
+    (|_, txn, path| txn.create(path, vec![1; 530_000]), 1),
+    (|_, txn, path| txn.create(path, [1; 1_000].as_slice()), 100),
+    (
+        |_, txn, path| txn.create(path + &"n".repeat(4_100), "1"),
+        20,
+    ),
+    (
+        |zk, txn, path| {
+            let acl = [
+                Acl::open(),
+                Acl::new(Perms::READ, Id::new("digest", format!("{path}:x"))),
+            ];
+            txn.op(zk.create(path, "1").acl(acl))
+        },
+        200,
+    ),
+    (|zk, txn, path| txn.op(zk.create(path, "").ephemeral()), 200),
+];
+
+/// Three containers, and their network with this name.
+struct SmallEnsemble(String);
+
+impl SmallEnsemble {
+    fn start() -> Self {
+        let ensemble = Self(format!("zk-full-tree-{}", std::process::id()));
+        let network = &ensemble.0;
+        run_program(
+            "docker",
+            &[
+                "network",
+                "create",
+                "--internal",
+                "--label=zk-testkit",
+                network,
+            ],
+            "",
+        );
+        for id in 1..=3 {
+            let options = format!(
+                "run --detach --label=zk-testkit --name={network}-{id} --network={network} \
+                 --hostname=zk{id} --memory=128m --memory-swap=128m --env=ZOO_MY_ID={id} \
+                 --env=JVMFLAGS=-Dzookeeper.snapSizeLimitInKb=8000 --env"
+            );
+            let arguments: Vec<_> = options.split(' ').chain([SERVERS, image_name()]).collect();
+            run_program("docker", &arguments, "");
+        }
+        ensemble
+    }
+
+    fn docker(&self, command: &[&str], id: u8, arguments: &[&str]) -> String {
+        let name = format!("{}-{id}", self.0);
+        run_program("docker", &[command, &[&name], arguments].concat(), "")
+    }
+
+    async fn connect(&self, id: u8) -> Client {
+        let format = "--format={{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
+        let address = self.docker(&["inspect", format], id, &[]);
+        Client::connect(address.trim())
+            .await
+            .expect("the server runs")
+    }
+}
+
+impl Drop for SmallEnsemble {
+    fn drop(&mut self) {
+        for id in 1..=3 {
+            run_cleanup_program(
+                "docker",
+                &["rm", "--force", "--volumes", &format!("{}-{id}", self.0)],
+            );
+        }
+        run_cleanup_program("docker", &["network", "rm", &self.0]);
+    }
+}
+
+async fn leak_until_refused(zk: &Client, (leak, count): (Leak, usize), writer: usize) {
+    for round in 0_u32.. {
+        let paths = (0..count).map(|number| format!("/leak/{writer}-{round}-{number}"));
+        if let Err(error) = paths.fold(zk.txn(), |txn, path| leak(zk, txn, path)).await {
+            return assert_eq!(error.kind(), ErrorKind::QuotaExceeded, "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn small_servers_survive_each_leak() {
+    for leak in LEAKS {
+        let ensemble = SmallEnsemble::start();
+        let zk = ensemble.connect(1).await;
+        zk.ensure("/leak").await.unwrap();
+        zk.create("/large", vec![0; 900_000]).await.unwrap();
+        join_all((0..4).map(|writer| leak_until_refused(&zk, leak, writer))).await;
+
+        // Server 3 gets a snapshot, while these writes cause further ones.
+        ensemble.docker(
+            &["exec"],
+            3,
+            &["rm", "-r", "/data/version-2", "/datalog/version-2"],
+        );
+        ensemble.docker(&["restart"], 3, &[]);
+        for round in 0..150 {
+            zk.set("/large", vec![round; 900_000]).await.unwrap();
+        }
+        let count = zk.all_children_number("/leak").await;
+        for id in 1..=3 {
+            assert_eq!(
+                ensemble
+                    .connect(id)
+                    .await
+                    .all_children_number("/leak")
+                    .await,
+                count
+            );
+        }
+
+        ensemble.docker(&["stop"], 3, &[]);
+        ensemble.docker(&["update", "--memory=24m", "--memory-swap=24m"], 3, &[]);
+        ensemble.docker(&["start"], 3, &[]);
+        let read_log = format!("docker logs {}-3 2>&1", ensemble.0);
+        let is_reported = async || {
+            run_program("sh", &["-c", &read_log], "").contains("may not fit into the memory")
+        };
+        wait_until("the start reports the lack of memory", is_reported).await;
+    }
+}
