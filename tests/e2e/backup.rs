@@ -60,7 +60,9 @@ fn acquire_lock(client: &mut RawClient) -> Zxid {
 /// Follows a section that ends with a restore. All members must serve when the command returns.
 fn restore_and_compare(heading: &str, ensemble: &mut Ensemble, expected: &TreeDump) {
     shorten_restore_wait(ensemble);
+    let began = Instant::now();
     let printed = read_page().follow(heading, ensemble);
+    assert!(began.elapsed() >= RESTORE_WAIT);
     assert_eq!(printed.matches(": follower\n").count(), 2, "{printed}");
     assert_restored(ensemble, expected);
 }
@@ -93,8 +95,6 @@ fn a_failed_restore_names_the_state_of_the_ensemble_and_can_be_repeated() {
         "zk create /later; head -c -1 backup.zk > cut.zk",
         &mut ensemble,
     );
-    // The restore waits for this session.
-    let _client = connect(ensemble.address(1));
     let lock = "ssh zk1 zk restore-step lock /etc/zk-server/zoo.cfg";
     for (command, texts) in [
         (RESTORE.replace("backup", "cut"), ["cut.zk", "as a backup"]),
@@ -181,9 +181,7 @@ fn a_restore_expires_old_sessions_and_keeps_fencing_tokens_growing() {
     page.follow("Back up", &mut ensemble);
     for _ in 0..2 {
         create_persistent(&mut holder, "/after-the-backup", None);
-        let began = Instant::now();
         restore_and_compare("Restore", &mut ensemble, &expected);
-        assert!(began.elapsed() >= RESTORE_WAIT, "the holder has a session");
         let resumed = RawClient::open_or_resume(
             Some(&holder),
             ensemble.address(2),

@@ -253,7 +253,7 @@ async fn commands_show_the_stats_of_the_four_letter_words() {
     }
     assert_eq!(monitor["ephemerals_count"], 128);
     assert_eq!(monitor["command"], "monitor");
-    let session = opened.session_id.suffix().0;
+    let session = opened.session_id.0;
     let dump = run_command(&server, "dump").await;
     let paths = &dump["session_id_to_ephemeral_paths"][session.to_string()];
     assert_eq!(paths.as_array().unwrap().len(), 128);
@@ -390,4 +390,21 @@ async fn a_member_without_a_leader_answers_commands_that_need_no_leader() {
     assert_eq!(state["zabstate"], "election");
     assert_eq!(run_command(server, "envi").await["error"], Value::Null);
     stop_ensemble(ensemble).await;
+}
+
+#[tokio::test]
+async fn commands_that_are_not_in_the_whitelist_show_a_part_of_each_session_id() {
+    let (_dir, server, mut client) = start_with_session(|config| {
+        enable_admin_server(config);
+        config.client_port.four_letter_words = zk_server::config::FourLetterWords::parse("");
+    })
+    .await;
+    create_ephemerals_and_watch(&mut client).await;
+    let id = client.session().session_id;
+    for command in ["cons", "dump", "wchc", "wchp"] {
+        let answer = run_command(&server, command).await.to_string();
+        assert!(answer.contains(&id.suffix().0.to_string()), "{answer}");
+        assert!(!answer.contains(&id.0.to_string()), "{answer}");
+    }
+    server.shutdown().await.unwrap();
 }

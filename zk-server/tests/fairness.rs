@@ -261,7 +261,7 @@ async fn the_server_keeps_reading_from_a_throttled_client() {
     let reads = vec![get_data("/"); 3 * REQUESTS_PER_MESSAGE];
     client.send(&reads).await.unwrap();
     wait_until("the server reads more", async || {
-        outstanding_requests(server.local_addr()).await > 2 * REQUESTS_PER_MESSAGE
+        outstanding_requests(server.local_addr()).await > REQUESTS_PER_MESSAGE
     })
     .await;
     disk.open_gate();

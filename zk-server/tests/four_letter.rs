@@ -148,6 +148,8 @@ async fn mntr_has_all_series_of_apache() {
         "process_resident_memory",
         "client_memory",
         "client_memory_limit",
+        "tree",
+        "tree_limit",
     ] {
         assert!(more.remove(&*format!("{name}_bytes")));
     }
@@ -157,6 +159,8 @@ async fn mntr_has_all_series_of_apache() {
     for name in ["committed_copies", "damaged_copies", "bytes"] {
         assert!(more.remove(&*format!("set_aside_{name}")));
     }
+    assert!(more.remove("limit_exceeded_count"));
+    more.retain(|name| !name.ends_with("_tree_bytes_per_namespace"));
     assert!(more.remove("last_backup_timestamp_seconds"));
     more.retain(|name| !name.starts_with("data_dir_") && !name.starts_with("log_dir_"));
     // Apache's server has these counters from version 3.10.

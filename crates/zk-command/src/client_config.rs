@@ -50,9 +50,6 @@ impl ClientProperties {
     /// Reads the variables that `zkCli.sh` passes to Java, and then the file.
     pub(crate) fn read(defaults: &[(String, String)], file: Option<&Path>) -> Result<Self> {
         let mut properties = Self::default();
-        for (key, text) in defaults {
-            properties.insert(key.clone(), text, "zoo.cfg".to_owned(), false);
-        }
         for variable in JVM_VARIABLES.map(|name| name.replace("SERVER", "CLIENT")) {
             let text = std::env::var(&variable).unwrap_or_default();
             let flags = JvmFlags::parse(&variable, &text).map_err(|it| usage(&variable, it))?;
@@ -66,6 +63,18 @@ impl ClientProperties {
             for line in lines {
                 let origin = format!("{}:{}", file.display(), line.line);
                 properties.insert(line.key, &line.value, origin, true);
+            }
+        }
+        // The user's stores must not get the passwords of others.
+        if !properties
+            .0
+            .keys()
+            .any(|key| key.starts_with("zookeeper.ssl."))
+        {
+            for (key, text) in defaults {
+                if !properties.0.contains_key(key) {
+                    properties.insert(key.clone(), text, "zoo.cfg".to_owned(), false);
+                }
             }
         }
         Ok(properties)

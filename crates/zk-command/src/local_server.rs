@@ -68,7 +68,10 @@ impl LocalServer {
                 .into_owned(),
             _ => "localhost".to_owned(),
         };
-        let mut properties = vec![("zookeeper.client.secure".to_owned(), needs_tls.to_string())];
+        let mut properties = Vec::new();
+        if needs_tls {
+            properties.push(("zookeeper.client.secure".to_owned(), "true".to_owned()));
+        }
         for line in parse_properties(&std::fs::read(path).ok()?).ok()? {
             if line.key.starts_with("ssl.keyStore.") || line.key.starts_with("ssl.trustStore.") {
                 properties.push((format!("zookeeper.{}", line.key), line.value));

@@ -345,9 +345,9 @@ fn shorten_id(id: &str) -> String {
     )
 }
 
-/// Whether `name` is this id, or its shortened form.
+/// Whether `name` has the visible part of this id.
 fn is_named(id: &str, name: &str) -> bool {
-    id == name || shorten_id(id) == name
+    shorten_id(id) == shorten_id(name)
 }
 
 /// Returns the answer to `dump`. The error tells the user why the console shows no sessions.
@@ -395,7 +395,7 @@ pub(crate) async fn list_sessions(
             .connection
             .as_ref()
             .map(|connection| &connection.address);
-        *id == text
+        is_named(id, &text)
             || shorten_id(id).contains(&text)
             || address.is_some_and(|address| address.contains(&text))
     };

@@ -443,16 +443,9 @@ impl<T> Session<T> {
         let ConnectionPhase::Established(connection) = &mut self.phase else {
             return;
         };
-        let Some((id, sent)) = connection.auths_in_flight.pop_front() else {
+        let Some((id, _)) = connection.auths_in_flight.pop_front() else {
             return self.on_protocol_violation(now);
         };
-        if let Some(open) = &mut self.open_session
-            && err.is_ok()
-            && connection.auths_in_flight.is_empty()
-        {
-            open.validity.on_login();
-        }
-        self.record_round_trip(now, sent, ReplySource::Server);
 
         let waiter = match self.identities.by_id.get_mut(&id) {
             Some(identity) => identity.waiter.take(),

@@ -634,7 +634,7 @@ impl<T> Session<T> {
             Duration::from_millis(u64::try_from(disconnect.timeout_ms).unwrap_or(0))
         });
         let mut validity = SessionValidity::new(handshake, timeout, disconnect_timeout);
-        if resumed_id == Some(response.session_id) && !self.identities.by_id.is_empty() {
+        if resumed_id == Some(response.session_id) {
             validity.await_login(self.valid_until().unwrap_or(sent));
         }
         let cause = match &mut self.open_session {
@@ -684,6 +684,14 @@ impl<T> Session<T> {
         self.actions
             .push_back(SessionAction::StateChanged(self.state));
         self.send_auths(now);
+        // The answer proves the resume, which a lease needs soon.
+        if self
+            .open_session
+            .as_ref()
+            .is_some_and(|open| open.leases > 0)
+        {
+            self.send_ping(now);
+        }
         self.record_acceptance();
         self.resend_watches(now, cause);
         self.send_queued_requests(now);

@@ -29,7 +29,7 @@ impl<T> Session<T> {
     pub(crate) fn on_credentials_refused(&mut self, now: Duration, reason: String) {
         self.actions
             .push_back(SessionAction::CredentialsRefused { reason });
-        // The server has resumed the abandoned session, and has restarted its timeout. Endless
+        // Apache's server has resumed the abandoned session, and has restarted its timeout. Endless
         // attempts would keep the session's locks for ever.
         if matches!(self.phase, ConnectionPhase::Handshake { .. }) {
             self.count_close_try();

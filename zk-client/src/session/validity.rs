@@ -90,18 +90,14 @@ impl SessionValidity {
     }
 
     /// A server that requires a login resumes the session only after it. So the handshake extends
-    /// nothing beyond `previous_end` until [`on_login`](Self::on_login).
+    /// nothing beyond `previous_end` until the server answers a ping or a request.
     pub(super) fn await_login(&mut self, previous_end: Duration) {
         self.before_login = Some(previous_end);
     }
 
-    /// The server has accepted all identities.
-    pub(super) fn on_login(&mut self) {
-        self.before_login = None;
-    }
-
     /// Extends the validity after an answer.
     pub(super) fn on_reply(&mut self, answer: RoundTrip, source: ReplySource, timeout: Duration) {
+        self.before_login = None;
         if let Some(disconnect) = &mut self.disconnect
             && disconnect.is_connected
         {

@@ -4,6 +4,8 @@
     reason = "it tries addresses and lists files"
 )]
 
+use std::io::ErrorKind;
+use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
@@ -37,13 +39,25 @@ pub async fn check_start(config: &Config) -> Result<Vec<String>, ServerError> {
 
 /// The running server has the real ports, so this lets the system choose one.
 fn check_addresses(config: &Config) -> Result<(), ServerError> {
-    let metrics = &config.metrics;
-    let metrics = metrics
-        .is_enabled
-        .then(|| (metrics.address.clone(), metrics.port));
-    for (address, port) in config.client_port.endpoints().into_iter().chain(metrics) {
+    let mut endpoints = config.client_port.endpoints().to_vec();
+    if config.metrics.is_enabled {
+        endpoints.push((config.metrics.address.clone(), config.metrics.port));
+    }
+    if let Some(membership) = &config.membership
+        && !config.quorum.listens_on_all
+    {
+        for own in membership.own_server().addresses() {
+            endpoints.push((
+                ListenAddress::Host(own.host.as_str().to_owned()),
+                own.quorum_port,
+            ));
+        }
+    }
+    for (address, port) in endpoints {
+        // A name that is unknown now may exist at the start, as in Kubernetes.
         if let ListenAddress::Host(host) = address
-            && let Err(source) = std::net::TcpListener::bind((host.as_str(), 0))
+            && let Err(source) = TcpListener::bind((host.as_str(), 0))
+            && source.kind() == ErrorKind::AddrNotAvailable
         {
             let address = format!("{host}:{port}");
             return Err(ServerError::Listen { address, source });

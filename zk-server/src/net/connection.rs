@@ -26,7 +26,7 @@ use futures::future::poll_fn;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 use tokio_util::io::poll_read_buf;
 use tracing::{debug, error};
 use zk_proto::{
@@ -257,6 +257,8 @@ struct ConnectionTask {
     is_closing_session: bool,
     /// Whether a [`ToClient::Mark`] is in `output`.
     has_mark: bool,
+    /// Ends a pause of [`poll_throttle`](Self::poll_throttle) if no reply does.
+    throttle_timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl ConnectionTask {
@@ -286,6 +288,7 @@ impl ConnectionTask {
             is_accepted: false,
             is_closing_session: false,
             has_mark: false,
+            throttle_timer: None,
         }
     }
 
@@ -480,7 +483,7 @@ impl ConnectionTask {
             if self.output.is_empty() && std::mem::take(&mut self.has_mark) {
                 return Poll::Ready(Ok(NextAction::ReportWritten));
             }
-            if !self.may_read() {
+            if !self.may_read(context) {
                 return Poll::Pending;
             }
             if !self.has_complete_frame() {
@@ -690,16 +693,29 @@ impl ConnectionTask {
 
     /// Whether the connection may read another request. It must wait if a limit for outstanding
     /// work is reached. The next reply wakes the task.
-    fn may_read(&self) -> bool {
+    fn may_read(&mut self, context: &mut Context<'_>) -> bool {
         let limits = &self.server.config.limits;
         let is_full = self.request_bytes >= limits.outstanding_bytes_per_connection_max.get()
             || self.request_bytes >= READ_BUFFER_BYTES && self.server.memory.is_half_used();
-        // Only requests that the server reads keep a session alive.
-        let pause_ms_max = u64::from(self.handle.session().1.unsigned_abs()) / 4;
-        let is_throttled = self.requests.back().is_some_and(|last| {
-            self.server.should_throttle() && self.now_ms() < last.received_ms + pause_ms_max
-        });
-        self.is_accepted && !is_full && !is_throttled
+        self.is_accepted && !is_full && self.poll_throttle(context).is_ready()
+    }
+
+    /// Waits while the server is overloaded, but only for a part of the session timeout. Only
+    /// requests that the server reads keep a session alive.
+    fn poll_throttle(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let Some(last) = self
+            .requests
+            .back()
+            .filter(|_| self.server.should_throttle())
+        else {
+            return Poll::Ready(());
+        };
+        let end_ms = last.received_ms + u64::from(self.handle.session().1.unsigned_abs()) / 4;
+        let Some(pause_ms) = end_ms.checked_sub(self.now_ms()) else {
+            return Poll::Ready(());
+        };
+        let timer = Box::pin(sleep(Duration::from_millis(pause_ms)));
+        self.throttle_timer.insert(timer).as_mut().poll(context)
     }
 
     /// Splits complete frames off the input. Stops before a long frame.

@@ -143,7 +143,7 @@ impl ChartPod {
         let timeout_ms = self.files.read_chart_setting("maxSessionTimeout")?;
         let timeout_ms = timeout_ms.and_then(|text| text.parse().ok());
         let timeout_max = Duration::from_millis(timeout_ms.unwrap_or(DEFAULT_SESSION_TIMEOUT_MS));
-        let wait = session_timeout.unwrap_or(timeout_max);
+        let wait = session_timeout.unwrap_or(timeout_max).min(timeout_max);
         let reason = "clients of the old ensemble may still rely on their locks";
         print_notice(
             self.options.json,

@@ -239,15 +239,15 @@ impl PrepProcessor {
     }
 
     fn has_room(&self, context: &WriteContext<'_>) -> bool {
-        let session_bytes = || {
-            self.outstanding
-                .ephemeral_path_bytes(context.tree, context.session)
+        let WriteContext { tree, session, .. } = *context;
+        let ephemerals = || {
+            (
+                tree.ephemeral_count_of(session),
+                self.outstanding.ephemeral_path_bytes(tree, session),
+            )
         };
-        self.growth.fits(
-            context.tree.memory_bytes(),
-            context.tree_bytes_max,
-            session_bytes,
-        )
+        self.growth
+            .fits(tree.memory_bytes(), context.tree_bytes_max, ephemerals)
     }
 
     /// Makes an error transaction for a request that is refused without further checks.
@@ -488,7 +488,7 @@ impl PrepProcessor {
         let shared_acl = if *parent.acl == *acl {
             parent.acl.clone()
         } else {
-            added_bytes += context.tree.acl_growth(&acl, None);
+            added_bytes += context.tree.acl_growth(&acl);
             acl.as_slice().into()
         };
         let is_directory = data_bytes == 0 && !mode.is_sequential();
@@ -619,9 +619,9 @@ impl PrepProcessor {
         let node = self.pending_node(context.tree, &path)?;
         context.check_permission(&node.acl, Perms::ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
-        let added_bytes = context.tree.acl_growth(&acl, Some(&node.acl));
+        let added_bytes = context.tree.acl_growth(&acl);
         self.growth
-            .record(size_change(0, added_bytes), GrowthKind::Data);
+            .record(size_change(0, added_bytes), GrowthKind::Metadata);
         self.outstanding.update(zxid, &path, node, |node| {
             node.stat.aversion = version;
             node.acl = acl.as_slice().into();

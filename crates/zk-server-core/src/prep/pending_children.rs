@@ -97,12 +97,13 @@ impl PendingChildren {
             let (zxid, path) = next.expect("each child is in the tree, or its creation is pending");
             (zxid, path.into())
         };
-        budget.spend(lookup_steps(&path))?;
         // A child that was deleted and created again has a later position.
         let node = outstanding.node(tree, &path);
         let Some(node) = node.filter(|node| node.stat.czxid == czxid) else {
+            budget.spend_on_discarded(outstanding, lookup_steps(&path))?;
             return Ok(None);
         };
+        budget.spend(lookup_steps(&path))?;
         self.remaining -= 1;
         Ok(Some((path, node)))
     }

@@ -2,6 +2,7 @@
 
 use zk_proto::ErrorCode;
 
+use super::outstanding_changes::OutstandingChanges;
 use crate::scheduler::cost::SEARCH_STEPS_MAX;
 
 #[derive(Debug, Default)]
@@ -11,6 +12,8 @@ pub(super) struct SearchBudget {
     free_steps: usize,
     /// The number of outstanding changes that any search of the request has examined.
     examined_changes: usize,
+    /// The number of candidates that were no children.
+    discarded_candidates: usize,
 }
 
 impl SearchBudget {
@@ -25,6 +28,20 @@ impl SearchBudget {
             return Err(ErrorCode::NOT_EMPTY);
         }
         Ok(())
+    }
+
+    /// Spends steps on a candidate that an outstanding change has deleted, or has only modified.
+    /// Each change makes one of these free.
+    pub(super) fn spend_on_discarded(
+        &mut self,
+        outstanding: &OutstandingChanges,
+        steps: usize,
+    ) -> Result<(), ErrorCode> {
+        if outstanding.change_at(self.discarded_candidates).is_some() {
+            self.discarded_candidates += 1;
+            self.free_steps += steps;
+        }
+        self.spend(steps)
     }
 
     /// Spends steps on the outstanding change with this index. The first pass over these changes is

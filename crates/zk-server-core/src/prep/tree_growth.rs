@@ -6,8 +6,9 @@
 //! | The request adds | It may fill |
 //! |---|---|
 //! | nothing | any amount |
-//! | only ephemerals and containers | 90 %, or a small share of the free space |
-//! | also directories | 95 % |
+//! | only ephemerals | 90 %, or a small share of the free space |
+//! | also empty containers | 97.5 % |
+//! | also directories or ACLs | 95 % |
 //! | other data | 90 % |
 //!
 //! The share shrinks with the free space and with the session's ephemerals, so a leak leaves room
@@ -24,17 +25,19 @@ const RESERVE_SHARES: u64 = 32;
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum GrowthKind {
     #[default]
-    Temporary,
-    /// A new znode without data and without a sequence number.
-    Directory,
+    Ephemeral,
+    Container,
+    /// A new znode without data and without a sequence number, or a new ACL.
+    Metadata,
     Data,
 }
 
 impl GrowthKind {
     pub(super) const fn of(owner: EphemeralOwner, is_directory: bool) -> Self {
         match owner {
-            EphemeralOwner::Session(_) | EphemeralOwner::Container => Self::Temporary,
-            _ if is_directory => Self::Directory,
+            EphemeralOwner::Session(_) => Self::Ephemeral,
+            EphemeralOwner::Container if is_directory => Self::Container,
+            _ if is_directory => Self::Metadata,
             _ => Self::Data,
         }
     }
@@ -63,22 +66,26 @@ impl TreeGrowth {
         self.request_bytes > 0
     }
 
-    /// Whether the growth of the current request fits. `session_bytes` returns the length of the
-    /// paths of its session's ephemerals.
+    /// Whether the growth of the current request fits. `ephemerals` returns the number of its
+    /// session's ephemerals, and the length of their paths.
     pub(super) fn fits(
         &self,
         tree_bytes: u64,
         limit: u64,
-        session_bytes: impl FnOnce() -> usize,
+        ephemerals: impl FnOnce() -> (usize, usize),
     ) -> bool {
         let used = tree_bytes.saturating_add_signed(self.txn_bytes + self.request_bytes);
         let free = limit.saturating_sub(used);
         match self.request_kind {
             _ if free > limit / 10 => true,
             GrowthKind::Data => false,
-            GrowthKind::Directory => free > limit / 20,
-            GrowthKind::Temporary => {
-                self.request_bytes.unsigned_abs() + session_bytes() as u64 <= free / RESERVE_SHARES
+            GrowthKind::Metadata => free > limit / 20,
+            GrowthKind::Container => free > limit / 40,
+            GrowthKind::Ephemeral => {
+                let (count, path_bytes) = ephemerals();
+                // The znodes of a leak resemble each other.
+                let session_bytes = self.request_bytes.unsigned_abs() * (count as u64 + 1);
+                session_bytes + path_bytes as u64 <= free / RESERVE_SHARES
             }
         }
     }

@@ -10,7 +10,14 @@ use super::*;
 const LIMIT_BYTES: u64 = 400_000;
 
 /// Each function creates a znode at or near this path.
-const LEAKS: [fn(&str) -> Request; 5] = [
+const LEAKS: [fn(&str) -> Request; 6] = [
+    |path| {
+        Request::Create(create_with_op_code(
+            OpCode::CREATE_CONTAINER,
+            path,
+            CreateMode::Container,
+        ))
+    },
     |path| create_with_data_request(path, &"x".repeat(500)),
     |path| create_request(&format!("{path}{}", "語".repeat(200))),
     |path| {
@@ -64,4 +71,24 @@ fn each_leak_ends_below_the_limit_and_a_delete_helps_at_once() {
         world.send(&other, delete_request("/large"));
         world.call_ok(&client, leak("/further"));
     }
+}
+
+#[test]
+fn exchanging_acls_does_not_pass_the_limit() {
+    let (mut world, client) = fill_tree(LEAKS[1]);
+    let acl = |number| {
+        [
+            Acl::open(),
+            acl_entry(Perms::READ, "digest", &format!("{number:02000}:x")),
+        ]
+        .to_vec()
+    };
+    world.call_ok(&client, set_acl_request("/a", acl(0)));
+    for number in 1..100 {
+        for acl in [acl(0), acl(number)] {
+            world.send(&client, set_acl_request(&format!("/{number}"), acl));
+        }
+    }
+    world.flush();
+    assert!(world.server.tree().memory_bytes() < LIMIT_BYTES);
 }

@@ -140,13 +140,13 @@ impl AclCache {
         self.memory_bytes
     }
 
-    pub(super) fn find(&self, list: &[Acl]) -> Option<AclId> {
-        if *list == *self.open_acl {
-            return Some(AclId::OPEN);
-        }
+    pub(super) fn contains(&self, list: &[Acl]) -> bool {
         let is_equal = |&slot: &u32| **self.lists.get(slot) == *list;
-        let slot = self.by_list.find(self.key.hash_one(list), is_equal)?;
-        Some(AclId::of_slot(*slot))
+        *list == *self.open_acl
+            || self
+                .by_list
+                .find(self.key.hash_one(list), is_equal)
+                .is_some()
     }
 
     /// Returns the number of a list, and counts one more user.

@@ -43,17 +43,13 @@ impl Tree {
         subtrees
     }
 
-    /// The bytes by which the tree grows if a znode gets `acl`, in place of `replaced`.
-    pub(crate) fn acl_growth(&self, acl: &[Acl], replaced: Option<&[Acl]>) -> usize {
-        if self.acls.find(acl).is_some() {
-            return 0;
+    /// The most bytes by which the tree grows if a znode gets this ACL.
+    pub(crate) fn acl_growth(&self, acl: &[Acl]) -> usize {
+        if self.acls.contains(acl) {
+            0
+        } else {
+            acl_bytes(acl)
         }
-        let has_one_user = |acl: &&[Acl]| {
-            self.acls
-                .find(acl)
-                .is_some_and(|id| self.acls.ref_count(id) == 1)
-        };
-        acl_bytes(acl).saturating_sub(replaced.filter(has_one_user).map_or(0, acl_bytes))
     }
 
     fn subtree_bytes(&self, id: u32) -> u64 {

@@ -216,8 +216,8 @@ impl Backup {
     }
 }
 
-/// The longest timeout of the sessions in a stopped server's data. A restore waits that long,
-/// because their clients may still rely on their locks.
+/// The longest timeout of the sessions in a stopped server's data, at least 40 s. A restore waits
+/// that long, because their clients may still rely on their locks.
 ///
 /// Returns `None` if the data is unreadable, or if an earlier restore may have removed the
 /// sessions.
@@ -229,5 +229,9 @@ pub fn longest_session_timeout(data_dir: &Path, log_dir: &Path) -> Option<Durati
         .state;
     let longest_ms = state.sessions.values().copied().max();
     let longest_ms = longest_ms.or(state.last_txn.map(|_| 0))?;
-    Some(Duration::from_millis(longest_ms.unsigned_abs().into()))
+    Some(SESSION_WAIT_MIN.max(Duration::from_millis(longest_ms.unsigned_abs().into())))
 }
+
+/// A member's data may lack the newest sessions, or the longer timeout of a resume. This is the
+/// usual `maxSessionTimeout`.
+const SESSION_WAIT_MIN: Duration = Duration::from_secs(40);

@@ -301,7 +301,8 @@ fn the_effective_configuration_hides_secrets_and_is_valid_json() {
         .lines()
         .map(|line| line.split_whitespace().collect::<Vec<_>>())
         .collect();
-    assert_eq!(lines[0], ["dataDir", "/data", "zoo.cfg:1"]);
+    assert_eq!(lines[0][0], "warning:");
+    assert!(lines.contains(&vec!["dataDir", "/data", "zoo.cfg:1"]));
     assert!(lines.contains(&vec!["minSessionTimeout", "6000", "default"]));
     assert!(lines.contains(&vec!["clientPortAddress", "any", "default"]));
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();

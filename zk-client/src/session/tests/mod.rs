@@ -620,6 +620,8 @@ fn validity_starts_at_the_last_request_that_the_leader_knows() {
     harness.connect();
     let resumed = harness.now;
     harness.grant_session(7);
+    harness.session.send_ping(resumed);
+    harness.reply(Xid::PING, 4, Ok(&Response::Empty));
     harness.assert_valid_until(resumed + VALIDITY_AFTER_HANDSHAKE);
 }
 
@@ -634,8 +636,11 @@ fn a_resume_extends_the_validity_only_after_the_login() {
     harness.lose_connection();
     harness.take_actions();
     harness.open_connection(7);
-    harness.assert_valid_until(start + VALIDITY_AFTER_HANDSHAKE);
+    // The server may require another scheme.
     harness.reply(Xid::AUTH, 0, Ok(&Response::Empty));
+    harness.assert_valid_until(start + VALIDITY_AFTER_HANDSHAKE);
+    harness.submit(0, get_data_request("/a"));
+    harness.reply(Xid(1), 1, Ok(&data_response()));
     harness.assert_valid_until(harness.now + VALIDITY_AFTER_HANDSHAKE);
 }
 
@@ -729,6 +734,8 @@ fn a_disconnect_timeout_starts_at_the_last_answered_request() {
     // The next server may be one of Apache's, which grants no disconnect timeout.
     let resumed = harness.now;
     harness.grant_session(7);
+    harness.session.send_ping(resumed);
+    harness.reply(Xid::PING, 4, Ok(&Response::Empty));
     harness.assert_valid_until(resumed + VALIDITY_AFTER_HANDSHAKE);
 }
 

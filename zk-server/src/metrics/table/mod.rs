@@ -194,6 +194,8 @@ mod tests {
                 "tls_reload",
                 "op_count_",
                 "ttl_node_",
+                "tree_",
+                "limit_",
             ]
             .iter()
             .any(|it| name.starts_with(it))
