@@ -17,7 +17,7 @@ mod long_writes;
 pub(crate) mod memory;
 pub(crate) mod queue;
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::net::IpAddr;
 use core::time::Duration;
 
@@ -55,7 +55,8 @@ pub(crate) struct Scheduler {
     turn_steps: usize,
     /// The connections that have work.
     ready: FairQueue,
-    waiting_for_txns: BTreeSet<ConnId>,
+    /// Each with its position. Among equally served connections, the first one wakes first.
+    waiting_for_txns: BTreeMap<ConnId, usize>,
     waiting_for_time: BTreeSet<(Duration, ConnId)>,
     long_writes: LongWriteThrottle,
     /// Whether the caller has sent [`Input::HoldWrites`].
@@ -74,7 +75,7 @@ impl Scheduler {
             now,
             turn_steps,
             ready: FairQueue::default(),
-            waiting_for_txns: BTreeSet::new(),
+            waiting_for_txns: BTreeMap::new(),
             waiting_for_time: BTreeSet::new(),
             long_writes: LongWriteThrottle::new(long_write_steps),
             holds_writes: false,
@@ -120,7 +121,7 @@ impl Scheduler {
             && due <= self.now
         {
             self.waiting_for_time.pop_first();
-            self.wake_by_id(conns, conn);
+            self.wake_by_id(conns, conn, 0);
         }
         if self.long_writes.remove_finished(self.now) {
             self.wake_txn_waiters(conns);
@@ -160,9 +161,9 @@ impl Scheduler {
         conn.queue.count_load(steps, self.now);
     }
 
-    fn wake_by_id(&mut self, conns: &mut ConnectionTable, conn: ConnId) {
+    fn wake_by_id(&mut self, conns: &mut ConnectionTable, conn: ConnId, delay: usize) {
         if let Some(slot) = conns.slot_of(conn) {
-            self.wake(conns, slot, 0);
+            self.wake(conns, slot, delay);
         }
     }
 
@@ -171,8 +172,8 @@ impl Scheduler {
     }
 
     pub(crate) fn wake_txn_waiters(&mut self, conns: &mut ConnectionTable) {
-        for conn in core::mem::take(&mut self.waiting_for_txns) {
-            self.wake_by_id(conns, conn);
+        for (conn, position) in core::mem::take(&mut self.waiting_for_txns) {
+            self.wake_by_id(conns, conn, position);
         }
     }
 
@@ -180,7 +181,10 @@ impl Scheduler {
     pub(crate) fn suspend(&mut self, conn: ConnId, reason: WaitReason) {
         match reason {
             WaitReason::OwnInput => {}
-            WaitReason::Txns => _ = self.waiting_for_txns.insert(conn),
+            WaitReason::Txns => {
+                let position = self.waiting_for_txns.len();
+                self.waiting_for_txns.entry(conn).or_insert(position);
+            }
             WaitReason::Until(due) => _ = self.waiting_for_time.insert((due, conn)),
         }
     }

@@ -136,7 +136,10 @@ impl Core {
         replica.steps += SOCKET_STEPS + bytes / BYTES_PER_STEP;
         let steps = replica.steps_done() - start;
         let conn = replica.conns.get_mut(slot);
-        replica.scheduler.charge(conn, steps);
+        // A connection that could do nothing keeps its position, or others could pass it for ever.
+        if steps > SOCKET_STEPS || result != Err(WaitReason::Txns) {
+            replica.scheduler.charge(conn, steps);
+        }
         match result {
             Ok(()) => replica.scheduler.wake(&mut replica.conns, slot, 0),
             Err(reason) => replica.scheduler.suspend(conn.id, reason),

@@ -441,6 +441,28 @@ fn searches_that_evade_their_estimate_neither_delay_nor_fail_another_client() {
 }
 
 #[test]
+fn busy_clients_pass_a_waiting_long_write_at_most_twice_each() {
+    let mut measured = MeasuredWorld::new();
+    let creator = measured.connect();
+    measured.create_children(&creator, 1_000, CreateMode::Persistent);
+    let take = take_request("/p", "none-", "/p");
+    let [busy @ .., last] =
+        [1, 2, 3, 4, 5].map(|host| measured.connect_from(&format!("10.0.0.{host}")));
+    for client in &busy {
+        measured.send(client, vec![take.clone(); 10]);
+    }
+    measured.replies.clear();
+    measured.send(&last, [take]);
+    measured.run();
+    let position = measured
+        .replies
+        .iter()
+        .position(|(conn, _)| *conn == last.conn)
+        .unwrap();
+    assert!(position <= 2 * busy.len(), "{position}");
+}
+
+#[test]
 fn a_page_shows_one_state_of_the_tree() {
     let mut measured = MeasuredWorld::new();
     let [creator, writer, reader] = [(); 3].map(|()| measured.connect());

@@ -25,7 +25,7 @@ const REPETITIONS: [(&str, &str); 2] = [
     ("snap_count", "snapshots for other members"),
 ];
 /// A start and a rolling restart cause this many. Each hour allows one more.
-const REPETITIONS_MAX: u64 = 5;
+const REPETITIONS_MAX: u64 = 3;
 
 pub(super) fn check_refusals(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     for (counter, things) in REFUSALS {

@@ -30,7 +30,7 @@ const EXTRA_CONF: &str = "historyId=a dataDirFileSystem=disk dataLogDirFileSyste
 const APACHE_MNTR: &str = "avg_fsynctime=1.5 approximate_data_size=9 digest_mismatches_count=0 \
     open_file_descriptor_count=70 max_file_descriptor_count=100 synced_followers=4";
 const EXTRA_MNTR: &str = "quorum_authentication_required=1 autopurge_enabled=1 \
-    process_resident_memory_bytes=80 tree_bytes=69 tree_limit_bytes=100 uptime=1 looking_count=5 \
+    process_resident_memory_bytes=80 tree_bytes=69 tree_limit_bytes=100 uptime=1 looking_count=3 \
     snap_count=0 connection_rejected=0 client_memory_disconnects=0 limit_exceeded_count=0 \
     unsuccessful_handshake=0 auth_failed_count=0 \
     data_dir_free_bytes=16 data_dir_total_bytes=100 log_dir_free_bytes=16 log_dir_total_bytes=100 \
