@@ -1,4 +1,4 @@
-//! No leak makes the kernel kill a server with 128 MiB, also during a snapshot and a rejoin.
+//! No leak makes the kernel kill a server with 128 MiB, even in a snapshot, rejoin or freeze.
 
 use futures::future::join_all;
 use zk_client::{Acl, Client, ErrorKind, Id, Perms, Txn};
@@ -116,6 +116,15 @@ async fn small_servers_survive_each_leak() {
         for round in 0..150 {
             zk.set("/large", vec![round; 900_000]).await.unwrap();
         }
+
+        // The writes for a frozen member wait in the leader's memory.
+        ensemble.connect(3).await;
+        ensemble.docker(&["pause"], 3, &[]);
+        for round in 0..150 {
+            zk.set("/large", vec![round; 900_000]).await.unwrap();
+        }
+        ensemble.docker(&["unpause"], 3, &[]);
+
         let count = zk.all_children_number("/leak").await;
         for id in 1..=3 {
             assert_eq!(

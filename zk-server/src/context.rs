@@ -14,6 +14,7 @@ use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::Config;
 use crate::lifecycle::status::ServerStatus;
+use crate::limits::buffers::unflushed_bytes_soft_limit;
 use crate::limits::fair_mutex::FairMutex;
 use crate::limits::memory::{MemoryBudget, MemoryReservation};
 use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
@@ -27,9 +28,6 @@ use crate::peers::PeerContext;
 use crate::security::Security;
 use crate::stats::ServerStats;
 
-/// When this many bytes of transactions are not on disk yet, the loop takes no more packets from
-/// the leader. Connections with outstanding requests stop reading.
-pub(crate) const UNFLUSHED_BYTES_SOFT_LIMIT: usize = 64 << 20;
 /// The initial trace mask: requests, packets, sessions and warnings (`ZooTrace`, 3.9.5).
 const INITIAL_TRACE_MASK: i64 = 306;
 
@@ -74,6 +72,7 @@ pub(crate) struct ServerContext {
     pub(crate) is_restoring: AtomicBool,
     /// Bytes of transactions that the loop sent to storage and that are not on disk yet.
     pub(crate) unflushed_bytes: AtomicUsize,
+    unflushed_bytes_soft_limit: usize,
     /// Sends messages to the loop that owns the core.
     pub(crate) core: mpsc::Sender<ToCore>,
     queries: mpsc::Sender<CoreQuery>,
@@ -118,6 +117,7 @@ impl ServerContext {
             stop: CancellationToken::new(),
             is_restoring: AtomicBool::new(false),
             unflushed_bytes: AtomicUsize::new(0),
+            unflushed_bytes_soft_limit: unflushed_bytes_soft_limit(),
             core,
             queries,
         }
@@ -183,6 +183,12 @@ impl ServerContext {
     }
 
     pub(crate) fn is_disk_behind(&self) -> bool {
-        self.unflushed_bytes.load(Relaxed) >= UNFLUSHED_BYTES_SOFT_LIMIT
+        self.unflushed_bytes.load(Relaxed) >= self.unflushed_bytes_soft_limit
+    }
+
+    /// Whether the loop must take no packets, and writes must wait. A leader whose disk is this far
+    /// behind loses its followers.
+    pub(crate) fn is_disk_far_behind(&self) -> bool {
+        self.unflushed_bytes.load(Relaxed) >= 4 * self.unflushed_bytes_soft_limit
     }
 }

@@ -36,7 +36,7 @@ use zk_proto::ServerId;
 use zk_proto::quorum::{ElectionMessage, ServerState};
 use zk_server_core::{Core, Input, InputTime, QuorumInput};
 
-use crate::context::{ServerContext, UNFLUSHED_BYTES_SOFT_LIMIT};
+use crate::context::ServerContext;
 use crate::error::ServerError;
 use crate::lifecycle::status::ServerStatus;
 use crate::messages::{CoreQuery, ToCore};
@@ -50,9 +50,6 @@ use recorder::StatsRecorder;
 /// Maximum number of messages that an iteration takes from one queue. Their effects leave before
 /// the loop takes more.
 const MESSAGES_PER_ITERATION: usize = 256;
-/// When this limit is reached, the loop takes no packets, and writes wait. A leader whose disk is
-/// this far behind loses its followers.
-const UNFLUSHED_BYTES_HARD_LIMIT: usize = 4 * UNFLUSHED_BYTES_SOFT_LIMIT;
 /// While writes wait, the loop checks this often whether they may continue.
 const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Time for which a stopping member waits for outstanding transactions. Without a quorum, they
@@ -238,18 +235,14 @@ impl LoopState {
     }
 
     fn accepts_packets(&self) -> bool {
-        !self.is_disk_far_behind() && !self.core.has_postponed_inputs()
-    }
-
-    fn is_disk_far_behind(&self) -> bool {
-        self.server.unflushed_bytes.load(Relaxed) >= UNFLUSHED_BYTES_HARD_LIMIT
+        !self.server.is_disk_far_behind() && !self.core.has_postponed_inputs()
     }
 
     /// Whether the writes of clients are faster than the disk, the audit log or the leader. Without
     /// a pause, the queue to the leader would overflow, and a follower would lose its leader.
     fn must_hold_writes(&self) -> bool {
         let (ensemble, audit) = (&self.dispatcher.ensemble, &self.dispatcher.audit);
-        self.is_disk_far_behind()
+        self.server.is_disk_far_behind()
             || (ensemble.as_ref()).is_some_and(EnsembleLinks::is_forwarding_behind)
             || audit.as_ref().is_some_and(AuditLog::is_behind)
     }

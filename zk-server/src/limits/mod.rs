@@ -1,5 +1,6 @@
 //! Limits on the memory, the connections, the threads and the log lines that clients can cause.
 
+pub(crate) mod buffers;
 pub(crate) mod fair_mutex;
 pub(crate) mod log_limit;
 pub(crate) mod memory;

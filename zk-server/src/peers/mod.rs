@@ -45,6 +45,7 @@ use zk_server_core::{LearnerPort, ResolvedHosts};
 use crate::clock::ServerClock;
 use crate::config::{Config, Membership, QuorumConfig, SaslConfig};
 use crate::error::ServerError;
+use crate::limits::buffers::bytes_per_peer_max;
 use crate::mutex::lock;
 use crate::security::Security;
 use crate::stats::ServerStats;
@@ -231,7 +232,7 @@ impl PeerContext {
             leader_connect_timeout: config.core.tick * connect_limit.min(quorum.sync_limit),
             snapshot_stall_timeout: config.core.tick * quorum.init_limit,
             packet_bytes_max: config.core.limits.txn_bytes_max + PACKET_OVERHEAD_BYTES,
-            queue_bytes_max: config.limits.bytes_per_peer_max.get(),
+            queue_bytes_max: bytes_per_peer_max(config),
             config: quorum.clone(),
             sasl: config.sasl.clone(),
             security: Arc::clone(security),

@@ -27,7 +27,8 @@ pub struct LimitsConfig {
     /// `limits.outstandingBytesPerConnection`: the bytes of one connection's unanswered requests.
     pub outstanding_bytes_per_connection_max: NonZeroUsize,
     /// `limits.bytesPerPeer`: the bytes that another server of the ensemble has not received yet.
-    pub bytes_per_peer_max: NonZeroUsize,
+    /// With `None`, it follows the available memory.
+    pub bytes_per_peer_max: Option<NonZeroUsize>,
 }
 
 impl Default for LimitsConfig {
@@ -42,7 +43,7 @@ impl Default for LimitsConfig {
             tree_bytes_max: None,
             outstanding_requests_max: NonZeroU32::new(1_000).expect("not zero"),
             outstanding_bytes_per_connection_max: bytes(4 << 20),
-            bytes_per_peer_max: bytes(128 << 20),
+            bytes_per_peer_max: None,
         }
     }
 }

@@ -61,7 +61,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("globalOutstandingLimit", Property, POSITIVE).field(
         |c| PositiveCount(&mut c.limits.outstanding_requests_max),
-        "Most requests without a reply, over all connections. At the limit, or while 64 MiB of \
+        "Most requests without a reply, over all connections. At the limit, or while too many \
          transactions wait for the disk, the server stops reading from connections that wait for \
          a reply, for up to a quarter of their session timeout.",
     ),
@@ -111,12 +111,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Most bytes in one list of children or ephemeral znodes. The server refuses a longer one \
          with BADARGUMENTS. 0 means no limit.",
     ),
-    key("limits.bytesPerPeer", Extension, POSITIVE).field(
-        |c| Size(&mut c.limits.bytes_per_peer_max),
+    key("limits.bytesPerPeer", Extension, POSITIVE).setter(
+        None,
+        |c, v| c.limits.bytes_per_peer_max = v.positive(),
         "Most bytes that wait for another server of the ensemble. Above the limit, the server \
          closes the connection, so that a server that hangs does not use the memory of others. It \
          synchronizes again when it reconnects. While a learner receives a snapshot or a part of \
-         the log, the limit grows by the bytes that were sent.",
+         the log, the limit grows by the bytes that were sent. Not set, it is a quarter of the \
+         memory, and at most 128 MiB.",
     ),
 ];
 

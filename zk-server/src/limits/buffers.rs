@@ -1,0 +1,23 @@
+//! The limits of the buffers that grow while a disk or another server hangs.
+
+use std::num::NonZeroUsize;
+
+use crate::config::Config;
+use crate::metrics::container_and_machine_bytes;
+
+/// The value of `limits.bytesPerPeer`.
+pub(crate) fn bytes_per_peer_max(config: &Config) -> usize {
+    let configured = config.limits.bytes_per_peer_max;
+    configured.map_or_else(|| (memory_bytes() / 4).min(128 << 20), NonZeroUsize::get)
+}
+
+/// When this many bytes of transactions are not on disk yet, the loop takes no more packets from
+/// the leader. Connections with outstanding requests get backpressure.
+pub(crate) fn unflushed_bytes_soft_limit() -> usize {
+    (memory_bytes() / 16).min(64 << 20)
+}
+
+fn memory_bytes() -> usize {
+    let bytes = container_and_machine_bytes().and_then(|(bytes, _)| bytes.try_into().ok());
+    bytes.unwrap_or(usize::MAX)
+}
