@@ -173,3 +173,32 @@ async fn the_first_consumers_empty_a_queue_that_has_filled_the_tree() {
     delivery.ack().await.unwrap();
     producer.put("next").await.unwrap();
 }
+
+#[tokio::test]
+async fn items_empty_a_queue_in_a_tree_above_its_limit() {
+    let data = tempfile::tempdir().unwrap();
+    let start = |limit| {
+        let directory = data.path().to_owned();
+        TestServer::start_with(move |config| {
+            config.data_dir.clone_from(&directory);
+            config.data_log_dir = directory;
+            config.limits.tree_bytes_max = NonZeroUsize::new(limit);
+        })
+    };
+    let mut server = start(4 << 20).await.unwrap();
+    let zk = server.client().await.unwrap();
+    Queue::new(&zk, "/q").put_all(["a", "b"]).await.unwrap();
+    for path in ["/large", "/larger"] {
+        zk.create(path, vec![0; 900_000]).await.unwrap();
+    }
+    server.stop().await.unwrap();
+
+    let server = start(1 << 20).await.unwrap();
+    let zk = server.client().await.unwrap();
+    let error = zk.create("/lock", "").ephemeral().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::QuotaExceeded);
+    let mut items = Queue::new(&zk, "/q").items();
+    for expected in ["a", "b"] {
+        assert_eq!(or_timeout(items.next()).await.unwrap().unwrap(), expected);
+    }
+}
