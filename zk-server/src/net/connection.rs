@@ -61,6 +61,8 @@ const SLICES_PER_WRITE: usize = 16;
 const COPIED_REPLY_BYTES_MAX: usize = 16 * 1024;
 /// Maximum number of requests in one message to the loop. More requests follow in the next message.
 const REQUESTS_PER_MESSAGE: usize = 64;
+/// The bytes of unanswered requests at which a connection gets backpressure.
+const OUTSTANDING_BYTES_MAX: usize = 4 << 20;
 /// Time for a client to read the end of a closed connection. It starts when everything is written
 /// or the server stops.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -694,8 +696,7 @@ impl ConnectionTask {
     /// Whether the connection may read another request. It must wait if a limit for outstanding
     /// work is reached. The next reply wakes the task.
     fn may_read(&mut self, context: &mut Context<'_>) -> bool {
-        let limits = &self.server.config.limits;
-        let is_full = self.request_bytes >= limits.outstanding_bytes_per_connection_max.get()
+        let is_full = self.request_bytes >= OUTSTANDING_BYTES_MAX
             || self.request_bytes >= READ_BUFFER_BYTES && self.server.memory.is_half_used();
         self.is_accepted && !is_full && self.poll_throttle(context).is_ready()
     }
@@ -721,11 +722,9 @@ impl ConnectionTask {
     /// Splits complete frames off the input. Stops before a long frame.
     fn take_requests(&mut self) -> Result<Vec<IncomingRequest>, DisconnectReason> {
         let (mut requests, mut frame_bytes) = (Vec::new(), 0);
-        let limits = &self.server.config.limits;
-        let bytes_max = limits.outstanding_bytes_per_connection_max;
         let mut received_ms = None;
         while requests.len() < REQUESTS_PER_MESSAGE
-            && self.request_bytes < bytes_max.get()
+            && self.request_bytes < OUTSTANDING_BYTES_MAX
             && !self.has_long_frame()
         {
             let Some(frame) = self.take_frame()? else {

@@ -24,8 +24,6 @@ pub struct LimitsConfig {
     pub tree_bytes_max: Option<NonZeroUsize>,
     /// `globalOutstandingLimit`: the unanswered requests of all connections together.
     pub outstanding_requests_max: NonZeroU32,
-    /// `limits.outstandingBytesPerConnection`: the bytes of one connection's unanswered requests.
-    pub outstanding_bytes_per_connection_max: NonZeroUsize,
     /// `limits.bytesPerPeer`: the bytes that another server of the ensemble has not received yet.
     /// With `None`, it follows the available memory.
     pub bytes_per_peer_max: Option<NonZeroUsize>,
@@ -33,16 +31,14 @@ pub struct LimitsConfig {
 
 impl Default for LimitsConfig {
     fn default() -> Self {
-        let bytes = |bytes| NonZeroUsize::new(bytes).expect("not zero");
         Self {
-            frame_bytes_max: bytes(Limits::JUTE_MAX_BUFFER_BYTES),
+            frame_bytes_max: NonZeroUsize::new(Limits::JUTE_MAX_BUFFER_BYTES).expect("not zero"),
             handshake_deadline: Duration::from_secs(10),
             connections_per_address_max: NonZeroU32::new(60),
             connections_max: NonZeroU32::new(65_536),
             memory_bytes_max: None,
             tree_bytes_max: None,
             outstanding_requests_max: NonZeroU32::new(1_000).expect("not zero"),
-            outstanding_bytes_per_connection_max: bytes(4 << 20),
             bytes_per_peer_max: None,
         }
     }

@@ -65,11 +65,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
          transactions wait for the disk, the server stops reading from connections that wait for \
          a reply, for up to a quarter of their session timeout.",
     ),
-    key("limits.outstandingBytesPerConnection", Extension, POSITIVE).field(
-        |c| Size(&mut c.limits.outstanding_bytes_per_connection_max),
-        "Most bytes of requests without a reply on one connection. At the limit, the server stops \
-         reading from this connection. It always accepts at least one request.",
-    ),
     key("limits.identityBytes", Extension, POSITIVE).field(
         |c| Limit(&mut c.core.limits.identity_bytes_max),
         "Bytes of all identities that one connection proves with addauth. An addauth beyond the \
@@ -124,12 +119,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
 
 #[rustfmt::skip]
 pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
-    ("requests of every size count towards limits.outstandingBytesPerConnection", &[
+    ("requests of every size count towards the limit of 4 MiB per connection", &[
         ("largeRequestThreshold", Property, ANY_INT, &["-1"]),
         ("largeRequestMaxBytes", Property, ANY_INT, &[]),
     ]),
     ("requests wait in their own connection, bounded by \
-      globalOutstandingLimit and limits.outstandingBytesPerConnection", &[
+      globalOutstandingLimit and the limit of 4 MiB per connection", &[
         ("request_throttle_max_requests", Property, ANY_INT, &["0"]),
         ("request_throttle_stall_time", Property, ANY_INT, &[]),
         ("request_throttle_drop_stale", Property, Bool, &[]),
