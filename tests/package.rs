@@ -167,13 +167,14 @@ fn check_new_installation(system: &DebianSystem) {
         systemctl kill --signal KILL zk-server",
     );
     assert_eq!(system.run("zk --waitforconnection get /a"), "hello\n");
-    // This `ssh` runs its command on the same machine.
-    system.run(
-        r#"printf '#!/bin/sh\nexec sh -c "$5"\n' >/usr/local/bin/ssh; chmod +x /usr/local/bin/ssh
-        cd /root; zk backup backup.zk; zk set /a later
-        echo maxSessionTimeout=60000000 >>/etc/zk-server/zoo.cfg
-        zk restore backup.zk --hosts localhost --overwrite"#,
+    let printed = system.run(
+        "cd /tmp; zk backup backup.zk; chown zk-server backup.zk; zk set /a later
+        echo maxSessionTimeout=60000000 >>/etc/zk-server/zoo.cfg; systemctl stop zk-server
+        runuser -u zk-server -- zk restore backup.zk \
+            --config /etc/zk-server/zoo.cfg --overwrite 2>&1
+        systemctl start zk-server",
     );
+    assert!(printed.contains("wait 40s"), "{printed}");
     assert_eq!(system.run("zk get /a"), "hello\n");
     // A member starts without a quorum.
     system.run(

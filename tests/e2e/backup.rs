@@ -2,7 +2,6 @@
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
-use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use zk_proto::{CreateMode, Zxid};
@@ -13,9 +12,6 @@ use zk_tests::{
 
 use super::securing::prepare_curl;
 use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent};
-
-/// The `maxSessionTimeout` for which a restore waits.
-const RESTORE_WAIT: Duration = Duration::from_secs(4);
 
 fn ensemble_settings() -> EnsembleSettings {
     EnsembleSettings::new(&[ServerKind::Ours; 3]).set("syncLimit", "50")
@@ -35,14 +31,12 @@ fn start_with_data(settings: &EnsembleSettings) -> (Ensemble, GuidePage) {
     (ensemble, page)
 }
 
-/// Changes only the files, so the sessions of the running servers keep their long timeouts.
-pub(super) fn shorten_restore_wait(ensemble: &Ensemble) {
-    for sid in ensemble.sids() {
-        let path = ensemble.data_dir(sid).join("zoo.cfg");
-        let config = fs::read_to_string(&path).unwrap();
-        let wait_ms = RESTORE_WAIT.as_millis();
-        fs::write(path, format!("{config}maxSessionTimeout={wait_ms}\n")).unwrap();
-    }
+/// Follows the section "Restore". No client relies on a lock, so the test skips the wait.
+pub(super) fn restore(ensemble: &mut Ensemble) {
+    read_page()
+        .replace("sleep 40", "true")
+        .follow("Restore", ensemble);
+    ensemble.wait_until_all_serve(WAIT_MAX);
 }
 
 fn tree_of(ensemble: &Ensemble, sid: u8) -> TreeDump {
@@ -57,117 +51,33 @@ fn acquire_lock(client: &mut RawClient) -> Zxid {
     client.last_zxid_seen()
 }
 
-/// Follows a section that ends with a restore. All members must serve when the command returns.
-fn restore_and_compare(heading: &str, ensemble: &mut Ensemble, expected: &TreeDump) {
-    shorten_restore_wait(ensemble);
-    let began = Instant::now();
-    let printed = read_page().follow(heading, ensemble);
-    assert!(began.elapsed() >= RESTORE_WAIT);
-    assert_eq!(printed.matches(": follower\n").count(), 2, "{printed}");
-    assert_restored(ensemble, expected);
-}
-
-fn assert_restored(ensemble: &Ensemble, expected: &TreeDump) {
+fn restore_and_compare(ensemble: &mut Ensemble, expected: &TreeDump) {
+    restore(ensemble);
     for sid in ensemble.sids() {
         let changed = ["/locks", "/zookeeper/config"];
         assert_same_tree("restored", &tree_of(ensemble, sid), expected, &changed);
-        assert!(!ensemble.data_dir(sid).join("restore-step.tmp").exists());
+        assert!(!ensemble.data_dir(sid).join("restore.tmp").exists());
     }
 }
 
-#[track_caller]
-fn assert_fails(command: &str, ensemble: &mut Ensemble, texts: [&str; 2], running: &[u8]) {
-    let output = read_page().try_run(command, ensemble);
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "{errors}");
-    assert!(texts.iter().all(|text| errors.contains(text)), "{errors}");
-    assert_eq!(ensemble.running_sids(), running, "{errors}");
-}
-
 #[test]
-fn a_failed_restore_names_the_state_of_the_ensemble_and_can_be_repeated() {
-    const RESTORE: &str = "zk restore backup.zk --hosts zk1,zk2,zk3 --overwrite";
-    const UNTOUCHED: &str = "this run has stopped no member";
+fn an_interrupted_restore_can_be_repeated() {
     let (mut ensemble, mut page) = start_with_data(&ensemble_settings());
     let expected = tree_of(&ensemble, 1);
     page.follow("Back up", &mut ensemble);
-    page.run(
-        "zk create /later; head -c -1 backup.zk > cut.zk",
-        &mut ensemble,
-    );
-    let lock = "ssh zk1 zk restore-step lock /etc/zk-server/zoo.cfg";
-    for (command, texts) in [
-        (RESTORE.replace("backup", "cut"), ["cut.zk", "as a backup"]),
-        (RESTORE.replace(",zk3", ""), ["lacks server.3", UNTOUCHED]),
-        (lock.to_owned(), ["still listens", "stop it"]),
-    ] {
-        assert_fails(&command, &mut ensemble, texts, &[1, 2, 3]);
+    page.run("zk create /later", &mut ensemble);
+    for command in page.commands("Restore") {
+        if command.contains("--ticket") {
+            page.run(&command.replace(" zk3", ""), &mut ensemble);
+            break;
+        }
+        page.run(&command, &mut ensemble);
     }
-    let other_config = ensemble.data_dir(2).join("other.cfg");
-    fs::write(&other_config, "").unwrap();
-    let texts = ["no unit zk-server starts with", UNTOUCHED];
-    assert_fails(RESTORE, &mut ensemble, texts, &[1, 2, 3]);
-    fs::remove_file(other_config).unwrap();
-    let fail_at = |ensemble: &mut Ensemble, sid: u8, step: &str, state: &str, running: &[u8]| {
-        let (file, host) = (
-            ensemble.data_dir(sid).join("failing-command"),
-            ensemble.address(sid),
-        );
-        fs::write(&file, step).unwrap();
-        let cause = format!("Connection to {} closed", host.ip());
-        assert_fails(RESTORE, ensemble, [&cause, state], running);
-        fs::remove_file(file).unwrap();
-    };
-    fail_at(&mut ensemble, 3, "receive", UNTOUCHED, &[1, 2, 3]);
-    fail_at(
-        &mut ensemble,
-        3,
-        "systemctl stop",
-        "only if no earlier run",
-        &[3],
-    );
-    fail_at(&mut ensemble, 2, "--overwrite", "start no member", &[]);
-    let interrupt = format!(
-        ": > log; {RESTORE} 2> log & until grep -q waiting log; do kill -0 $!; sleep 0.1; done
-        kill -INT $!; wait $! || {{ cat log >&2; exit 1; }}"
-    );
-    assert_fails(
-        &interrupt,
-        &mut ensemble,
-        ["interrupted", "start no member"],
-        &[],
-    );
-    shorten_restore_wait(&ensemble);
-    fail_at(&mut ensemble, 1, "systemctl start", "start those", &[2, 3]);
 
-    page.run(&format!("{RESTORE} --sudo"), &mut ensemble);
-    assert_restored(&ensemble, &expected);
-    let old_data = "ssh zk1 'cd /var/lib/zk-server; ls sudo-was-used
+    restore_and_compare(&mut ensemble, &expected);
+    let old_data = "ssh zk1 'cd /var/lib/zk-server
         zk restore $(ls -d version-2/*.overwritten | head -1) --output old.zk; zk snapshot old.zk'";
     assert!(page.run(old_data, &mut ensemble).contains("/later"));
-}
-
-#[test]
-fn a_standalone_server_with_settings_in_its_variables_is_restored_above_a_given_zxid() {
-    const JAAS_KEY: &str = "java.security.auth.login.config";
-    let (mut server, mut page) = start_with_data(&EnsembleSettings::standalone(ServerKind::Ours));
-    let expected = tree_of(&server, 1);
-    page.follow("Back up", &mut server);
-    let jaas = server.data_dir(1).join("jaas.conf").display().to_string();
-    server.configure(1, |settings| settings.with_system_property(JAAS_KEY, &jaas));
-    let variables = format!("SERVER_JVMFLAGS=\"-Xmx1g -D{JAAS_KEY}={jaas}\"\n");
-    fs::write(server.data_dir(1).join("variables"), variables).unwrap();
-    page.run(
-        "ssh zk1 sed -i /^java.security/d /etc/zk-server/zoo.cfg",
-        &mut server,
-    );
-    shorten_restore_wait(&server);
-    let restore = "zk restore backup.zk --hosts zk1 --overwrite --above-zxid 7000000000000001 2>&1";
-    let printed = page.run(restore, &mut server);
-    assert!(printed.contains("ahead of the clock"), "{printed}");
-    assert!(printed.ends_with(": standalone\n"), "{printed}");
-    assert_restored(&server, &expected);
-    assert!(server.status(1).unwrap().zxid > Zxid(0x7000_0000_0000_0001));
 }
 
 #[test]
@@ -181,7 +91,7 @@ fn a_restore_expires_old_sessions_and_keeps_fencing_tokens_growing() {
     page.follow("Back up", &mut ensemble);
     for _ in 0..2 {
         create_persistent(&mut holder, "/after-the-backup", None);
-        restore_and_compare("Restore", &mut ensemble, &expected);
+        restore_and_compare(&mut ensemble, &expected);
         let resumed = RawClient::open_or_resume(
             Some(&holder),
             ensemble.address(2),
@@ -210,7 +120,7 @@ fn a_restored_copy_has_its_own_members_and_repairs_an_empty_one() {
         copy.folder().join("backup.zk"),
     )
     .unwrap();
-    restore_and_compare("Restore", &mut copy, &tree_of(&original, 1));
+    restore_and_compare(&mut copy, &tree_of(&original, 1));
     copy.stop(1);
     copy.wipe_data(1);
     copy.spawn(1);
@@ -253,5 +163,8 @@ fn the_last_member_with_data_restores_the_ensemble() {
     }
     ensemble.stop(3);
     let heading = "Recover from the loss of a majority";
-    restore_and_compare(heading, &mut ensemble, &expected);
+    read_page()
+        .replace("recovered.zk", "backup.zk")
+        .follow(heading, &mut ensemble);
+    restore_and_compare(&mut ensemble, &expected);
 }

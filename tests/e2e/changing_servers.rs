@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use zk_tests::ServerKind::{self, Ours};
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, PeerType, program_path, read_synced_tree};
 
-use super::backup::shorten_restore_wait;
+use super::backup::restore;
 use super::reconfig::{ReconfigWriters, read_membership, voters};
 use super::securing::give_files_to;
 use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_value};
@@ -182,8 +182,10 @@ fn the_first_zoo_cfg_undoes_a_reconfig_only_together_with_a_restore() {
     assert!(ensemble.output(1).contains(warning));
 
     write_first_files(&mut ensemble);
-    shorten_restore_wait(&ensemble);
-    read_page().follow("Force other members", &mut ensemble);
+    read_page()
+        .replace("last.zk", "backup.zk")
+        .follow("Force other members", &mut ensemble);
+    restore(&mut ensemble);
     assert_voters(&ensemble, &[1, 2, 3]);
     assert!(read_synced_tree(ensemble.address(3)).contains_key("/kept"));
 }

@@ -119,12 +119,21 @@ fn back_up_under_writes(
 fn start_restored(settings: &EnsembleSettings, backup: &Path) -> Ensemble {
     let (mut ensemble, mut ticket) = (Ensemble::new(settings), None);
     for sid in RUNNING_SIDS {
+        let (config, data_dir) = (
+            ensemble.folder().join("restore.cfg"),
+            ensemble.data_dir(sid),
+        );
+        std::fs::write(
+            &config,
+            format!("dataDir={}\nclientPort=1", data_dir.display()),
+        )
+        .unwrap();
         let mut command = Command::new(program_path("zk"));
         command
             .arg("restore")
             .arg(backup)
-            .arg("--data-dir")
-            .arg(ensemble.data_dir(sid));
+            .arg("--config")
+            .arg(config);
         let (printed, _) = run_program(command.args(ticket), "");
         ticket = Some(format!("--ticket={printed}"));
     }

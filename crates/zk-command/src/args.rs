@@ -25,7 +25,6 @@ use crate::member::MemberVerb;
 use crate::pod::PodArgs;
 use crate::purge::PurgeArgs;
 use crate::restore::RestoreArgs;
-use crate::restore::hosts::steps::RestoreStep;
 use crate::restore_points::RestorePointsArgs;
 use crate::security::{Connector, SecurityOptions};
 use crate::set_aside::SetAsideVerb;
@@ -249,9 +248,6 @@ pub(crate) enum CliCommand {
     /// Write manual pages and shell completions into a folder such as /usr/local/share
     #[command(hide = true)]
     Manuals { share: PathBuf },
-    /// Run a step of `zk restore --hosts` on this member
-    #[command(subcommand, hide = true)]
-    RestoreStep(RestoreStep),
 }
 
 /// Commands of the shell. `help COMMAND` prints the options of one.

@@ -127,11 +127,16 @@ impl ChartPod {
         let backup = self.files.backup_path();
         io::copy(&mut io::stdin(), &mut fs::File::create(&backup)?)?;
         let session_timeout = longest_session_timeout(&self.files.data_dir, &self.files.log_dir);
+        // The pod has no zoo.cfg before it has members.
+        let mut config = tempfile::NamedTempFile::new_in(&self.files.data_dir)?;
+        writeln!(config, "dataDir={}", self.files.data_dir.display())?;
+        writeln!(config, "dataLogDir={}", self.files.log_dir.display())?;
+        writeln!(config, "clientPort=2181")?;
         let mut restore = Command::new(env::current_exe()?);
-        restore.arg("restore").arg(&backup).arg("--overwrite");
-        restore.arg("--data-dir").arg(&self.files.data_dir);
-        restore.arg("--data-log-dir").arg(&self.files.log_dir);
+        restore.env_clear().arg("restore").arg(&backup);
+        restore.args(["--overwrite", "--config"]).arg(config.path());
         let output = restore.output()?;
+        config.close()?;
         let errors = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "{}", errors.trim());
         // The last line is advice about a ticket. The other members copy the data, and need none.

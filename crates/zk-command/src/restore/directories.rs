@@ -15,7 +15,7 @@ use zk_startup::backup::{
     Backup, BackupError, RestoreTicket, clock_epoch, generate_history_id, longest_session_timeout,
 };
 use zk_startup::config::ListenAddress;
-use zk_storage::{RealFileSystem, RestoreTarget, SetAsideStore, StorageConfig};
+use zk_storage::{RealFileSystem, RestoreTarget, StorageConfig};
 
 use super::RestoreArgs;
 use crate::args::GlobalOptions;
@@ -48,15 +48,12 @@ pub(super) fn restore(
     let (source_zxid, ephemerals) = (backup.zxid(), backup.tree().ephemeral_count());
     let restore = || backup.restore_with_ticket(target, ticket);
     let first_zxid = with_spinner("writing the data directory", restore)?;
-    let wait = timeout.map_or("maxSessionTimeout".to_owned(), |timeout| {
-        format!("{timeout:?}")
-    });
     print_notice(
         options.json,
         format_args!(
             "restored the state at zxid {source_zxid} without its {ephemerals} ephemeral znodes; \
              the history continues at {first_zxid}. Restore all other members with --ticket \
-             before you start any member, and wait {wait} for the old sessions to end"
+             before you start any member, and wait {timeout:?} for the old sessions to end"
         ),
     );
     Ok(Printer::new(options.json).print(&TextOrJson {
@@ -71,41 +68,28 @@ pub(super) fn restore(
 }
 
 /// Also returns the longest session timeout in the data that the restore replaces.
-fn open_target(args: &RestoreArgs) -> anyhow::Result<(RestoreTarget, Option<Duration>)> {
-    let (data_dir, data_log_dir) = if let Some(dir) = &args.data_dir {
-        (
-            dir.clone(),
-            args.data_log_dir.as_ref().unwrap_or(dir).clone(),
-        )
-    } else {
-        let path = args.config.as_ref().expect("the command line has a target");
-        let config = load_config(path)?;
-        check_server_is_stopped(&config)?;
-        (config.data_dir, config.data_log_dir)
+fn open_target(args: &RestoreArgs) -> anyhow::Result<(RestoreTarget, Duration)> {
+    let config = load_config(args.config.as_ref().expect("the command line has a target"))?;
+    check_server_is_stopped(&config)?;
+    check_owner(&config.data_dir)?;
+    let storage = StorageConfig {
+        data_log_dir: config.data_log_dir.clone(),
+        ..StorageConfig::new(&config.data_dir)
     };
-    check_owner(&data_dir)?;
-    let (fs, name) = (Arc::new(RealFileSystem), data_dir.display());
-    ensure!(
-        !data_dir.ends_with("version-2"),
-        "{name} is not a dataDir: name its parent"
-    );
-    ensure!(
-        args.config.is_some()
-            || args.data_log_dir.is_some()
-            || !SetAsideStore::new(fs, &data_dir, &data_log_dir).lacks_log_dir()?,
-        "the server of {name} has a dataLogDir: add --data-log-dir"
-    );
-    let target = lock_directories(&data_dir, &data_log_dir)?;
+    let target = RestoreTarget::open(Arc::new(RealFileSystem), storage)?;
     ensure!(
         args.overwrite || !target.has_data()?,
-        "the server of {name} has data: add --overwrite to set that data aside"
+        "the server of {} has data: add --overwrite to set that data aside",
+        config.data_dir.display()
     );
-    Ok((target, longest_session_timeout(&data_dir, &data_log_dir)))
+    let timeout_max = config.core.session_timeout_max;
+    let timeout = longest_session_timeout(&config.data_dir, &config.data_log_dir);
+    Ok((target, timeout.unwrap_or(timeout_max).min(timeout_max)))
 }
 
 /// Apache's server ignores the lock on the directories, so only its ports show that it runs.
 #[expect(clippy::disallowed_methods, reason = "it probes ports")]
-pub(super) fn check_server_is_stopped(config: &Config) -> anyhow::Result<()> {
+fn check_server_is_stopped(config: &Config) -> anyhow::Result<()> {
     for (address, port) in config.client_port.endpoints() {
         let hosts: &[&str] = match &address {
             ListenAddress::Nowhere => continue,
@@ -119,20 +103,10 @@ pub(super) fn check_server_is_stopped(config: &Config) -> anyhow::Result<()> {
         };
         ensure!(
             !hosts.iter().any(is_in_use),
-            "a server still listens on the client port {port}: stop it, or use --data-dir if \
-             that server has other directories"
+            "a server still listens on the client port {port}: stop it"
         );
     }
     Ok(())
-}
-
-pub(super) fn lock_directories(data_dir: &Path, log_dir: &Path) -> anyhow::Result<RestoreTarget> {
-    let config = StorageConfig {
-        data_log_dir: log_dir.to_owned(),
-        ..StorageConfig::new(data_dir)
-    };
-    // The text of the error already contains its cause.
-    RestoreTarget::open(Arc::new(RealFileSystem), config).map_err(|error| anyhow!("{error}"))
 }
 
 /// Only their owner can read the restored files. A missing directory has no owner to compare.

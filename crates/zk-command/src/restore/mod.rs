@@ -1,8 +1,7 @@
-//! `zk restore`: reads a backup or a server's files, and writes the state to all members, to the
-//! directories of one member, to a backup file, or to a subtree of a running ensemble.
+//! `zk restore`: reads a backup or a server's files, and writes the state to the directories of a
+//! stopped server, to a backup file, or to a subtree of a running ensemble.
 
 mod directories;
-pub(crate) mod hosts;
 mod subtree;
 
 use std::ops::ControlFlow;
@@ -37,24 +36,10 @@ pub(crate) struct RestoreArgs {
     /// Accept data whose digest shows that the ensemble never had exactly this tree
     #[arg(long)]
     allow_inconsistent: bool,
-    /// Stop, restore and start these members over SSH. The list must name all members
-    #[arg(long, group = "target", value_delimiter = ',', value_name = "LIST")]
-    #[arg(requires = "overwrite")]
-    #[arg(conflicts_with_all = ["logs", "to_zxid", "to_time", "data_log_dir", "ticket"])]
-    hosts: Vec<String>,
-    /// Use sudo on the members, instead of logging in as root
-    #[arg(long, conflicts_with_all = ["config", "data_dir", "output", "subtree"])]
-    sudo: bool,
-    /// Restore only the stopped server with this zoo.cfg, and print a ticket. Start no member until
+    /// Restore the stopped server with this zoo.cfg, and print a ticket. Start no member until
     /// all are restored, and the printed time has passed since the last one stopped
     #[arg(long, group = "target", value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The same as --config, for this dataDir. It cannot notice that Apache's server still runs
-    #[arg(long, group = "target", value_name = "DIR")]
-    data_dir: Option<PathBuf>,
-    /// The dataLogDir that belongs to --data-dir, if the server has one
-    #[arg(long, conflicts_with_all = ["config", "output", "subtree"], value_name = "DIR")]
-    data_log_dir: Option<PathBuf>,
     /// The ticket that the restore of the first member printed. All other members need it
     #[arg(long, conflicts_with_all = ["output", "subtree"])]
     ticket: Option<RestoreTicket>,
@@ -76,9 +61,6 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
-    if !args.hosts.is_empty() {
-        return hosts::restore(options, args);
-    }
     let (backup, newest_zxid) = with_spinner("reading the source", || read_source(options, args))?;
     check_consistency(options, backup.summary(), args.allow_inconsistent)?;
     if let Some(top) = &args.subtree {

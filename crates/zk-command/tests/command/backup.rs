@@ -27,6 +27,12 @@ pub(super) struct BackupFixture {
 impl BackupFixture {
     pub(super) async fn start() -> Self {
         let dir = TempDir::new().unwrap();
+        for (name, lines) in [
+            ("zoo.cfg", "dataDir=data\ndataLogDir=logs"),
+            ("other.cfg", "dataDir=other"),
+        ] {
+            fs::write(dir.path().join(name), format!("{lines}\nclientPort=1")).unwrap();
+        }
         let server = TestServer::start_with(|config| {
             config.data_dir = dir.path().join("data");
             config.data_log_dir = dir.path().join("logs");
@@ -109,13 +115,13 @@ async fn a_backup_is_private_and_only_a_complete_one_replaces_it() {
     test.back_up("b --overwrite")
         .await
         .assert_exit(1, "access denied");
-    assert_eq!(fs::read_dir(&test.dir).unwrap().count(), 3);
+    assert_eq!(fs::read_dir(&test.dir).unwrap().count(), 5);
     test.zk("backup --verify b").await.text();
     test.damage("b", b"content");
     test.zk("backup --verify b")
         .await
         .assert_exit(1, "checksum");
-    test.zk("restore b --data-dir other")
+    test.zk("restore b --config other.cfg")
         .await
         .assert_exit(1, "checksum");
     assert!(!test.path("other").exists());
@@ -206,16 +212,14 @@ async fn zxids_grow_when_one_backup_is_restored_twice_on_empty_disks() {
         for name in ["data", "logs"] {
             fs::remove_dir_all(test.path(name)).unwrap();
         }
-        test.zk("restore b --data-dir data --data-log-dir logs")
-            .await
-            .text();
+        test.zk("restore b --config zoo.cfg").await.text();
         test.server.resume().await.unwrap();
         let zxid = test.create("/lock", "").await;
         assert!(zxid.epoch() > last.epoch(), "{zxid} follows {last}");
         last = zxid;
     }
     let run = test
-        .zk("restore b --data-dir other --above-zxid 7000000000000001 --json")
+        .zk("restore b --config other.cfg --above-zxid 7000000000000001 --json")
         .await;
     assert_eq!(run.json()[0]["first_zxid"], "0x7001000000000001");
 }
@@ -225,16 +229,13 @@ async fn a_restore_overwrites_only_on_request_and_keeps_the_old_data() {
     let mut test = BackupFixture::start().await;
     test.back_up("b").await.text();
     test.create("/later", "").await;
-    let target = "--data-dir data --data-log-dir logs";
+    let target = "--config zoo.cfg";
     let overwrite = format!("restore b {target} --overwrite");
     test.zk(&overwrite).await.assert_exit(1, "is locked");
     test.server.stop().await.unwrap();
     test.zk(&format!("restore b {target}"))
         .await
         .assert_exit(1, "add --overwrite");
-    test.zk("restore b --data-dir data --overwrite")
-        .await
-        .assert_exit(1, "add --data-log-dir");
     let ticket = test.zk(&overwrite).await.text().trim().to_owned();
     let copy = "version-2/set-aside.1.overwritten";
     let undo = format!("restore data/{copy} --logs logs/{copy} {target} --overwrite");
@@ -366,9 +367,9 @@ async fn a_restore_changes_nothing_while_another_server_has_the_client_port() {
     for address in ["", "clientPortAddress=127.0.0.1"] {
         let config = format!("dataDir=other\nclientPort={port}\n{address}");
         fs::write(test.path("zoo.cfg"), config).unwrap();
-        for line in ["restore b --config zoo.cfg", "restore-step lock zoo.cfg"] {
-            test.zk(line).await.assert_exit(1, "still listens");
-            assert!(!test.path("other").exists());
-        }
+        test.zk("restore b --config zoo.cfg")
+            .await
+            .assert_exit(1, "still listens");
+        assert!(!test.path("other").exists());
     }
 }

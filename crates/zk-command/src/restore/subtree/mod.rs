@@ -26,7 +26,7 @@ use plan::RestorePlan;
 
 /// The options of `--subtree`.
 #[derive(Debug, Args)]
-#[group(conflicts_with_all = ["hosts", "config", "data_dir", "output"])]
+#[group(conflicts_with_all = ["config", "output"])]
 pub(super) struct SubtreeArgs {
     /// What to do with znodes of --subtree that exist
     #[arg(long, default_value = "fail")]
