@@ -2,6 +2,15 @@
 
 use zk_proto::{Acl, Id, Perms};
 
+/// An ACL on the command line. With a plain `Vec`, clap would expect an argument that can be
+/// repeated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AclArgument(pub(crate) Vec<Acl>);
+
+pub(crate) fn parse_acl_argument(text: &str) -> Result<AclArgument, String> {
+    parse_acl(text).map(AclArgument)
+}
+
 /// The letters of the permissions, in the order in which they are printed.
 const PERMISSION_LETTERS: [(char, Perms); 5] = [
     ('c', Perms::CREATE),

@@ -1,12 +1,59 @@
 //! `zk barrier`: set, remove, and wait for a barrier.
 
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
 use tokio::sync::mpsc;
 use zk_recipes::Barrier;
 
-use crate::args::{GlobalOptions, SimpleBarrierVerb};
 use crate::error::{Result, print_notice};
+use crate::options::GlobalOptions;
+use crate::parse::parse_duration;
 use crate::session::{self, CliSession};
-use crate::with_lock::EXIT_TIMED_OUT;
+use crate::with_lock::{EXIT_TIMED_OUT, LockArgs};
+
+/// The commands for barriers.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BarrierVerb {
+    #[command(flatten)]
+    Simple(SimpleBarrierVerb),
+    /// Run a command as soon as enough clients have joined, and wait until the commands of all have
+    /// ended
+    Join(BarrierJoinArgs),
+}
+
+/// The commands for a barrier that holds clients back until somebody removes it.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SimpleBarrierVerb {
+    /// Set a barrier: clients that wait for it wait until somebody removes it
+    Set {
+        /// The path of the barrier
+        path: String,
+    },
+    /// Remove a barrier
+    Remove {
+        /// The path of the barrier
+        path: String,
+    },
+    /// Wait until there is no barrier
+    Wait {
+        /// How long to wait, such as 10s. Then the exit code is 124
+        #[arg(long, value_parser = parse_duration, value_name = "D")]
+        wait: Option<Duration>,
+        /// The path of the barrier
+        path: String,
+    },
+}
+
+/// Options of `barrier join`.
+#[derive(Debug, Args)]
+pub(crate) struct BarrierJoinArgs {
+    /// The number of clients
+    #[arg(long, value_name = "N")]
+    pub(crate) members: usize,
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+}
 
 /// Runs the command, and returns the exit code.
 pub(crate) async fn run(options: &GlobalOptions, verb: &SimpleBarrierVerb) -> Result<u8> {

@@ -16,9 +16,9 @@ use zk_survey::{
     send_word,
 };
 
-use crate::args::GlobalOptions;
 use crate::error::{CliError, Result, print_notice};
 use crate::member::CONFIG_PATH;
+use crate::options::GlobalOptions;
 use crate::output::{HexId, Printable, Printer};
 use crate::security::Connector;
 

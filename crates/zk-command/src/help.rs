@@ -70,7 +70,7 @@ pub(crate) fn group_commands(cli: Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Cli;
+    use crate::cli::Cli;
 
     #[test]
     fn each_command_is_in_one_group() {

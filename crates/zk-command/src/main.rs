@@ -4,10 +4,10 @@
 //! operations, and `zk-storage` reads the files.
 
 mod acl;
-mod args;
 mod backup;
 mod barrier;
 mod bench;
+mod cli;
 mod client_config;
 mod credentials;
 mod doctor;
@@ -17,12 +17,15 @@ mod help;
 mod inspect;
 mod local_server;
 mod member;
+mod options;
 mod output;
+mod parse;
 mod pod;
 mod probe;
 mod purge;
 mod restore;
 mod restore_points;
+mod runtime;
 mod security;
 mod session;
 mod set_aside;
@@ -31,7 +34,6 @@ mod top;
 mod verbs;
 mod with_lock;
 
-use std::convert::Infallible;
 use std::net::ToSocketAddrs;
 use std::process::ExitCode;
 
@@ -40,12 +42,16 @@ use tokio::sync::mpsc;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
-use crate::args::{BarrierVerb, Cli, CliCommand, GlobalOptions, LockArgs, RwlockMode, Verb};
+use crate::barrier::BarrierVerb;
 use crate::bench::{BenchArgs, BenchTarget};
+use crate::cli::{Cli, CliCommand};
 use crate::error::{CliError, Result, usage_error};
+use crate::options::GlobalOptions;
 use crate::output::{EventOutput, Printer};
+use crate::runtime::{block_on, run_reporting_outages, run_until_ctrl_c};
 use crate::session::CliSession;
-use crate::with_lock::LockKind;
+use crate::verbs::Verb;
+use crate::with_lock::{LockArgs, LockKind, RwlockMode};
 
 const ONLY_IN_SHELL_MESSAGE: &str =
     "this command works only in the interactive shell: run zk without a command";
@@ -53,10 +59,10 @@ const ONLY_IN_SHELL_MESSAGE: &str =
 const EXIT_LOCK_FAILED: u8 = 125;
 
 fn main() -> ExitCode {
-    let words = args::normalize_zkcli_options(std::env::args_os());
+    let words = parse::normalize_zkcli_options(std::env::args_os());
     let cli = match Cli::parse_words(&words) {
         Ok(cli) => cli,
-        Err(error) if error.use_stderr() && args::has_json_flag(&words) => {
+        Err(error) if error.use_stderr() && cli::has_json_flag(&words) => {
             let error = CliError::from(error);
             error.report(true);
             return ExitCode::from(error.exit_code());
@@ -160,14 +166,6 @@ fn run(cli: Cli) -> Result<u8> {
     }
 }
 
-/// Runs on a runtime of one thread.
-fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    runtime.block_on(work)
-}
-
 /// Returns a special exit code if zk itself fails, so that scripts can distinguish this from a
 /// failure of the command.
 fn run_with_lock(options: &GlobalOptions, args: &LockArgs, lock_kind: LockKind) -> Result<u8> {
@@ -199,28 +197,6 @@ async fn run_verb(options: &GlobalOptions, verb: Verb) -> Result {
     .await;
     session.close().await;
     result
-}
-
-/// Runs `work` until ^C is pressed, and reports lost connections meanwhile.
-async fn run_reporting_outages<T>(
-    outages: impl Future<Output = Infallible>,
-    work: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    tokio::select! {
-        result = run_until_ctrl_c(work) => result,
-        never = outages => match never {},
-    }
-}
-
-/// Runs `work` until ^C is pressed.
-async fn run_until_ctrl_c<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::select! {
-        result = work => result,
-        interrupted = tokio::signal::ctrl_c() => {
-            interrupted?;
-            Err(CliError::Interrupted)
-        }
-    }
 }
 
 #[expect(

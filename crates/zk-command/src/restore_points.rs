@@ -13,9 +13,9 @@ use zk_proto::{SessionId, Txn, TxnHeader, TxnRecord, Zxid};
 use zk_startup::backup::BackupError;
 use zk_storage::{RealFileSystem, RestorePoint, StoredHistory};
 
-use crate::args::parse_znode_path;
 use crate::error::{CliError, Result};
 use crate::output::{HexId, Printer, TextOrJson};
+use crate::parse::parse_znode_path;
 
 /// Two deletions of a session belong to one `deleteall` if they are at most this far apart.
 const DELETEALL_PAUSE_MS_MAX: i64 = 10_000;

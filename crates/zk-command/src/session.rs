@@ -9,8 +9,8 @@ use tokio::sync::{mpsc, oneshot};
 use zk_client::{Client, ClientBuilder, SessionEnd, State, WatchEnd, WatchItem};
 use zk_proto::WatcherType;
 
-use crate::args::GlobalOptions;
 use crate::error::{CliError, Result, print_notice};
+use crate::options::GlobalOptions;
 use crate::probe;
 
 /// The time limit for closing the session.

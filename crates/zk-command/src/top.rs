@@ -7,9 +7,9 @@ use futures::future::join_all;
 use serde::Serialize;
 use zk_survey::ClientLoad;
 
-use crate::args::GlobalOptions;
 use crate::ensemble::EnsembleAccess;
 use crate::error::{CliError, Result, print_notice};
+use crate::options::GlobalOptions;
 use crate::output::{Printable, Printer};
 
 #[derive(Debug, Serialize)]

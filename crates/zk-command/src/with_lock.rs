@@ -19,12 +19,14 @@
 //! `ZK_TOKEN` protects a system against writes of such a command.
 
 use std::convert::Infallible;
+use std::ffi::OsString;
 use std::io::{self, ErrorKind, IsTerminal};
 use std::os::unix::process::ExitStatusExt;
 use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use clap::{Args, ValueEnum};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use humantime::FormattedDuration;
@@ -40,10 +42,83 @@ use zk_recipes::{
     DoubleBarrier, LeaderLatch, LeaderView, LockOptions, LossReason, Mutex, RwLock, Semaphore, Term,
 };
 
-use crate::args::{GlobalOptions, LockArgs};
 use crate::credentials::SECRET_VARIABLES;
 use crate::error::{CliError, Result, print_notice};
+use crate::options::GlobalOptions;
+use crate::parse::parse_duration;
 use crate::session::{self, CliSession, WAIT_NOTICE_DELAY};
+
+/// Options of `lock` and `elect`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The command runs with two environment variables. ZK_TOKEN is a number that grows with every
+holder: a system that the command writes to can refuse writes with an older number. ZK_NODE is
+the znode that represents the lock. The command does not inherit the passwords in ZK_AUTH,
+ZK_SASL_PASSWORD and ZK_TLS_PASSWORD.
+
+If zk loses the lock, it sends SIGTERM to the command and all processes that the command
+started, and SIGKILL after --grace. zk sends SIGTERM one sixth of the session timeout, or of
+--disconnect-timeout, before another client could get the lock. The default of --grace ends the
+command within that time. zk prints a warning if --grace is longer.
+
+If zk itself is killed, the command continues without the lock. Another client gets the lock after
+--disconnect-timeout, or after the session timeout.
+
+zk passes signals on to the same processes. If some of them are still running when the command has
+ended, zk waits up to --grace before it releases the lock.")]
+pub(crate) struct LockArgs {
+    /// How long to wait for the lock, such as 10s. Without it, zk waits forever, but at most
+    /// --timeout for a server
+    #[arg(long, value_parser = parse_duration, value_name = "D")]
+    pub(crate) wait: Option<Duration>,
+    /// How long the command may take to end after SIGTERM. Then zk sends SIGKILL. The default is
+    /// 5s. If zk loses the lock, the default is at most one eighth of the session timeout or of
+    /// --disconnect-timeout
+    #[arg(long, value_parser = parse_duration, value_name = "D")]
+    pub(crate) grace: Option<Duration>,
+    /// How long the lock stays held if zk is killed, such as 2s. By default, this is the session
+    /// timeout. zk must also reach another server in this time if its connection is lost. Apache's
+    /// servers ignore this option
+    #[arg(long, value_parser = parse_duration, value_name = "D")]
+    pub(crate) disconnect_timeout: Option<Duration>,
+    /// Let the command read from the terminal. zk then ends only the command itself, not the
+    /// processes that it started
+    #[arg(long)]
+    pub(crate) foreground: bool,
+    /// The path of the lock. All clients that compete for it use the same path
+    pub(crate) path: String,
+    /// The command and its arguments
+    #[arg(last = true, required = true)]
+    pub(crate) command: Vec<OsString>,
+}
+
+/// Options of `rwlock`.
+#[derive(Debug, Args)]
+pub(crate) struct RwlockArgs {
+    /// How to hold the lock
+    pub(crate) access: RwlockMode,
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+}
+
+/// How to hold a read-write lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RwlockMode {
+    /// Together with other readers
+    Read,
+    /// Alone
+    Write,
+}
+
+/// Options of `semaphore`.
+#[derive(Debug, Args)]
+pub(crate) struct SemaphoreArgs {
+    /// The number of permits. All clients must use the same
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: u32,
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+}
 
 /// The exit codes are the same as those of `timeout(1)`.
 pub(crate) const EXIT_TIMED_OUT: u8 = 124;

@@ -22,9 +22,10 @@ use zk_client::{Client, ErrorCode, ErrorKind};
 use zk_startup::backup::{BackupError, BackupSummary};
 use zk_storage::RealFileSystem;
 
-use crate::args::GlobalOptions;
 use crate::error::{CliError, Result, print_notice, usage_error};
+use crate::options::GlobalOptions;
 use crate::output::{HexId, Printer, TextOrJson, start_spinner};
+use crate::runtime::{block_on, run_until_ctrl_c};
 use crate::session::CliSession;
 pub(crate) use file::PendingFile;
 
@@ -50,7 +51,7 @@ pub(crate) fn run(options: &GlobalOptions, args: &BackupArgs) -> Result {
     if args.verify {
         return print_summary(options, &args.file, verify(options, args, &args.file)?);
     }
-    let file = crate::block_on(crate::run_until_ctrl_c(download_from_any(options, args)))?;
+    let file = block_on(run_until_ctrl_c(download_from_any(options, args)))?;
     let summary = verify(options, args, file.temporary_path())?;
     file.persist()?;
     print_summary(options, &args.file, summary)

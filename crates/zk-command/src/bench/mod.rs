@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::args::parse_duration;
+use crate::parse::parse_duration;
 
 pub(crate) use run::run;
 

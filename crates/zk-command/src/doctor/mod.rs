@@ -16,9 +16,9 @@ use std::io::{self, Write};
 use serde::Serialize;
 use zk_survey::ServerSurvey;
 
-use crate::args::GlobalOptions;
 use crate::ensemble::EnsembleAccess;
 use crate::error::{CliError, Result};
+use crate::options::GlobalOptions;
 use crate::output::{Printable, Printer, start_spinner};
 use finding::{CheckFinding, FindingSeverity};
 

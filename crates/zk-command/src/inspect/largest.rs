@@ -8,9 +8,9 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 
 use super::tree_summary::{SubtreeSize, depth_of, read_tree_summary};
-use crate::args::parse_znode_path;
 use crate::error::{CliError, Result};
 use crate::output::{Printer, TextOrJson};
+use crate::parse::parse_znode_path;
 
 /// Options of `snapshot-top`.
 #[derive(Debug, Args)]

@@ -12,8 +12,8 @@ use zk_storage::IoError;
 
 pub(crate) use diff::{SnapshotDiffArgs, print as snapshot_diff};
 pub(crate) use largest::{SnapshotTopArgs, print as snapshot_top};
-pub(crate) use snapshot::print as snapshot;
-pub(crate) use txnlog::print as txnlog;
+pub(crate) use snapshot::{SnapshotArgs, print as snapshot};
+pub(crate) use txnlog::{TxnlogArgs, print as txnlog};
 
 use crate::error::CliError;
 

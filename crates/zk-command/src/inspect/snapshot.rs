@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use clap::Args;
 use serde::Serialize;
 use zk_proto::{Acl, EphemeralOwner, SnapshotNode};
 use zk_storage::{
@@ -11,10 +12,22 @@ use zk_storage::{
 };
 
 use super::{damaged_file_error, unreadable_file_error};
-use crate::args::SnapshotArgs;
 use crate::error::CliError;
 use crate::output::{AclEntry, DataEncoding, HexId, JsonStat, Printable, Printer, TextOrJson};
 use crate::verbs::dump::DumpLine;
+
+/// Options of `snapshot`.
+#[derive(Debug, Args)]
+pub(crate) struct SnapshotArgs {
+    /// Only check the file and print a summary
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// Also print the data of each znode. JSON output always has it
+    #[arg(short, long)]
+    pub(crate) data: bool,
+    /// The file, such as version-2/snapshot.0
+    pub(crate) file: PathBuf,
+}
 
 /// Prints every session and znode, and reports whether the file is complete and intact.
 pub(crate) fn print(args: &SnapshotArgs, out: Printer) -> crate::error::Result {

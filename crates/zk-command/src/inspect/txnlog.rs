@@ -1,16 +1,27 @@
 //! Prints and verifies transaction logs.
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 
+use clap::Args;
 use serde::Serialize;
 use serde_json::{Value, json};
 use zk_proto::{Acl, CreateTxn, OpCode, Txn, TxnRecord};
 use zk_storage::{RealFileSystem, TxnLogItem, TxnLogReader};
 
 use super::{damaged_file_error, unreadable_file_error};
-use crate::args::TxnlogArgs;
 use crate::error::Result;
 use crate::output::{AclEntry, HexId, JsonData, Printable, Printer, format_date};
+
+/// Options of `txnlog`.
+#[derive(Debug, Args)]
+pub(crate) struct TxnlogArgs {
+    /// Only check the file and print a summary
+    #[arg(short, long)]
+    pub(crate) quiet: bool,
+    /// The file, such as version-2/log.1
+    pub(crate) file: PathBuf,
+}
 
 /// Prints every transaction, and reports whether the file is intact.
 pub(crate) fn print(args: &TxnlogArgs, out: Printer) -> Result {

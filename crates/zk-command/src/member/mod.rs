@@ -21,9 +21,10 @@ use zk_client::{Client, ErrorCode, Outcome, RetryPolicy};
 use zk_proto::ServerId;
 use zk_proto::quorum::EnsembleConfig;
 
-use crate::args::{GlobalOptions, parse_duration};
 use crate::error::{CliError, Result};
+use crate::options::GlobalOptions;
 use crate::output::{HexId, Printer, TextOrJson};
+use crate::parse::parse_duration;
 use crate::session::CliSession;
 use change::{JoiningServer, MemberChange, count_spare_voters};
 use readiness::{VoterStates, find_outages, query_voters};

@@ -16,9 +16,9 @@ use zk_survey::{ReportedValues, ServerMode, ServerStatus};
 
 use super::change::JoiningServer;
 use super::read_membership;
-use crate::args::GlobalOptions;
 use crate::ensemble::{EnsembleAccess, QUERY_TIMEOUT_MAX, query_serving_server};
 use crate::error::{Result, print_notice};
+use crate::options::GlobalOptions;
 use crate::output::start_spinner;
 use crate::session::CliSession;
 

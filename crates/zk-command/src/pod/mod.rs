@@ -21,8 +21,8 @@ use clap::{Args, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 use zk_client::Client;
 
-use crate::args::GlobalOptions;
 use crate::error::{CliError, print_notice};
+use crate::options::GlobalOptions;
 use files::PodFiles;
 use names::{ChartNames, PodId, PodIds};
 

@@ -18,10 +18,10 @@ use zk_startup::config::ListenAddress;
 use zk_storage::{RealFileSystem, RestoreTarget, StorageConfig};
 
 use super::RestoreArgs;
-use crate::args::GlobalOptions;
 use crate::backup::with_spinner;
 use crate::error::{Result, print_notice};
 use crate::local_server::load_config;
+use crate::options::GlobalOptions;
 use crate::output::{HexId, Printer, TextOrJson};
 
 /// Prints only the ticket to standard output, so that a script can pass it on.

@@ -14,9 +14,11 @@ use zk_proto::Zxid;
 use zk_startup::backup::{Backup, BackupError, ReplayEnd, RestoreTicket};
 use zk_storage::{RealFileSystem, StoredHistory};
 
-use crate::args::{GlobalOptions, parse_hex, parse_znode_path};
 use crate::backup::{PendingFile, check_consistency, print_summary, with_spinner};
 use crate::error::{Result, print_notice, usage_error};
+use crate::options::GlobalOptions;
+use crate::parse::{parse_hex, parse_znode_path};
+use crate::runtime::block_on;
 use subtree::SubtreeArgs;
 
 #[derive(Debug, Args)]
@@ -64,7 +66,7 @@ pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
     let (backup, newest_zxid) = with_spinner("reading the source", || read_source(options, args))?;
     check_consistency(options, backup.summary(), args.allow_inconsistent)?;
     if let Some(top) = &args.subtree {
-        crate::block_on(subtree::restore(
+        block_on(subtree::restore(
             options,
             backup.tree(),
             top,

@@ -12,7 +12,7 @@ use tokio::runtime;
 use zk_client::Handle;
 use zk_proto::path::{join, parent_of};
 
-use crate::args::ShellLine;
+use crate::shell::args::ShellLine;
 
 /// How long a key press waits for the server.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);

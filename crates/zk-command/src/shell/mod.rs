@@ -8,6 +8,7 @@
 //! The line editor blocks, so it runs in its own thread. It sends one line at a time. When the line
 //! has been executed, the loop sends the next prompt.
 
+pub(crate) mod args;
 mod complete;
 mod editor;
 mod words;
@@ -18,11 +19,14 @@ use clap::Parser;
 use tokio::sync::mpsc;
 use zk_client::{State, WatchItem};
 
-use crate::args::{self, GlobalOptions, OnOff, ShellLineVerb, ShellVerb, Verb};
 use crate::error::{Result, usage_error};
+use crate::options::GlobalOptions;
 use crate::output::{EventOutput, MessageOutput, Printer, TextOrJson};
+use crate::parse::normalize_zkcli_options;
+use crate::runtime::{run_reporting_outages, run_until_ctrl_c};
 use crate::session::{self, CliSession};
-use crate::{run_reporting_outages, run_until_ctrl_c, verbs};
+use crate::verbs::{self, Verb};
+use args::{OnOff, ShellLine, ShellLineVerb, ShellVerb};
 use complete::CompletionHandle;
 use editor::{EditorInput, LineEditor};
 
@@ -247,7 +251,7 @@ impl Shell {
 /// Parses a line. If the line requests help, this prints the help and returns `None`.
 fn parse_line(line: &str) -> Result<Option<ShellLineVerb>> {
     let words = words::split(line).into_iter().map(Into::into);
-    match args::ShellLine::try_parse_from(args::normalize_zkcli_options(words)) {
+    match ShellLine::try_parse_from(normalize_zkcli_options(words)) {
         Ok(line) => Ok(Some(line.verb)),
         Err(error) if error.use_stderr() => Err(error.into()),
         Err(help) => {

@@ -1,13 +1,38 @@
 //! Prints and changes the membership of the ensemble.
 
+use std::path::PathBuf;
+
+use clap::Args;
 use futures::stream;
 use zk_proto::WatcherType;
 
-use crate::args::Verb;
-use crate::error::{CliError, Result, usage_error};
+use crate::error::{CliError, Result};
 use crate::member::CONFIG_PATH;
 use crate::output::{DataEncoding, HexId, NodeOutput, Printer, TextOrJson};
+use crate::parse::parse_hex;
 use crate::session::CliSession;
+
+#[derive(Debug, Args)]
+pub(crate) struct ReconfigArgs {
+    /// Print the Stat of the configuration
+    #[arg(short)]
+    pub(crate) stat: bool,
+    /// Change it only if the configuration has this version, in hexadecimal
+    #[arg(short, value_parser = parse_hex, value_name = "VERSION")]
+    pub(crate) version: Option<i64>,
+    /// A file that lists all members, as server.N= lines
+    #[arg(long, group = "whole", conflicts_with_all = ["add", "remove"])]
+    pub(crate) file: Option<PathBuf>,
+    /// All members: server.1=host:2888:3888;2181,…
+    #[arg(long, group = "whole", conflicts_with_all = ["add", "remove"])]
+    pub(crate) members: Option<String>,
+    /// Members to add: server.4=host:2888:3888;2181,…
+    #[arg(long, required_unless_present_any = ["whole", "remove"])]
+    pub(crate) add: Option<String>,
+    /// Ids of the members to remove, separated by commas
+    #[arg(long)]
+    pub(crate) remove: Option<String>,
+}
 
 pub(super) async fn print_membership(
     session: &mut CliSession,
@@ -66,18 +91,15 @@ fn client_address(server: &str) -> Option<String> {
     })
 }
 
-pub(super) async fn reconfigure(session: &CliSession, out: Printer, verb: Verb) -> Result {
-    let Verb::Reconfig {
+pub(super) async fn reconfigure(session: &CliSession, out: Printer, args: ReconfigArgs) -> Result {
+    let ReconfigArgs {
         stat,
         version,
         file,
         members,
         add,
         remove,
-    } = verb
-    else {
-        return usage_error("not a reconfig");
-    };
+    } = args;
     let members = match file {
         None => members,
         Some(path) => {

@@ -23,6 +23,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use futures::{Stream, StreamExt as _, stream};
 use serde::{Deserialize, Serialize, de};
 use serde_json::{Map, Value};
@@ -32,10 +33,20 @@ use zk_client::{Acl, Created, ErrorKind, Handle, Id, Perms};
 use zk_proto::EphemeralOwner;
 
 use crate::acl::parse_perms;
-use crate::args::ExistingNodePolicy;
 use crate::error::{CliError, Result, is_connection_error};
 use crate::output::{AclEntry, JsonData, Printer, TextOrJson};
 use crate::session::CliSession;
+
+/// The action of `load` for a znode that exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ExistingNodePolicy {
+    /// Stop with an error
+    Fail,
+    /// Leave the znode unchanged
+    Keep,
+    /// Replace its data and ACL
+    Overwrite,
+}
 
 /// A line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,19 +1,20 @@
 //! Runs the verbs.
 
+mod args;
 mod config;
 pub(crate) mod dump;
 mod node;
 mod quota;
-pub(crate) mod recipes;
+mod recipes;
 mod subtree;
 
 use serde_json::json;
 use zk_proto::WatcherType;
 
-use crate::args::{Verb, WatchMode};
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{CountOutput, EventOutput, MessageOutput, Printer, TextOrJson};
 use crate::session::CliSession;
+pub(crate) use args::{Verb, WatchMode};
 
 /// Runs a verb and prints its answer.
 pub(crate) async fn run(verb: Verb, session: &mut CliSession, out: Printer) -> Result {
@@ -46,7 +47,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
         Verb::Counter { add, set, path } => {
             recipes::run_counter_verb(session, out, path, add, set).await
         }
-        Verb::Create { .. } => node::create(session, out, verb).await,
+        Verb::Create(args) => node::create(session, out, args).await,
         Verb::Delete { version, path } => {
             node::delete(session, &path, version).await?;
             Ok(out.print_if_json(json!({ "deleted": path }))?)
@@ -123,7 +124,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             node::list_children(session, out, path, stat, legacy_watch.requests_watch(watch)).await
         }
         Verb::Queue(verb) => recipes::run_queue_verb(session, out, verb).await,
-        Verb::Reconfig { .. } => config::reconfigure(session, out, verb).await,
+        Verb::Reconfig(args) => config::reconfigure(session, out, args).await,
         Verb::RemoveWatches {
             children,
             data,
@@ -135,7 +136,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             let kind = watcher_type([children, data, persistent, recursive]);
             remove_watches(session, &path, kind)
         }
-        Verb::Set { .. } => node::set(session, out, verb).await,
+        Verb::Set(args) => node::set(session, out, args).await,
         Verb::SetAcl {
             recursive: true,
             stat,

@@ -1,15 +1,60 @@
 //! Verbs for one znode.
 
+use std::time::Duration;
+
+use clap::Args;
 use futures::stream;
 use zk_proto::{Acl, WatcherType};
 
-use crate::args::Verb;
-use crate::error::{CliError, Result, usage_error};
+use crate::acl::{AclArgument, parse_acl_argument};
+use crate::error::{CliError, Result};
 use crate::output::{
     AclOutput, ChildrenOutput, CreatedOutput, DataEncoding, JsonStat, NodeOutput, Printer,
     StatOutput, decode_base64,
 };
+use crate::parse::parse_duration;
 use crate::session::CliSession;
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// Append a counter to the name
+    #[arg(short)]
+    pub(crate) sequential: bool,
+    /// The server deletes the znode when the session ends
+    #[arg(short, conflicts_with_all = ["container", "ttl"])]
+    pub(crate) ephemeral: bool,
+    /// The server deletes the znode some time after its last child was deleted
+    #[arg(short, conflicts_with_all = ["sequential", "ttl"])]
+    pub(crate) container: bool,
+    /// The server deletes the znode when it has had no children and no change for this time. A
+    /// number without a unit is in milliseconds
+    #[arg(short, value_parser = parse_duration, value_name = "TTL")]
+    pub(crate) ttl: Option<Duration>,
+    /// The path of the znode; with -s, the path before the counter
+    pub(crate) path: String,
+    /// Its data
+    pub(crate) data: Option<String>,
+    /// Its ACL, such as world:anyone:r,digest:user:hash:cdrwa
+    #[arg(value_parser = parse_acl_argument)]
+    pub(crate) acl: Option<AclArgument>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SetArgs {
+    /// Print the Stat
+    #[arg(short)]
+    stat: bool,
+    /// Replace it only if it has this version
+    #[arg(short, allow_negative_numbers = true)]
+    version: Option<i32>,
+    /// DATA is in base64
+    #[arg(short)]
+    base64: bool,
+    /// The znode
+    path: String,
+    /// The data
+    data: String,
+}
 
 pub(super) fn encoding_from_flags(base64: bool, hex: bool) -> DataEncoding {
     match (base64, hex) {
@@ -19,8 +64,8 @@ pub(super) fn encoding_from_flags(base64: bool, hex: bool) -> DataEncoding {
     }
 }
 
-pub(super) async fn create(session: &CliSession, out: Printer, verb: Verb) -> Result {
-    let Verb::Create {
+pub(super) async fn create(session: &CliSession, out: Printer, args: CreateArgs) -> Result {
+    let CreateArgs {
         sequential,
         ephemeral,
         container,
@@ -28,10 +73,7 @@ pub(super) async fn create(session: &CliSession, out: Printer, verb: Verb) -> Re
         path,
         data,
         acl,
-    } = verb
-    else {
-        return usage_error("not a create");
-    };
+    } = args;
     let mut create = session
         .chroot_handle()
         .create(path, data.unwrap_or_default());
@@ -111,17 +153,14 @@ pub(super) async fn list_children(
     Ok(out.print(&ChildrenOutput::new(path, children.names, stat))?)
 }
 
-pub(super) async fn set(session: &CliSession, out: Printer, verb: Verb) -> Result {
-    let Verb::Set {
+pub(super) async fn set(session: &CliSession, out: Printer, args: SetArgs) -> Result {
+    let SetArgs {
         stat,
         version,
         base64,
         path,
         data,
-    } = verb
-    else {
-        return usage_error("not a set");
-    };
+    } = args;
     let data = if base64 {
         decode_base64(&data).map_err(CliError::Usage)?
     } else {

@@ -1,6 +1,7 @@
 //! Reads and writes the [znodes of quotas](zk_proto::quota) (`SetQuotaCommand`, `DelQuotaCommand`,
 //! 3.9.5).
 
+use clap::Args;
 use serde_json::json;
 use zk_client::{ErrorKind, Handle};
 use zk_proto::path::{join, parent_of};
@@ -9,10 +10,27 @@ use zk_proto::quota::{
     UNLIMITED,
 };
 
-use crate::args::QuotaLimitArgs;
 use crate::error::{CliError, Result};
 use crate::output::{MessageOutput, Printer, TextOrJson};
 use crate::session::CliSession;
+
+/// One quota.
+#[derive(Debug, Clone, Copy, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct QuotaLimitArgs {
+    /// Soft limit for the number of znodes: the server logs a warning above it
+    #[arg(short = 'n', value_parser = clap::value_parser!(i64).range(1..), value_name = "COUNT")]
+    pub(crate) count: Option<i64>,
+    /// Soft limit for bytes: the server logs a warning above it
+    #[arg(short = 'b', value_parser = clap::value_parser!(i64).range(0..), value_name = "BYTES")]
+    pub(crate) bytes: Option<i64>,
+    /// Hard limit for the number of znodes: a server with enforceQuota=true refuses writes above it
+    #[arg(short = 'N', value_parser = clap::value_parser!(i64).range(1..), value_name = "COUNT")]
+    pub(crate) hard_count: Option<i64>,
+    /// Hard limit for bytes: a server with enforceQuota=true refuses writes above it
+    #[arg(short = 'B', value_parser = clap::value_parser!(i64).range(0..), value_name = "BYTES")]
+    pub(crate) hard_bytes: Option<i64>,
+}
 
 /// The path of the znode that contains the quota of `path`.
 fn quota_path(session: &CliSession, path: &str) -> String {

@@ -13,9 +13,9 @@ use zk_recipes::{
     Registry, ServiceInstance, TaskPool,
 };
 
-use crate::args::parse_duration;
 use crate::error::{CliError, Result};
 use crate::output::{Printer, TextOrJson, format_date};
+use crate::parse::parse_duration;
 use crate::session::CliSession;
 
 /// The commands for queues.

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
-use crate::args::Cli;
+use crate::cli::Cli;
 use crate::pod::files::tests::create_files;
 use crate::pod::names::tests::{ids, names};
 

@@ -17,10 +17,11 @@ use tokio::sync::mpsc;
 use zk_client::Handle;
 use zk_server_core::tree::Tree;
 
-use crate::args::{ExistingNodePolicy, GlobalOptions};
 use crate::error::{CliError, Result, print_notice};
+use crate::options::GlobalOptions;
 use crate::output::Printer;
 use crate::session::CliSession;
+use crate::verbs::dump::ExistingNodePolicy;
 use crate::with_lock::TerminationSignals;
 use plan::RestorePlan;
 

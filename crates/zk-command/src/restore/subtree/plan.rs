@@ -17,10 +17,9 @@ use zk_server_core::tree::{NodeRef, Tree};
 
 use super::SubtreeArgs;
 use super::sequence::{counter_of, has_number_in, number_in_source};
-use crate::args::ExistingNodePolicy;
 use crate::error::Result;
 use crate::output::Printable;
-use crate::verbs::dump::{BUILT_IN_PATHS, SYSTEM_PATH};
+use crate::verbs::dump::{BUILT_IN_PATHS, ExistingNodePolicy, SYSTEM_PATH};
 
 /// The most znodes that are read at the same time.
 const READS_IN_FLIGHT_MAX: usize = 64;
