@@ -17,10 +17,10 @@ use zk_survey::{
 };
 
 use crate::error::{CliError, Result, print_notice};
-use crate::member::CONFIG_PATH;
 use crate::options::GlobalOptions;
 use crate::output::{HexId, Printable, Printer};
 use crate::security::Connector;
+use crate::session::CONFIG_PATH;
 
 /// The highest time limit for a server. A working server answers at once, and the user wants to
 /// know soon which server does not.

@@ -268,7 +268,7 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
         }
         ErrorKind::NotEmpty => format!("delete it and everything below it: zk deleteall {path}"),
         ErrorKind::BadVersion if error.op() == OpCode::RECONFIG => {
-            "it has changed; read it again with zk config, and use the new version".to_owned()
+            "it has changed; read /zookeeper/config again, and use the new version".to_owned()
         }
         ErrorKind::BadVersion => {
             format!("it has changed; read it again with zk stat {path}, and use the new version")

@@ -13,6 +13,9 @@ use crate::error::{CliError, Result, print_notice};
 use crate::options::GlobalOptions;
 use crate::probe;
 
+/// The znode that contains the membership.
+pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
+
 /// The time limit for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -21,7 +21,7 @@ use zk_survey::{
 };
 
 use crate::ensemble::{EnsembleAccess, describe_session_error};
-use crate::member::CONFIG_PATH;
+use crate::session::CONFIG_PATH;
 
 /// With names of usual length, a list of this many children approaches the limit of Java's client.
 pub(super) const HUGE_CHILDREN: i32 = 10_000;

@@ -65,7 +65,7 @@ impl MemberChange<'_> {
             let is_member = config.servers().contains_key(&id);
             ensure!(
                 is_member,
-                "server {id} is not a member; list the members with zk config"
+                "server {id} is not a member; list the members with zk ensemble"
             );
             servers.remove(&id);
         }

@@ -25,12 +25,9 @@ use crate::error::{CliError, Result};
 use crate::options::GlobalOptions;
 use crate::output::{HexId, Printer, TextOrJson};
 use crate::parse::parse_duration;
-use crate::session::CliSession;
+use crate::session::{CONFIG_PATH, CliSession};
 use change::{JoiningServer, MemberChange, count_spare_voters};
 use readiness::{VoterStates, find_outages, query_voters};
-
-/// The znode that contains the membership.
-pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
 
 /// The subcommands of `member`.
 #[derive(Debug, Subcommand)]
@@ -111,7 +108,7 @@ async fn report_result(
     if let Some((id, reason)) = outages.iter().find(|(id, _)| expected.contains(id)) {
         return Err(anyhow!(
             "the change is committed, but server {id} has not served as a voter since: {reason}; \
-             read its log, and compare its line in zk config with its zoo.cfg"
+             read its log, and compare its line in /zookeeper/config with its zoo.cfg"
         )
         .into());
     }
@@ -144,7 +141,7 @@ async fn send_reconfig(zk: &Client, next: &EnsembleConfig) -> Result<EnsembleCon
 fn explain_refusal(error: zk_client::Error) -> CliError {
     let reason = match error.kind().code() {
         ErrorCode::BAD_VERSION | ErrorCode::RECONFIG_IN_PROGRESS => {
-            "another client has changed the membership; check it with zk config, and try again"
+            "another client has changed the membership; read /zookeeper/config, and try again"
         }
         ErrorCode::NEW_CONFIG_NO_QUORUM => {
             "too few of the new voters follow the leader; read the leader's log"

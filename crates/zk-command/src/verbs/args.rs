@@ -32,9 +32,11 @@ pub(crate) enum Verb {
         /// The znode
         path: String,
     },
-    /// Print the members of the ensemble; with a subcommand, use the configuration of an
-    /// application
-    #[command(args_conflicts_with_subcommands = true)]
+    /// Read or change the configuration of an application
+    #[command(
+        args_conflicts_with_subcommands = true,
+        after_help = "Without a subcommand, this is zkCli's short form of: zk get /zookeeper/config"
+    )]
     Config {
         #[command(subcommand)]
         verb: Option<ConfigVerb>,

@@ -7,10 +7,9 @@ use futures::stream;
 use zk_proto::WatcherType;
 
 use crate::error::{CliError, Result};
-use crate::member::CONFIG_PATH;
 use crate::output::{DataEncoding, HexId, NodeOutput, Printer, TextOrJson};
 use crate::parse::parse_hex;
-use crate::session::CliSession;
+use crate::session::{CONFIG_PATH, CliSession};
 
 #[derive(Debug, Args)]
 pub(crate) struct ReconfigArgs {
