@@ -81,7 +81,7 @@ impl Replica {
         let steps_now = steps.min(scheduler.turn_steps());
         self.steps += steps_now;
         let conn = self.conns.get_mut(slot);
-        scheduler.charge(conn, steps - steps_now);
+        conn.charge(scheduler, steps - steps_now);
         let queue = &mut conn.queue;
         if !is_pipelined {
             (queue.pipelined_steps, queue.forced_steps) = (0, 0);

@@ -158,7 +158,7 @@ impl Replica {
         let Some(slot) = slot else {
             return;
         };
-        self.scheduler.charge(self.conns.get_mut(slot), steps);
+        self.conns.get_mut(slot).charge(&mut self.scheduler, steps);
         if self.conns.get(slot).id == answered.conn {
             if is_session_moved(&result) {
                 self.close_connection(slot, CloseReason::SessionMoved);
@@ -166,7 +166,7 @@ impl Replica {
             }
             self.reply(slot, header.cxid, header.zxid, result);
         }
-        self.scheduler.wake(&mut self.conns, slot, 0);
+        self.wake(slot);
     }
 
     fn end_session(&mut self, header: &TxnHeader) {

@@ -8,10 +8,10 @@ use zk_proto::{
 };
 
 use super::Replica;
+use super::connections::{ClientConnection, ResumeStage};
+use super::queue::ConnectionQueue;
 use crate::auth::Identities;
-use crate::scheduler::queue::ConnectionQueue;
 use crate::session::activity::ClientActivity;
-use crate::session::connections::{ClientConnection, ResumeStage};
 use crate::session::{ConnSlot, SessionSlot};
 use crate::{CloseReason, ConnId, Effect, SessionPasswords};
 
@@ -279,7 +279,7 @@ impl Replica {
         conn.session_slot = Some(session);
         if conn.resume_stage.is_some() {
             self.conns.set_resume_stage(slot, None);
-            self.scheduler.wake(&mut self.conns, slot, 0);
+            self.wake(slot);
         } else {
             self.accept_handshake(slot);
         }

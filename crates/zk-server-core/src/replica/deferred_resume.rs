@@ -11,9 +11,9 @@
 use zk_proto::{SessionId, Xid};
 
 use super::Replica;
-use crate::scheduler::queue::{DeferredRequest, RequestAction};
+use super::connections::ResumeStage;
+use super::queue::{DeferredRequest, RequestAction};
 use crate::session::ConnSlot;
-use crate::session::connections::ResumeStage;
 use crate::{CloseReason, ConnId};
 
 impl Replica {
@@ -32,7 +32,7 @@ impl Replica {
         self.conns
             .set_resume_stage(slot, Some(ResumeStage::Authenticating));
         self.accept_handshake(slot);
-        self.scheduler.wake(&mut self.conns, slot, 0);
+        self.wake(slot);
     }
 
     /// Answers a step of the login. The answer to the last step waits for the session.

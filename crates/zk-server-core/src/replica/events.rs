@@ -162,7 +162,8 @@ impl Replica {
                 self.push_output(slot, events.get(0).number, item);
                 self.steps += ITEM_STEPS;
                 // Growing delays let other clients pass between thousands of watchers.
-                (self.scheduler).wake(&mut self.conns, slot, self.steps - start);
+                let conn = self.conns.get_mut(slot);
+                conn.wake(&mut self.scheduler, slot, self.steps - start);
             }
         }
         if self.events.lists.is_empty() {

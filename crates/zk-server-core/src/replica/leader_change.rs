@@ -14,8 +14,8 @@ use core::time::Duration;
 use zk_proto::{Request, RequestHeader, ServerId, TxnHeader, Xid};
 
 use super::Replica;
+use super::queue::{DeferredRequest, RequestAction};
 use crate::scheduler::WaitReason;
-use crate::scheduler::queue::{DeferredRequest, RequestAction};
 use crate::session::ConnSlot;
 use crate::{CloseReason, DisconnectCause, Effect, IncomingRequest, QuorumEffect};
 
@@ -83,7 +83,7 @@ impl Replica {
         self.close_connections(&slots, DisconnectCause::UnknownOutcome);
         for slot in self.conns.slots() {
             self.requeue_unanswered(slot);
-            self.scheduler.wake(&mut self.conns, slot, 0);
+            self.wake(slot);
         }
         self.sessions.clear_submitted(&mut self.effects);
     }

@@ -6,9 +6,9 @@ use alloc::boxed::Box;
 use zk_proto::{Auth, ErrorCode, Id, Response};
 
 use super::Replica;
+use super::queue::{ReplyZxid, RequestAction};
 use crate::auth::{AuthError, EnsembleCheck};
 use crate::scheduler::cost::{CHANGE_STEPS, ITEM_STEPS};
-use crate::scheduler::queue::{ReplyZxid, RequestAction};
 use crate::session::ConnSlot;
 use crate::{CloseReason, Effect, PreparedAnswer, SaslOutcome};
 

@@ -21,6 +21,7 @@
 mod admission;
 mod apply;
 mod connect;
+pub(crate) mod connections;
 mod deferred_resume;
 mod events;
 mod filtered_list;
@@ -32,10 +33,12 @@ mod long_read;
 mod long_txn;
 mod multi_read;
 mod page;
+mod queue;
 mod reader;
 mod requests;
 mod serve;
 mod tail;
+mod wake;
 mod watch_requests;
 mod watch_table;
 
@@ -53,7 +56,6 @@ use crate::replica::watch_table::WatchTable;
 use crate::scheduler::Scheduler;
 use crate::scheduler::memory::HeldBytesTotal;
 use crate::session::ConnSlot;
-use crate::session::connections::ConnectionTable;
 use crate::session::ids::SessionIdGenerator;
 use crate::session::table::{OpenSession, SessionTable};
 use crate::session::tracker::SessionTracker;
@@ -62,6 +64,7 @@ use crate::{
     ClientLoad, CloseReason, CoreConfig, CoreCounters, DisconnectCause, Effect, InputTime,
     SnapshotView,
 };
+use connections::ConnectionTable;
 
 pub(crate) use admission::WritePath;
 pub(crate) use apply::AppliedTxn;

@@ -11,10 +11,10 @@ use super::Replica;
 use super::long_read::LongRead;
 use super::multi_read::MultiReadOps;
 use super::page::PageRead;
+use super::queue::{DeferredRequest, ReplyZxid, RequestAction};
 use super::serve::RemainingWork;
 use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
 use crate::scheduler::cost::{ITEM_STEPS, forced_read_steps, request_steps};
-use crate::scheduler::queue::{DeferredRequest, ReplyZxid, RequestAction};
 use crate::session::ConnSlot;
 use crate::session::extended_write::ExtendedWrite;
 use crate::session::request_kind::RequestKind;
@@ -191,7 +191,7 @@ impl Replica {
         if self.conns.get(slot).id == answered.conn {
             self.reply(slot, xid, self.tree.last_zxid(), Ok(Response::Path(path)));
         }
-        self.scheduler.wake(&mut self.conns, slot, 0);
+        self.wake(slot);
     }
 
     pub(super) fn run_action(&mut self, slot: ConnSlot, xid: Xid, action: RequestAction) {

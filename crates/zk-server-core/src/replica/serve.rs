@@ -17,9 +17,9 @@ use zk_proto::{ErrorCode, ReplyHeader, Response, SessionId, Xid, Zxid};
 use super::Replica;
 use super::long_read::LongRead;
 use super::page::PageRead;
+use super::queue::{DeferredRequest, RequestAction};
 use super::watch_requests::ResentWatches;
 use crate::scheduler::memory::HeldBytes;
-use crate::scheduler::queue::{DeferredRequest, RequestAction};
 use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
 use crate::session::ConnSlot;
 use crate::{CloseReason, Effect};
@@ -122,7 +122,7 @@ impl Replica {
             let steps = self.steps_done() - start;
             if let Some(conn) = self.conns.try_get_mut(slot) {
                 conn.queue.forced_steps += steps;
-                self.scheduler.charge(conn, steps);
+                conn.charge(&mut self.scheduler, steps);
             }
         }
     }

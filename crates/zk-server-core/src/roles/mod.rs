@@ -13,8 +13,8 @@ mod standalone;
 mod sync;
 
 use crate::InputTime;
+use crate::replica::connections::ClientConnection;
 use crate::sequencer::TxnSequencer;
-use crate::session::connections::ClientConnection;
 pub(crate) use context::RoleContext;
 use leader::Leader;
 use learner::ServingPhase;

@@ -13,7 +13,6 @@ use core::net::IpAddr;
 
 use crate::ConnId;
 use crate::session::ConnSlot;
-use crate::session::connections::{ClientConnection, ConnectionTable};
 use crate::util::slab::Slab;
 
 #[derive(Debug, Default)]
@@ -36,6 +35,14 @@ pub(crate) struct ConnectionShare {
     virtual_time: usize,
     /// Whether the connection is in the queue of its address.
     is_ready: bool,
+}
+
+impl ConnectionShare {
+    /// Notes that the connection has left the queue. Returns its virtual time.
+    pub(crate) const fn dequeue(&mut self) -> usize {
+        self.is_ready = false;
+        self.virtual_time
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,8 +87,13 @@ impl FairQueue {
 
     /// Adds a connection, unless it is in the queue. `delay` puts it behind later ones.
     #[inline]
-    pub(super) fn push(&mut self, conn: &mut ClientConnection, slot: ConnSlot, delay: usize) {
-        let share = &mut conn.share;
+    pub(super) fn push(
+        &mut self,
+        share: &mut ConnectionShare,
+        conn: ConnId,
+        slot: ConnSlot,
+        delay: usize,
+    ) {
         if share.is_ready {
             return;
         }
@@ -89,7 +101,7 @@ impl FairQueue {
         share.is_ready = true;
         share.virtual_time = share.virtual_time.max(address.served_at);
         let due = share.virtual_time + delay;
-        address.ready.push(Reverse((due, conn.id, slot)));
+        address.ready.push(Reverse((due, conn, slot)));
         self.ready_connections += 1;
         if !address.is_ready {
             address.is_ready = true;
@@ -99,8 +111,12 @@ impl FairQueue {
         }
     }
 
-    /// Takes the connection whose slice is next.
-    pub(crate) fn pop(&mut self, conns: &mut ConnectionTable) -> Option<ConnSlot> {
+    /// Takes the connection whose slice is next. `dequeue` calls [`ConnectionShare::dequeue`], unless
+    /// the connection is closed.
+    pub(crate) fn pop(
+        &mut self,
+        mut dequeue: impl FnMut(ConnId, ConnSlot) -> Option<usize>,
+    ) -> Option<ConnSlot> {
         loop {
             let mut front = self.ready.peek_mut()?;
             let Reverse((due, address_slot)) = *front;
@@ -116,9 +132,8 @@ impl FairQueue {
                 continue;
             };
             self.ready_connections -= 1;
-            if let Some(conn) = conns.try_get_mut(slot).filter(|conn| conn.id == id) {
-                conn.share.is_ready = false;
-                address.served_at = address.served_at.max(conn_due.min(conn.share.virtual_time));
+            if let Some(virtual_time) = dequeue(id, slot) {
+                address.served_at = address.served_at.max(conn_due.min(virtual_time));
                 self.served_at = self.served_at.max(address.virtual_time);
                 return Some(slot);
             }

@@ -15,7 +15,6 @@ pub(crate) mod cost;
 pub(crate) mod fair_queue;
 mod long_writes;
 pub(crate) mod memory;
-pub(crate) mod queue;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::net::IpAddr;
@@ -24,7 +23,6 @@ use core::time::Duration;
 use zk_proto::SessionId;
 
 use crate::session::ConnSlot;
-use crate::session::connections::{ClientConnection, ConnectionTable};
 use crate::{ConnId, Input};
 use fair_queue::{ConnectionShare, FairQueue};
 use long_writes::LongWriteThrottle;
@@ -108,7 +106,7 @@ impl Scheduler {
     }
 
     /// Begins a turn. `steps_done` is the count of all steps so far.
-    pub(crate) fn begin_turn(&mut self, conns: &mut ConnectionTable, steps_done: usize) {
+    pub(crate) fn begin_turn(&mut self, steps_done: usize) {
         // Transactions pay back an overdraft while connections have work. Otherwise they could
         // cause events faster than the connections send them.
         let start = if self.ready.len() == 0 {
@@ -117,15 +115,21 @@ impl Scheduler {
             steps_done.min(self.txn_steps_end)
         };
         self.txn_steps_end = start + self.turn_steps;
-        while let Some(&(due, conn)) = self.waiting_for_time.first()
-            && due <= self.now
-        {
-            self.waiting_for_time.pop_first();
-            self.wake_by_id(conns, conn, 0);
+    }
+
+    /// Takes a connection that has waited for a time that has come.
+    pub(crate) fn take_due_connection(&mut self) -> Option<ConnId> {
+        let &(due, conn) = self.waiting_for_time.first()?;
+        if due > self.now {
+            return None;
         }
-        if self.long_writes.remove_finished(self.now) {
-            self.wake_txn_waiters(conns);
-        }
+        self.waiting_for_time.pop_first();
+        Some(conn)
+    }
+
+    /// Returns whether a long write has stopped blocking others.
+    pub(crate) fn remove_finished_writes(&mut self) -> bool {
+        self.long_writes.remove_finished(self.now)
     }
 
     /// Ends a turn. The steps of the connections do not count for the transactions.
@@ -141,40 +145,37 @@ impl Scheduler {
         self.ready.remove_connection(share);
     }
 
-    /// Takes the connection whose slice is next.
-    pub(crate) fn next_connection(&mut self, conns: &mut ConnectionTable) -> Option<ConnSlot> {
-        self.ready.pop(conns)
+    /// See [`FairQueue::pop`].
+    pub(crate) fn next_connection(
+        &mut self,
+        dequeue: impl FnMut(ConnId, ConnSlot) -> Option<usize>,
+    ) -> Option<ConnSlot> {
+        self.ready.pop(dequeue)
     }
 
-    /// Lets a connection compete for a slice. `delay` puts it behind connections that wake later.
-    #[inline(always)] // A call for each watcher costs an event 1 % more instructions.
-    pub(crate) fn wake(&mut self, conns: &mut ConnectionTable, slot: ConnSlot, delay: usize) {
-        let conn = conns.get_mut(slot);
-        if !conn.queue.awaits_written && conn.queue.has_work() {
-            self.ready.push(conn, slot, delay);
-        }
+    /// See [`FairQueue::push`].
+    #[inline]
+    pub(crate) fn enqueue(
+        &mut self,
+        share: &mut ConnectionShare,
+        conn: ConnId,
+        slot: ConnSlot,
+        delay: usize,
+    ) {
+        self.ready.push(share, conn, slot, delay);
     }
 
-    /// Charges a client for work that it has caused.
-    pub(crate) fn charge(&mut self, conn: &mut ClientConnection, steps: usize) {
-        self.ready.charge(&mut conn.share, steps);
-        conn.queue.count_load(steps, self.now);
-    }
-
-    fn wake_by_id(&mut self, conns: &mut ConnectionTable, conn: ConnId, delay: usize) {
-        if let Some(slot) = conns.slot_of(conn) {
-            self.wake(conns, slot, delay);
-        }
+    pub(crate) fn charge(&mut self, share: &mut ConnectionShare, steps: usize) {
+        self.ready.charge(share, steps);
     }
 
     pub(crate) fn has_txn_waiters(&self) -> bool {
         !self.waiting_for_txns.is_empty()
     }
 
-    pub(crate) fn wake_txn_waiters(&mut self, conns: &mut ConnectionTable) {
-        for (conn, position) in core::mem::take(&mut self.waiting_for_txns) {
-            self.wake_by_id(conns, conn, position);
-        }
+    /// Takes the connections that wait for transactions, each with its position.
+    pub(crate) fn take_txn_waiters(&mut self) -> BTreeMap<ConnId, usize> {
+        core::mem::take(&mut self.waiting_for_txns)
     }
 
     /// Notes that a connection cannot continue.
@@ -228,9 +229,8 @@ impl Scheduler {
             .on_answered(session, answer_number, self.now);
     }
 
-    pub(crate) fn set_backpressure(&mut self, conns: &mut ConnectionTable, holds_writes: bool) {
+    pub(crate) fn set_backpressure(&mut self, holds_writes: bool) {
         self.holds_writes = holds_writes;
-        self.wake_txn_waiters(conns);
     }
 
     pub(crate) const fn txn_steps_end(&self) -> usize {

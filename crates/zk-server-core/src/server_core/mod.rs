@@ -114,13 +114,12 @@ impl Core {
             Input::Written(conn) => {
                 if let Some(slot) = replica.conns.slot_of(conn) {
                     replica.conns.get_mut(slot).queue.awaits_written = false;
-                    replica.scheduler.wake(&mut replica.conns, slot, 0);
+                    replica.wake(slot);
                 }
             }
             Input::HoldWrites(holds) => {
-                replica
-                    .scheduler
-                    .set_backpressure(&mut replica.conns, holds);
+                replica.scheduler.set_backpressure(holds);
+                replica.wake_txn_waiters();
             }
             Input::HostsResolved(hosts) => {
                 if let CoreMode::Member(member) = &mut self.mode {
@@ -444,10 +443,7 @@ impl Core {
             of.queue.requests.extend(requests);
         }
         if of.resume_stage.is_some() {
-            return self
-                .replica
-                .scheduler
-                .wake(&mut self.replica.conns, slot, 0);
+            return self.replica.wake(slot);
         }
         let (session, granted) = (of.session, of.session_timeout);
         let (mut processor, replica) = self.request_processor();
@@ -455,7 +451,7 @@ impl Core {
         if !is_local {
             processor.touch_session(replica.conns.get(slot), now);
         }
-        replica.scheduler.wake(&mut replica.conns, slot, 0);
+        replica.wake(slot);
     }
 
     /// Whether the server accepts further requests on the connection. It does not if the session is

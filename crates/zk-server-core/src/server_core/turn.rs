@@ -13,10 +13,10 @@ use zk_proto::Request;
 
 use super::{Core, CoreMode};
 use crate::replica::WritePath;
+use crate::replica::connections::ResumeStage;
 use crate::scheduler::WaitReason;
 use crate::scheduler::cost::{BYTES_PER_STEP, SOCKET_STEPS};
 use crate::session::ConnSlot;
-use crate::session::connections::ResumeStage;
 use crate::{Input, InputTime};
 
 impl CoreMode {
@@ -64,14 +64,12 @@ impl Core {
             member.check_clients_if_due(&mut self.replica, now);
         }
         let steps_done = self.replica.steps_done();
-        (self.replica.scheduler).begin_turn(&mut self.replica.conns, steps_done);
+        self.replica.scheduler.begin_turn(steps_done);
+        self.replica.wake_due_connections();
         self.advance_txns(now);
         let start = self.replica.steps_done();
         while self.replica.steps_done() - start < self.replica.scheduler.turn_steps()
-            && let Some(slot) = self
-                .replica
-                .scheduler
-                .next_connection(&mut self.replica.conns)
+            && let Some(slot) = self.replica.next_connection()
         {
             self.serve_connection(now, slot);
         }
@@ -90,7 +88,7 @@ impl Core {
                 if has_waiters && was_applying && !self.replica.is_applying_long_txn() {
                     // Waiting reads come first. Otherwise they could wait for a whole backlog of
                     // long transactions.
-                    return (self.replica.scheduler).wake_txn_waiters(&mut self.replica.conns);
+                    return self.replica.wake_txn_waiters();
                 }
                 continue;
             }
@@ -120,7 +118,7 @@ impl Core {
         self.propose_prepared(now);
         if !self.has_long_txn() {
             self.replica.scheduler.pause_role();
-            (self.replica.scheduler).wake_txn_waiters(&mut self.replica.conns);
+            self.replica.wake_txn_waiters();
         }
     }
 
@@ -138,10 +136,10 @@ impl Core {
         let conn = replica.conns.get_mut(slot);
         // A connection that could do nothing keeps its position, or others could pass it for ever.
         if steps > SOCKET_STEPS || result != Err(WaitReason::Txns) {
-            replica.scheduler.charge(conn, steps);
+            conn.charge(&mut replica.scheduler, steps);
         }
         match result {
-            Ok(()) => replica.scheduler.wake(&mut replica.conns, slot, 0),
+            Ok(()) => replica.wake(slot),
             Err(reason) => replica.scheduler.suspend(conn.id, reason),
         }
     }

@@ -1,7 +1,6 @@
-//! The sessions and connections of clients: their tables, ids, passwords and expiry.
+//! The sessions of clients: their tables, ids, passwords and expiry.
 
 pub(crate) mod activity;
-pub(crate) mod connections;
 pub(crate) mod extended_write;
 pub(crate) mod ids;
 pub(crate) mod passwords;

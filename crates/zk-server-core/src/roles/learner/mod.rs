@@ -43,7 +43,7 @@ use crate::{
 };
 use connecting::{ConnectPhase, EpochOffer, MasterDialler};
 use observers::ObserverMaster;
-pub(super) use serving::{ServingPhase, UNSOLICITED_PING_ZXID};
+pub(super) use serving::ServingPhase;
 use syncing::{SyncPhase, SyncProgress};
 
 /// An elected leader that works can be reached within this time.

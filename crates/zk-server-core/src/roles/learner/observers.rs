@@ -16,13 +16,13 @@ use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{FromLeader, FromLearner, PROTOCOL_VERSION, put_inform};
 use zk_proto::{OpCode, Record as _, Request, ServerId, SessionId, Txn, Xid, Zxid};
 
-use super::serving::{PendingSync, Revalidation, ServingPhase, UNSOLICITED_PING_ZXID};
+use super::serving::{PendingSync, Revalidation, ServingPhase};
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::replica::Replica;
 use crate::roles::context::RoleContext;
 use crate::roles::sync::{
-    ConfirmationRequest, LearnerHandler as Observer, LearnerStage, SyncSource, push_effect,
-    send_packets,
+    ConfirmationRequest, LearnerHandler as Observer, LearnerStage, SyncSource,
+    UNSOLICITED_PING_ZXID, push_effect, send_packets,
 };
 use crate::session::tracker::SessionOwner;
 use crate::{LearnerPort, LearnerStatus, QuorumEffect, QuorumInput, QuorumLink};

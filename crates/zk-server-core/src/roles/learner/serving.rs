@@ -16,15 +16,11 @@ use crate::history::unapplied_txn::UnappliedTxn;
 use crate::replica::{AppliedTxn, Replica};
 use crate::roles::context::RoleContext;
 use crate::roles::member_state::RoleResult;
-use crate::roles::sync::ConfirmationRequest;
+use crate::roles::sync::{ConfirmationRequest, UNSOLICITED_PING_ZXID};
 use crate::session::ConnSlot;
 use crate::session::request_kind::RequestKind;
 use crate::session::tracker::SessionOwner;
 use crate::{ConnId, LearnerStatus, LeaveReason, QuorumLink};
-
-/// The zxid of a PING of a learner that is not an answer to a ping. The zxid of a leader's ping
-/// always belongs to an epoch.
-pub(in crate::roles) const UNSOLICITED_PING_ZXID: Zxid = Zxid::ZERO;
 
 /// A learner after UPTODATE.
 #[derive(Debug)]

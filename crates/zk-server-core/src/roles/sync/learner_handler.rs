@@ -8,8 +8,8 @@ use bytes::Bytes;
 use zk_proto::quorum::{EnsembleServer, HistoryStatus, LearnerInfo};
 use zk_proto::{ServerId, Zxid};
 
+use super::UNSOLICITED_PING_ZXID;
 use super::plan::LearnerLog;
-use crate::roles::learner::UNSOLICITED_PING_ZXID;
 use crate::roles::member_state::MemberState;
 use crate::{InputTime, LearnerStatus, QuorumLink};
 

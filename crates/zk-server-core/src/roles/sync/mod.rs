@@ -32,6 +32,10 @@ use crate::{Effect, QuorumEffect, QuorumLink};
 pub(super) use learner_handler::{LearnerHandler, LearnerStage};
 use plan::{SyncPlan, choose_log_start, choose_plan};
 
+/// The zxid of a PING of a learner that is not an answer to a ping. The zxid of a leader's ping
+/// always belongs to an epoch.
+pub(super) const UNSOLICITED_PING_ZXID: Zxid = Zxid::ZERO;
+
 /// The server that waits for a confirmation (`docs/adr/0025-fast-failover.md`).
 #[derive(Debug, Clone, Copy)]
 pub(super) enum ConfirmationRequest {

@@ -7,10 +7,10 @@ use core::time::Duration;
 use hashbrown::HashMap;
 use zk_proto::{DisconnectTimeout, SessionId};
 
+use super::queue::ConnectionQueue;
 use crate::ConnId;
 use crate::auth::Identities;
 use crate::scheduler::fair_queue::ConnectionShare;
-use crate::scheduler::queue::ConnectionQueue;
 use crate::session::activity::ClientActivity;
 use crate::session::{ConnSlot, SessionSlot};
 use crate::util::slab::Slab;

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use zk_proto::{ErrorCode, Request, Response, Xid};
 
-use crate::replica::{PausedRequest, PendingOutput};
+use super::{PausedRequest, PendingOutput};
 use crate::{CloseReason, IncomingRequest};
 
 /// These two only convert steps into the load that operators see.
