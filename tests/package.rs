@@ -61,7 +61,7 @@ impl DebianSystem {
         let succeeds = || {
             self.command(script)
                 .output()
-                .is_ok_and(|it| it.status.success())
+                .is_ok_and(|output| output.status.success())
         };
         wait_until(script, WAIT_MAX, succeeds);
     }

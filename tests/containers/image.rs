@@ -205,7 +205,7 @@ async fn a_script_starts_restarts_and_stops_the_server() {
     let output = exec_script(&shell, script).await;
     let lines: Vec<_> = output
         .lines()
-        .map(|it| it.split(" ... ").last().unwrap())
+        .map(|line| line.split(" ... ").last().unwrap())
         .collect();
     let expected = [
         "STARTED",
@@ -224,7 +224,7 @@ async fn a_script_starts_restarts_and_stops_the_server() {
         lines
             .iter()
             .zip(expected)
-            .all(|(line, it)| line.starts_with(it)),
+            .all(|(line, prefix)| line.starts_with(prefix)),
         "{output}"
     );
 }

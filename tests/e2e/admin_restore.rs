@@ -296,7 +296,10 @@ fn a_bad_upload_changes_nothing() {
     flipped[25] ^= 1;
     // This change keeps the Adler-32 of the file, so only the digest of the tree differs.
     let mut renamed = intact.clone();
-    let name_at = intact.windows(6).position(|it| it == b"before").unwrap();
+    let name_at = intact
+        .windows(6)
+        .position(|window| window == b"before")
+        .unwrap();
     renamed[name_at..name_at + 3].copy_from_slice(b"ccg");
     let with_ttl = include_bytes!("../golden/data/many-files/version-2/snapshot.b4");
     for (bytes, reason) in [

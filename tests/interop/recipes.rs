@@ -103,7 +103,8 @@ async fn run_rounds(layout: &str, libraries: &[RecipeLibrary]) {
                 all[0] = &mut mortal;
             }
             let root = format!("/{}-{fault:?}", library.name());
-            all.iter_mut().for_each(|it| it.root.clone_from(&root));
+            all.iter_mut()
+                .for_each(|agent| agent.root.clone_from(&root));
             let zk = server.client().await.unwrap();
             let round = FaultRound {
                 server: &mut server,
@@ -219,10 +220,15 @@ impl FaultRound<'_> {
             HolderFault::HolderKilled => self.all[0].agent.signal(Signal::KILL),
             HolderFault::HolderStopped => self.all[0].agent.signal(Signal::STOP),
             HolderFault::ConnectionCut | HolderFault::ServerRestarted => {
-                let reconnects: Vec<_> =
-                    self.all.iter().map(|it| it.wait_for_reconnect()).collect();
+                let reconnects: Vec<_> = self
+                    .all
+                    .iter()
+                    .map(|agent| agent.wait_for_reconnect())
+                    .collect();
                 if self.fault == HolderFault::ConnectionCut {
-                    self.all.iter().for_each(|it| it.proxy.cut_connections());
+                    self.all
+                        .iter()
+                        .for_each(|agent| agent.proxy.cut_connections());
                 } else {
                     self.server.stop().await.unwrap();
                     self.server.resume().await.unwrap();
@@ -336,7 +342,7 @@ impl FaultRound<'_> {
         for queue in ["simple", items].map(|name| format!("{}/{name}", self.root)) {
             let emptied = async {
                 let read_stat = async || self.zk.exists(&queue).await.unwrap();
-                while read_stat().await.is_some_and(|it| it.num_children > 0) {
+                while read_stat().await.is_some_and(|stat| stat.num_children > 0) {
                     sleep(POLL_INTERVAL).await;
                 }
             };
@@ -442,7 +448,9 @@ async fn check_golden_znodes(layout: &str, libraries: &[RecipeLibrary], golden: 
             let data = node.data.escape_ascii().to_string();
             let data = data.replace(": ", ":").replace(", ", ",");
             assert!(
-                words.get(2).is_none_or(|it| matches_pattern(&data, it)),
+                words
+                    .get(2)
+                    .is_none_or(|pattern| matches_pattern(&data, pattern)),
                 "{what}: {data}"
             );
         }

@@ -140,8 +140,8 @@ fn a_session_with_a_random_password_survives_the_way_back_to_apache() {
     });
     for sid in [1, 2] {
         ensemble.stop(sid);
-        ensemble.configure(sid, |it| {
-            it.set("sessionPasswords.apacheCompatible", "true")
+        ensemble.configure(sid, |settings| {
+            settings.set("sessionPasswords.apacheCompatible", "true")
         });
         ensemble.set_server_kind(sid, if sid == 1 { Ours } else { Apache });
         ensemble.spawn(sid);

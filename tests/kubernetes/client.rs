@@ -114,7 +114,11 @@ impl<'a> WritingClient<'a> {
         }
         self.namespace
             .zk(&self.namespace.first_pod(), &format!("stat /{}", self.pod));
-        let times: Vec<_> = writes.iter().skip(before - 1).map(|it| it.0).collect();
+        let times: Vec<_> = writes
+            .iter()
+            .skip(before - 1)
+            .map(|write| write.0)
+            .collect();
         let pauses = times.iter().zip(times.iter().skip(1));
         pauses
             .map(|(first, next)| next.duration_since(*first))
@@ -148,6 +152,9 @@ pub(super) fn assert_has_writes(
     namespace.zk(pod, "sync /");
     let list = namespace.zk(pod, "ls /written");
     let names: BTreeSet<_> = list.split(['[', ',', ' ', ']']).collect();
-    let lost: Vec<_> = writes.iter().filter(|it| !names.contains(&*it.1)).collect();
+    let lost: Vec<_> = writes
+        .iter()
+        .filter(|write| !names.contains(&*write.1))
+        .collect();
     assert!(lost.is_empty(), "{pod} lacks acknowledged writes: {lost:?}");
 }

@@ -127,7 +127,9 @@ impl TestNamespace {
             self.server_pods().len() == ids.len()
         });
         let config = self.zk(&self.first_pod(), "config");
-        let lines = config.lines().filter_map(|it| it.strip_prefix("server."));
+        let lines = config
+            .lines()
+            .filter_map(|line| line.strip_prefix("server."));
         let found = lines.map(|line| line.split_once('=').unwrap().0.parse().unwrap());
         let mut found: Vec<u8> = found.collect();
         found.sort_unstable();
@@ -136,7 +138,7 @@ impl TestNamespace {
 
     pub(super) fn server_pods(&self) -> Vec<String> {
         let pods = self.kubectl("get pods --selector statefulset.kubernetes.io/pod-name -o name");
-        pods.lines().map(|it| it.replace("pod/", "")).collect()
+        pods.lines().map(|line| line.replace("pod/", "")).collect()
     }
 
     /// Runs `zk` on the server in this pod.

@@ -243,7 +243,10 @@ impl Agent {
                 let provider = Registry::<Value>::new(&self.zk, path).provider("web");
                 provider.ready().await?;
                 let instances = provider.current();
-                instances.iter().filter(|it| it.port == Some(80)).count()
+                instances
+                    .iter()
+                    .filter(|instance| instance.port == Some(80))
+                    .count()
             }
             "counter" => usize::try_from(Counter::new(&self.zk, path).get().await?.unwrap_or(0))?,
             _ => bail!("no recipe {recipe}"),

@@ -40,12 +40,12 @@ pub const ATTACKS: &[Attack] = &[
     Attack::new("handshakes that arrive slowly", 2, send_slow_handshakes),
     Attack::new("handshakes that stay incomplete", 1, send_incomplete_handshakes),
     Attack::new("handshakes with guessed session ids", 32, guess_session_id),
-    Attack::new("sessions opened and dropped", 100, |it| connect(it.server).map(drop)),
+    Attack::new("sessions opened and dropped", 100, |attacker| connect(attacker.server).map(drop)),
     Attack::new("paths with 100,000 levels", 1, send_deep_paths),
     Attack::new("multis of 50,000 and 100,000 checks", 1, send_multis_of_checks),
     Attack::new("multis of 100,000 writes", 2, send_oversized_multi),
-    Attack::new("multis of 10,000 writes", 2, |it| {
-        it.repeat_cached_request(1, || multi_of_writes(10_000))
+    Attack::new("multis of 10,000 writes", 2, |attacker| {
+        attacker.repeat_cached_request(1, || multi_of_writes(10_000))
     }),
     Attack::new("multis that name all identities in each ACL", 2, create_with_auth_acls),
     Attack::new("lists of 100,000 children, replies read", 1, list_children)
@@ -66,9 +66,9 @@ pub const ATTACKS: &[Attack] = &[
         .with_setup(set_long_quota),
     Attack::new("sessions that end with deep ephemerals", 1, close_with_deep_ephemerals)
         .with_setup(create_deep_parent),
-    Attack::new("writes with 60 identities", 1, |it| write_with_identities(it, 60, 80))
+    Attack::new("writes with 60 identities", 1, |attacker| write_with_identities(attacker, 60, 80))
         .with_follower_target(),
-    Attack::new("writes with 10 long identities", 1, |it| write_with_identities(it, 10, 701))
+    Attack::new("writes with 10 long identities", 1, |attacker| write_with_identities(attacker, 10, 701))
         .with_follower_target(),
 ];
 

@@ -419,7 +419,7 @@ fn apache_command(settings: &ServerSettings, config: &Path) -> Command {
         .arg("-cp")
         .arg(format!(
             "{}:{}",
-            crate::other_jars_folder().map_or(CLASSPATH.to_owned(), |it| format!("{it}/*")),
+            crate::other_jars_folder().map_or(CLASSPATH.to_owned(), |jars| format!("{jars}/*")),
             compile_apache_launcher().display()
         ))
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")

@@ -215,7 +215,9 @@ fn is_browser(headers: &HeaderMap) -> bool {
     if headers.contains_key("sec-fetch-mode") {
         return false;
     }
-    let agent = headers.get(USER_AGENT).and_then(|it| it.to_str().ok());
+    let agent = headers
+        .get(USER_AGENT)
+        .and_then(|value| value.to_str().ok());
     headers.contains_key(ACCEPT_LANGUAGE) || agent.is_some_and(|agent| agent.contains("Gecko"))
 }
 

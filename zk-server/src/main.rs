@@ -276,7 +276,7 @@ fn export_krb5_conf(config: &Config) -> Result<(), ServerError> {
         .sasl
         .krb5_conf
         .as_ref()
-        .filter(|it| exported.as_ref() != Some(it))
+        .filter(|path| exported.as_ref() != Some(path))
     else {
         return Ok(());
     };
@@ -313,8 +313,10 @@ fn probe_server(args: &ConfigArgs) -> Result<io::Result<String>, ServerError> {
 fn load_config(args: &ConfigArgs) -> Result<LoadedConfig, ConfigError> {
     let values = JVM_VARIABLES.map(|name| std::env::var_os(name).unwrap_or_default());
     let values = values.each_ref().map(|value| value.to_string_lossy());
-    let jvm_flags: Vec<_> =
-        (JVM_VARIABLES.into_iter().zip(values.iter().map(|it| &**it))).collect();
+    let jvm_flags: Vec<_> = (JVM_VARIABLES
+        .into_iter()
+        .zip(values.iter().map(|value| &**value)))
+    .collect();
     Config::load(&args.path, &jvm_flags, &args.overrides)
 }
 
@@ -403,7 +405,7 @@ fn print_greeting(servers: &[RunningServer], data: &Path, tls: Option<&Generated
     let console = console.map_or_else(String::new, |address| {
         format!("\nWeb console: http://{address}/")
     });
-    let [zk, kazoo, rust] = match tls.map(|it| (it.ca.display(), it.client.display())) {
+    let [zk, kazoo, rust] = match tls.map(|files| (files.ca.display(), files.client.display())) {
         None => ["".into(), "".into(), format!("connect(\"{list}\")")],
         Some((ca, own)) => [
             format!(" --tls-ca {ca} --tls-cert {own}"),

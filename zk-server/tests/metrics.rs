@@ -148,7 +148,10 @@ async fn dashboards_and_alerts_find_plausible_values_under_load() {
             rounds.send_modify(|rounds| *rounds += 1.0);
         }
     });
-    rounds_done.wait_for(|&it| it > WRITE_COUNT).await.unwrap();
+    rounds_done
+        .wait_for(|&rounds| rounds > WRITE_COUNT)
+        .await
+        .unwrap();
     let address = ensemble[leader].server().metrics_addr().unwrap();
     let (head, text) = http_get(address, "/metrics").await;
     assert!(head.starts_with("HTTP/1.1 200 OK\r\n"), "{head}");

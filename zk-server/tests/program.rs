@@ -129,7 +129,10 @@ fn start_with_unread_log(
 }
 
 fn read_line_with(log: &mut impl BufRead, part: &str) -> String {
-    let found = log.lines().map(Result::unwrap).find(|it| it.contains(part));
+    let found = log
+        .lines()
+        .map(Result::unwrap)
+        .find(|line| line.contains(part));
     found.unwrap_or_else(|| panic!("no {part:?}"))
 }
 

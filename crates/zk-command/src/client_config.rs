@@ -52,14 +52,15 @@ impl ClientProperties {
         let mut properties = Self::default();
         for variable in JVM_VARIABLES.map(|name| name.replace("SERVER", "CLIENT")) {
             let text = std::env::var(&variable).unwrap_or_default();
-            let flags = JvmFlags::parse(&variable, &text).map_err(|it| usage(&variable, it))?;
+            let flags =
+                JvmFlags::parse(&variable, &text).map_err(|error| usage(&variable, error))?;
             for (key, text) in flags.properties {
                 properties.insert(key, &text, variable.clone(), false);
             }
         }
         if let Some(file) = file {
             let content = std::fs::read(file).map_err(|error| usage(file.display(), error))?;
-            let lines = parse_properties(&content).map_err(|it| usage(file.display(), it))?;
+            let lines = parse_properties(&content).map_err(|error| usage(file.display(), error))?;
             for line in lines {
                 let origin = format!("{}:{}", file.display(), line.line);
                 properties.insert(line.key, &line.value, origin, true);
@@ -144,7 +145,7 @@ impl ClientProperties {
                 ),
             )
         });
-        let split = |list: String| list.split(',').map(|it| it.trim().to_owned()).collect();
+        let split = |list: String| list.split(',').map(|item| item.trim().to_owned()).collect();
         let highest = self.take("zookeeper.ssl.protocol");
         let protocols = self.take("zookeeper.ssl.enabledProtocols");
         let protocols = protocols.or(highest.filter(|highest| highest == "TLSv1.2"));
@@ -198,7 +199,7 @@ impl ClientProperties {
         let service = self.take("zookeeper.sasl.client.username");
         let realm = self
             .take("zookeeper.server.realm")
-            .map(|it| format!("@{it}"));
+            .map(|realm| format!("@{realm}"));
         let (service, realm) = (
             service.as_deref().unwrap_or("zookeeper"),
             realm.unwrap_or_default(),
@@ -228,7 +229,7 @@ impl ClientProperties {
             && let Some(Ok(size)) = value
                 .text
                 .strip_prefix("0x")
-                .map(|it| usize::from_str_radix(it, 16))
+                .map(|digits| usize::from_str_radix(digits, 16))
         {
             value.text = size.to_string();
         }
@@ -247,7 +248,8 @@ impl ClientProperties {
 /// The Kerberos library finds its configuration only in the environment.
 fn check_krb5_conf(named: Option<PropertyValue>) -> Result {
     let exported = std::env::var("KRB5_CONFIG").unwrap_or_default();
-    let Some(PropertyValue { text, origin, .. }) = named.filter(|it| it.text != exported) else {
+    let Some(PropertyValue { text, origin, .. }) = named.filter(|setting| setting.text != exported)
+    else {
         return Ok(());
     };
     Err(usage(

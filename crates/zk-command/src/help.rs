@@ -75,9 +75,14 @@ mod tests {
     #[test]
     fn each_command_is_in_one_group() {
         let cli = Cli::definition();
-        let visible = cli.get_subcommands().filter(|it| !it.is_hide_set());
+        let visible = cli
+            .get_subcommands()
+            .filter(|command| !command.is_hide_set());
         let mut visible: Vec<_> = visible.map(Command::get_name).collect();
-        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|it| it.1.split(' ')).collect();
+        let mut grouped: Vec<_> = GROUPS
+            .iter()
+            .flat_map(|(_, names)| names.split(' '))
+            .collect();
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, visible);

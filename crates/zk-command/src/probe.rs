@@ -30,7 +30,9 @@ impl ProbeResult {
         Self {
             text: texts.join("; "),
             is_every_server_down: tried.iter().all(|(_, failure)| failure.is_some()),
-            has_tls_failure: tried.iter().any(|it| it.1 == Some(ProbeFailure::Tls)),
+            has_tls_failure: tried
+                .iter()
+                .any(|attempt| attempt.1 == Some(ProbeFailure::Tls)),
         }
     }
 

@@ -71,7 +71,7 @@ impl Printable for LoadReport {
         let header = ["work µs/s", "memory bytes", "session", "client", "server"];
         let rows = self.clients.iter().map(|row| {
             let [work, memory] =
-                [row.work_us_per_second, row.memory_bytes].map(|it| it.to_string());
+                [row.work_us_per_second, row.memory_bytes].map(|number| number.to_string());
             [
                 work,
                 memory,

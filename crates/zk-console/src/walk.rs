@@ -113,7 +113,7 @@ impl<'a> ChunkedWalk<'a> {
         level.names.reverse();
         // If all children are leaves, there may be a million of them. The walk does not visit them.
         Ok(Some(level)
-            .filter(|it| it.below > it.total)
+            .filter(|level| level.below > level.total)
             .unwrap_or_default())
     }
 }

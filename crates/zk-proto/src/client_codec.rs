@@ -214,7 +214,10 @@ impl ClientCodec {
         // A client may give a request the xid of events. Only the length identifies its reply.
         let may_be_reply = || {
             reader.remaining() >= STAT_BYTES
-                && self.unanswered.iter().any(|it| it.xid == header.xid)
+                && self
+                    .unanswered
+                    .iter()
+                    .any(|request| request.xid == header.xid)
         };
         if header.xid == Xid::NOTIFICATION && !may_be_reply() {
             let event = WatcherEvent::decode(reader)?;
@@ -232,8 +235,9 @@ impl ClientCodec {
 
     /// Removes the oldest request that a reply with this xid answers, and all requests before it.
     fn take_request(&mut self, xid: Xid) -> Option<RequestHeader> {
-        let index = (self.unanswered.iter())
-            .position(|it| it.xid == xid || (it.op == OpCode::PING && xid == Xid::PING))?;
+        let index = (self.unanswered.iter()).position(|request| {
+            request.xid == xid || (request.op == OpCode::PING && xid == Xid::PING)
+        })?;
         self.unanswered.drain(..=index).next_back()
     }
 }

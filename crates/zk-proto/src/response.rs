@@ -332,7 +332,9 @@ fn result_bytes(result: &MultiResult) -> usize {
             MultiResult::Create(path) | MultiResult::Create2(path, _) => path.len(),
             MultiResult::GetData(data, _) => data.as_ref().map_or(0, Bytes::len),
             MultiResult::GetChildren(names) => list_bytes(names),
-            MultiResult::Extended(_, result) => result.as_ref().map_or(0, |it| it.size_bytes()),
+            MultiResult::Extended(_, result) => {
+                result.as_ref().map_or(0, |result| result.size_bytes())
+            }
             MultiResult::Delete
             | MultiResult::SetData(_)
             | MultiResult::Check

@@ -104,7 +104,8 @@ impl JaasFile {
                 server_principal: None,
             })));
         }
-        let credentials = |it: &LoginModule| it.option("username").zip(it.option("password"));
+        let credentials =
+            |module: &LoginModule| module.option("username").zip(module.option("password"));
         match section.modules.iter().find_map(credentials) {
             Some((user, password)) => Ok(Some(ClientLogin::digest_md5(user, password))),
             None => Err(section.error("expected the options username and password")),
@@ -138,7 +139,9 @@ impl LoginModule {
         let is_used = self.option("useKeyTab")?.eq_ignore_ascii_case("true");
         let path = self.option("keyTab").filter(|_| is_used)?;
         let prefixes = ["file://", "file:", "FILE:"].into_iter();
-        let plain = prefixes.filter_map(|it| path.strip_prefix(it)).next();
+        let plain = prefixes
+            .filter_map(|prefix| path.strip_prefix(prefix))
+            .next();
         Some(plain.unwrap_or(&path).into())
     }
 }
@@ -200,12 +203,14 @@ impl JaasReader<'_> {
         if self.accept('"') {
             return (self.quoted_text()).ok_or_else(|| self.error("a \" is never closed".into()));
         }
-        let is_letter = |it: char| it.is_alphabetic() || "$_*".contains(it);
+        let is_letter = |character: char| character.is_alphabetic() || "$_*".contains(character);
         if !self.rest.starts_with(is_letter) {
             return Err(self.error(format!("expected {expected}")));
         }
-        let continues = |it: char| is_letter(it) || it.is_ascii_digit() || ".-".contains(it);
-        let length = self.rest.find(|it| !continues(it));
+        let continues = |character: char| {
+            is_letter(character) || character.is_ascii_digit() || ".-".contains(character)
+        };
+        let length = self.rest.find(|character| !continues(character));
         let (word, rest) = self.rest.split_at(length.unwrap_or(self.rest.len()));
         self.rest = rest;
         Ok(word.to_owned())
@@ -243,10 +248,18 @@ fn unescape(characters: &mut std::str::Chars<'_>) -> Option<char> {
     let first = characters.next()?;
     let Some(mut code) = first.to_digit(8) else {
         let mut escapes = "abfnrtv".chars().zip("\x07\x08\x0c\n\r\t\x0b".chars());
-        return Some(escapes.find(|it| it.0 == first).map_or(first, |it| it.1));
+        return Some(
+            escapes
+                .find(|escape| escape.0 == first)
+                .map_or(first, |escape| escape.1),
+        );
     };
     for _ in 0..if first <= '3' { 2 } else { 1 } {
-        let Some(digit) = characters.clone().next().and_then(|it| it.to_digit(8)) else {
+        let Some(digit) = characters
+            .clone()
+            .next()
+            .and_then(|character| character.to_digit(8))
+        else {
             break;
         };
         characters.next();

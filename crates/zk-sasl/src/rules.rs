@@ -101,7 +101,7 @@ impl NameRules {
 
 impl NameRule {
     fn new(parts: &Captures<'_>) -> Result<Self, SaslError> {
-        let part = |index| parts.get(index).map(|it| it.as_str());
+        let part = |index| parts.get(index).map(|part| part.as_str());
         let Some((count, format)) = part(1).zip(part(2)) else {
             return Ok(Self::Default);
         };
@@ -114,7 +114,8 @@ impl NameRule {
         let from = part(4).map(|pattern| compile(pattern, false)).transpose()?;
         let (to, limit) = (part(5).unwrap_or(""), usize::from(part(6).is_none()));
         let has_group = |from: &Regex, index| (index < from.captures_len()).then_some("");
-        if (from.as_ref()).is_some_and(|from| expand(to, |it| has_group(from, it)).is_none()) {
+        if (from.as_ref()).is_some_and(|from| expand(to, |group| has_group(from, group)).is_none())
+        {
             let text = format!("{to:?} has a $ without the number of a group");
             return Err(SaslError::new(text));
         }
@@ -152,7 +153,7 @@ impl NameRule {
             return Some(base);
         };
         let replace = |groups: &Captures<'_>| {
-            let group = |index| Some(groups.get(index).map_or("", |it| it.as_str()));
+            let group = |index| Some(groups.get(index).map_or("", |group| group.as_str()));
             expand(to, group).expect("the rule has been checked")
         };
         Some(from.replacen(&base, *limit, replace).into_owned())

@@ -27,7 +27,9 @@ pub enum ServerLogin {
 impl ServerLogin {
     /// Accepts these users, each with its password.
     pub fn digest_md5<T: Into<String>>(users: impl IntoIterator<Item = (T, T)>) -> Self {
-        let users = users.into_iter().map(|it| (it.0.into(), it.1.into()));
+        let users = users
+            .into_iter()
+            .map(|(user, password)| (user.into(), password.into()));
         Self::DigestMd5(Arc::new(users.collect()))
     }
 

@@ -198,7 +198,9 @@ impl Quorums {
     /// the proposed one. The announced one does not count.
     #[must_use]
     pub fn can_lead(&self, id: ServerId) -> bool {
-        let votes_in = self.active_and_proposed().find(|it| it.is_voter(id));
+        let votes_in = self
+            .active_and_proposed()
+            .find(|members| members.is_voter(id));
         votes_in.is_some_and(|membership| membership.can_lead(id))
     }
 

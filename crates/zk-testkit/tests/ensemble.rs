@@ -27,23 +27,27 @@ async fn replace_leader(
 
 #[tokio::test]
 async fn a_killed_leader_is_replaced() -> Result<(), Error> {
-    replace_leader(Member::kill, async |it| it.start().await.unwrap()).await
+    replace_leader(Member::kill, async |member| member.start().await.unwrap()).await
 }
 
 #[tokio::test]
 async fn a_stopped_leader_is_replaced() -> Result<(), Error> {
-    let stop = async |it: &mut Member| it.stop().await.unwrap();
-    replace_leader(stop, async |it| it.start().await.unwrap()).await
+    let stop = async |member: &mut Member| member.stop().await.unwrap();
+    replace_leader(stop, async |member| member.start().await.unwrap()).await
 }
 
 #[tokio::test]
 async fn a_paused_leader_is_replaced() -> Result<(), Error> {
-    replace_leader(Member::pause, async |it| it.resume()).await
+    replace_leader(Member::pause, async |member| member.resume()).await
 }
 
 #[tokio::test]
 async fn a_disconnected_leader_is_replaced() -> Result<(), Error> {
-    replace_leader(async |it| it.disconnect(), async |it| it.reconnect()).await
+    replace_leader(
+        async |member| member.disconnect(),
+        async |member| member.reconnect(),
+    )
+    .await
 }
 
 #[tokio::test]

@@ -39,7 +39,8 @@ impl CertificateInfo {
 
 /// One `*` in the first of several labels stands for any part of that label.
 pub(crate) fn matches_host(pattern: &str, host: &str) -> bool {
-    let [pattern, host] = [pattern, host].map(|it| it.trim_end_matches('.').to_ascii_lowercase());
+    let [pattern, host] =
+        [pattern, host].map(|name| name.trim_end_matches('.').to_ascii_lowercase());
     let (Some((first, domain)), Some((label, host_domain))) =
         (pattern.split_once('.'), host.split_once('.'))
     else {

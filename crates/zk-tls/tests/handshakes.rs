@@ -148,8 +148,11 @@ async fn only_listed_versions_and_cipher_suites_are_used() {
     let (aes_128, aes_256) = ("TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384");
     let with = |protocols: &[&str], suites: &[&str]| {
         let mut config = config("server");
-        config.protocols = protocols.iter().map(|&it| it.to_owned()).collect();
-        config.cipher_suites = suites.iter().map(|&it| it.to_owned()).collect();
+        config.protocols = protocols
+            .iter()
+            .map(|&protocol| protocol.to_owned())
+            .collect();
+        config.cipher_suites = suites.iter().map(|&suite| suite.to_owned()).collect();
         TlsContext::load(config)
     };
     for (client, server, expected) in [

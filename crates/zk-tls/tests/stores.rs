@@ -70,7 +70,10 @@ async fn each_trust_store_trusts_only_its_ca() {
         let checker = config("server").trust_store(store(name));
         let trusted = load(checker.clone()).trusted_certificates();
         assert_eq!(
-            trusted.iter().map(|it| &it.subject).collect::<Vec<_>>(),
+            trusted
+                .iter()
+                .map(|certificate| &certificate.subject)
+                .collect::<Vec<_>>(),
             ["CN=ca"]
         );
         assert_both_sides(config("v1"), checker, ACCEPTED).await;

@@ -117,7 +117,8 @@ impl EnsembleSettings {
     #[must_use]
     pub fn for_benchmark(mut self, parent_folder: &Path, java_options: &[&str]) -> Self {
         self.parent_folder = parent_folder.to_owned();
-        self.benchmark_java_options = Some(java_options.iter().map(|&it| it.into()).collect());
+        self.benchmark_java_options =
+            Some(java_options.iter().map(|&option| option.into()).collect());
         self.lines.clear();
         self.with_shipped_times()
     }
@@ -544,7 +545,7 @@ impl Ensemble {
         let session = client.session();
         let timeout = Duration::from_millis(session.timeout_ms.unsigned_abs().into());
         let has_caught_up =
-            || (self.status(sid)).is_some_and(|it| it.zxid >= client.last_zxid_seen());
+            || (self.status(sid)).is_some_and(|status| status.zxid >= client.last_zxid_seen());
         wait_until(&format!("member {sid} catches up"), timeout, has_caught_up);
         let moved = RawClient::open_or_resume(Some(client), self.address(sid), timeout, timeout)
             .unwrap_or_else(|error| panic!("member {sid} refused the session: {error}"));

@@ -104,7 +104,7 @@ impl TxnDraft<'_> {
         };
         let mut paths = self.ordered_children(&take.path);
         paths.retain(|path| take.selects(name_of(path)));
-        paths.retain(|path| claim_of(path).is_none_or(|it| self.existing_node(&it).is_err()));
+        paths.retain(|path| claim_of(path).is_none_or(|claim| self.existing_node(&claim).is_err()));
         paths.truncate(take.count_max as usize);
         let mut entries = Vec::new();
         for path in &paths {
@@ -157,7 +157,7 @@ impl TxnDraft<'_> {
             .nodes
             .get(parent)
             .into_iter()
-            .flat_map(|it| &it.children);
+            .flat_map(|node| &node.children);
         let changed = self
             .states
             .keys()
@@ -226,7 +226,7 @@ impl TreeModel {
             let is_behind = up_to.as_ref().is_some_and(|(up_to_path, up_to)| {
                 czxid > up_to.czxid && sequence_of(&path) > sequence_of(up_to_path)
             });
-            let content = Some(state).filter(|it| request.has_data && it.permits(Perms::READ));
+            let content = Some(state).filter(|node| request.has_data && node.permits(Perms::READ));
             let is_parent = request.includes_parents && state.children > 0;
             if Some((czxid, &*name)) <= after {
                 continue;
@@ -254,7 +254,7 @@ impl TreeModel {
     fn ordered_children_at(&self, parent: &str, zxid: Zxid) -> Vec<(String, &NodeState)> {
         let paths = self.children::<String>(parent, zxid).into_iter();
         let paths = paths.map(|name| join(parent, &name));
-        let states = paths.filter_map(|path| self.node_at(&path, zxid).map(|it| (path, it)));
+        let states = paths.filter_map(|path| self.node_at(&path, zxid).map(|node| (path, node)));
         let mut children = Vec::from_iter(states);
         children.sort_by_key(|(_, state)| state.czxid);
         children

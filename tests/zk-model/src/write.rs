@@ -193,7 +193,7 @@ impl<'a> TxnDraft<'a> {
     fn record_change(&mut self, kind: NodeChangeKind, path: &str) {
         let is_readable = |path: &str| {
             self.existing_node(path)
-                .is_ok_and(|it| it.permits(Perms::READ))
+                .is_ok_and(|node| node.permits(Perms::READ))
         };
         let change = NodeChange {
             zxid: self.zxid,

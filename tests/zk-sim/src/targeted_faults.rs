@@ -202,7 +202,7 @@ impl FaultStudy {
         let damaged_members = world
             .servers
             .iter()
-            .filter(|it| it.has_damaged_volume())
+            .filter(|server| server.has_damaged_volume())
             .count();
         world.ctx.checker.has_lost_majority = damaged_members > 1;
         let outcome = world
@@ -247,7 +247,11 @@ impl World {
         }
         self.start_all();
         self.run_until("all members serve, or all stop", |world| {
-            world.servers.iter().all(|it| it.stop_reason.is_some()) || world.is_settled()
+            world
+                .servers
+                .iter()
+                .all(|server| server.stop_reason.is_some())
+                || world.is_settled()
         })?;
         if !self.is_settled() {
             let reason = self.server_mut(0).stop_reason.clone();
@@ -266,7 +270,7 @@ impl World {
         let has_copy = self
             .servers
             .iter()
-            .any(|it| !set_aside_copies(&it.disk).is_empty());
+            .any(|server| !set_aside_copies(&server.disk).is_empty());
         Ok(if has_copy {
             TargetedOutcome::Repaired
         } else {

@@ -540,14 +540,20 @@ impl World {
     /// activated, and of each newer one that they know. A leader that serves no clients also needs
     /// a learner.
     fn can_serve_without(&self, gone: &BTreeSet<ServerIndex>) -> bool {
-        let others = || self.servers.iter().filter(|it| !gone.contains(&it.index));
-        let is_up = |id| others().any(|it| it.id == id && !it.is_incomplete());
-        let known = || others().filter_map(|it| Some(&it.process.as_ref()?.members));
+        let others = || {
+            self.servers
+                .iter()
+                .filter(|server| !gone.contains(&server.index))
+        };
+        let is_up = |id| others().any(|server| server.id == id && !server.is_incomplete());
+        let known = || others().filter_map(|server| Some(&server.process.as_ref()?.members));
         let newest = known().map(|known| known.active().version()).max();
         let mut configs = known().flat_map(KnownMemberships::all);
         let is_outdated = |config: &EnsembleConfig| Some(config.version()) < newest;
         (self.ctx.plan.leader_serves || others().count() > 1)
-            && configs.all(|it| is_outdated(it) || Membership::from_config(it).is_quorum_by(is_up))
+            && configs.all(|config| {
+                is_outdated(config) || Membership::from_config(config).is_quorum_by(is_up)
+            })
     }
 
     /// Starts the servers that stayed down.

@@ -129,9 +129,11 @@ impl ObserverReport {
 
 impl ObserversResponse {
     pub(super) fn of(learners: &[LearnerStatus], links: &LearnerStatsRegistry) -> Self {
-        let observers = learners.iter().filter(|it| it.is_synced && it.is_observer);
+        let observers = learners
+            .iter()
+            .filter(|learner| learner.is_synced && learner.is_observer);
         let observers: Vec<_> = observers
-            .filter_map(|it| ObserverReport::of(it, links))
+            .filter_map(|learner| ObserverReport::of(learner, links))
             .collect();
         Self {
             synced_observers: observers.len(),

@@ -131,7 +131,7 @@ fn host_names(config: &Config) -> Vec<String> {
     let own_line = config
         .membership
         .iter()
-        .flat_map(|it| it.own_server().addresses());
+        .flat_map(|member| member.own_server().addresses());
     names.extend(own_line.map(|address| address.host.to_string()));
     names
 }

@@ -112,7 +112,7 @@ impl<T> ConnectionsResponse<T> {
         let select = |has_tls| {
             let selected = handles
                 .iter()
-                .filter(|it| it.tls_subject.get().is_some() == has_tls);
+                .filter(|handle| handle.tls_subject.get().is_some() == has_tls);
             selected.map(|handle| values(handle)).collect()
         };
         Self {

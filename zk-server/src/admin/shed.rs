@@ -51,8 +51,10 @@ fn parse_percentage(body: &[u8]) -> Result<usize, String> {
     }
     let fields: Value = serde_json::from_slice(body).map_err(invalid_body)?;
     let percentage = (fields.get("percentage")).ok_or("Missing required parameter: percentage")?;
-    let percentage = percentage.as_u64().and_then(|it| usize::try_from(it).ok());
-    (percentage.filter(|&it| it <= 100))
+    let percentage = percentage
+        .as_u64()
+        .and_then(|number| usize::try_from(number).ok());
+    (percentage.filter(|&number| number <= 100))
         .ok_or_else(|| "Percentage must be between 0 and 100".into())
 }
 

@@ -218,7 +218,7 @@ mod tests {
                 outstanding,
             });
             timer.record_change_counts(counts, &stats);
-            [&stats.changes_queued, &stats.changes_removed].map(|it| it.load(Relaxed))
+            [&stats.changes_queued, &stats.changes_removed].map(|counter| counter.load(Relaxed))
         };
         assert_eq!(count(Some((5, 2))), [5, 3]);
         assert_eq!(count(None), [5, 5]);

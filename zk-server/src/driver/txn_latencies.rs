@@ -74,7 +74,10 @@ impl TxnLatencies {
     }
 
     fn add_proposed(&mut self, mut batch: LoggedBatch) {
-        if let Some(earlier) = self.proposed.pop_back_if(|it| it.time_ms == batch.time_ms) {
+        if let Some(earlier) = self
+            .proposed
+            .pop_back_if(|earlier| earlier.time_ms == batch.time_ms)
+        {
             batch.txns += earlier.txns;
         } else if self.proposed.len() >= PROPOSED_BATCHES_MAX {
             self.proposed.pop_front();
@@ -106,7 +109,7 @@ impl TxnLatencies {
                 .add_many(&self.own_metric_key, age_ms, 1);
         }
         let sends_acks = matches!(role, Some(ServerState::Leading | ServerState::Following));
-        while let Some(batch) = self.unflushed.pop_front_if(|it| it.last_zxid <= zxid) {
+        while let Some(batch) = self.unflushed.pop_front_if(|batch| batch.last_zxid <= zxid) {
             if sends_acks {
                 let logging = &stats.quorum.ack_creation_latency;
                 logging.add_many(batch.age_ms(now), batch.txns);
@@ -131,7 +134,7 @@ impl TxnLatencies {
             self.proposed = VecDeque::new();
         }
         let quorum = &stats.quorum;
-        while let Some(batch) = self.unapplied.pop_front_if(|it| it.last_zxid <= zxid) {
+        while let Some(batch) = self.unapplied.pop_front_if(|batch| batch.last_zxid <= zxid) {
             let age_ms = batch.age_ms(now);
             stats.log.propagation_latency.add_many(age_ms, batch.txns);
             match role {

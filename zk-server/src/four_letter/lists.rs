@@ -49,7 +49,10 @@ impl<'a> ListWriter<'a> {
     /// The open sessions, ordered by id.
     pub(crate) async fn collect_sessions(&mut self) -> Result<Vec<SessionInfo>, AnswerError> {
         let collect = self.collect(0, |core, from| {
-            Box::new(core.sessions_from(from).map(|(next, it)| (next, 0, it)))
+            Box::new(
+                core.sessions_from(from)
+                    .map(|(next, session)| (next, 0, session)),
+            )
         });
         let mut sessions = collect.await?;
         sessions.sort_unstable_by_key(|session| session.id);

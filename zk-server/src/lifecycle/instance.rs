@@ -105,7 +105,9 @@ impl ServerInstance {
         let local_addrs = client_ports.local_addrs();
         let security = &environment.security;
         let metrics = metrics::listen(&config.metrics, security).await?;
-        let metrics_addr = metrics.first().and_then(|it| it.0.local_addr().ok());
+        let metrics_addr = metrics
+            .first()
+            .and_then(|listener| listener.0.local_addr().ok());
         let (to_loop, from_storage) = mpsc::unbounded_channel();
         let membership = config.membership.clone();
         let peers = membership

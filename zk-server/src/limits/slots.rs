@@ -189,7 +189,10 @@ mod tests {
         let slots = SlotPool::new("test", 4);
         let take = |host, size| slots.take(SlotHolder::new([10, 0, 0, host].into()), size);
         let held = [take(1, 1), take(2, 1), take(2, 1), take(2, 1)];
-        let displaced = || held.each_ref().map(|it| it.holder.displaced.is_cancelled());
+        let displaced = || {
+            held.each_ref()
+                .map(|slot| slot.holder.displaced.is_cancelled())
+        };
         held[1].holder.touch();
         drop(take(3, 1));
         assert_eq!(displaced(), [false, false, true, false]);

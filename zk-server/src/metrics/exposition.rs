@@ -107,8 +107,12 @@ impl PrometheusRenderer {
                 MetricSample::Distribution(distribution) => {
                     let (totals, counts) = (distribution.totals(), distribution.counts());
                     let id = (name, key.map(str::to_owned));
-                    let earlier = self.checkpoints.front().and_then(|it| it.counts.get(&id));
-                    let recent = earlier.map_or_else(|| counts.clone(), |it| counts.since(it));
+                    let earlier = self
+                        .checkpoints
+                        .front()
+                        .and_then(|checkpoint| checkpoint.counts.get(&id));
+                    let recent =
+                        earlier.map_or_else(|| counts.clone(), |earlier| counts.since(earlier));
                     if metric.kind == MetricKind::Percentiles {
                         histograms.push(with_label(histogram_sample(&totals, &counts), label));
                     }

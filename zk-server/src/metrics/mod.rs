@@ -124,7 +124,7 @@ impl Metric {
                 }
             }
             MetricSource::Quotas(read) => {
-                for (key, totals) in view.serving.iter().flat_map(|it| &it.quotas) {
+                for (key, totals) in view.serving.iter().flat_map(|core| &core.quotas) {
                     visit(Some(key), Value(read(totals).into()));
                 }
             }

@@ -47,7 +47,9 @@ impl ProcessStats {
             cpu_seconds: Some(cpu_seconds),
             resident_bytes: Some(process.memory()),
             virtual_bytes: Some(process.virtual_memory()),
-            memory_bytes_max: Some(limits.map_or(system.total_memory(), |it| it.total_memory)),
+            memory_bytes_max: Some(
+                limits.map_or(system.total_memory(), |limits| limits.total_memory),
+            ),
             machine_bytes: system.total_memory(),
             threads: process.tasks().map(|tasks| tasks.len()),
             started_seconds: Some(process.start_time()),

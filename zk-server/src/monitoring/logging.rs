@@ -297,7 +297,9 @@ mod tests {
     ) -> Vec<String> {
         log.0.lock().stall_timeout = Some(Duration::MAX);
         thread::spawn(move || {
-            threads.into_iter().for_each(|it| it.join().unwrap());
+            threads
+                .into_iter()
+                .for_each(|thread| thread.join().unwrap());
             log.finish("end\n");
         });
         let lines = BufReader::new(reader).lines().map(Result::unwrap);

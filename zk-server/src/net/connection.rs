@@ -407,7 +407,9 @@ impl ConnectionTask {
         mut requests: Vec<IncomingRequest>,
     ) -> Result<(), DisconnectReason> {
         if let Some(login) = &self.server.config.sasl.clients
-            && requests.iter().any(|it| it.header.op == OpCode::SASL)
+            && requests
+                .iter()
+                .any(|request| request.header.op == OpCode::SASL)
         {
             Box::pin((self.login).check_tokens(&mut requests, login, &self.handle, &self.server))
                 .await;
@@ -578,7 +580,7 @@ impl ConnectionTask {
                                 } else if self
                                     .requests
                                     .front()
-                                    .is_some_and(|it| it.op == OpCode::SASL)
+                                    .is_some_and(|request| request.op == OpCode::SASL)
                                 {
                                     // Java's client reads a token before it looks at the error.
                                     Response::Token(None).encode(out);

@@ -117,7 +117,7 @@ async fn secure(
         handle.charge(TLS_CONNECTION_BYTES, &server.memory);
         handle
             .tls_subject
-            .get_or_init(|| certificate.map(|it| it.subject));
+            .get_or_init(|| certificate.map(|certificate| certificate.subject));
     }
     Ok(stream)
 }

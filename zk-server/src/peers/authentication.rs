@@ -135,7 +135,7 @@ impl PeerContext {
                 None => write_packet(stream, AuthStatus::InProgress, answer.token).await?,
                 Some(name)
                     if may_join(login, &name, |host| {
-                        self.is_member_host(|it| it.eq_ignore_ascii_case(host))
+                        self.is_member_host(|member_host| member_host.eq_ignore_ascii_case(host))
                     }) =>
                 {
                     return write_packet(stream, AuthStatus::Success, answer.token).await;
@@ -176,7 +176,7 @@ impl PeerContext {
     fn is_member_host(&self, matches: impl Fn(&str) -> bool) -> bool {
         let is_wildcard = |host: &str| {
             host.parse()
-                .is_ok_and(|it: std::net::IpAddr| it.is_unspecified())
+                .is_ok_and(|address: std::net::IpAddr| address.is_unspecified())
         };
         self.hosts()
             .iter()

@@ -29,7 +29,10 @@ pub(crate) async fn hold_election_port(config: &Config) -> Option<Vec<TcpListene
         .servers()
         .get(&membership.id)?
         .addresses();
-    let addresses: Vec<_> = own.iter().map(|it| it.election_address()).collect();
+    let addresses: Vec<_> = own
+        .iter()
+        .map(|address| address.election_address())
+        .collect();
     let bound = socket::bind(
         &addresses,
         config.quorum.listens_on_all,

@@ -140,7 +140,11 @@ impl Security {
             let text = format!("the check of certificates needs {prefix}.trustStore.location");
             return Err(invalid(prefix, text));
         }
-        if let Some((_, known)) = self.contexts.iter().find(|it| *it.1.config() == files) {
+        if let Some((_, known)) = self
+            .contexts
+            .iter()
+            .find(|entry| *entry.1.config() == files)
+        {
             return Ok(Arc::clone(known));
         }
         let context = Arc::new(TlsContext::load(files).map_err(|error| invalid(prefix, error))?);
@@ -150,7 +154,11 @@ impl Security {
 
     /// When the first certificate or revocation list expires, in seconds since the Unix epoch.
     pub(crate) fn first_expiry_s(&self) -> Option<i64> {
-        (self.contexts.iter().filter_map(|it| it.1.first_expiry_s())).min()
+        (self
+            .contexts
+            .iter()
+            .filter_map(|(_, context)| context.first_expiry_s()))
+        .min()
     }
 
     /// Compares the contents of the stores regularly. Kubernetes replaces them by a change of a
@@ -216,5 +224,5 @@ fn check_logins(sasl: &SaslConfig) -> Result<(), ConfigError> {
     }
     let servers = (sasl.clients.iter().chain(&sasl.peers)).map(ServerLogin::check);
     let mut checks = servers.chain(sasl.own_login.iter().map(ClientLogin::check));
-    checks.try_for_each(|it| it.map_err(|error| invalid("the JAAS file", error)))
+    checks.try_for_each(|result| result.map_err(|error| invalid("the JAAS file", error)))
 }

@@ -103,7 +103,7 @@ fn missing_host(config: &Config, context: &TlsContext) -> Option<String> {
         .own_server()
         .addresses()
         .iter()
-        .map(|it| &it.host);
+        .map(|address| &address.host);
     let missing = hosts.find(|host| !host.is_wildcard() && !own.names_host(host.as_str()));
     let missing = missing.filter(|_| context.config().verifies_host_name)?;
     Some(format!(

@@ -99,8 +99,8 @@ mod tests {
             run.add(&keyed, key, value);
         }
         run.finish(&keyed);
-        let tallies = keyed.all().into_values().map(|it| it.totals());
-        let tallies: Vec<_> = tallies.map(|it| (it.count, it.sum)).collect();
+        let tallies = keyed.all().into_values().map(|summary| summary.totals());
+        let tallies: Vec<_> = tallies.map(|totals| (totals.count, totals.sum)).collect();
         assert_eq!(tallies, [(4, 12), (1, 5)]);
     }
 }

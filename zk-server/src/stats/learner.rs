@@ -222,8 +222,15 @@ mod tests {
         };
         let two = Bytes::from([inform.to_bytes(), FromLeader::Sync.to_bytes()].concat());
         let traffic = || stats.quorum.learner_links.traffic(link);
-        let counts =
-            || traffic().map(|it| (it.queued_packets().count, it.sent.count, it.sent.last_zxid));
+        let counts = || {
+            traffic().map(|traffic| {
+                (
+                    traffic.queued_packets().count,
+                    traffic.sent.count,
+                    traffic.sent.last_zxid,
+                )
+            })
+        };
         learner.on_packets_queued([&two].into_iter());
         learner.on_write_started();
         learner.on_packets_queued([&two, &two].into_iter());

@@ -155,7 +155,9 @@ mod tests {
         let written = KeyedDistributions::default();
         count_writes(records.iter(), &written);
         let sums = written.all().into_iter();
-        let sums: Vec<_> = sums.map(|(key, it)| (key, it.totals().sum)).collect();
+        let sums: Vec<_> = sums
+            .map(|(key, summary)| (key, summary.totals().sum))
+            .collect();
         assert_eq!(sums, [("a".to_owned(), 7 + 9), ("b".to_owned(), 4)]);
     }
 }

@@ -99,7 +99,9 @@ impl OpCounts {
     #[inline]
     fn increment(&self, op: OpCode) -> bool {
         let counter = self.counter(op);
-        counter.map(|it| it.fetch_add(1, Relaxed)).is_some()
+        counter
+            .map(|counter| counter.fetch_add(1, Relaxed))
+            .is_some()
     }
 }
 

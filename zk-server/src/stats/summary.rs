@@ -151,7 +151,11 @@ impl Distribution {
 
     /// The number of values in each bucket.
     pub(crate) fn counts(&self) -> BucketCounts {
-        let mut counts: Vec<u64> = self.buckets.iter().map(|it| it.load(Relaxed)).collect();
+        let mut counts: Vec<u64> = self
+            .buckets
+            .iter()
+            .map(|bucket| bucket.load(Relaxed))
+            .collect();
         let used = counts.iter().rposition(|&count| count > 0);
         counts.truncate(used.map_or(0, |last| last + 1));
         counts.shrink_to_fit();

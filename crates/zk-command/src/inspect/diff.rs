@@ -52,13 +52,16 @@ pub(crate) fn print(args: &SnapshotDiffArgs, out: Printer) -> Result {
         .filter_map(|path| NodeDifference::between(path, old.get(path), new.get(path)))
         .collect();
     differences.sort_by(|a, b| a.path.split('/').cmp(b.path.split('/')));
-    for difference in differences.iter().filter(|it| args.is_selected(it)) {
+    for difference in differences
+        .iter()
+        .filter(|difference| args.is_selected(difference))
+    {
         out.print(difference)?;
     }
     let count = |change| {
         differences
             .iter()
-            .filter(|it| it.changes == [change])
+            .filter(|difference| difference.changes == [change])
             .count()
     };
     let (added, removed) = (count("added"), count("removed"));
@@ -84,7 +87,8 @@ impl<'a> NodeDifference<'a> {
         old: Option<&NodeSummary>,
         new: Option<&NodeSummary>,
     ) -> Option<Self> {
-        let [before, after] = [old, new].map(|node| node.map(|it| it.subtree).unwrap_or_default());
+        let [before, after] =
+            [old, new].map(|node| node.map(|node| node.subtree).unwrap_or_default());
         let mut changes = match (old, new) {
             (None, _) => vec!["added"],
             (_, None) => vec!["removed"],

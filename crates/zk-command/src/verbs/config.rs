@@ -82,7 +82,7 @@ fn format_client_addresses(config: &str) -> String {
 
 /// The client address after the semicolon. A port alone means all addresses of the server.
 fn client_address(server: &str) -> Option<String> {
-    let client = server.split(';').skip(1).find(|it| !it.is_empty())?;
+    let client = server.split(';').skip(1).find(|part| !part.is_empty())?;
     Some(if client.contains(':') {
         client.to_owned()
     } else {

@@ -95,7 +95,7 @@ async fn a_comparison_lists_exactly_the_znodes_that_differ() {
 fn file_names(data_dir: &Path) -> String {
     let files = fs::read_dir(data_dir.join("version-2")).unwrap();
     let mut names: Vec<_> = files
-        .map(|it| it.unwrap().file_name().into_string().unwrap())
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
         .collect();
     names.sort();
     names.join(" ")

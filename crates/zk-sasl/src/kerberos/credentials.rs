@@ -27,7 +27,7 @@ pub(super) fn acquire(
     usage: CredentialUse,
     store: &[(&CStr, String)],
 ) -> Result<Cred, SaslError> {
-    let values: Result<Vec<_>, _> = store.iter().map(|it| CString::new(&*it.1)).collect();
+    let values: Result<Vec<_>, _> = store.iter().map(|entry| CString::new(&*entry.1)).collect();
     let values = values.map_err(|_| SaslError::new("a path contains a null character"))?;
     let element = |((key, _), value): (&(&CStr, _), &CString)| sys::gss_key_value_element_desc {
         key: key.as_ptr(),

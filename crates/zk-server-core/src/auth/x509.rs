@@ -13,15 +13,18 @@ pub(super) fn is_valid(id: &str) -> bool {
         is_quoted ^= is_plain && character == '"';
         is_plain && !is_quoted && matches!(character, ',' | ';' | '+')
     };
-    let is_part = |part: &str| (part.split_once('=')).is_some_and(|it| is_attribute(it.0.trim()));
+    let is_part =
+        |part: &str| (part.split_once('=')).is_some_and(|(key, _)| is_attribute(key.trim()));
     id.is_empty() || id.split(is_separator).all(is_part) && !is_escaped && !is_quoted
 }
 
 fn is_attribute(name: &str) -> bool {
-    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    let is_number = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let oid = name.strip_prefix("OID.").unwrap_or(name);
     (oid.contains('.') && oid.split('.').all(is_number))
-        || KEYWORDS.split(' ').any(|it| it.eq_ignore_ascii_case(name))
+        || KEYWORDS
+            .split(' ')
+            .any(|keyword| keyword.eq_ignore_ascii_case(name))
 }
 
 #[cfg(test)]

@@ -296,7 +296,8 @@ impl MembershipState {
         let version = config.version();
         // Apache's leaders do not send the active membership. If a reconfig follows the last
         // membership in the history, that membership is committed.
-        let committed = in_history.filter(|it| is_reconfig_zxid(version) && it.version() < version);
+        let committed =
+            in_history.filter(|config| is_reconfig_zxid(version) && config.version() < version);
         let change = self.activate(committed);
         self.leader_config = Some(config.clone());
         let proposed = self.proposed().map(EnsembleConfig::version);
@@ -338,13 +339,15 @@ impl MembershipState {
         &mut self,
         is_committed: impl FnOnce(Zxid) -> bool,
     ) -> MembershipChange {
-        let committed = self.leader_config.take_if(|it| is_committed(it.version()));
+        let committed = self
+            .leader_config
+            .take_if(|config| is_committed(config.version()));
         self.activate(committed)
     }
 
     fn activate(&mut self, config: Option<EnsembleConfig>) -> MembershipChange {
         let known = &mut self.known;
-        let Some(config) = config.filter(|it| it.version() > known.active.version()) else {
+        let Some(config) = config.filter(|config| config.version() > known.active.version()) else {
             return MembershipChange::None;
         };
         for other in [&mut known.proposed, &mut known.announced] {

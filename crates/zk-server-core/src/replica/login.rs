@@ -71,7 +71,12 @@ impl Replica {
                 }
                 return answer(Ok(Response::Token(token)), None);
             }
-            SaslOutcome::Failed if config.enforced_schemes.iter().any(|it| it == "sasl") => {
+            SaslOutcome::Failed
+                if config
+                    .enforced_schemes
+                    .iter()
+                    .any(|scheme| scheme == "sasl") =>
+            {
                 Some(ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH)
             }
             SaslOutcome::Failed if config.allows_failed_sasl => None,

@@ -317,7 +317,10 @@ impl Replica {
 
     pub(crate) fn client_load(&self, slot: ConnSlot) -> ClientLoad {
         let queue = &self.conns.get(slot).queue;
-        let reply = queue.paused_request.as_ref().map_or(0, |it| it.bytes.get());
+        let reply = queue
+            .paused_request
+            .as_ref()
+            .map_or(0, |paused| paused.bytes.get());
         ClientLoad {
             work_us_per_second: queue.work_us_per_second(self.scheduler.now()),
             held_bytes: reply + queue.output_bytes + self.watches.bytes(slot),

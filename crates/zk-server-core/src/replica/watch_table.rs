@@ -436,7 +436,9 @@ impl WatchTable {
     /// The open connections in a list.
     pub(crate) fn watchers_of(&self, id: WatchListId) -> Vec<ConnSlot> {
         let watched = self.paths.find(id.path_id);
-        let entries = watched.into_iter().flat_map(|it| it.entries(id.kind));
+        let entries = watched
+            .into_iter()
+            .flat_map(|watched| watched.entries(id.kind));
         (entries.filter(|entry| id.matches(entry.modes)))
             .filter_map(|entry| self.watchers.get(entry.watcher).slot)
             .collect()

@@ -127,7 +127,7 @@ pub(crate) fn request_steps(request: &Request) -> usize {
 /// uses watches needs all earlier events first, and nobody knows their number yet.
 pub(crate) fn forced_read_steps(request: &Request, tree: &Tree, session: SessionId) -> usize {
     let names = |path| tree.get(path).as_ref().map_or(0, NodeRef::num_children) * ITEM_STEPS;
-    let data = |path| tree.get(path).and_then(|it| it.data().map(<[u8]>::len));
+    let data = |path| tree.get(path).and_then(|node| node.data().map(<[u8]>::len));
     let data = |path| data(path).unwrap_or(0) / BYTES_PER_STEP;
     match request {
         Request::Exists { watch: true, .. }

@@ -307,7 +307,10 @@ impl TxnSequencer {
         now: InputTime,
     ) {
         // A session has no owner yet if its connection has outlasted the election.
-        let is_current = self.tracker.owner(session).is_none_or(|it| it == owner);
+        let is_current = self
+            .tracker
+            .owner(session)
+            .is_none_or(|known| known == owner);
         if is_current && self.tracker.is_open(session) {
             (self.disconnect_tracker).track(session, timeout, None, now.monotonic);
         }

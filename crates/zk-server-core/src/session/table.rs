@@ -87,7 +87,11 @@ impl OpenSession {
     /// Forgets the unanswered requests, and reports their results as unknown.
     pub(crate) fn clear_submitted(&mut self, effects: &mut Vec<Effect>) {
         let submitted = core::mem::take(&mut self.submitted).into_iter();
-        effects.extend(submitted.filter_map(|it| it.audited).map(Effect::Audit));
+        effects.extend(
+            submitted
+                .filter_map(|request| request.audited)
+                .map(Effect::Audit),
+        );
         self.answered_count = 0;
     }
 

@@ -2,10 +2,9 @@
 //! of permissions and every kind of identity, compared with a table.
 
 use alloc::boxed::Box;
-use alloc::format;
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use zk_proto::{
     Acl, AddWatchMode, ErrorCode, ExtendedOp, Id, MultiOp, MultiResult, OpCode, PageRequest, Perms,
@@ -368,10 +367,11 @@ fn a_failed_sasl_login_ends_as_the_settings_say() {
         world.take_effects();
         world.send_sasl_outcome(&client, crate::SaslOutcome::Failed);
         let effects = world.take_effects();
-        let is_reply =
-            |it: &Effect| matches!(it, Effect::Reply { header, .. } if header.err == expected);
+        let is_reply = |effect: &Effect| matches!(effect, Effect::Reply { header, .. } if header.err == expected);
         assert!(effects.iter().any(is_reply), "{effects:?}");
-        let is_closed = effects.iter().any(|it| matches!(it, Effect::Close { .. }));
+        let is_closed = effects
+            .iter()
+            .any(|effect| matches!(effect, Effect::Close { .. }));
         assert_eq!(is_closed, expected != ErrorCode::OK);
     }
 }

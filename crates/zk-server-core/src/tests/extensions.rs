@@ -1,10 +1,9 @@
 //! The extensions, where `model.rs` cannot check them: bytes, limits, and ClickHouse's rules.
 
 use alloc::boxed::Box;
-use alloc::format;
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use bytes::Bytes;
 use zk_proto::{
@@ -139,7 +138,8 @@ fn only_a_connection_that_has_read_the_flags_gets_keepers_form_of_multi_read() {
     let (mut world, client) = StandaloneWorld::with_client();
     let flags = || get_data_request("/keeper/feature_flags", false);
     world.assert_no_node(&client, flags());
-    let mut world = StandaloneWorld::with_config_change(|it| it.announces_keeper_features = true);
+    let mut world =
+        StandaloneWorld::with_config_change(|config| config.announces_keeper_features = true);
     let (keeper, other) = (world.connect(), world.connect());
     let Response::Data(bits, _) = world.call_ok(&keeper, flags()) else {
         panic!()
@@ -173,7 +173,7 @@ fn only_a_connection_that_has_read_the_flags_gets_keepers_form_of_multi_read() {
         world
             .take_effects()
             .iter()
-            .any(|it| matches!(it, Effect::Notify { .. }))
+            .any(|effect| matches!(effect, Effect::Notify { .. }))
     );
 }
 
@@ -390,7 +390,7 @@ fn the_audit_log_names_each_applied_change() {
                 let changes = write
                     .changes
                     .iter()
-                    .map(|it| format!("{} {} ", it.op.name(), it.path));
+                    .map(|change| format!("{} {} ", change.op.name(), change.path));
                 Some(format!(
                     "{}{:?}",
                     changes.collect::<String>(),

@@ -99,7 +99,7 @@ impl ScenarioRun {
             }
             23 => {
                 let children =
-                    [other, "/b", path].map(|it| create_mode_op(it, CreateMode::Persistent));
+                    [other, "/b", path].map(|child| create_mode_op(child, CreateMode::Persistent));
                 self.write(&client, Request::Multi(children.into()));
             }
             24 | 25 => {

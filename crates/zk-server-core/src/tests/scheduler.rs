@@ -157,7 +157,7 @@ impl MeasuredWorld {
 
     fn create_children(&mut self, client: &StandaloneClient, count: usize, mode: CreateMode) {
         let ops: Vec<_> = (0..count)
-            .map(|it| create_mode_op(&child(it), mode))
+            .map(|index| create_mode_op(&child(index), mode))
             .collect();
         for ops in ops.chunks(10_000) {
             self.call(client, Request::Multi(ops.to_vec()));
@@ -180,7 +180,7 @@ impl MeasuredWorld {
 fn writes(count: usize, nodes: usize) -> Request {
     Request::Multi(
         (0..count)
-            .map(|it| set_data_op(&child(it % nodes), -1))
+            .map(|index| set_data_op(&child(index % nodes), -1))
             .collect(),
     )
 }
@@ -221,7 +221,11 @@ fn the_watchers_of_a_large_transaction_share_its_events() {
     measured.create_children(&writer, 60_000, CreateMode::Ephemeral);
     let watchers = measured.connect_watchers(50);
     // Five watchers are enough to show that all events arrive.
-    measured.lazy = watchers.iter().skip(5).map(|it| it.conn).collect();
+    measured.lazy = watchers
+        .iter()
+        .skip(5)
+        .map(|watcher| watcher.conn)
+        .collect();
     measured.call(&writer, writes(40_000, 100));
     measured.call(&writer, Request::CloseSession);
     assert!((5 * 100_000..5 * 100_000 + 45 * 10_000).contains(&measured.event_count));
@@ -304,7 +308,7 @@ fn clients_get_equal_shares_of_steps_whatever_they_request() {
     measured.send(&reader, vec![exists_request("/p", false); 100_000]);
     (0..100).for_each(|_| measured.turn());
     let load = |conn| measured.world.server.client_load(conn).unwrap();
-    let [lists, reads] = [lister, reader].map(|it| load(it.conn).work_us_per_second);
+    let [lists, reads] = [lister, reader].map(|client| load(client.conn).work_us_per_second);
     assert!(lists > 3_000, "{lists}");
     assert!(lists.abs_diff(reads) < lists / 10, "{reads}");
 }
@@ -641,7 +645,7 @@ proptest! {
         }
         measured.create_children(&clients[0], 3_000, CreateMode::Persistent);
         measured.set_long_acls(&clients[0], 20);
-        measured.lazy = clients.iter().filter(|_| are_lazy).map(|it| it.conn).collect();
+        measured.lazy = clients.iter().filter(|_| are_lazy).map(|client| client.conn).collect();
         for (client, blank, size, turns) in requests {
             measured.send(&clients[client], [expensive_request(&blank, size)]);
             for _ in 0..turns * 20 {

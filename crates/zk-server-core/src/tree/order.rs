@@ -28,9 +28,10 @@ impl Tree {
     pub(super) fn check_sequence(&mut self, id: u32) {
         let record = self.nodes.get(id);
         let previous = self.nodes.get(record.prev_sibling);
-        let [before, own] = [previous, record].map(|it| it.name_bytes().last_chunk::<10>());
-        let is_number =
-            |digits: Option<&[u8; 10]>| digits.is_some_and(|it| it.iter().all(u8::is_ascii_digit));
+        let [before, own] = [previous, record].map(|node| node.name_bytes().last_chunk::<10>());
+        let is_number = |digits: Option<&[u8; 10]>| {
+            digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_digit))
+        };
         if previous.czxid < record.czxid && before > own && is_number(own) && is_number(before) {
             self.out_of_sequence.insert((record.parent, id));
         } else if !self.out_of_sequence.is_empty() {

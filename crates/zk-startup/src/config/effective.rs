@@ -66,7 +66,7 @@ impl EffectiveConfig {
             };
             let mut given = settings
                 .iter()
-                .filter(|it| it.key.name == key.name)
+                .filter(|setting| setting.key.name == key.name)
                 .peekable();
             if given.peek().is_none() && key.status == KeySupport::Supported {
                 add_row(key.name, key.default_text(), &SettingOrigin::Default);

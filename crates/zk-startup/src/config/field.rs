@@ -88,7 +88,9 @@ impl ConfigField<'_> {
             Self::Address(_) => return None,
             Self::Words(words) => words.to_string(),
             Self::Algorithm(hash) => {
-                let (name, _) = DIGEST_ALGORITHMS.iter().find(|(_, it)| it == *hash)?;
+                let (name, _) = DIGEST_ALGORITHMS
+                    .iter()
+                    .find(|(_, algorithm)| algorithm == *hash)?;
                 (*name).to_owned()
             }
         })

@@ -79,7 +79,10 @@ mod tests {
 
     fn settings(variable: &str, text: &str) -> Vec<String> {
         let properties = JvmFlags::parse(variable, text).unwrap().properties;
-        (properties.iter().map(|it| format!("{}:{}", it.0, it.1))).collect()
+        (properties
+            .iter()
+            .map(|(key, value)| format!("{}:{}", key, value)))
+        .collect()
     }
 
     #[test]

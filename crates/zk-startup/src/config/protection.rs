@@ -95,14 +95,21 @@ impl SettingsResolver<'_> {
     }
 
     fn apply_providers(&self, config: &mut Config) {
-        let providers = || self.list.iter().filter(|it| it.key.name == "authProvider.");
+        let providers = || {
+            self.list
+                .iter()
+                .filter(|setting| setting.key.name == "authProvider.")
+        };
         let has = |class| providers().any(|provider| provider.text == class);
         let auth = &mut config.core.auth;
         auth.sasl_enabled = has(SASL_PROVIDER);
         auth.x509_enabled = has(X509_PROVIDER);
         auth.ensemble_enabled = has(ENSEMBLE_PROVIDER);
         auth.x509_enabled |= config.client_port.has_tls();
-        let further = self.list.iter().filter(|it| it.key.name == "superUser.");
+        let further = self
+            .list
+            .iter()
+            .filter(|setting| setting.key.name == "superUser.");
         (auth.super_users).extend(further.map(|user| Id::new("sasl", &*user.text)));
     }
 

@@ -47,7 +47,9 @@ pub(super) fn resolve(
     if config.membership.is_none() {
         // A server that runs alone does not keep its `server.N` line, but browsers can open the web
         // console at the host in this line.
-        let lines = ensemble.iter().flat_map(|it| it.servers().values());
+        let lines = ensemble
+            .iter()
+            .flat_map(|ensemble| ensemble.servers().values());
         let hosts = lines.flat_map(|line| line.addresses());
         let names = hosts.map(|address| address.host.to_string());
         config.admin.host_names.extend(names);
@@ -68,7 +70,7 @@ pub(super) fn resolve(
     settings.warn_of_unsafe_settings(&mut warnings);
     settings.warn_of_metrics(&config, &mut warnings);
     let given = settings.list.iter();
-    let given = given.map(|it| (it.name.clone(), it.shown_value()));
+    let given = given.map(|setting| (setting.name.clone(), setting.shown_value()));
     config.explicit_settings = given.collect();
     let effective =
         EffectiveConfig::new(&settings.list, &config, client_origin.as_ref(), &warnings);
@@ -151,7 +153,10 @@ impl SettingsResolver<'_> {
     fn to_config(&self) -> Config {
         let mut config = Config::default();
         for key in table::keys() {
-            key.apply(&mut config, self.get(key.name).map(|it| &it.value));
+            key.apply(
+                &mut config,
+                self.get(key.name).map(|setting| &setting.value),
+            );
         }
         config
     }
@@ -168,7 +173,9 @@ impl SettingsResolver<'_> {
                 return Err(line.conflict(&format!("expected {family}N with an integer N")));
             }
         }
-        let has_server = lines.iter().any(|it| it.key.format == ValueFormat::Server);
+        let has_server = lines
+            .iter()
+            .any(|line| line.key.format == ValueFormat::Server);
         let ensemble = match (self.get("dynamicConfigFile"), lines.first()) {
             (Some(_), Some(line)) => {
                 return Err(line.conflict("it belongs in the dynamicConfigFile"));
@@ -176,7 +183,8 @@ impl SettingsResolver<'_> {
             (Some(file), None) => self.read_dynamic_config(Path::new(file.value.text()))?,
             (None, Some(first)) if has_server => {
                 let entries = lines.iter().map(|l| (l.name.as_str(), l.text.as_str()));
-                EnsembleConfig::from_entries(entries).map_err(|it| invalid(&first.origin, it))?
+                EnsembleConfig::from_entries(entries)
+                    .map_err(|error| invalid(&first.origin, error))?
             }
             (None, _) => return Ok(None),
         };
@@ -346,17 +354,22 @@ impl SettingsResolver<'_> {
 
     fn warn_of_membership(&self, config: &Config, warnings: &mut Vec<String>) {
         let membership = config.membership.as_ref();
-        let role = membership.map_or("participant", |it| it.own_server().role().as_str());
-        if let Some(given) = self.get("peerType").filter(|it| it.value.text() != role) {
+        let role = membership.map_or("participant", |member| member.own_server().role().as_str());
+        if let Some(given) = self
+            .get("peerType")
+            .filter(|setting| setting.value.text() != role)
+        {
             let (origin, peer_type) = (&given.origin, given.value.text());
-            let server = membership.map(|it| format!("server.{}", it.id));
+            let server = membership.map(|member| format!("server.{}", member.id));
             let server = server.as_deref().unwrap_or("a server that runs alone");
             warnings.push(format!(
                 "{origin}: peerType={peer_type} is not used: {server} is a {role}"
             ));
         }
-        let participants = membership.map(|it| it.ensemble.participants().count());
-        if let Some(participants) = participants.filter(|&it| it < 3 || it.is_multiple_of(2)) {
+        let participants = membership.map(|member| member.ensemble.participants().count());
+        if let Some(participants) =
+            participants.filter(|&count| count < 3 || count.is_multiple_of(2))
+        {
             let tolerated = participants.saturating_sub(1) / 2;
             warnings.push(format!(
                 "the ensemble tolerates the loss of only {tolerated} of {participants} \
@@ -499,7 +512,10 @@ impl SettingsResolver<'_> {
             ),
             ("txnLog.acceptHoles", true, "a lost txn goes unnoticed"),
         ] {
-            if let Some(setting) = self.get(key).filter(|it| it.value.bool() == unsafe_value) {
+            if let Some(setting) = self
+                .get(key)
+                .filter(|setting| setting.value.bool() == unsafe_value)
+            {
                 warnings.push(format!("{}: {key}: {consequence}", setting.origin));
             }
         }

@@ -59,7 +59,8 @@ impl SettingsResolver<'_> {
         }
         let jaas = self.read_jaas()?;
         let section = self.text_or("sasl.serverconfig", "Server");
-        config.sasl.clients = (jaas.server_login(section)).map_err(|it| self.jaas_error(&it))?;
+        config.sasl.clients =
+            (jaas.server_login(section)).map_err(|error| self.jaas_error(&error))?;
         if let Some(named) = self.get("sasl.serverconfig") {
             let missing = || named.conflict(&format!("expected this section in {JAAS_KEY}"));
             config.sasl.clients.as_ref().ok_or_else(missing)?;
@@ -96,10 +97,14 @@ impl SettingsResolver<'_> {
         };
         let missing = |name| enabled.conflict(&format!("expected a section {name} in {JAAS_KEY}"));
         let name = self.text_or("quorum.auth.server.saslLoginContext", "QuorumServer");
-        let peers = jaas.server_login(name).map_err(|it| self.jaas_error(&it))?;
+        let peers = jaas
+            .server_login(name)
+            .map_err(|error| self.jaas_error(&error))?;
         sasl.peers = Some(peers.ok_or_else(|| missing(name))?);
         let name = self.text_or("quorum.auth.learner.saslLoginContext", "QuorumLearner");
-        let own = jaas.client_login(name).map_err(|it| self.jaas_error(&it))?;
+        let own = jaas
+            .client_login(name)
+            .map_err(|error| self.jaas_error(&error))?;
         let mut own = own.ok_or_else(|| missing(name))?;
         if let ClientLogin::Kerberos(login) = &mut own {
             let service = self.text_or(
@@ -129,7 +134,8 @@ impl SettingsResolver<'_> {
         };
         let text = self.read(parse_jaas_path(&setting.text))?;
         let text = text.ok_or_else(|| setting.conflict("there is no such file"))?;
-        JaasFile::parse(&text, |name| self.system_property(name)).map_err(|it| self.jaas_error(&it))
+        JaasFile::parse(&text, |name| self.system_property(name))
+            .map_err(|error| self.jaas_error(&error))
     }
 
     fn jaas_error(&self, error: &JaasError) -> ConfigError {

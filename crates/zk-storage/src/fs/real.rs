@@ -86,7 +86,7 @@ impl FileSystem for RealFileSystem {
     }
 
     fn is_same_dir(&self, first: &Path, second: &Path) -> bool {
-        let identify = |path| fs::metadata(path).map(|it| (it.dev(), it.ino()));
+        let identify = |path| fs::metadata(path).map(|metadata| (metadata.dev(), metadata.ino()));
         matches!((identify(first), identify(second)), (Ok(a), Ok(b)) if a == b)
     }
 

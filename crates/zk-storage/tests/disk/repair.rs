@@ -102,7 +102,7 @@ fn data_contents(disk: &MemoryFileSystem) -> Vec<Vec<u8>> {
     paths.retain(|path| {
         ["log.", "snapshot."]
             .iter()
-            .any(|it| file_name(path).starts_with(it))
+            .any(|prefix| file_name(path).starts_with(prefix))
     });
     if paths
         .iter()
@@ -436,7 +436,8 @@ fn frequent_read_errors_at_random_calls_are_no_damage() {
         let storage = Storage::open(Arc::new(disk.clone()), config()).unwrap();
         disk.set_fault_rates(seed, rates);
         let result = storage.recover_or_set_aside(&mut TestState::default());
-        let is_given_up = result.is_ok_and(|it| it.report.from == RecoveredFrom::Empty);
+        let is_given_up =
+            result.is_ok_and(|recovered| recovered.report.from == RecoveredFrom::Empty);
         assert!(!is_given_up, "seed {seed}");
     }
 }

@@ -22,7 +22,10 @@ impl CertificateInfo {
         let (mut host_names, mut addresses) = (Vec::new(), Vec::new());
         let alternatives = certificate.subject_alternative_name();
         let alternatives = alternatives.or(Err(CertificateError::BadEncoding))?;
-        for name in alternatives.iter().flat_map(|it| &it.value.general_names) {
+        for name in alternatives
+            .iter()
+            .flat_map(|extension| &extension.value.general_names)
+        {
             match name {
                 GeneralName::DNSName(name) => host_names.push((*name).to_owned()),
                 GeneralName::IPAddress(bytes) => addresses.push(parse_address(bytes)?),

@@ -221,7 +221,7 @@ impl TlsContext {
         let entries = stores.trust_store.certificates();
         let entries = entries.filter(|_| self.config.trust_store.is_some());
         entries
-            .filter_map(|it| CertificateInfo::parse(it))
+            .filter_map(|der| CertificateInfo::parse(der))
             .collect()
     }
 
@@ -229,7 +229,7 @@ impl TlsContext {
     #[must_use]
     pub fn first_expiry_s(&self) -> Option<i64> {
         let chain = self.own_chain();
-        let own = chain.iter().filter_map(|it| CertificateInfo::parse(it));
+        let own = chain.iter().filter_map(|der| CertificateInfo::parse(der));
         own.map(|info| info.not_after_s)
             .chain(self.first_list_expiry_s())
             .min()
@@ -278,7 +278,9 @@ fn parse_files(
     };
     let parse_lists = |path: &PathBuf| {
         let lists = RevocationList::parse_all(contents.get(path));
-        lists.map(Arc::from).map_err(|it| TlsError::file(path, it))
+        lists
+            .map(Arc::from)
+            .map_err(|error| TlsError::file(path, error))
     };
     let revocation_lists = config.crl_file.as_ref().map(parse_lists).transpose()?;
     Ok(LoadedStores {

@@ -79,7 +79,8 @@ fn build_chain(
 ) -> Vec<CertificateDer<'static>> {
     let parse = |der| parse_certificate(der).expect("the store has parsed it");
     let (mut chain, mut last) = (vec![leaf.clone()], parse(leaf));
-    while let Some(issuer) = (all.iter()).find(|it| !chain.contains(it) && is_signed_by(&last, it))
+    while let Some(issuer) =
+        (all.iter()).find(|candidate| !chain.contains(candidate) && is_signed_by(&last, candidate))
     {
         chain.push(issuer.clone());
         last = parse(issuer);
@@ -89,13 +90,18 @@ fn build_chain(
 
 impl ResolvesServerCert for OwnKeys {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.choose(|it| it.key.choose_scheme(hello.signature_schemes()).is_some())
+        self.choose(|certified| {
+            certified
+                .key
+                .choose_scheme(hello.signature_schemes())
+                .is_some()
+        })
     }
 }
 
 impl ResolvesClientCert for OwnKeys {
     fn resolve(&self, _: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.choose(|it| it.key.choose_scheme(schemes).is_some())
+        self.choose(|certified| certified.key.choose_scheme(schemes).is_some())
     }
 
     fn has_certs(&self) -> bool {

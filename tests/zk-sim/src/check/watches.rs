@@ -259,7 +259,8 @@ impl WatchChecker {
                 // beginning of an epoch, which can be newer than all that the client has seen.
                 let state = model.node_at(path, zxid);
                 if path == CONFIG_NODE && state.is_some_and(|state| state.mzxid == Zxid::ZERO) {
-                    possible.push(Some(EventType::NodeDataChanged).filter(|&it| it == change));
+                    possible
+                        .push(Some(EventType::NodeDataChanged).filter(|&event| event == change));
                 }
                 let is_it = |(event, of): &(_, _)| of == path && possible.contains(&Some(*event));
                 if let Some(index) = seen.iter().rposition(is_it) {

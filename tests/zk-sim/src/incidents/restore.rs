@@ -28,7 +28,10 @@ impl World {
     /// The operator then repeats the command where it has not taken effect.
     pub(super) fn restore_backup(&mut self) -> StageResult {
         self.write_canary(CanaryZnode::FIRST)?;
-        let source = self.servers.iter().find(|it| it.has_intact_volume());
+        let source = self
+            .servers
+            .iter()
+            .find(|server| server.has_intact_volume());
         let command = RestoreCommand {
             source: source.expect("a quorum is intact").disk.copy_files(),
             id: HistoryId(u128::from(self.ctx.random.next()) << 64),

@@ -55,7 +55,11 @@ impl World {
         while !is_reached(self) {
             if self.ctx.now >= deadline {
                 let problem = self.first_health_problem();
-                let states: Vec<_> = self.servers.iter().map(|it| self.idle_state(it)).collect();
+                let states: Vec<_> = self
+                    .servers
+                    .iter()
+                    .map(|server| self.idle_state(server))
+                    .collect();
                 let what = format!(
                     "expected within {timeout:?} that {goal}; {problem:?}, states {states:x?}"
                 );
@@ -148,7 +152,10 @@ impl World {
     /// and none serves.
     pub(super) fn run_until_settled_or_stopped(&mut self) -> StageResult {
         self.run_until("the servers serve the same tree, or stop", |world| {
-            let has_stopped = world.servers.iter().any(|it| it.stop_reason.is_some());
+            let has_stopped = world
+                .servers
+                .iter()
+                .any(|server| server.stop_reason.is_some());
             world.is_settled() || has_stopped && world.serving_servers().next().is_none()
         })
     }
@@ -161,7 +168,7 @@ impl World {
         let is_idle = core.outstanding_count() == 0 && !core.has_long_txn();
         let last = server
             .flushed_zxid()
-            .filter(|&it| is_idle && it == core.last_zxid())?;
+            .filter(|&zxid| is_idle && zxid == core.last_zxid())?;
         Some((last, core.tree().digest(), core.leader()))
     }
 
@@ -215,10 +222,17 @@ impl World {
     /// has them, or that a server lists a set-aside copy with them.
     pub(super) fn locate_writes(&mut self, canary: CanaryZnode) -> StageResult<WriteLocation> {
         let disks = || self.servers.iter().map(|server| &server.disk);
-        let has_stopped = self.servers.iter().any(|it| it.stop_reason.is_some());
-        let location = if self.serving_servers().any(|it| canary.is_in_tree_of(it)) {
+        let has_stopped = self
+            .servers
+            .iter()
+            .any(|server| server.stop_reason.is_some());
+        let location = if self
+            .serving_servers()
+            .any(|server| canary.is_in_tree_of(server))
+        {
             Some(WriteLocation::Served)
-        } else if has_stopped && disks().any(|it| canary.is_restorable(it, Path::new(DATA_DIR))) {
+        } else if has_stopped && disks().any(|disk| canary.is_restorable(disk, Path::new(DATA_DIR)))
+        {
             Some(WriteLocation::StoppedServer)
         } else {
             let kinds = disks().filter_map(|disk| canary.find_copy(disk));

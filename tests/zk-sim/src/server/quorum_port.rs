@@ -46,10 +46,10 @@ impl SimServer {
                 RemotePeer::Leader => {
                     let is_snap = |packet: &FromLeader| matches!(packet, FromLeader::Snap { .. });
                     split_packets(input, is_snap)
-                        .map(|it| it.map(|packets| QuorumInput::FromLeader { link, packets }))
+                        .map(|part| part.map(|packets| QuorumInput::FromLeader { link, packets }))
                 }
                 _ => split_packets(input, |_| false)
-                    .map(|it| it.map(|packets| QuorumInput::FromLearner { link, packets })),
+                    .map(|part| part.map(|packets| QuorumInput::FromLearner { link, packets })),
             };
             if let Ok(Some(QuorumInput::FromLeader { packets, .. })) = &packets
                 && matches!(packets.last(), Some(FromLeader::Snap { .. }))
@@ -128,7 +128,7 @@ impl SimServer {
         let Some(receiving) = process
             .incoming_snapshot
             .as_mut()
-            .filter(|it| it.link == conn)
+            .filter(|snapshot| snapshot.link == conn)
         else {
             return;
         };

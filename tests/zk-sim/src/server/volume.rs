@@ -228,7 +228,11 @@ impl SimServer {
             return;
         };
         let paths = self.disk.paths();
-        let is_kept = |file: &PathBuf| paths.iter().any(|it| it.file_name() == file.file_name());
+        let is_kept = |file: &PathBuf| {
+            paths
+                .iter()
+                .any(|path| path.file_name() == file.file_name())
+        };
         if let Some(file) = files.iter().find(|file| !is_kept(file)) {
             self.fail_volume_check(ctx, &format!("has deleted {}", file.display()));
         }

@@ -6,57 +6,63 @@ use super::{counter, gauge, percentiles, summary};
 use crate::metrics::Metric;
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
-    summary("fsynctime", |it| &it.log.flush_time)
+    summary("fsynctime", |stats| &stats.log.flush_time)
         .help("time to write and sync the transaction log, in ms"),
-    counter("sync_processor_request_queued", |it| &it.log.txns)
+    counter("sync_processor_request_queued", |stats| &stats.log.txns)
         .help("transactions passed to the log thread"),
-    summary("sync_processor_queue_size", |it| &it.log.queue_size)
+    summary("sync_processor_queue_size", |stats| &stats.log.queue_size)
         .help("transactions that the log thread found waiting"),
-    summary("sync_processor_batch_size", |it| &it.log.batch_size)
+    summary("sync_processor_batch_size", |stats| &stats.log.batch_size)
         .help("transactions written with one sync"),
-    summary("sync_process_time", |it| &it.log.process_time)
+    summary("sync_process_time", |stats| &stats.log.process_time)
         .help("time from taking transactions until they are on disk, in ms"),
-    percentiles("sync_processor_queue_time_ms", |it| &it.log.queue_time)
-        .help("time that transactions waited for the log thread, in ms"),
-    percentiles("sync_processor_queue_flush_time_ms", |it| {
-        &it.log.flush_time
+    percentiles("sync_processor_queue_time_ms", |stats| {
+        &stats.log.queue_time
+    })
+    .help("time that transactions waited for the log thread, in ms"),
+    percentiles("sync_processor_queue_flush_time_ms", |stats| {
+        &stats.log.flush_time
     })
     .help("the values of `fsynctime`, in ms"),
-    percentiles("sync_processor_queue_and_flush_time_ms", |it| {
-        &it.log.queue_and_flush_time
+    percentiles("sync_processor_queue_and_flush_time_ms", |stats| {
+        &stats.log.queue_and_flush_time
     })
     .help("time to queue, write and sync a transaction, in ms"),
-    summary("snapshottime", |it| &it.snapshot_time).help("time to write a snapshot, in ms"),
-    counter("snapshot_error_count", |it| &it.snapshot_errors)
+    summary("snapshottime", |stats| &stats.snapshot_time).help("time to write a snapshot, in ms"),
+    counter("snapshot_error_count", |stats| &stats.snapshot_errors)
         .help("downloads of a snapshot that ended early"),
-    counter("snapshot_rate_limited_count", |it| {
-        &it.snapshots_rate_limited
+    counter("snapshot_rate_limited_count", |stats| {
+        &stats.snapshots_rate_limited
     })
     .help("calls of the admin command `snapshot` that the rate limit rejected"),
-    counter("restore_error_count", |it| &it.restore_errors)
+    counter("restore_error_count", |stats| &stats.restore_errors)
         .help("uploads for `restore` that failed or were rejected"),
-    counter("restore_rate_limited_count", |it| &it.restores_rate_limited)
-        .help("calls of the admin command `restore` that the rate limit rejected"),
-    summary("restore_time", |it| &it.restore_time)
+    counter("restore_rate_limited_count", |stats| {
+        &stats.restores_rate_limited
+    })
+    .help("calls of the admin command `restore` that the rate limit rejected"),
+    summary("restore_time", |stats| &stats.restore_time)
         .help("time to write an uploaded snapshot and to start on it, in ms"),
-    summary("dbinittime", |it| &it.startup.total_time)
+    summary("dbinittime", |stats| &stats.startup.total_time)
         .help("time to load all data at the start, in ms"),
-    summary("startup_snap_load_time", |it| &it.startup.snapshot_time)
-        .help("time to load the snapshot at the start, in ms"),
-    summary("startup_txns_load_time", |it| &it.startup.txns_time)
+    summary("startup_snap_load_time", |stats| {
+        &stats.startup.snapshot_time
+    })
+    .help("time to load the snapshot at the start, in ms"),
+    summary("startup_txns_load_time", |stats| &stats.startup.txns_time)
         .help("time to replay the transaction log at the start, in ms"),
-    summary("startup_txns_loaded", |it| &it.startup.txns)
+    summary("startup_txns_loaded", |stats| &stats.startup.txns)
         .help("transactions replayed at the start"),
-    gauge("set_aside_committed_copies", |it| {
-        Some((&it.stats.set_aside.committed_copies).into())
+    gauge("set_aside_committed_copies", |view| {
+        Some((&view.stats.set_aside.committed_copies).into())
     })
     .help("set-aside copies with commits that a leader lacked"),
-    gauge("set_aside_damaged_copies", |it| {
-        Some((&it.stats.set_aside.damaged_copies).into())
+    gauge("set_aside_damaged_copies", |view| {
+        Some((&view.stats.set_aside.damaged_copies).into())
     })
     .help("set-aside copies of damaged files"),
-    gauge("set_aside_bytes", |it| {
-        Some((&it.stats.set_aside.bytes).into())
+    gauge("set_aside_bytes", |view| {
+        Some((&view.stats.set_aside.bytes).into())
     })
     .help("disk space of all set-aside copies, in bytes"),
     gauge("data_dir_free_bytes", |scrape| {
@@ -87,19 +93,21 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Some(u64::from(scrape.stats.disk_space.is_low.load(Relaxed)).into())
     })
     .help("1 if a disk of the server will soon be full"),
-    gauge("autopurge_enabled", |it| {
-        Some(u64::from(it.server.config.storage.is_purge_enabled).into())
+    gauge("autopurge_enabled", |view| {
+        Some(u64::from(view.server.config.storage.is_purge_enabled).into())
     })
     .help("1 if the server deletes old snapshots and logs"),
-    counter("unrecoverable_error_count", |it| &it.connection_panics)
-        .help("bugs in the server that ended a connection"),
-    gauge("open_file_descriptor_count", |it| {
-        Some(it.process.open_files?.into())
+    counter("unrecoverable_error_count", |stats| {
+        &stats.connection_panics
+    })
+    .help("bugs in the server that ended a connection"),
+    gauge("open_file_descriptor_count", |view| {
+        Some(view.process.open_files?.into())
     })
     .help("open files and sockets of the process"),
-    gauge("max_file_descriptor_count", |it| {
-        Some(it.process.open_files_max?.into())
+    gauge("max_file_descriptor_count", |view| {
+        Some(view.process.open_files_max?.into())
     })
     .help("files and sockets that the process may open"),
-    gauge("uptime", |it| Some(it.uptime_ms().into())).help("time since the start, in ms"),
+    gauge("uptime", |view| Some(view.uptime_ms().into())).help("time since the start, in ms"),
 ];

@@ -198,7 +198,7 @@ mod tests {
                 "limit_",
             ]
             .iter()
-            .any(|it| name.starts_with(it))
+            .any(|prefix| name.starts_with(prefix))
         };
         let shared = ours.keys().filter(|name| !is_own(name));
         for name in shared.chain(of_apache.keys()) {

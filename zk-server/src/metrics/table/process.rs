@@ -11,8 +11,8 @@ use crate::metrics::{Metric, MetricValue};
 
 /// `mntr` also shows this metric, because the console reads the memory of each member there.
 pub(in crate::metrics) const RESIDENT_MEMORY: Metric =
-    gauge("process_resident_memory_bytes", |it| {
-        Some(it.process.resident_bytes?.into())
+    gauge("process_resident_memory_bytes", |view| {
+        Some(view.process.resident_bytes?.into())
     })
     .help("memory in use");
 
@@ -20,52 +20,56 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     metric(
         "process_cpu_seconds_total",
         Counter,
-        Computed(|it| Some(it.process.cpu_seconds.unwrap_or_default().into())),
+        Computed(|view| Some(view.process.cpu_seconds.unwrap_or_default().into())),
     )
     .help("processor time in seconds"),
-    gauge("process_start_time_seconds", |it| {
-        Some(it.process.started_seconds?.into())
+    gauge("process_start_time_seconds", |view| {
+        Some(view.process.started_seconds?.into())
     })
     .help("start of the process in seconds since the Unix epoch"),
-    gauge("process_open_fds", |it| Some(it.process.open_files?.into()))
-        .help("open files and sockets"),
-    gauge("process_max_fds", |it| {
-        Some(it.process.open_files_max?.into())
+    gauge("process_open_fds", |view| {
+        Some(view.process.open_files?.into())
+    })
+    .help("open files and sockets"),
+    gauge("process_max_fds", |view| {
+        Some(view.process.open_files_max?.into())
     })
     .help("files and sockets that the process may open"),
     RESIDENT_MEMORY,
-    gauge("process_virtual_memory_bytes", |it| {
-        Some(it.process.virtual_bytes?.into())
+    gauge("process_virtual_memory_bytes", |view| {
+        Some(view.process.virtual_bytes?.into())
     })
     .help("virtual memory"),
     metric(
         "jvm_memory_bytes_used",
         Gauge,
-        Labelled("area", |it| {
-            labelled_bytes("heap", it.process.resident_bytes)
+        Labelled("area", |view| {
+            labelled_bytes("heap", view.process.resident_bytes)
         }),
     )
     .help("memory in use, as `process_resident_memory_bytes`"),
     metric(
         "jvm_memory_bytes_max",
         Gauge,
-        Labelled("area", |it| {
-            labelled_bytes("heap", it.process.memory_bytes_max)
+        Labelled("area", |view| {
+            labelled_bytes("heap", view.process.memory_bytes_max)
         }),
     )
     .help("memory of the cgroup, or of the machine"),
     metric(
         "jvm_memory_pool_bytes_used",
         Gauge,
-        Labelled("pool", |it| {
-            labelled_bytes("process", it.process.resident_bytes)
+        Labelled("pool", |view| {
+            labelled_bytes("process", view.process.resident_bytes)
         }),
     )
     .help("memory in use. The only pool is `process`"),
     summary("jvm_gc_collection_seconds", |_| &EMPTY_DISTRIBUTION)
         .help("always zero, because there is no garbage collector"),
-    gauge("jvm_threads_current", |it| Some(it.process.threads?.into()))
-        .help("threads of the process"),
+    gauge("jvm_threads_current", |view| {
+        Some(view.process.threads?.into())
+    })
+    .help("threads of the process"),
 ];
 
 fn labelled_bytes(label: &str, bytes: Option<u64>) -> Vec<(String, MetricValue)> {

@@ -6,20 +6,20 @@ use crate::metrics::MetricKind::{Counter, Gauge};
 use crate::metrics::MetricSource::Labelled;
 
 pub(in crate::metrics) const METRICS: &[Metric] = &[
-    gauge("znode_count", |it| {
-        it.value_if_serving(|core| core.node_count)
+    gauge("znode_count", |view| {
+        view.value_if_serving(|core| core.node_count)
     })
     .help("znodes"),
-    gauge("ephemerals_count", |it| {
-        it.value_if_serving(|core| core.ephemerals)
+    gauge("ephemerals_count", |view| {
+        view.value_if_serving(|core| core.ephemerals)
     })
     .help("ephemeral znodes"),
     core_counter("ttl_node_created_count", |core| core.ttl_nodes_created)
         .help("znodes with a TTL that were created"),
     core_counter("ttl_node_deleted_count", |core| core.ttl_nodes_deleted)
         .help("znodes with a TTL that expired, or that clients deleted"),
-    gauge("approximate_data_size", |it| {
-        it.value_if_serving(|core| core.data_bytes)
+    gauge("approximate_data_size", |view| {
+        view.value_if_serving(|core| core.data_bytes)
     })
     .help("bytes of all paths and data"),
     gauge("tree_bytes", |server| {
@@ -38,16 +38,24 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     .help("memory of the five largest subtrees of the root, without names and ACLs"),
     counter("limit_exceeded_count", |stats| &stats.exceeded_limits)
         .help("requests that this server refused because of a limit or a hard quota"),
-    gauge("watch_count", |it| it.value_if_serving(|core| core.watches))
-        .help("watches of the clients of this server"),
-    summary("node_created_watch_count", |it| &it.watch_triggers.created)
-        .help("connections that received an event because a znode was created"),
-    summary("node_deleted_watch_count", |it| &it.watch_triggers.deleted)
-        .help("connections that received an event because a znode was deleted"),
-    summary("node_changed_watch_count", |it| &it.watch_triggers.changed)
-        .help("connections notified of changed data"),
-    summary("node_children_watch_count", |it| {
-        &it.watch_triggers.children
+    gauge("watch_count", |view| {
+        view.value_if_serving(|core| core.watches)
+    })
+    .help("watches of the clients of this server"),
+    summary("node_created_watch_count", |stats| {
+        &stats.watch_triggers.created
+    })
+    .help("connections that received an event because a znode was created"),
+    summary("node_deleted_watch_count", |stats| {
+        &stats.watch_triggers.deleted
+    })
+    .help("connections that received an event because a znode was deleted"),
+    summary("node_changed_watch_count", |stats| {
+        &stats.watch_triggers.changed
+    })
+    .help("connections notified of changed data"),
+    summary("node_children_watch_count", |stats| {
+        &stats.watch_triggers.children
     })
     .help("connections notified of changed children"),
     quota_gauge("quota_count_limit_per_namespace", |sums| sums.count_limit)
@@ -61,7 +69,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     metric(
         "quota_exceeded_error_per_namespace",
         Counter,
-        Labelled("key", |it| it.quota_refusals()),
+        Labelled("key", |view| view.quota_refusals()),
     )
     .help("writes that a quota refused, by the first name of the path"),
 ];

@@ -75,7 +75,9 @@ impl PendingProposals {
     }
 
     fn deferred(&self) -> &[(Zxid, Bytes)] {
-        self.deferred.as_ref().map_or(&[], |it| &it.proposals)
+        self.deferred
+            .as_ref()
+            .map_or(&[], |deferred| &deferred.proposals)
     }
 
     /// Logs the transaction that a packet contains, or finds the one that it commits.
@@ -150,7 +152,10 @@ impl PendingProposals {
         committed: Zxid,
         is_observer: bool,
     ) -> RoleResult {
-        if let Some(deferred) = self.deferred.take_if(|it| it.reconfig_zxid == committed) {
+        if let Some(deferred) = self
+            .deferred
+            .take_if(|deferred| deferred.reconfig_zxid == committed)
+        {
             for (zxid, record) in deferred.proposals {
                 self.on_proposal(ctx, zxid, record, is_observer)?;
             }

@@ -57,7 +57,8 @@ impl CoreEnsemble {
             assert!(core.is_serving(), "{id}");
             let master = core.master().unwrap();
             let learners = self.core(master).learners();
-            let is_known = |it: &crate::LearnerStatus| it.server == id && it.is_synced;
+            let is_known =
+                |learner: &crate::LearnerStatus| learner.server == id && learner.is_synced;
             assert!(learners.iter().any(is_known), "{id} of {master}");
             (id, master)
         });

@@ -740,7 +740,7 @@ fn the_end_of_a_session_reports_only_the_watched_ephemerals() {
     let header = txn_header(tree.last_zxid().0 + 1, session, OpCode::CLOSE_SESSION);
     let close = Txn::CloseSession { paths: None };
     let applied = tree.apply_with_watch_filter(&header, &close, &|path| path == "/b");
-    let paths: Vec<_> = applied.changes.iter().map(|it| &*it.path).collect();
+    let paths: Vec<_> = applied.changes.iter().map(|change| &*change.path).collect();
     assert_eq!(paths, ["/b"]);
     assert_eq!(tree.sessions_with_ephemerals().count(), 0);
 }

@@ -152,7 +152,8 @@ pub(super) const WITHOUT_EFFECT: &[KeysWithoutEffect] = &[
 /// Apache ZooKeeper once had as a fixed value.
 fn set_txn_bytes_max(config: &mut Config, extra: &SettingValue) {
     const EXTRA_BYTES_MIN: usize = 1024;
-    let extra = usize::try_from(extra.int()).map_or(EXTRA_BYTES_MIN, |it| it.max(EXTRA_BYTES_MIN));
+    let extra =
+        usize::try_from(extra.int()).map_or(EXTRA_BYTES_MIN, |bytes| bytes.max(EXTRA_BYTES_MIN));
     let bytes = config.limits.frame_bytes_max.get().saturating_add(extra);
     config.core.limits.request_bytes_max = config.limits.frame_bytes_max.get();
     config.core.limits.txn_bytes_max = bytes.min(i32::MAX as usize);

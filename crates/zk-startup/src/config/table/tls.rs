@@ -25,7 +25,7 @@ macro_rules! store_keys {
                 None,
                 |c, v| {
                     let password = v.text();
-                    c.$($field).+.iter_mut().for_each(|it| password.clone_into(&mut it.password));
+                    c.$($field).+.iter_mut().for_each(|store| password.clone_into(&mut store.password));
                 },
                 "The password of that store and of its keys.",
             ),
@@ -33,7 +33,7 @@ macro_rules! store_keys {
                 None,
                 |c, v| {
                     let path = || (!v.text().is_empty()).then(|| v.text().into());
-                    c.$($field).+.iter_mut().for_each(|it| it.password_file = path());
+                    c.$($field).+.iter_mut().for_each(|store| store.password_file = path());
                 },
                 "A file with that password. It replaces the other setting.",
             ),
@@ -54,7 +54,7 @@ macro_rules! rule_keys {
                     let store = &mut c.$port.tls.files.key_store;
                     store
                         .iter_mut()
-                        .for_each(|it| it.key_file = Some(v.text().into()));
+                        .for_each(|store| store.key_file = Some(v.text().into()));
                 },
                 "A PEM file with the private key, if the key store has only certificates, as in a \
                  secret of Kubernetes.",

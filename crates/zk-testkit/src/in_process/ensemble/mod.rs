@@ -86,7 +86,10 @@ impl Ensemble {
     /// The addresses of all members, separated by commas.
     #[must_use]
     pub fn connect_string(&self) -> String {
-        let addresses = self.members.values().map(|it| it.address.to_string());
+        let addresses = self
+            .members
+            .values()
+            .map(|member| member.address.to_string());
         addresses.collect::<Vec<_>>().join(",")
     }
 
@@ -169,7 +172,9 @@ impl Ensemble {
     fn agreed_leader(&self) -> Option<(u8, &MemberProcess)> {
         let working = self.members.values().filter_map(Member::reachable_process);
         let states: Vec<_> = working.map(|process| process.server.status()).collect();
-        let leaders = states.iter().map(|it| it.leader.filter(|_| it.is_serving));
+        let leaders = states
+            .iter()
+            .map(|state| state.leader.filter(|_| state.is_serving));
         let leaders = leaders.collect::<Option<BTreeSet<_>>>()?;
         let voters = (1..=self.participants).filter_map(|id| self[id].reachable_process());
         let has_quorum = voters.count() > usize::from(self.participants / 2);
@@ -299,7 +304,7 @@ impl Member {
             match MemberProcess::start(self.config.clone(), Arc::clone(&self.file_system)).await {
                 Ok(process) => {
                     self.network
-                        .send_modify(|it| it.ports = Some(process.ports));
+                        .send_modify(|network| network.ports = Some(process.ports));
                     self.process = Some(process);
                 }
                 // The storage threads of a killed member end shortly after its tasks.
@@ -320,7 +325,7 @@ impl Member {
     pub async fn pause(&mut self) {
         if let Some(process) = &mut self.process {
             process.pause().await;
-            self.network.send_modify(|it| it.is_paused = true);
+            self.network.send_modify(|network| network.is_paused = true);
         }
     }
 
@@ -328,23 +333,26 @@ impl Member {
     pub fn resume(&mut self) {
         if let Some(process) = &mut self.process {
             process.resume();
-            self.network.send_modify(|it| it.is_paused = false);
+            self.network
+                .send_modify(|network| network.is_paused = false);
         }
     }
 
     /// Stops all traffic between this member and clients or other members, like a pulled cable.
     pub fn disconnect(&self) {
-        self.network.send_modify(|it| it.is_disconnected = true);
+        self.network
+            .send_modify(|network| network.is_disconnected = true);
     }
 
     /// Lets the traffic of a disconnected member continue.
     pub fn reconnect(&self) {
-        self.network.send_modify(|it| it.is_disconnected = false);
+        self.network
+            .send_modify(|network| network.is_disconnected = false);
     }
 
     /// Delays everything that this member sends and receives. Zero ends the delay.
     pub fn delay_traffic(&self, delay: Duration) {
-        self.network.send_modify(|it| it.delay = delay);
+        self.network.send_modify(|network| network.delay = delay);
     }
 
     fn running_process(&self) -> &MemberProcess {
@@ -353,7 +361,7 @@ impl Member {
 
     fn take_process(&mut self) -> Option<MemberProcess> {
         self.network
-            .send_modify(|it| (it.ports, it.is_paused) = (None, false));
+            .send_modify(|network| (network.ports, network.is_paused) = (None, false));
         self.process.take()
     }
 

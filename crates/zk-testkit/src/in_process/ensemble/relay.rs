@@ -72,7 +72,7 @@ impl PortRelay {
         caller.set_nodelay(true)?;
         member.set_nodelay(true)?;
         let ((from_caller, to_caller), (from_member, to_member)) = (caller.split(), member.split());
-        let delay = || self.networks().map(|it| it.borrow().delay).sum();
+        let delay = || self.networks().map(|network| network.borrow().delay).sum();
         let wait_until_open = || self.wait_until_connected();
         tokio::try_join!(
             copy_with_faults(from_caller, to_member, delay, wait_until_open),
@@ -83,9 +83,12 @@ impl PortRelay {
 
     /// Waits until both sides are connected to the network.
     async fn wait_until_connected(&self) -> io::Result<()> {
-        while let Some(network) = self.networks().find(|it| it.borrow().is_disconnected) {
+        while let Some(network) = self
+            .networks()
+            .find(|network| network.borrow().is_disconnected)
+        {
             let mut network = network.clone();
-            let connected = network.wait_for(|it| !it.is_disconnected).await;
+            let connected = network.wait_for(|network| !network.is_disconnected).await;
             connected.map_err(io::Error::other)?;
         }
         Ok(())
@@ -97,9 +100,9 @@ impl PortRelay {
 }
 
 async fn wait_for_link_timeout(mut network: watch::Receiver<MemberNetwork>) {
-    let is_silent = |it: &MemberNetwork| it.is_paused || it.is_disconnected;
+    let is_silent = |network: &MemberNetwork| network.is_paused || network.is_disconnected;
     while network.wait_for(is_silent).await.is_ok() {
-        let recovered = network.wait_for(|it| !is_silent(it));
+        let recovered = network.wait_for(|network| !is_silent(network));
         if timeout(LINK_TIMEOUT, recovered).await.is_err() {
             return;
         }

@@ -37,8 +37,11 @@ pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> R
 
 /// Refuses a block without its end, which the parser skips. A writer may still be at work.
 pub(crate) fn parse_blocks(content: &[u8]) -> Result<Vec<pem::Pem>, &'static str> {
-    let begun = content.windows(BEGIN.len()).filter(|it| *it == BEGIN);
+    let begun = content
+        .windows(BEGIN.len())
+        .filter(|window| *window == BEGIN);
     // The parser's error may quote a part of a key.
     let blocks = pem::parse_many(content).ok();
-    (blocks.filter(|it| it.len() == begun.count())).ok_or("it contains a malformed PEM block")
+    (blocks.filter(|blocks| blocks.len() == begun.count()))
+        .ok_or("it contains a malformed PEM block")
 }

@@ -33,19 +33,26 @@ pub(super) fn check_names(
             continue;
         }
         let alternatives = well_formed(certificate.subject_alternative_name())?;
-        let mut names = alternatives.map_or_else(Vec::new, |it| it.value.general_names.clone());
+        let mut names =
+            alternatives.map_or_else(Vec::new, |extension| extension.value.general_names.clone());
         names.push(GeneralName::DirectoryName(certificate.subject().clone()));
         // An unreadable address becomes an empty one, which no constraint allows.
         let mailboxes = certificate.subject().iter_email();
-        names.extend(mailboxes.map(|it| GeneralName::RFC822Name(it.as_str().unwrap_or(""))));
+        names.extend(
+            mailboxes.map(|mailbox| GeneralName::RFC822Name(mailbox.as_str().unwrap_or(""))),
+        );
         // The common name of the peer can serve as its host name or address.
         let info = CertificateInfo::of(certificate)?;
         let addresses: Vec<_> = info.addresses.iter().map(address_bytes).collect();
         if depth == 0 {
             // The name of a person matches no host.
-            let hosts = info.host_names.iter().filter(|it| !it.contains(' '));
-            names.extend(hosts.map(|it| GeneralName::DNSName(it)));
-            names.extend(addresses.iter().map(|it| GeneralName::IPAddress(it)));
+            let hosts = info.host_names.iter().filter(|host| !host.contains(' '));
+            names.extend(hosts.map(|host| GeneralName::DNSName(host)));
+            names.extend(
+                addresses
+                    .iter()
+                    .map(|address| GeneralName::IPAddress(address)),
+            );
         }
         if !allows_all(constraints.value, &names) {
             return Err(other_problem("has a name that its CA may not sign"));
@@ -81,11 +88,13 @@ fn allows_all(constraints: &NameConstraints<'_>, names: &[GeneralName<'_>]) -> b
     let permitted = constraints.permitted_subtrees.as_deref().unwrap_or(&[]);
     let excluded = constraints.excluded_subtrees.as_deref().unwrap_or(&[]);
     let is_allowed = |name: &GeneralName<'_>| {
-        let has_type = |it: &&GeneralSubtree<'_>| discriminant(&it.base) == discriminant(name);
+        let has_type =
+            |subtree: &&GeneralSubtree<'_>| discriminant(&subtree.base) == discriminant(name);
         let mut permitted = permitted.iter().filter(has_type).peekable();
         let mut excluded = excluded.iter().filter(has_type);
-        (permitted.peek().is_none() || permitted.any(|it| is_within(name, &it.base) == Some(true)))
-            && !excluded.any(|it| may_overlap(name, &it.base))
+        (permitted.peek().is_none()
+            || permitted.any(|subtree| is_within(name, &subtree.base) == Some(true)))
+            && !excluded.any(|subtree| may_overlap(name, &subtree.base))
     };
     names.len() * (permitted.len() + excluded.len()) <= COMPARISONS_MAX
         && names.iter().all(is_allowed)

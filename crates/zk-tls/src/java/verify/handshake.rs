@@ -81,9 +81,9 @@ impl ClientVerifier {
         if trust_store.entries.len() <= HINTED_ENTRIES_MAX {
             for entry in trust_store
                 .certificates()
-                .flat_map(|it| parse_certificate(it))
+                .flat_map(|der| parse_certificate(der))
             {
-                names.extend([entry.subject(), entry.issuer()].map(|it| it.as_raw().to_vec()));
+                names.extend([entry.subject(), entry.issuer()].map(|name| name.as_raw().to_vec()));
             }
         }
         names.dedup();
@@ -147,7 +147,10 @@ fn check_tls12_signature(
     leaf: &CertificateDer<'_>,
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let schemes = ALGORITHMS.mapping.iter().filter(|it| it.0 == signed.scheme);
+    let schemes = ALGORITHMS
+        .mapping
+        .iter()
+        .filter(|entry| entry.0 == signed.scheme);
     let candidates = schemes.flat_map(|(_, algorithms)| algorithms.iter().copied());
     let signer = parse_certificate(leaf)?;
     check_signature(candidates, &signer, message, signed.signature())?;

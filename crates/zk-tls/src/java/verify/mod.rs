@@ -95,7 +95,7 @@ impl TrustStore {
         if others.len() > INTERMEDIATES_MAX {
             return Err(other_problem("has too long a chain"));
         }
-        let others: Result<Vec<_>, _> = others.iter().map(|it| parse_certificate(it)).collect();
+        let others: Result<Vec<_>, _> = others.iter().map(|der| parse_certificate(der)).collect();
         let mut search = ChainSearch {
             store: self,
             intermediates: &others?,
@@ -118,14 +118,19 @@ impl ChainSearch<'_> {
     /// Continues `chain`, which begins with the peer's certificate, up to a trusted CA.
     fn complete(&mut self, chain: &[&X509Certificate<'_>]) -> Result<(), CertificateError> {
         let wanted = chain.last().expect("a chain has a leaf").issuer().as_raw();
-        let anchors = self.store.entries.iter().filter(|it| it.0 == wanted);
-        let anchors: Vec<_> = anchors.flat_map(|it| parse_certificate(&it.1)).collect();
-        let intermediates = self.intermediates.iter().filter(|it| {
-            it.subject().as_raw() == wanted && chain.iter().all(|used| used.as_raw() != it.as_raw())
+        let anchors = self.store.entries.iter().filter(|entry| entry.0 == wanted);
+        let anchors: Vec<_> = anchors
+            .flat_map(|entry| parse_certificate(&entry.1))
+            .collect();
+        let intermediates = self.intermediates.iter().filter(|candidate| {
+            candidate.subject().as_raw() == wanted
+                && chain.iter().all(|used| used.as_raw() != candidate.as_raw())
         });
-        let anchors = anchors.iter().map(|it| (it, true));
+        let anchors = anchors.iter().map(|anchor| (anchor, true));
         let mut problem = CertificateError::UnknownIssuer;
-        for (issuer, is_anchor) in anchors.chain(intermediates.map(|it| (it, false))) {
+        for (issuer, is_anchor) in
+            anchors.chain(intermediates.map(|intermediate| (intermediate, false)))
+        {
             let Some(left) = self.issuers_left.checked_sub(1) else {
                 break;
             };
@@ -197,15 +202,19 @@ fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), Certificate
                 | ParsedExtension::InhibitAnyPolicy(_)
         )
     };
-    let mut critical = certificate.iter_extensions().filter(|it| it.critical);
-    let is_handled = critical.all(|it| is_known(it.parsed_extension()));
+    let mut critical = certificate
+        .iter_extensions()
+        .filter(|extension| extension.critical);
+    let is_handled = critical.all(|extension| is_known(extension.parsed_extension()));
     (is_handled.then_some(())).ok_or(CertificateError::UnhandledCriticalExtension)
 }
 
 /// As in Java, a CA in the trust store may have unknown critical extensions. A key identifier must
 /// never be critical (RFC 5280 §4.2.1.1 and §4.2.1.2).
 fn check_anchor_extensions(anchor: &X509Certificate<'_>) -> Result<(), CertificateError> {
-    let mut critical = anchor.iter_extensions().filter(|it| it.critical);
+    let mut critical = anchor
+        .iter_extensions()
+        .filter(|extension| extension.critical);
     let has_identifier = critical.any(|extension| {
         matches!(
             extension.parsed_extension(),
@@ -219,10 +228,11 @@ fn check_anchor_extensions(anchor: &X509Certificate<'_>) -> Result<(), Certifica
 }
 
 fn check_usage(leaf: &X509Certificate<'_>, role: PeerRole) -> Result<(), CertificateError> {
-    let may_sign = well_formed(leaf.key_usage())?.is_none_or(|it| it.value.digital_signature());
-    let fits_role = well_formed(leaf.extended_key_usage())?.is_none_or(|it| match role {
-        PeerRole::Server => it.value.any || it.value.server_auth,
-        PeerRole::Client => it.value.any || it.value.client_auth,
+    let may_sign =
+        well_formed(leaf.key_usage())?.is_none_or(|usage| usage.value.digital_signature());
+    let fits_role = well_formed(leaf.extended_key_usage())?.is_none_or(|usage| match role {
+        PeerRole::Server => usage.value.any || usage.value.server_auth,
+        PeerRole::Client => usage.value.any || usage.value.client_auth,
     });
     ((may_sign && fits_role).then_some(())).ok_or(CertificateError::InvalidPurpose)
 }
@@ -236,7 +246,7 @@ fn check_may_issue(
     let intermediates = chain
         .iter()
         .skip(1)
-        .filter(|it| !is_self_issued(it))
+        .filter(|certificate| !is_self_issued(certificate))
         .count();
     let is_ca = match well_formed(issuer.basic_constraints())? {
         Some(it) => {
@@ -248,7 +258,7 @@ fn check_may_issue(
             is_old_root && is_signed_by(issuer, issuer.as_raw())
         }
     };
-    let may_sign = well_formed(issuer.key_usage())?.is_none_or(|it| it.value.key_cert_sign());
+    let may_sign = well_formed(issuer.key_usage())?.is_none_or(|usage| usage.value.key_cert_sign());
     let problem = || other_problem("is signed by a certificate that is no CA for it");
     ((is_ca && may_sign).then_some(())).ok_or_else(problem)
 }

@@ -51,7 +51,7 @@ impl RevocationList {
             scope: read_scope(&list)?,
             this_update_s: list.last_update().timestamp(),
             next_update_s: list.next_update().map(|time| time.timestamp()),
-            serial_numbers: revoked.map(|it| it.serial().clone()).collect(),
+            serial_numbers: revoked.map(|entry| entry.serial().clone()).collect(),
         })
     }
 
@@ -123,6 +123,6 @@ pub(super) fn check_not_listed(
     let is_listed = lists
         .into_iter()
         .flatten()
-        .any(|it| it.revokes(certificate));
+        .any(|list| list.revokes(certificate));
     ((!is_listed).then_some(())).ok_or(CertificateError::Revoked)
 }

@@ -42,13 +42,14 @@ pub(super) fn check_signed_value(
         let (algorithm, rest) = split_value(rest)?;
         let (bits, _) = split_value(rest)?;
         // The signature does not cover these tags and lengths, and the parser accepts variants.
-        let tail = [(SEQUENCE, algorithm), (BIT_STRING, bits)].map(|it| encode_value(it.0, it.1));
+        let tail = [(SEQUENCE, algorithm), (BIT_STRING, bits)]
+            .map(|(tag, value)| encode_value(tag, value));
         let is_exact = der == encode_value(SEQUENCE, &[content, &tail.concat()].concat());
         is_exact.then_some((content, algorithm, bits.strip_prefix(&[0])?))
     };
     let (content, algorithm, signature) = split().ok_or(CertificateError::BadEncoding)?;
     let candidates = ALGORITHMS.all.iter().copied();
-    let candidates = candidates.filter(|it| *it.signature_alg_id() == *algorithm);
+    let candidates = candidates.filter(|candidate| *candidate.signature_alg_id() == *algorithm);
     check_signature(candidates, signer, content, signature)
 }
 
@@ -63,7 +64,8 @@ pub(super) fn check_signature(
     let key_type = split_value(key.raw).and_then(|(parts, _)| split_value(parts));
     let (key_type, _) = key_type.ok_or(CertificateError::BadEncoding)?;
     let is_short = matches!(key.parsed(), Ok(PublicKey::RSA(key)) if key.key_size() < RSA_BITS_MIN);
-    let algorithm = candidates.find(|it| *it.public_key_alg_id() == *key_type && !is_short);
+    let algorithm =
+        candidates.find(|candidate| *candidate.public_key_alg_id() == *key_type && !is_short);
     let algorithm = algorithm.ok_or_else(|| {
         let problem = "uses an unsupported algorithm, such as SHA-1, an RSA-PSS key or RSA-1024";
         other_problem(&format!("{problem}{PROVIDER_ADVICE}"))
